@@ -88,6 +88,7 @@ pub(crate) async fn claim(
     };
     control.claim_volumes(key, claims).await.map(Outcome::Claimed).map_err(|error| match error {
         ClaimError::Elsewhere { .. } => refused(DATA_ELSEWHERE, error.to_string()),
+        ClaimError::Reassigned => refused(NOT_CLAIMED, error.to_string()),
         ClaimError::Other(error) => refused(
             NOT_CLAIMED,
             format!("it cannot be written down that its data are here: {}", chain(&error)),

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use smr_model::{
     LocatedVolume, ReplicaKey, ReplicaVolumes, VolumeClaim, VolumeOrigin, natural_cmp,
 };
+use smr_placement::{ClaimCheck, check_claims};
 use smr_state::{Compare, KeyValue, Op, RangeQuery, Txn};
 use smr_wire::{VolumeForgotten, VolumeList, VolumeView};
 
@@ -26,6 +27,9 @@ pub enum ClaimError {
         /// The node, as messages name it.
         on: String,
     },
+    /// The leader has moved or removed the replica meanwhile.
+    #[error("it is no longer assigned to this node")]
+    Reassigned,
     /// It could not be written down, or not be read.
     #[error(transparent)]
     Other(#[from] Error),
@@ -56,12 +60,18 @@ impl Control {
                 self.linearizable().await?;
             }
             let (mut known, seen) = self.record::<ReplicaVolumes>(&key)?.unwrap_or_default();
-            match known.claim(claims) {
+            let read = |query: &RangeQuery| self.scan(query.clone());
+            let check = match known.claim(claims) {
                 Ok(false) => return Ok(known),
-                Ok(true) => {}
+                Ok(true) => check_claims(replica, self.node_id(), claims, read)?,
+                Err(volume) => ClaimCheck::Elsewhere(volume),
+            };
+            let txn = match check {
+                ClaimCheck::Allowed(txn) => txn,
                 // The local copy may be behind.
-                Err(_) if attempt == 0 => continue,
-                Err(volume) => {
+                _ if attempt == 0 => continue,
+                ClaimCheck::Reassigned => return Err(ClaimError::Reassigned),
+                ClaimCheck::Elsewhere(volume) => {
                     let names = self.node_names()?;
                     let on = match names.get(&volume.node) {
                         Some(name) => format!("node `{name}`"),
@@ -69,10 +79,9 @@ impl Control {
                     };
                     return Err(ClaimError::Elsewhere { volume, on });
                 }
-            }
-            let txn = Txn::new()
-                .when(unchanged(key.clone(), seen))
-                .then(Op::put(key.clone(), encode(&known)));
+            };
+            let txn =
+                txn.when(unchanged(key.clone(), seen)).then(Op::put(key.clone(), encode(&known)));
             let claimed: Vec<_> = claims.iter().map(|claim| claim.volume.clone()).collect();
             let txn = self.mark_volumes(txn, &claimed, false)?;
             if self.inner.store.txn(txn).await.map_err(Error::from)?.succeeded {

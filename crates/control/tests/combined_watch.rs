@@ -152,6 +152,7 @@ async fn happen(it: &Control, chance: &mut Chance) {
                 generation: 1,
                 reason: None,
                 search: None,
+                unused_volumes: Vec::new(),
                 since,
             };
             store.put(&keyspace::assignment(&key), json(&to)).await.unwrap();

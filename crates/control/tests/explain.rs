@@ -57,6 +57,7 @@ async fn assign(it: &Control, index: u32, node: u64) {
         generation: object.generation,
         reason: None,
         search: None,
+        unused_volumes: Vec::new(),
         since: at(),
     };
     let mut batch = AssignmentBatch::new();

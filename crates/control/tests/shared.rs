@@ -53,6 +53,7 @@ fn to(node: Option<u64>, generation: u64) -> Assignment {
         generation,
         reason: node.is_none().then(|| Reason::new("Unschedulable", "no memory on 2 nodes")),
         search: None,
+        unused_volumes: Vec::new(),
         since: "2026-01-01T00:00:00Z".parse().unwrap(),
     }
 }

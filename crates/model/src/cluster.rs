@@ -25,6 +25,10 @@ pub struct Assignment {
     /// Volumes that are searched before it gets a node.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub search: Option<VolumeSearch>,
+    /// Volumes that it has not used yet, and that must exist on one node only. It does not start while another node has
+    /// claimed one of them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub unused_volumes: Vec<String>,
     /// When it was decided.
     #[schemars(with = "String")]
     pub since: Timestamp,

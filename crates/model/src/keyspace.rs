@@ -19,6 +19,7 @@
 //! | `/smr/gitops-request/<group>/<name>/<action>` | that somebody wants a refresh or a sync | who asks; the leader removes it |
 //! | `/smr/alert/<object>`, `/smr/alert-receivers` | something that is wrong, and who was told of it; how receivers do | leader |
 //! | `/smr/location/<group>/<name>/<index>` | `ReplicaVolumes`: which node has which volume of a replica | agent of that node, before anything is written to it |
+//! | `/smr/volume-claim/<slot>` | nothing; its revision orders the first claims of a volume | the agent that claims |
 //! | `/smr/project/<group>` | objects that a Compose project had when it was applied last, and those before that still exist | who applies |
 //! | `/smr/health/<id>` | verdict on a node, only on change | leader |
 //! | `/smr/status/containers/<group>/<name>/<index>/<id>` | status of a replica on a node | agent of that node; of removed nodes, the leader removes it |
@@ -344,6 +345,13 @@ pub fn inventory(id: u64) -> String {
 /// The key of the named volumes of a node's engine.
 pub fn volumes(id: u64) -> String {
     format!("{VOLUMES}{id}")
+}
+
+/// The key that the first claim of a volume writes, so that two nodes cannot both succeed. Volumes share 256 such keys, which
+/// therefore need no garbage collection. All versions must compute the same one.
+pub fn volume_claim(volume: &str) -> String {
+    let slot = volume.bytes().fold(0_u8, |hash, byte| hash.wrapping_mul(31).wrapping_add(byte));
+    format!("/smr/volume-claim/{slot}")
 }
 
 /// The key of a join token.

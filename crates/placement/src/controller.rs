@@ -272,6 +272,9 @@ impl Controller {
                         self.scheduler.remove_node(id);
                     }
                 }
+                let growing =
+                    self.objects.iter().filter(|(_, it)| it.may_add_replica_with_volumes());
+                self.dirty.extend(growing.map(|(object, _)| (object.clone(), Scope::Placement)));
                 // Only whether replicas can be heard of matters to rollouts.
                 if !key.starts_with(keyspace::NODES) {
                     // What only an image declares binds a replica no longer once the node is removed.

@@ -33,6 +33,7 @@ struct Generations {
 #[derive(Debug, Default)]
 struct Found {
     searches: BTreeMap<u32, VolumeSearch>,
+    unused: BTreeMap<u32, Vec<String>>,
     /// Why replicas run on by their former definition meanwhile.
     holds: BTreeMap<u32, Reason>,
     /// What was found for replicas that get other volumes now.
@@ -51,6 +52,7 @@ struct TakenOn {
 impl Found {
     fn take(&mut self, index: u32, mut verdict: VolumeVerdict) -> VolumeVerdict {
         self.searches.extend(verdict.search.take().map(|search| (index, search)));
+        self.unused.insert(index, std::mem::take(&mut verdict.unused));
         self.wake_at = self.wake_at.into_iter().chain(verdict.wake_at).min();
         verdict
     }
@@ -264,7 +266,8 @@ impl Controller {
                 replicas.push(Replica { index, data_on, hold, makes, ..Replica::default() });
             }
         }
-        if replicas.iter().any(|it| !it.makes.is_empty()) {
+        found.unused.retain(|_, volumes| !volumes.is_empty());
+        if !found.unused.is_empty() || replicas.iter().any(|it| !it.makes.is_empty()) {
             self.creating.insert(name.clone());
         } else {
             self.creating.remove(name);
@@ -280,6 +283,7 @@ impl Controller {
         }
         if let Some(object) = self.objects.get_mut(name) {
             (object.searches, object.holds) = (found.searches, found.holds);
+            object.unused_volumes = found.unused;
         }
     }
 
@@ -352,15 +356,23 @@ impl Controller {
         let assignment = assignment.filter(|it| it.uid == current.uid);
         let stays = |node| self.nodes.node(node).is_some_and(|it| it.keeps_replicas());
         let node = assignment.and_then(|it| it.node).filter(|node| !is_new && stays(*node));
+        let nodes = self.nodes.volume_nodes();
+        let unrecorded = self.volumes.unrecorded(&key, definition);
+        let mut unused = object.assigned_unused_volumes(&self.nodes, index).to_vec();
+        unused.retain(|volume| unrecorded.contains(volume));
         let newcomer = Newcomer {
             key: &key,
             definition,
             home: if current.home == 0 { self.nodes.first() } else { current.home },
             search: assignment.and_then(|it| it.search.as_ref()),
             node,
-            bound: data_on,
+            // Another node may have won the claim since the replica was assigned.
+            bound: data_on.or_else(|| self.volumes.claimed_on(&key, &unused, &nodes)),
         };
-        self.volumes.place(newcomer, &self.nodes.volume_nodes(), self.revision(), now)
+        let verdict = self.volumes.place(newcomer, &nodes, self.revision(), now);
+        let was_searched =
+            node.is_none() && verdict.hold.is_none() && self.nodes.all_list_volumes();
+        VolumeVerdict { unused: if was_searched { unrecorded } else { unused }, ..verdict }
     }
 
     /// The generations of an object about which only the scheduler had something to say.
@@ -453,6 +465,7 @@ impl Controller {
                 generation,
                 reason: decision.reason().or(object.holds.get(&index)).cloned(),
                 search: object.searches.get(&index).cloned(),
+                unused_volumes: object.unused_volumes.get(&index).cloned().unwrap_or_default(),
                 since: mine.map_or(now, |it| it.since),
             };
             if mine == Some(&after) {

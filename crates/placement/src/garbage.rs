@@ -123,13 +123,13 @@ pub fn garbage<E>(
 }
 
 #[cfg(test)]
-mod tests {
+pub(crate) mod tests {
     use smr_model::Kind;
     use smr_state::{Command, Machine, MemoryView};
 
     use super::*;
 
-    fn write(view: &mut MemoryView, txn: Txn) {
+    pub(crate) fn write(view: &mut MemoryView, txn: Txn) {
         let mut machine = Machine::new(&*view).unwrap();
         machine.apply(&Command::Txn(txn)).unwrap().unwrap();
         for (key, value) in machine.finish().changes {

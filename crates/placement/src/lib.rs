@@ -11,6 +11,7 @@
 
 mod batch;
 mod blocked;
+mod claim;
 mod controller;
 mod decide;
 mod garbage;
@@ -20,6 +21,7 @@ mod object;
 mod volumes;
 
 pub use batch::{AssignmentBatch, Pack};
+pub use claim::{ClaimCheck, check_claims};
 pub use controller::{Controller, Decode};
 pub use garbage::{Removal, garbage};
 pub use membership::Copies;

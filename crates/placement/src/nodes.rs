@@ -146,6 +146,11 @@ impl Nodes {
         members.map(node).collect()
     }
 
+    /// Whether the versions of all members list their volumes, and record each one before they use it.
+    pub(crate) fn all_list_volumes(&self) -> bool {
+        self.members.keys().filter_map(|id| self.statuses.get(id)).all(|it| it.lists_volumes)
+    }
+
     /// The name of a node for messages, or its number.
     pub fn name_of(&self, id: u64) -> String {
         self.members.get(&id).map_or_else(|| format!("node {id}"), |member| member.name.clone())

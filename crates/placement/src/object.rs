@@ -53,6 +53,8 @@ pub(crate) struct Object {
     pub(crate) located_at: BTreeMap<u32, Revision>,
     /// Volumes that are searched for replicas without a node, by index.
     pub(crate) searches: BTreeMap<u32, VolumeSearch>,
+    /// Volumes that replicas have not used yet, by index.
+    pub(crate) unused_volumes: BTreeMap<u32, Vec<String>>,
     /// Why replicas do not get their next generation yet, by index.
     pub(crate) holds: BTreeMap<u32, Reason>,
     /// Former generations that were looked up; `None` for those that are not kept.
@@ -154,7 +156,24 @@ impl Object {
         let definition = self.definition(generation)?;
         let known = self.located.get(&index);
         let known = known.map(|it| binding_volumes(it, |node| nodes.is_removed(node)));
-        data_on(known.as_deref(), definition, || self.container_on(index, definition))
+        // A container stands in for the record that older versions did not write. If the replica is known not to have used its
+        // volumes, the container is one of a previous definition, or was never started.
+        let is_unused = !self.assigned_unused_volumes(nodes, index).is_empty();
+        let container_on = || self.container_on(index, definition).filter(|_| !is_unused);
+        data_on(known.as_deref(), definition, container_on)
+    }
+
+    /// The volumes that a replica has not used, by its assignment. An older member may have used them without a record.
+    pub(crate) fn assigned_unused_volumes(&self, nodes: &Nodes, index: u32) -> &[String] {
+        let unused = self.assignments.get(&index).map(|(it, _)| it.unused_volumes.as_slice());
+        unused.filter(|it| !it.is_empty() && nodes.all_list_volumes()).unwrap_or_default()
+    }
+
+    /// Whether the scheduler may add a replica by itself that gets the volumes of a previous definition, as for a node that
+    /// returns while the change to `global` is paused.
+    pub(crate) fn may_add_replica_with_volumes(&self) -> bool {
+        self.current().is_some_and(|current| current.replicas.is_none())
+            && self.former.values().flatten().any(|it| !it.is_same)
     }
 
     /// Whether a replica has a volume on this node that only its image declares.

@@ -11,7 +11,8 @@
 //! it knew before it looked. An answer from a later revision therefore counts everything that was on that engine when the
 //! object was applied; a list that was merely the last one may be older than `docker volume create`. Nodes that are away
 //! are answered for by their last list. When nobody has the volume, it is made on one node only: the scheduler takes
-//! all that would make it to the same node (`Replica::makes`), also within one decision.
+//! all that would make it to the same node (`Replica::makes`), also within one decision. If that node fails before the
+//! first start, the claims decide (`claim.rs`).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -85,6 +86,8 @@ pub struct VolumeVerdict {
     pub hold: Option<Reason>,
     /// Volumes that nobody has, and that others may be about to make too.
     pub makes: Vec<String>,
+    /// For [`Assignment::unused_volumes`](smr_model::Assignment::unused_volumes).
+    pub unused: Vec<String>,
     /// What nodes are to look for.
     pub search: Option<VolumeSearch>,
     /// When time alone changes the answer.
@@ -172,6 +175,28 @@ impl VolumeDirectory {
     pub fn has_unused(&self, key: &ReplicaKey, definition: &Definition) -> bool {
         let named = named_volumes(key, definition, self);
         named.iter().any(|volume| !self.has_record(key, volume))
+    }
+
+    /// The volumes of a definition that must exist on one node only, and that the replica has no record of.
+    pub(crate) fn unrecorded(&self, key: &ReplicaKey, definition: &Definition) -> Vec<String> {
+        let Spec::Containers(spec, _) = &definition.spec else { return Vec::new() };
+        let mut named = named_volumes(key, definition, self);
+        named
+            .retain(|it| !keeps_one_each(spec) && !is_apart(spec, it) && !self.has_record(key, it));
+        named.into_iter().map(|volume| volume.source).collect()
+    }
+
+    /// The node on which other replicas have claimed one of these volumes.
+    pub(crate) fn claimed_on(
+        &self,
+        key: &ReplicaKey,
+        volumes: &[String],
+        nodes: &[VolumeNode],
+    ) -> Option<u64> {
+        volumes.iter().find_map(|volume| match self.recorded_on(key, volume, false, nodes) {
+            Found::On(node) => Some(node),
+            _ => None,
+        })
     }
 
     /// What a node says of a volume.
@@ -313,8 +338,9 @@ impl VolumeDirectory {
                 return Found::Anywhere;
             }
             // All go where the first one is; those that already run elsewhere stay.
-            let first = replicas.values().find(|node| counts(node));
-            return first.map_or(Found::Nowhere, |node| Found::On(*node));
+            if let Some(first) = replicas.values().find(|node| counts(node)) {
+                return Found::On(*first);
+            }
         }
         let mut all = BTreeSet::new();
         for replicas in objects.values() {

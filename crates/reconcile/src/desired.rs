@@ -122,6 +122,7 @@ mod tests {
             generation: 2,
             reason: None,
             search: None,
+            unused_volumes: Vec::new(),
             since: Timestamp::UNIX_EPOCH,
         }
     }

@@ -136,7 +136,15 @@ mod tests {
 
     fn assigned(node: Option<u64>) -> Assignment {
         let since = jiff::Timestamp::UNIX_EPOCH;
-        Assignment { node, uid: "u".to_owned(), generation: 2, reason: None, search: None, since }
+        Assignment {
+            node,
+            uid: "u".to_owned(),
+            generation: 2,
+            reason: None,
+            search: None,
+            unused_volumes: Vec::new(),
+            since,
+        }
     }
 
     fn other(node: u64, container: bool) -> OtherNode {

@@ -77,6 +77,7 @@ fn stored(text: &str, generation: u64) -> Vec<KeyValue> {
         generation,
         reason: None,
         search: None,
+        unused_volumes: Vec::new(),
         since: Timestamp::UNIX_EPOCH,
     };
     kvs.push(kv(keyspace::assignment(&web()), &assignment));

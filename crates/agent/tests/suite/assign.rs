@@ -27,6 +27,7 @@ pub(crate) async fn assign_at(control: &Control, node: impl Fn(&ReplicaKey) -> (
                 generation: generation.min(object.generation),
                 reason: None,
                 search: None,
+                unused_volumes: Vec::new(),
                 since: object.updated,
             };
             wanted.insert(keyspace::assignment(&replica), assignment);

@@ -33,6 +33,7 @@ async fn search(node: &Node, volumes: &[&str]) -> u64 {
         generation: 1,
         reason: None,
         search: Some(VolumeSearch { since: Timestamp::now(), revision, volumes }),
+        unused_volumes: Vec::new(),
         since: Timestamp::now(),
     };
     let key = keyspace::assignment(&ReplicaKey::new("other", "db", 1));

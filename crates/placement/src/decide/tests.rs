@@ -315,3 +315,21 @@ fn a_volume_that_only_the_image_declares_binds_until_its_node_is_removed() {
         assert_eq!(told, to == Some(2));
     }
 }
+
+#[test]
+fn a_replica_that_lost_the_claim_follows_the_volume_although_it_has_a_container() {
+    let mut cluster = Cluster::new(2);
+    cluster.define("web", 1, &format!("{SPREAD}{SHARED}"));
+    cluster.settle();
+    cluster.list(2, &[]);
+    cluster.settle();
+    assert_eq!(cluster.place(1).0, Some(1));
+    assert_eq!(cluster.assignment(&web(1)).unused_volumes, ["common"]);
+    cluster.report(1, 1, 1, ReplicaState::Pending);
+    cluster.put(keyspace::location(&ReplicaKey::new("shop", "other", 1)), &record("common", 2));
+    cluster.settle();
+    assert_eq!([cluster.place(1).0, cluster.place(2).0], [Some(2), Some(2)]);
+    cluster.put(keyspace::location(&web(1)), &record("common", 2));
+    cluster.settle();
+    assert!(cluster.assignment(&web(1)).unused_volumes.is_empty());
+}

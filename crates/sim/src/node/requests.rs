@@ -3,8 +3,9 @@
 use std::{collections::BTreeMap, rc::Rc};
 
 use smr_model::ReplicaVolumes;
+use smr_placement::{ClaimCheck, check_claims};
 use smr_reconcile::{DATA_ELSEWHERE, NOT_CLAIMED};
-use smr_state::{CmpOp, Command, CommandResult, Compare, Op, Response, Txn};
+use smr_state::{CmpOp, Command, CommandResult, Compare, Op, RangeQuery, Response};
 
 use super::Node;
 use crate::{
@@ -236,11 +237,18 @@ impl Node {
             }
         }
         let clock = self.clock(cx.now);
-        match known.claim(&claims) {
-            Ok(false) => self.agent.claimed(&claim, Ok(known), clock),
-            Err(_) => self.agent.claimed(&claim, Err(DATA_ELSEWHERE), clock),
-            Ok(true) => {
-                let txn = Txn::new()
+        let read = |query: &RangeQuery| smr_state::range(&self.state.view, query);
+        let check = match known.claim(&claims) {
+            Ok(false) => return self.agent.claimed(&claim, Ok(known), clock),
+            Ok(true) => check_claims(&claim.key, self.id, &claims, read)
+                .expect("a map in memory is readable"),
+            Err(volume) => ClaimCheck::Elsewhere(volume),
+        };
+        match check {
+            ClaimCheck::Elsewhere(_) => self.agent.claimed(&claim, Err(DATA_ELSEWHERE), clock),
+            ClaimCheck::Reassigned => self.agent.claimed(&claim, Err(NOT_CLAIMED), clock),
+            ClaimCheck::Allowed(txn) => {
+                let txn = txn
                     .when(Compare::mod_revision(path.clone(), CmpOp::Equal, seen))
                     .then(Op::put(path, json(&known)));
                 let purpose = Purpose::Claim(Box::new((claim, known)));
