@@ -60,7 +60,9 @@ impl Planner<'_> {
             && let Some(main) = main
             && main.spec_hash != target.main_hash
         {
-            if status.ready || !memory.looked {
+            // After a restart of smr only the stored status tells whether clients were led to this container.
+            let was_serving = !memory.looked && main.runs() && status.serving == status.addresses;
+            if status.ready || was_serving {
                 memory.serves = Some(main.id.clone());
             }
             status.ready = false;

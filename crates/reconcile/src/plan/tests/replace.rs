@@ -383,3 +383,19 @@ fn a_replica_that_moves_here_waits_for_the_other_node_by_name() {
     story.run();
     story.check(ReplicaState::Running);
 }
+
+#[test]
+fn after_a_restart_of_smr_only_a_container_that_served_before_serves() {
+    for did_serve in [true, false] {
+        let mut story = Story::changed();
+        let status = &mut story.replica.status;
+        status.ready = false;
+        status.addresses = [("cluster".to_owned(), "10.10.1.2".to_owned())].into();
+        if did_serve {
+            status.serving = status.addresses.clone();
+        }
+        story.replica.memory = Memory::default();
+        story.plan();
+        assert_eq!(story.replica.serving().is_some(), did_serve);
+    }
+}
