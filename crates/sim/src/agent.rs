@@ -6,10 +6,11 @@ mod reporter;
 use std::collections::{BTreeMap, BTreeSet};
 
 use jiff::Timestamp;
+use smr_endpoints::{CLUSTER, Endpoint, Endpoints, LocalEndpoints};
 use smr_model::{ListedVolume, NodeVolumes, ReplicaKey, ReplicaVolumes, VolumeClaim};
 use smr_reconcile::{Action, ActionKind, Outcome, Part, Problem, ProblemKind, Role};
 use smr_replicas::{Command, Controller, ListedContainer, PREFIXES};
-use smr_state::{Event, KeyValue, MemoryView, RangeQuery};
+use smr_state::{Cache as _, Event, KeyValue, MemoryView, RangeQuery};
 
 use self::reporter::Reporter;
 use crate::{
@@ -53,6 +54,8 @@ pub(crate) struct Agent {
     /// Volumes that are searched, and the revision up to which a look answers.
     search: Option<(BTreeSet<String>, u64)>,
     pub(crate) reporter: Reporter,
+    endpoints: Endpoints,
+    local_endpoints: LocalEndpoints,
 }
 
 /// Everything the controller has to know, and the revision of that.
@@ -71,9 +74,17 @@ impl Agent {
     /// Begins with what is stored.
     pub(crate) fn new(me: u64, now: Ms, view: &MemoryView, mirror: &Mirror) -> Self {
         let (revision, kvs) = read_all(view);
+        let controller = Controller::new(me, &format!("n{me}"), revision, &kvs, mirror);
+        let mut endpoints = Endpoints::new(me);
+        endpoints.replace(revision, &kvs);
+        let serving = controller.statuses().map(|(key, it)| (key.clone(), it.serving.clone()));
+        let local_endpoints =
+            LocalEndpoints { replicas: serving.collect(), ..LocalEndpoints::default() };
         Self {
             me,
-            controller: Controller::new(me, &format!("n{me}"), revision, &kvs, mirror),
+            controller,
+            endpoints,
+            local_endpoints,
             behind: Some(now + CATCH_UP),
             jobs: 0,
             busy: BTreeMap::new(),
@@ -90,11 +101,18 @@ impl Agent {
     pub(crate) fn reload(&mut self, view: &MemoryView, mirror: &Mirror) {
         let (revision, kvs) = read_all(view);
         self.controller.load(revision, &kvs, mirror);
+        self.endpoints.replace(revision, &kvs);
     }
 
     /// The keyspace changed.
     pub(crate) fn changed(&mut self, revision: u64, events: &[Event], mirror: &Mirror) {
         self.controller.changed(revision, events, mirror);
+        self.endpoints.apply(revision, events);
+    }
+
+    /// The replicas that this node sends connections to.
+    pub(crate) fn endpoints(&self) -> impl Iterator<Item = Endpoint<'_>> {
+        self.endpoints.all(&self.local_endpoints)
     }
 
     /// Time passed.
@@ -179,11 +197,12 @@ impl Agent {
                 None if cx.bug == Some(Bug::ForgetOwnership) => by_name(&container.name)?,
                 _ => return None,
             };
+            let address = (CLUSTER.to_owned(), container.address.to_string());
             Some(ListedContainer {
                 replica,
                 part: Part::of(Role::Main, &container.name),
                 seen: container.seen.clone(),
-                addresses: BTreeMap::new(),
+                addresses: container.seen.runs().then_some(address).into_iter().collect(),
                 images: None,
             })
         });
@@ -215,6 +234,13 @@ impl Agent {
                 for event in &report.events {
                     cx.log(self.me, || format!("{} {} {}", report.key, event.kind, event.message));
                 }
+                let serving = report.status.as_ref().map(|status| match cx.bug {
+                    Some(Bug::ServeUnready) => status.addresses.clone(),
+                    _ => status.serving.clone(),
+                });
+                self.local_endpoints
+                    .replicas
+                    .insert(report.key.clone(), serving.unwrap_or_default());
                 self.reporter.add(report);
             }
             Command::List(delay) => {

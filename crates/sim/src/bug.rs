@@ -29,11 +29,15 @@ pub enum Bug {
     AnyRival,
     /// Nodes do not say which volumes their engines have.
     HideVolumes,
+    /// A container gets its signal before the other nodes have stopped leading to it.
+    StopAtOnce,
+    /// A node announces a container as soon as it has an address.
+    ServeUnready,
 }
 
 impl Bug {
     /// All of them.
-    pub const ALL: [Self; 13] = [
+    pub const ALL: [Self; 15] = [
         Self::SkipSync,
         Self::StaleView,
         Self::NoFence,
@@ -47,5 +51,7 @@ impl Bug {
         Self::LeaveData,
         Self::AnyRival,
         Self::HideVolumes,
+        Self::StopAtOnce,
+        Self::ServeUnready,
     ];
 }

@@ -31,6 +31,8 @@ pub enum Check {
     CountersGoOn,
     /// Where the old has to stop first nothing is made while another node is known to run it.
     StopFirst,
+    /// A connection to a service meets a replica that is ready, and not being stopped.
+    ConnectionsMeetReady,
     /// Containers carry the label of the node they are on.
     OwnLabels,
     /// Containers of others are left alone.

@@ -67,6 +67,7 @@ impl World {
                 }
             }
         }
+        self.check_connections();
         if self.taken.is_multiple_of(COMPARE) {
             self.compare_copies();
         }
@@ -158,6 +159,7 @@ impl World {
             .filter_map(|object| self.object_unsettled(object, &mirror, &members))
             .chain(self.too_much(&mirror, &members))
             .next()
+            .or_else(|| self.wrong_endpoints(&mirror))
     }
 
     /// What is not as an object says.
@@ -262,7 +264,10 @@ impl World {
 
 /// Whether the data of a replica are on another node, which cannot take it now.
 fn waits_for_data(key: &ReplicaKey, id: u64, spec: &ContainersSpec, mirror: &Mirror) -> bool {
+    let unused = mirror.assignments.get(key).map(|(it, _)| &it.unused_volumes);
+    let mut claimed = mirror.located.values().flat_map(|(it, _)| &it.volumes);
     keeps(&mirror.volumes(key), spec, None).is_some_and(|volume| volume.node != id)
+        || claimed.any(|it| it.node != id && unused.is_some_and(|all| all.contains(&it.source)))
 }
 
 /// Whether a replica may go on where it was: what takes its place elsewhere cannot become ready.

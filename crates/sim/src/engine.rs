@@ -1,7 +1,7 @@
 //! A container engine: containers with labels, operations that take time, fail, or work without
 //! saying so.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, net::IpAddr};
 
 use jiff::Timestamp;
 use smr_model::{EngineState, Mount, MountKind, ReplicaKey};
@@ -9,6 +9,9 @@ use smr_reconcile::{Action, ObservedContainer, Outcome, Problem, ProblemKind, Ro
 use smr_replicas::{ContainerChange, ContainerEvent};
 
 use crate::{Ms, random::Random};
+
+/// Label of definitions with a readiness check: their containers serve only after one has succeeded.
+pub(crate) const CHECKED: &str = "checked";
 
 /// Our labels on a container.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -25,6 +28,10 @@ pub(crate) struct Container {
     pub(crate) image: String,
     pub(crate) labels: Option<Labels>,
     pub(crate) seen: ObservedContainer,
+    /// Never given to another container.
+    pub(crate) address: IpAddr,
+    /// It has a readiness check, which has not succeeded yet.
+    pub(crate) awaits_check: bool,
 }
 
 /// Something an engine is to do.
@@ -44,6 +51,7 @@ pub(crate) enum What {
         hash: String,
         generation: u64,
         mounts: Vec<Mount>,
+        has_check: bool,
     },
     Start(String),
     Stop(String),
@@ -64,8 +72,9 @@ impl What {
             Action::Pull { image, .. } => Self::Pull(image),
             Action::Create { spec, hash, generation, role } => {
                 debug_assert_eq!(role, Role::Main, "definitions here have no init containers");
+                let has_check = spec.labels.contains_key(CHECKED);
                 let (name, image, mounts) = (spec.name, spec.image, spec.mounts);
-                Self::Create { name, image, hash, generation, mounts }
+                Self::Create { name, image, hash, generation, mounts, has_check }
             }
             Action::Start { id, .. } | Action::Revive { id } => Self::Start(id),
             Action::Stop { id, .. } => Self::Stop(id),
@@ -128,7 +137,9 @@ impl Engine {
             let id = engine.id();
             let seen = ObservedContainer { state: EngineState::Running, ..fresh(&id, "") };
             let image = "postgres:17".to_owned();
-            let container = Container { name: name.to_owned(), image, labels: None, seen };
+            let (name, address) = (name.to_owned(), engine.address());
+            let container =
+                Container { name, image, labels: None, seen, address, awaits_check: false };
             engine.containers.insert(id, container);
         }
         engine
@@ -147,6 +158,12 @@ impl Engine {
     fn id(&mut self) -> String {
         self.made += 1;
         format!("c{}x{}", self.node, self.made)
+    }
+
+    /// The address of the container that got the last id.
+    fn address(&self) -> IpAddr {
+        let [.., high, low] = self.made.to_be_bytes();
+        IpAddr::from([10, self.node as u8, high, low])
     }
 
     /// How long an operation takes.
@@ -192,7 +209,7 @@ impl Engine {
                 Outcome::Done
             }
             What::Note => Outcome::Done,
-            What::Create { name, image, hash, generation, mounts } => {
+            What::Create { name, image, hash, generation, mounts, has_check } => {
                 if self.containers.values().any(|it| it.name == *name) {
                     return failed(ProblemKind::Refused, "Conflict");
                 }
@@ -208,7 +225,14 @@ impl Engine {
                 let labels =
                     Labels { node: self.node, replica: key.clone(), generation: *generation };
                 let (name, image) = (name.clone(), image.clone());
-                let container = Container { name, image, labels: Some(labels), seen: seen.clone() };
+                let container = Container {
+                    name,
+                    image,
+                    labels: Some(labels),
+                    seen: seen.clone(),
+                    address: self.address(),
+                    awaits_check: *has_check,
+                };
                 self.containers.insert(id, container);
                 Outcome::Created(seen)
             }
@@ -252,12 +276,15 @@ impl Engine {
                 }
                 Outcome::Removed(ids.clone())
             }
-            What::Check(id) => match self.containers.get(id) {
+            What::Check(id) => match self.containers.get_mut(id) {
                 None => not_found(),
                 Some(it) if it.image.starts_with("unready") => {
                     failed(ProblemKind::CheckFailed, "ReadinessFailed")
                 }
-                Some(it) if it.seen.state == EngineState::Running => Outcome::Done,
+                Some(it) if it.seen.state == EngineState::Running => {
+                    it.awaits_check = false;
+                    Outcome::Done
+                }
                 Some(_) => failed(ProblemKind::CheckFailed, "ReadinessFailed"),
             },
         }

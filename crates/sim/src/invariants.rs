@@ -28,6 +28,8 @@ pub(crate) struct Judge {
     counters: BTreeMap<String, (u64, u64)>,
     /// What is wrong; the first finding counts.
     failure: Option<Failure>,
+    /// The newest revision that a node has applied.
+    pub(crate) revision: u64,
     /// Acknowledged writes so far.
     pub(crate) acknowledged: u64,
 }
@@ -184,6 +186,7 @@ impl Judge {
 
     /// A node applied an entry: everybody's state is the same there.
     pub(crate) fn applied(&mut self, node: u64, state: &State) {
+        self.revision = self.revision.max(state.revision());
         let known = *self.digests.entry(state.applied).or_insert(state.digest);
         if known != state.digest {
             let index = state.applied;

@@ -12,6 +12,7 @@ mod agent;
 mod bug;
 mod check;
 mod checks;
+mod connections;
 mod context;
 mod directed;
 mod disk;

@@ -8,6 +8,7 @@ use crate::{
     Ms, Options,
     agent::json,
     check::Check,
+    connections::PendingStop,
     context::{Context, Out},
     disk::{Config, Disk, Record},
     engine::{Job, What},
@@ -31,6 +32,7 @@ pub(crate) enum Event {
     Tick(u64, u64),
     Synced(u64, u64),
     Engine { node: u64, boot: u64, key: ReplicaKey, job: Job },
+    Stop(Box<PendingStop>),
     Step,
     Repair(Repair),
 }
@@ -177,14 +179,17 @@ impl World {
                         self.schedule(at - self.now, Event::Deliver { from, to, message });
                     }
                 }
-                Out::Engine { node, key, job } => self.begin(node, key, job),
+                Out::Engine { node, key, job } => match job.what {
+                    What::Stop(_) | What::Remove(_) => self.begin_stop(node, key, job),
+                    _ => self.begin(node, key, job),
+                },
                 Out::User { node, request, answer } => self.user_answered(node, request, answer),
             }
         }
     }
 
     /// An engine begins with something.
-    fn begin(&mut self, id: u64, key: ReplicaKey, job: Job) {
+    pub(crate) fn begin(&mut self, id: u64, key: ReplicaKey, job: Job) {
         if let What::Create { generation, .. } = &job.what {
             self.check_begin(id, &key, *generation);
         }
@@ -218,6 +223,7 @@ impl World {
                 }
             }
             Event::Engine { node, boot, key, job } => self.engine_works(node, boot, &key, &job),
+            Event::Stop(stop) => self.continue_stop(*stop),
             Event::Step => self.step(),
             Event::Repair(repair) => self.repair(&repair),
         }

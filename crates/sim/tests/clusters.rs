@@ -140,3 +140,13 @@ fn starting_before_the_other_stopped_is_found() {
 fn touching_what_others_made_is_found() {
     finds(Bug::ForgetOwnership, Check::OthersAreLeftAlone, &calm(2, 50), 5);
 }
+
+#[test]
+fn stopping_a_container_that_nodes_still_lead_to_is_found() {
+    finds(Bug::StopAtOnce, Check::ConnectionsMeetReady, &calm(3, 150), 5);
+}
+
+#[test]
+fn leading_to_a_container_before_it_is_ready_is_found() {
+    finds(Bug::ServeUnready, Check::ConnectionsMeetReady, &calm(3, 150), 10);
+}

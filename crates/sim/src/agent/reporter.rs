@@ -92,6 +92,11 @@ impl Reporter {
         }
     }
 
+    /// Whether the last status of a replica is stored.
+    pub(crate) fn is_stored(&self, key: &ReplicaKey) -> bool {
+        self.under_way.iter().chain([&self.statuses]).all(|it| !it.contains_key(key))
+    }
+
     /// Whether every status is stored.
     pub(crate) fn is_idle(&self) -> bool {
         self.statuses.is_empty() && self.under_way.is_none()

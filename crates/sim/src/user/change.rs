@@ -15,6 +15,7 @@ use smr_state::{CmpOp, Compare, KeyRange, Op, Txn};
 use crate::{
     Ms,
     agent::json,
+    engine::CHECKED,
     keyspace,
     mirror::Object,
     node::Node,
@@ -282,9 +283,10 @@ fn delete(name: &str, seen: u64) -> Txn {
 fn apply(node: &Node, now: Ms, name: &str, spec: &ContainersSpec, why: Why) -> Option<Txn> {
     let key = ObjectKey::new(Kind::Containers, GROUP, name);
     let stored = node.mirror.objects.get(&key);
+    let labels = spec.readiness.iter().map(|_| (CHECKED.to_owned(), "true".to_owned())).collect();
     let definition = Definition {
         prefix: DEFAULT_PREFIX.to_owned(),
-        meta: Meta { group: GROUP.to_owned(), name: name.to_owned(), ..Meta::default() },
+        meta: Meta { group: GROUP.to_owned(), name: name.to_owned(), labels, ..Meta::default() },
         spec: Spec::Containers(Box::new(spec.clone()), None),
     };
     if why != Why::Restart && stored.is_some_and(|it| *it.definition == definition) {

@@ -1,0 +1,107 @@
+//! Connections to services: each node's endpoints must lead to ready replicas.
+//!
+//! The product's `smr_endpoints::Endpoints` says where a node sends connections. The wait before a stop is modelled after
+//! `smr-agent` and `smr-network`: a second for the withdrawal to be stored, and another one for the other nodes to apply it.
+
+use std::{collections::BTreeSet, net::IpAddr};
+
+use smr_model::ReplicaKey;
+
+use crate::{
+    Ms,
+    bug::Bug,
+    check::{Check, Failure},
+    engine::Job,
+    mirror::Mirror,
+    world::{Event, World},
+};
+
+/// Limit of each of the two waits.
+const PATIENCE: Ms = 1000;
+const POLL: Ms = 20;
+
+/// A stop that waits until no node leads to its containers.
+#[derive(Debug)]
+pub(crate) struct PendingStop {
+    node: u64,
+    boot: u64,
+    key: ReplicaKey,
+    job: Job,
+    /// A revision that contains the withdrawal, once that is stored.
+    revision: Option<u64>,
+    deadline: Ms,
+}
+
+impl World {
+    /// An agent asks its engine to stop containers.
+    pub(crate) fn begin_stop(&mut self, node: u64, key: ReplicaKey, job: Job) {
+        let Some(boot) = self.nodes.get(&node).map(|it| it.boot) else { return };
+        let revision = (self.options.bug == Some(Bug::StopAtOnce)).then_some(0);
+        let deadline = self.now + PATIENCE;
+        self.continue_stop(PendingStop { node, boot, key, job, revision, deadline });
+    }
+
+    pub(crate) fn continue_stop(&mut self, mut stop: PendingStop) {
+        let node = self.nodes.get(&stop.node).filter(|it| it.up && it.boot == stop.boot);
+        let Some(node) = node else { return };
+        if stop.revision.is_none() && node.agent.reporter.is_stored(&stop.key) {
+            stop.revision = Some(self.judge.revision);
+            stop.deadline = self.now + PATIENCE;
+        }
+        let (informed, behind): (Vec<_>, Vec<_>) =
+            self.nodes.values().filter(|it| it.up).partition(|it| {
+                it.id == stop.node || stop.revision.is_some_and(|at| it.state.revision() >= at)
+            });
+        if self.now < stop.deadline && behind.iter().any(|it| !node.mirror.is_down(it.id)) {
+            return self.schedule(POLL, Event::Stop(Box::new(stop)));
+        }
+        let ids = stop.job.what.containers().iter();
+        for container in ids.filter_map(|id| node.engine.containers.get(id)) {
+            let leads_there = informed.iter().find(|it| {
+                it.agent.endpoints().any(|endpoint| endpoint.address == container.address)
+            });
+            if let Some(client) = leads_there.filter(|_| container.seen.runs()) {
+                let (client, id, key) = (client.id, &container.seen.id, &stop.key);
+                let what = format!("n{client} leads to {id} of {key}, which gets its signal");
+                self.judge.fail(Check::ConnectionsMeetReady, what);
+            }
+        }
+        self.begin(stop.node, stop.key, stop.job);
+    }
+
+    /// No node leads to a container that has never been ready. That one has died, a node can only learn later.
+    pub(crate) fn check_connections(&mut self) {
+        for client in self.nodes.values().filter(|it| it.up) {
+            for endpoint in client.agent.endpoints() {
+                let host = self.nodes.get(&endpoint.node);
+                let mut containers = host.into_iter().flat_map(|it| it.engine.containers.values());
+                let container = containers.find(|it| it.address == endpoint.address);
+                if let Some(container) = container.filter(|it| it.awaits_check) {
+                    let (client, id, key) = (client.id, &container.seen.id, endpoint.replica);
+                    let what = format!("n{client} leads to {id} of {key}, which was never ready");
+                    self.judge.fail(Check::ConnectionsMeetReady, what);
+                }
+            }
+        }
+    }
+
+    /// At rest every member leads to all ready replicas, and to running containers only.
+    pub(crate) fn wrong_endpoints(&self, mirror: &Mirror) -> Option<Failure> {
+        let members = || self.nodes.values().filter(|it| mirror.members.contains_key(&it.id));
+        let containers = members().flat_map(|it| it.engine.containers.values());
+        let running = || containers.clone().filter(|it| it.seen.runs());
+        let statuses = mirror.statuses.values().flat_map(|by_node| by_node.values());
+        let ready_ids: BTreeSet<&String> =
+            statuses.filter(|(it, _)| it.ready).map(|(it, _)| &it.container_id).collect();
+        let ready = running().filter(|it| ready_ids.contains(&it.seen.id));
+        let ready: BTreeSet<IpAddr> = ready.map(|it| it.address).collect();
+        let running: BTreeSet<IpAddr> = running().map(|it| it.address).collect();
+        members().find_map(|node| {
+            let led: BTreeSet<IpAddr> = node.agent.endpoints().map(|it| it.address).collect();
+            (!ready.is_subset(&led) || !led.is_subset(&running)).then(|| Failure {
+                check: Check::ConnectionsMeetReady,
+                what: format!("n{} leads to {led:?}, and {ready:?} are ready", node.id),
+            })
+        })
+    }
+}
