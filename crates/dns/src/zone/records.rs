@@ -56,6 +56,10 @@ type Address = (Vec<u8>, u16, Vec<u8>);
 /// In this order the types of a name are kept.
 const ORDER: [u16; 7] = [kind::A, kind::AAAA, kind::SRV, kind::PTR, kind::SOA, kind::NS, kind::TXT];
 
+/// Seconds for which clients may cache a virtual address. Names are not answered while the node's program restarts, so a proxy
+/// that asked every few seconds would fail then. No other object gets the address within an hour.
+const VIRTUAL_ADDRESS_TTL: u32 = 600;
+
 /// Weight of a service's replica: all are equal.
 const WEIGHT: u16 = 1;
 
@@ -88,6 +92,8 @@ impl Records {
     pub(super) fn encode(&self, ttl: u32, apex: &[u8]) -> Node {
         let mut sets = Vec::new();
         let mut add = |kind: u16, datas: Vec<Vec<u8>>, extra: Vec<Address>| {
+            let is_virtual = kind == kind::A && !self.service_addresses.is_empty();
+            let ttl = if is_virtual { VIRTUAL_ADDRESS_TTL } else { ttl };
             if !datas.is_empty() {
                 sets.push(RrSet { one: self.one, ..RrSet::new(kind, ttl, &datas, &extra) });
             }
