@@ -8,12 +8,16 @@ use std::{
     collections::BTreeMap,
     env,
     error::Error,
-    io::{self, Write},
-    net::Ipv4Addr,
+    fs::File,
+    io::{self, Read as _, Write},
+    net::{Ipv4Addr, TcpListener, TcpStream},
+    os::fd::AsFd as _,
     process::{Command, Stdio},
+    thread,
     time::{Duration, Instant},
 };
 
+use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 use smr_overlay::host::{Service, ServiceBridge, ServiceRouting, ServiceRules};
 
 type Result<T> = std::result::Result<T, Box<dyn Error>>;
@@ -21,6 +25,8 @@ type Result<T> = std::result::Result<T, Box<dyn Error>>;
 const SERVICES: u16 = 1000;
 const REPLICAS: u8 = 10;
 const CHANGES: u8 = 50;
+const REQUESTS: usize = 500;
+const ECHO_PORT: u16 = 7000;
 /// Two replicas, each with the virtual address that leads to it.
 const PATHS: [(&str, &str, &str); 2] =
     [("same bridge", "10.10.1.3", "10.10.250.1"), ("another node", "10.10.2.2", "10.10.250.2")];
@@ -54,7 +60,20 @@ async fn main() -> Result<()> {
     let mut out = io::stdout();
     let mut rules = ServiceRules::new("smr0")?;
     rules.ensure(&measured()).await?;
+    echo("near")?;
+    echo("far")?;
     for (name, own, service) in PATHS {
+        let (mut direct, mut led) = (Vec::new(), Vec::new());
+        for _ in 0..rounds {
+            direct.push(request_time(own)?);
+            led.push(request_time(service)?);
+        }
+        let (direct, led) = (median(direct), median(led));
+        writeln!(
+            out,
+            "{name}: a request takes {led:.3} ms by the virtual address, {direct:.3} by the replica's own, {:+.3} (limit 0.1)",
+            led - direct
+        )?;
         let (mut direct, mut led) = (Vec::new(), Vec::new());
         for _ in 0..rounds {
             direct.push(iperf(own, seconds)?);
@@ -63,7 +82,7 @@ async fn main() -> Result<()> {
         let (direct, led) = (median(direct), median(led));
         writeln!(
             out,
-            "{name}: {led:.2} Gbit/s by the virtual address, {direct:.2} by the replica's own, {:.2} of it",
+            "{name}: {led:.2} Gbit/s by the virtual address, {direct:.2} by the replica's own, {:.2} of it (limit 0.95)",
             led / direct
         )?;
     }
@@ -80,7 +99,7 @@ async fn main() -> Result<()> {
     let longest = times.iter().copied().fold(0.0, f64::max);
     writeln!(
         out,
-        "{SERVICES} services with {REPLICAS} replicas: {:.0} ms at first, a change {:.1} ms, {longest:.1} at most",
+        "{SERVICES} services with {REPLICAS} replicas: {:.0} ms at first, a change {:.1} ms, {longest:.1} at most (limit 50)",
         first.as_secs_f64() * 1e3,
         median(times)
     )?;
@@ -125,6 +144,38 @@ fn many(change: u8) -> ServiceRouting {
         ([10, 10, 240 + high, low].into(), service)
     };
     routing((0..SERVICES).map(service).collect())
+}
+
+fn in_namespace<T: Send>(name: &str, work: impl FnOnce() -> io::Result<T> + Send) -> Result<T> {
+    let namespace = File::open(format!("/run/netns/{name}"))?;
+    let work = || {
+        move_into_link_name_space(namespace.as_fd(), Some(LinkNameSpaceType::Network))?;
+        work()
+    };
+    Ok(thread::scope(|scope| scope.spawn(work).join()).map_err(|_| "a thread panicked")??)
+}
+
+/// Starts a server that answers one byte on each connection.
+fn echo(namespace: &str) -> Result<()> {
+    let listener = in_namespace(namespace, || TcpListener::bind(("0.0.0.0", ECHO_PORT)))?;
+    thread::spawn(move || {
+        for mut stream in listener.incoming().flatten() {
+            let _ = stream.read_exact(&mut [0]).and_then(|()| stream.write_all(&[0]));
+        }
+    });
+    Ok(())
+}
+
+/// Median milliseconds of a request on a new connection: only its first packet passes the rules.
+fn request_time(address: &str) -> Result<f64> {
+    let request = |_| {
+        let start = Instant::now();
+        let mut stream = TcpStream::connect((address, ECHO_PORT))?;
+        stream.write_all(&[0])?;
+        stream.read_exact(&mut [0])?;
+        Ok(start.elapsed().as_secs_f64() * 1e3)
+    };
+    in_namespace("client", || (0..REQUESTS).map(request).collect()).map(median)
 }
 
 /// Gbit per second from the client to an address.
