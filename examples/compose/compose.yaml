@@ -22,7 +22,6 @@ services:
       - {source: health, target: /www/health}
     deploy:
       replicas: 2
-      endpoint_mode: vip
       update_config: {order: start-first}
     depends_on:
       db: {condition: service_healthy}

@@ -3,10 +3,17 @@
 
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
+#[path = "nix/firewall.rs"]
+mod firewall;
+#[path = "virtual_addresses/projects.rs"]
+mod projects;
+#[path = "virtual_addresses/protocols.rs"]
+mod protocols;
+
 use std::{
     fs::File,
     io::{Read as _, Write as _},
-    net::{Ipv4Addr, TcpStream},
+    net::{Ipv4Addr, SocketAddr, TcpStream},
     os::fd::AsFd as _,
     sync::{
         Mutex,
@@ -22,24 +29,55 @@ use smr_integration::{Cluster, Rig, pace, wait};
 const LIMIT: Duration = Duration::from_mins(2);
 /// A service without a ready replica lets clients wait for ten seconds.
 const PATIENCE: Duration = Duration::from_secs(15);
-const WEB: &str = "containers/shop/web";
+const APP: &str = "containers/shop/app";
 
 /// Web servers that are killed, not asked to end: what they still worked on would be lost.
-fn web(say: &str, replicas: u32) -> String {
+fn app(say: &str, replicas: u32) -> String {
     format!(
-        "prefix: simplecontainer.io/v1\nkind: containers\nmeta: {{group: shop, name: web}}\nspec:\n  \
+        "prefix: simplecontainer.io/v1\nkind: containers\nmeta: {{group: shop, name: app}}\nspec:\n  \
          image: busybox\n  tag: latest\n  replicas: {replicas}\n  endpoint: vip\n  spread: {{spread: uniform}}\n  \
          networks: [{{group: internal, name: cluster}}]\n  envs: ['SAY={say}']\n  entrypoint: [sh, -c]\n  \
          args: ['mkdir -p /www/cgi-bin && cd /www/cgi-bin && printf \"#!/bin/sh\\nsleep 0.5; echo; echo served $SAY\\n\" > slow \
-         && printf \"#!/bin/sh\\necho; echo served $SAY\\n\" > fast && chmod +x * && exec httpd -f -p 80 -h /www']\n  \
-         readiness: [{{command: [sh, -c, 'printf \"GET /cgi-bin/fast HTTP/1.0\\r\\n\\r\\n\" | nc -w 2 127.0.0.1 80 | grep served']}}]\n  stopSignal: SIGKILL\n"
+         && printf \"#!/bin/sh\\necho; echo served $SAY\\n\" > fast && chmod +x * && exec httpd -f -p 8000 -h /www']\n  \
+         readiness: [{{command: [sh, -c, 'printf \"GET /cgi-bin/fast HTTP/1.0\\r\\n\\r\\n\" | nc -w 2 127.0.0.1 8000 | grep served']}}]\n  stopSignal: SIGKILL\n"
     )
 }
 
-/// Containers that clients are in, one on each host. A drain leaves them there: the clients would lose their network with them.
-const CLIENTS: &str = "prefix: simplecontainer.io/v1\nkind: containers\nmeta: {group: shop, name: client}\nspec:\n  \
-     image: busybox\n  tag: latest\n  replicas: 3\n  spread: {spread: specific, agents: [1, 2, 3]}\n  reschedule: never\n  \
-     networks: [{group: internal, name: cluster}]\n  args: [sleep, '3600']\n  stopSignal: SIGKILL\n";
+/// nginx on each host. It resolves `app` once for port 80, and by Docker's resolver for port 81. It never tries a request
+/// twice. A drain leaves it there: the test's clients are in its network.
+const PROXIES: &str = "
+kind: resource
+meta: {group: shop, name: proxy}
+spec:
+  data:
+    site: |
+      proxy_next_upstream off;
+      server { listen 80; access_log off; location / { proxy_pass http://app:8000; } }
+      server { listen 81; access_log off; resolver 127.0.0.11; set $app app; location / { proxy_pass http://$app:8000; } }
+---
+kind: containers
+meta: {group: shop, name: proxy}
+spec:
+  image: smr-examples/nginx
+  tag: '1'
+  replicas: 3
+  spread: {spread: specific, agents: [1, 2, 3]}
+  reschedule: never
+  networks: [{group: internal, name: cluster}]
+  resources: [{group: shop, name: proxy, key: site, mountPoint: /etc/nginx/conf.d/default.conf}]
+  readiness: [{command: [wget, -qO-, 'http://127.0.0.1/cgi-bin/fast']}]
+";
+
+/// The pid of a container.
+fn process(rig: &Rig, host: u32, container: &str) -> String {
+    rig[host].docker().inspect(container).unwrap()["State"]["Pid"].to_string()
+}
+
+/// Moves this thread into the network of a process.
+fn enter_network(process: &str) {
+    let space = File::open(format!("/proc/{process}/ns/net")).unwrap();
+    move_into_link_name_space(space.as_fd(), Some(LinkNameSpaceType::Network)).unwrap();
+}
 
 /// The address of the service, as the rules of a host have it.
 fn address(rig: &Rig, host: u32) -> Ipv4Addr {
@@ -67,12 +105,11 @@ struct Load {
 
 impl Load {
     /// Asks again and again, each time by another connection, in the network of a process.
-    fn ask(&self, process: &str, who: &str, address: Ipv4Addr, page: &str) {
-        let space = File::open(format!("/proc/{process}/ns/net")).unwrap();
-        move_into_link_name_space(space.as_fd(), Some(LinkNameSpaceType::Network)).unwrap();
+    fn ask(&self, process: &str, who: &str, address: SocketAddr, page: &str) {
+        enter_network(process);
         while !self.ended.load(Ordering::Relaxed) {
             // Clients that take all processors would only show what happens when nodes cannot work.
-            pace(Duration::from_millis(20));
+            pace(Duration::from_millis(40));
             match request(address, page) {
                 Ok(text) if text.contains("served") => {
                     self.answered.fetch_add(1, Ordering::Relaxed);
@@ -100,8 +137,8 @@ impl Load {
     }
 }
 
-fn request(address: Ipv4Addr, page: &str) -> std::io::Result<String> {
-    let mut stream = TcpStream::connect_timeout(&(address, 80).into(), PATIENCE)?;
+fn request(address: SocketAddr, page: &str) -> std::io::Result<String> {
+    let mut stream = TcpStream::connect_timeout(&address, PATIENCE)?;
     stream.set_read_timeout(Some(PATIENCE))?;
     write!(stream, "GET /cgi-bin/{page} HTTP/1.0\r\n\r\n")?;
     let mut text = String::new();
@@ -110,48 +147,47 @@ fn request(address: Ipv4Addr, page: &str) -> std::io::Result<String> {
 }
 
 fn scale(cluster: &Cluster<'_>, say: &str, replicas: u32) {
-    cluster[1].apply(&web(say, replicas)).unwrap();
+    cluster[1].apply(&app(say, replicas)).unwrap();
     let count = |found: &[(String, u32)]| found.len() == replicas as usize;
-    cluster.wait_running("all web servers", "shop-web-", LIMIT, count).unwrap();
+    cluster.wait_running("all web servers", "shop-app-", LIMIT, count).unwrap();
 }
 
 #[test]
 fn no_request_is_lost_while_a_service_changes() {
     let Some(rig) = Rig::require(3) else { return };
+    rig.hosts().iter().for_each(|host| host.image("nginx").unwrap());
+    let releases: usize = std::env::var("SMR_RELEASES").map_or(3, |it| it.parse().unwrap());
     let mut cluster = Cluster::form(&rig, "").unwrap();
-    cluster[1].apply(CLIENTS).unwrap();
-    scale(&cluster, "zero", 3);
-    let there = |found: &[(String, u32)]| found.len() == 3;
-    cluster.wait_running("a client on each host", "shop-client-", LIMIT, there).unwrap();
+    scale(&cluster, "v0", 3);
+    cluster[1].apply(PROXIES).unwrap();
     let address = address(&rig, 1);
     let load = Load::default();
     thread::scope(|scope| {
         for host in 1..=3 {
             assert_eq!(self::address(&rig, host), address, "host {host} leads to the same address");
-            let name = format!("shop-client-{host}");
-            let container = rig[host].docker().inspect(&name).unwrap();
-            let process = container["State"]["Pid"].to_string();
+            let process = process(&rig, host, &format!("shop-proxy-{host}"));
             let load = &load;
-            for page in ["fast", "slow"] {
-                let (process, name) = (process.clone(), name.clone());
-                scope.spawn(move || load.ask(&process, &name, address, page));
+            for (port, page) in [(80, "fast"), (80, "slow"), (81, "fast")] {
+                let (process, name) = (process.clone(), format!("nginx {host}:{port}"));
+                let proxy = (Ipv4Addr::LOCALHOST, port).into();
+                scope.spawn(move || load.ask(&process, &name, proxy, page));
             }
         }
         let host = rig[1].namespace().to_string();
         let load = &load;
-        scope.spawn(move || load.ask(&host, "host 1", address, "fast"));
+        scope.spawn(move || load.ask(&host, "host 1", (address, 8000).into(), "fast"));
         // The threads end also when the test fails.
         let _end = End(load);
         load.wait_answered(20);
         load.assert_complete("at first");
-        for say in ["one", "two", "three"] {
-            cluster[1].apply(&web(say, 3)).unwrap();
-            cluster[1].ok(&["rollout", "status", WEB, "--wait"]).unwrap();
+        for say in (1..=releases).map(|release| format!("v{release}")) {
+            cluster[1].apply(&app(&say, 3)).unwrap();
+            cluster[1].ok(&["rollout", "status", APP, "--wait"]).unwrap();
             load.wait_answered(10);
             load.assert_complete(&format!("release {say}"));
         }
-        for replicas in [5, 2] {
-            scale(&cluster, "three", replicas);
+        for replicas in [5, 2].repeat(releases.div_ceil(4)) {
+            scale(&cluster, &format!("v{releases}"), replicas);
             load.wait_answered(10);
             load.assert_complete(&format!("{replicas} replicas"));
         }
@@ -161,15 +197,44 @@ fn no_request_is_lost_while_a_service_changes() {
             load.wait_answered(10);
             load.assert_complete(&format!("restart of node {number}"));
         }
-        let (_, host) = cluster.running("shop-web-").unwrap().pop().unwrap();
+        let (_, host) = cluster.running("shop-app-").unwrap().pop().unwrap();
         let by = if host == 1 { 2 } else { 1 };
         cluster[by].ok(&["node", "drain", &format!("n{host}")]).unwrap();
         let moved =
             |found: &[(String, u32)]| found.len() == 2 && found.iter().all(|it| it.1 != host);
-        cluster.wait_running("all web servers elsewhere", "shop-web-", LIMIT, moved).unwrap();
+        cluster.wait_running("all web servers elsewhere", "shop-app-", LIMIT, moved).unwrap();
         load.wait_answered(10);
         load.assert_complete("a drain");
     });
+    load.assert_complete("the last requests");
+    eprintln!("{} requests were answered", load.answered.load(Ordering::Relaxed));
+}
+
+#[test]
+fn a_lost_node_costs_only_the_requests_that_were_sent_to_it() {
+    let Some(rig) = Rig::require(3) else { return };
+    let mut cluster = Cluster::form(&rig, "").unwrap();
+    cluster.wait_voters(3).unwrap();
+    scale(&cluster, "v0", 3);
+    let lost = cluster.leader(1).unwrap();
+    let survivors: Vec<u32> = (1..=3).filter(|host| *host != lost).collect();
+    let service = (address(&rig, survivors[0]), 8000).into();
+    let (load, host) = (Load::default(), rig[survivors[0]].namespace().to_string());
+    thread::scope(|scope| {
+        scope.spawn(|| load.ask(&host, "host", service, "fast"));
+        let _end = End(&load);
+        load.wait_answered(20);
+        rig.cut(lost).unwrap();
+        cluster.node(lost).kill().unwrap();
+        rig[lost].power_off().unwrap();
+        cluster.wait_ready_of(&survivors, &survivors).unwrap();
+        cluster.wait_running("a replacement", "shop-app-", LIMIT, |it| it.len() == 3).unwrap();
+        load.wait_answered(50);
+    });
+    // One was in flight. One more may have waited for the node longer than the client is patient.
+    let failed = load.failed.into_inner().unwrap();
+    eprintln!("{} requests failed", failed.len());
+    assert!(failed.len() <= 2, "{failed:#?}");
 }
 
 /// Ends a load.

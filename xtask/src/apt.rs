@@ -33,6 +33,7 @@ pub(crate) const TESTS: &[Tool] = &[
     ("ip", "iproute2"),
     ("nsenter", "util-linux"),
     ("nft", "nftables"),
+    ("ufw", "ufw"),
     ("sysctl", "procps"),
     ("curl", "curl"),
     ("umount", "mount"),

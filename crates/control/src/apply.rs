@@ -33,7 +33,7 @@ impl Control {
         &self,
         body: &str,
         source: &str,
-        options: ApplyOptions,
+        options: ApplyOptions<'_>,
         dry_run: bool,
         actor: &Actor,
     ) -> Result<ApplyResponse, Error> {
@@ -46,7 +46,7 @@ impl Control {
         &self,
         definitions: Vec<Definition>,
         mut warnings: Vec<Warning>,
-        options: ApplyOptions,
+        options: ApplyOptions<'_>,
         dry_run: bool,
         actor: &Actor,
     ) -> Result<ApplyResponse, Error> {
@@ -72,9 +72,30 @@ impl Control {
         dry_run: bool,
         actor: &Actor,
     ) -> Result<ApplyResponse, Error> {
+        self.apply_owned(definitions, owner, Home::Kept, dry_run, actor).await
+    }
+
+    /// The same for definitions that were made of a Compose file, whose new services get a virtual address.
+    pub async fn apply_project(
+        &self,
+        definitions: Vec<Definition>,
+        owner: &Owner,
+        actor: &Actor,
+    ) -> Result<ApplyResponse, Error> {
+        self.apply_owned(definitions, Some(owner), Home::KeptForProject, false, actor).await
+    }
+
+    async fn apply_owned(
+        &self,
+        definitions: Vec<Definition>,
+        owner: Option<&Owner>,
+        home: Home<'_>,
+        dry_run: bool,
+        actor: &Actor,
+    ) -> Result<ApplyResponse, Error> {
         let warnings = Documents::check(&definitions)?;
         let (digests, silent) = self.digests(&definitions, owner, Ask::New).await?;
-        let done = self.propose(definitions, owner, dry_run, Home::Kept, actor, digests).await?;
+        let done = self.propose(definitions, owner, dry_run, home, actor, digests).await?;
         Ok(done.response(warnings, silent))
     }
 

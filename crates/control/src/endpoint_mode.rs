@@ -11,7 +11,7 @@ use smr_model::{
 };
 use smr_placement::GroupName;
 use smr_state::{KeyValue, Op, RangeQuery};
-use smr_wire::{ApplyAction, ApplyResult, Warning};
+use smr_wire::{ApplyAction, Warning};
 
 use crate::{
     Control, Error,
@@ -27,6 +27,7 @@ impl Control {
         &self,
         definition: &Definition,
         is_new: bool,
+        is_compose_service: bool,
         step: &mut Step,
     ) -> Result<(), Error> {
         let Spec::Containers(spec, _) = &definition.spec else { return Ok(()) };
@@ -38,8 +39,13 @@ impl Control {
                 present.is_some() || self.older_node(SERVICE_ADDRESSES)?.is_none()
             }
             Some(EndpointMode::Dns) => false,
-            // A new object has nothing of a former one that an older version removed.
-            None => present.is_some() && !is_new,
+            None if !is_new => present.is_some(),
+            // A record may be left of a previous object that an older version removed: it decides nothing.
+            None => {
+                is_compose_service
+                    && spec.suits_virtual_address()
+                    && self.older_node(SERVICE_ADDRESSES)?.is_none()
+            }
         };
         if has && present.is_none() {
             step.compares.push(unchanged(path.clone(), 0));
@@ -99,36 +105,41 @@ impl Control {
         Ok(found.map(|(record, _)| shown(record)).unwrap_or_default())
     }
 
-    /// Says which objects get no virtual addresses yet, although their definitions ask for them.
-    pub(crate) fn without_addresses(
+    /// Says why an object that was created or changed has no virtual address, where the user would expect one.
+    pub(crate) fn endpoint_warning(
         &self,
-        definitions: &[Definition],
-        results: &[ApplyResult],
-    ) -> Result<Vec<Warning>, Error> {
-        let asks = |definition: &&Definition| match &definition.spec {
-            Spec::Containers(spec, _) => spec.endpoint == Some(EndpointMode::Vip),
-            _ => false,
+        definition: &Definition,
+        action: ApplyAction,
+        is_compose_service: bool,
+    ) -> Result<Option<Warning>, Error> {
+        let Spec::Containers(spec, _) = &definition.spec else { return Ok(None) };
+        let is_written = spec.endpoint == Some(EndpointMode::Vip);
+        let is_default =
+            spec.endpoint.is_none() && is_compose_service && spec.suits_virtual_address();
+        let key = definition.key();
+        let path = keyspace::service_addresses(&key.group, &key.name);
+        if action == ApplyAction::Unchanged
+            || !(is_written || is_default)
+            || self.inner.store.get(&path)?.is_some()
+        {
+            return Ok(None);
+        }
+        let message = match self.older_node(SERVICE_ADDRESSES)? {
+            Some(node) if is_written => format!(
+                "`{key}` gets its virtual address once node `{node}` has a newer version; until then its name leads \
+                 to the addresses of its replicas"
+            ),
+            Some(node) if action == ApplyAction::Created => format!(
+                "`{key}` gets no virtual address while node `{node}` has an older version; with `deploy.endpoint_mode: vip` \
+                 it gets one after the upgrade"
+            ),
+            None if is_default && action == ApplyAction::Updated => format!(
+                "the address of `{key}` changes with its containers; `deploy.endpoint_mode: vip` gives it one that stays, \
+                 and `dnsrr` keeps it as it is"
+            ),
+            _ => return Ok(None),
         };
-        let mut asking = definitions.iter().filter(asks).peekable();
-        if asking.peek().is_none() {
-            return Ok(Vec::new());
-        }
-        let Some(node) = self.older_node(SERVICE_ADDRESSES)? else { return Ok(Vec::new()) };
-        let mut warnings = Vec::new();
-        for definition in asking {
-            let key = definition.key();
-            let is_changed =
-                |it: &ApplyResult| it.key == key && it.action != ApplyAction::Unchanged;
-            let path = keyspace::service_addresses(&key.group, &key.name);
-            if results.iter().any(is_changed) && self.inner.store.get(&path)?.is_none() {
-                let message = format!(
-                    "`{key}` gets its virtual address once node `{node}` has a newer version; until then its name leads \
-                     to the addresses of its replicas"
-                );
-                warnings.push(Warning { message });
-            }
-        }
-        Ok(warnings)
+        Ok(Some(Warning { message }))
     }
 }
 

@@ -9,19 +9,32 @@ use smr_model::{
     Definition, ObjectKey, Spec,
     spec::{ContainersSpec, VolumeType},
 };
-use smr_wire::Warning;
+use smr_wire::{ApplyQuery, Warning};
 
 use crate::Error;
 
 /// What an apply says beside its definitions.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct ApplyOptions {
+pub struct ApplyOptions<'a> {
     /// Objects that run where they were applied move to this node.
     pub here: bool,
     /// The definitions mount directories of this node's machine.
     pub mounts_here: bool,
     /// The definitions are all that a Compose project has, and of one group.
     pub is_project: bool,
+    /// See [`ApplyQuery::compose_services`].
+    pub compose_services: &'a str,
+}
+
+impl<'a> From<&'a ApplyQuery> for ApplyOptions<'a> {
+    fn from(query: &'a ApplyQuery) -> Self {
+        Self {
+            here: query.here,
+            mounts_here: query.mounts_here,
+            is_project: query.project,
+            compose_services: &query.compose_services,
+        }
+    }
 }
 
 /// The node that an object counts as applied at after a change.
@@ -40,7 +53,7 @@ impl Origin {
     pub(crate) fn of(
         definition: &Definition,
         stored: u64,
-        site: ApplyOptions,
+        site: ApplyOptions<'_>,
         here: u64,
         nodes: &BTreeMap<u64, String>,
     ) -> Self {
@@ -62,7 +75,7 @@ impl Origin {
     pub(crate) fn check(
         self,
         definition: &Definition,
-        site: ApplyOptions,
+        site: ApplyOptions<'_>,
         nodes: &BTreeMap<u64, String>,
     ) -> Result<(), Error> {
         let (Self::StaysOn(node), Spec::Containers(spec, _)) = (self, &definition.spec) else {

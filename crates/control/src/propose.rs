@@ -27,18 +27,31 @@ pub(crate) const ATTEMPTS: usize = 16;
 
 /// Where replicas without placement go from now on.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Home {
+pub(crate) enum Home<'a> {
     /// As the options of an apply say that was sent to this node.
-    Applied(ApplyOptions),
+    Applied(ApplyOptions<'a>),
     /// To where they went before; to this node when they are new.
     Kept,
+    /// The same, and the definitions were made of a Compose file.
+    KeptForProject,
+}
+
+impl Home<'_> {
+    fn is_compose_service(self, key: &ObjectKey) -> bool {
+        let is_it = |name: &str| name.split_once('/') == Some((&key.group, &key.name));
+        match self {
+            Self::Applied(it) => it.is_project || it.compose_services.split(',').any(is_it),
+            Self::Kept => false,
+            Self::KeptForProject => true,
+        }
+    }
 }
 
 /// What a request asks for beside definitions.
 struct Request<'a> {
     /// How many definitions it has; what is planned beyond them is concerned by them.
     asked: usize,
-    home: Home,
+    home: Home<'a>,
     actor: &'a Actor,
     names: BTreeMap<(Kind, String), ObjectKey>,
     /// What images are at their registries, as far as anybody asked.
@@ -101,7 +114,7 @@ impl Control {
         definitions: Vec<Definition>,
         owner: Option<&Owner>,
         dry_run: bool,
-        home: Home,
+        home: Home<'_>,
         actor: &Actor,
         digests: BTreeMap<ObjectKey, Digests>,
     ) -> Result<Proposed, Error> {
@@ -190,7 +203,14 @@ impl Control {
                     owner.into_iter().chain(staying.remove(&it.key))
                 });
                 let mut warnings: Vec<Warning> = warnings.collect();
-                warnings.extend(self.without_addresses(&definitions, &results)?);
+                for (definition, result) in definitions.iter().zip(&results) {
+                    let is_service = home.is_compose_service(&result.key);
+                    warnings.extend(self.endpoint_warning(
+                        definition,
+                        result.action,
+                        is_service,
+                    )?);
+                }
                 return Ok(Proposed { revision, results, followers, warnings });
             }
         }
@@ -528,7 +548,8 @@ impl Control {
         if step.bytes > BYTES {
             return Err(Error::TooLarge { key: key.to_string(), bytes: step.bytes, limit: BYTES });
         }
-        self.decide_endpoint(&object.definition, before.is_none(), &mut step)?;
+        let is_service = request.home.is_compose_service(&key);
+        self.decide_endpoint(&object.definition, before.is_none(), is_service, &mut step)?;
         let compare = self.reservation(&key, &path, &mut step.ops)?;
         step.compares.extend(compare);
         Ok(step)

@@ -207,7 +207,8 @@ async fn send(
     let Given { body, packs, set, is_local } = given;
     let mounts_here = body.is_project && *is_local;
     let (source, project) = (Some(body.source.clone()), body.project.is_some());
-    let query = ApplyQuery { source, mounts_here, project, ..query };
+    let compose_services = if project { String::new() } else { body.compose_services() };
+    let query = ApplyQuery { source, mounts_here, project, compose_services, ..query };
     let response = if packs.is_empty() {
         client.apply(&query, body.text.clone()).await
     } else {

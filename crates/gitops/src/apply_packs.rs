@@ -37,6 +37,7 @@ impl Gitops {
             definition: definition.into(),
             file: source.to_owned(),
             is_secret: false,
+            is_from_compose: false,
         };
         let mut wanted: Vec<Wanted> = definitions.into_iter().map(of_source).collect();
         for pack in asked.packs {
@@ -61,13 +62,14 @@ impl Gitops {
         if wanted.is_empty() {
             return Err(ApiError::new(Code::BadRequest, "there are no definitions in the pack"));
         }
+        let keys = wanted.iter().filter(|it| it.is_from_compose).map(|it| it.definition.key());
+        let services = keys.filter(|key| key.kind == smr_model::Kind::Containers);
+        let services = services.map(|key| format!("{}/{}", key.group, key.name));
+        let services =
+            services.chain([query.compose_services.clone()]).collect::<Vec<_>>().join(",");
         let definitions = wanted.into_iter().map(|it| Arc::unwrap_or_clone(it.definition));
         let definitions = definitions.collect();
-        let options = ApplyOptions {
-            here: query.here,
-            mounts_here: query.mounts_here,
-            is_project: query.project,
-        };
+        let options = ApplyOptions { compose_services: &services, ..query.into() };
         Ok(control.apply_read(definitions, warnings, options, query.dry_run, actor).await?)
     }
 }

@@ -53,7 +53,7 @@ pub(crate) fn compare(
     planned: &BTreeMap<ObjectKey, ApplyResult>,
 ) -> Vec<GitopsObject> {
     let mut objects = Vec::new();
-    for Wanted { definition, file, is_secret } in wanted {
+    for Wanted { definition, file, is_secret, .. } in wanted {
         let key = definition.key();
         let mut object = GitopsObject {
             file: file.clone(),
@@ -127,7 +127,12 @@ mod tests {
         );
         let parsed = smr_model::parse(&text, &"a.yaml".into());
         let definition = parsed.documents[0].definition.clone();
-        Wanted { definition: definition.into(), file: "a.yaml".to_owned(), is_secret: false }
+        Wanted {
+            definition: definition.into(),
+            file: "a.yaml".to_owned(),
+            is_secret: false,
+            is_from_compose: false,
+        }
     }
 
     fn key(name: &str) -> ObjectKey {

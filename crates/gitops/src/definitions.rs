@@ -37,6 +37,7 @@ pub(crate) struct Wanted {
     pub(crate) file: String,
     /// Whether something in it may have been encrypted, so that its values are not shown.
     pub(crate) is_secret: bool,
+    pub(crate) is_from_compose: bool,
 }
 
 /// What a directory says.
@@ -186,6 +187,7 @@ pub(crate) fn read_all(tree: &Tree, scratch: &Path, inputs: &Inputs) -> Result<R
         notes: found.notes.into_iter().map(told).collect(),
     };
     let (mut mistakes, mut size) = (Vec::new(), 0);
+    let is_from_compose = !found.objects.is_empty();
     let mut turn = inputs.files.turn();
     for piece in &found.pieces {
         if inputs.ending.is_cancelled() {
@@ -201,7 +203,12 @@ pub(crate) fn read_all(tree: &Tree, scratch: &Path, inputs: &Inputs) -> Result<R
                 }
                 read.warnings
                     .extend(warnings.into_iter().map(|it| Warning { message: told(it.message) }));
-                let with_file = |definition| Wanted { definition, file: file.clone(), is_secret };
+                let with_file = |definition| Wanted {
+                    definition,
+                    file: file.clone(),
+                    is_secret,
+                    is_from_compose,
+                };
                 read.wanted.extend(definitions.into_iter().map(with_file));
             }
             Err(ControlError::Invalid { details }) => {

@@ -132,6 +132,7 @@ impl Manifests {
             definition: definition.into(),
             file: file.clone(),
             is_secret: false,
+            is_from_compose: false,
         };
         let wanted: Vec<Wanted> = definitions.into_iter().map(with_file).collect();
         self.defined.extend(wanted.iter().map(|it| it.definition.key()));

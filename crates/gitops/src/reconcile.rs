@@ -335,7 +335,11 @@ impl Round<'_> {
         let same = self.gitops.settled.same(&key);
         let differ = wanted.iter().filter(|it| !same.has(it));
         let definitions = differ.map(|it| (*it.definition).clone()).collect();
-        let applied = control.apply_definitions(definitions, Some(&me), false, &actor(&me)).await?;
+        let applied = if wanted.iter().any(|it| it.is_from_compose) {
+            control.apply_project(definitions, &me, &actor(&me)).await?
+        } else {
+            control.apply_definitions(definitions, Some(&me), false, &actor(&me)).await?
+        };
         let is_extra = |it: &&smr_wire::GitopsObject| it.state == GitopsObjectState::Extra;
         let extra: Vec<ObjectKey> =
             self.status.objects.iter().filter(is_extra).map(|it| it.key.clone()).collect();

@@ -184,7 +184,12 @@ mod tests {
                 "kind: configuration\nmeta: {{group: g, name: n}}\nspec: {{data: {{a: {value}}}}}\n"
             );
             let definition = smr_model::parse(&text, &"a".into()).documents.remove(0).definition;
-            Wanted { definition: Arc::new(definition), file: "a".to_owned(), is_secret: false }
+            Wanted {
+                definition: Arc::new(definition),
+                file: "a".to_owned(),
+                is_secret: false,
+                is_from_compose: false,
+            }
         };
         let key = wanted("b").definition.key();
         let inventory = |revision, name: &str| {

@@ -101,6 +101,10 @@ pub struct ApplyQuery {
     /// The definitions are all that a Compose project has: what it had before is named in the answer.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub project: bool,
+    /// Without `project`: the `containers` objects that are services of Compose files, as `GROUP/NAME` separated by commas.
+    /// New ones get a virtual address.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub compose_services: String,
 }
 
 /// What was done to one object.

@@ -1,6 +1,7 @@
 //! Several texts as one request, so that all of them are applied or none, with positions that
 //! lead back to the text they are in.
 
+use smr_model::{Kind, SourceName};
 use smr_pack::Piece;
 use smr_wire::{ApiError, Code, ErrorDetail, Warning};
 
@@ -64,6 +65,19 @@ impl Body {
             line += text.lines().count() as u32;
         }
         body
+    }
+
+    /// The `containers` objects that were made of Compose files, as `GROUP/NAME` separated by commas.
+    pub(crate) fn compose_services(&self) -> String {
+        let lines: Vec<&str> = self.text.lines().collect();
+        let converted = self.starts.iter().filter(|start| !start.piece.columns.is_empty());
+        let documents = converted.flat_map(|start| {
+            let own = lines.iter().skip(start.line as usize - 1).take(start.piece.lines.len());
+            let text = own.copied().collect::<Vec<_>>().join("\n");
+            smr_model::parse(&text, &SourceName::new(COMBINED)).documents
+        });
+        let keys = documents.map(|it| it.definition.key()).filter(|it| it.kind == Kind::Containers);
+        keys.map(|key| format!("{}/{}", key.group, key.name)).collect::<Vec<_>>().join(",")
     }
 
     /// Whether there is nothing but comments and document marks.
@@ -132,6 +146,20 @@ impl Body {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn services_of_compose_files_are_told_apart_from_written_definitions() {
+        let text = |text: &str| Piece {
+            file: "compose.yaml".to_owned(),
+            text: text.to_owned(),
+            ..Piece::default()
+        };
+        let project = text("name: shop\nservices: {app: {image: a}, web: {image: b}}\n");
+        let found = smr_pack::read_project_text(project, &[], &smr_pack::Compose::default());
+        let written = text("kind: containers\nmeta: {group: shop, name: db}\nspec: {image: c}\n");
+        let body = Body::new([vec![written], found.unwrap().pieces].concat());
+        assert_eq!(body.compose_services(), "shop/app,shop/web");
+    }
 
     fn body() -> Body {
         let piece = |file: &str, text: &str| Piece::new(file.into(), text.into());

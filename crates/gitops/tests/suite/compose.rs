@@ -40,6 +40,9 @@ async fn a_project_is_applied_with_its_files() {
         panic!("no web")
     };
     assert_eq!(web.tag, "2");
+    assert_eq!(web.endpoint, None, "the default is kept beside the definition");
+    let with_address: Vec<_> = it.control.service_addresses().unwrap().into_keys().collect();
+    assert_eq!(with_address, [("shop".to_owned(), "web".to_owned())]);
     let text = async |name: &str, key: &str| match spec(Kind::Resource, name).await {
         Some(Spec::Resource(data)) => data.data.get(key).cloned().unwrap_or_default(),
         _ => String::new(),

@@ -6,7 +6,7 @@ use std::{
 };
 
 use futures_util::future::join_all;
-use smr_control::{Actor, Control, keyspace};
+use smr_control::{Actor, ApplyOptions, Control, keyspace};
 use smr_mesh::NetworkConfig;
 use smr_model::{NodeStatus, ServiceAddresses};
 use smr_pki::Role;
@@ -91,4 +91,31 @@ async fn objects_that_are_applied_at_once_have_different_addresses() {
     let have = || names.iter().filter(|name| on_bridge(&it.control, name).is_some()).count();
     it.until("all have one", || have() == COUNT).await;
     assert_eq!(given().len(), COUNT);
+}
+
+#[tokio::test]
+async fn new_services_of_compose_files_get_an_address_and_existing_ones_a_hint() {
+    let it = cluster(1).await;
+    let kim = Actor { name: "kim".to_owned(), role: Role::Admin };
+    it.apply(&containers("old", "1", 1, "")).await;
+    let data = "  volumes: [{type: volume, name: data, mountPoint: /data}]\n";
+    let options = ApplyOptions {
+        compose_services: "g/app,g/db,g/galera,g/host,g/dns,g/old",
+        ..ApplyOptions::default()
+    };
+    for (name, replicas, more, has_address) in [
+        ("app", 2, "", true),
+        ("db", 1, data, true),
+        ("galera", 3, data, false),
+        ("host", 1, "  network_mode: host\n", false),
+        ("dns", 1, "  endpoint: dns\n", false),
+        ("written", 1, "", false),
+        ("old", 1, "", false),
+    ] {
+        let text = containers(name, "2", replicas, more);
+        let answer = it.control.apply_at(&text, "t.yaml", options, false, &kim).await.unwrap();
+        assert_eq!(addresses(&it.control, name).is_some(), has_address, "{name}");
+        let has_hint = answer.warnings.iter().any(|it| it.message.contains("endpoint_mode: vip"));
+        assert_eq!(has_hint, name == "old", "{name}");
+    }
 }

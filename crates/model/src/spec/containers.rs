@@ -190,6 +190,14 @@ impl ContainersSpec {
             && !matches!(self.network_mode.as_str(), "host" | "none")
     }
 
+    /// Whether a new service of a Compose file gets a virtual address. Several replicas that write to volumes are usually
+    /// members of a database cluster, whose clients need the address of each.
+    pub fn suits_virtual_address(&self) -> bool {
+        let is_written = |volume: &Volume| volume.kind == VolumeType::Volume && !volume.read_only;
+        let has_several = self.is_global() || self.replica_count() > 1;
+        self.has_addresses() && !(has_several && self.volumes.iter().any(is_written))
+    }
+
     /// Whether each node that fits has one replica, instead of a number of them anywhere.
     pub fn is_global(&self) -> bool {
         let strategy = self.placement.as_ref().and_then(|it| it.strategy);

@@ -67,11 +67,7 @@ pub(super) async fn apply(
     Text(body): Text,
 ) -> Result<Response, Failure> {
     let source = query.source.as_deref().unwrap_or(UNNAMED);
-    let options = ApplyOptions {
-        here: query.here,
-        mounts_here: query.mounts_here,
-        is_project: query.project,
-    };
+    let options = ApplyOptions::from(&query);
     let actor = caller.actor();
     let applied = api.control.apply_at(&body, source, options, query.dry_run, &actor).await?;
     Ok(settled(&api, &query, &applied).await)
