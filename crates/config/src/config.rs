@@ -323,11 +323,8 @@ impl Config {
                 Problem::new(&name, "is longer than 1 MiB; this is not a configuration").into()
             );
         }
-        let text = String::from_utf8(bytes).map_err(|err| {
-            let at = err.utf8_error().valid_up_to();
-            let line = err.as_bytes()[..at].split(|b| *b == b'\n').count();
-            Problem::new(&name, format!("is not UTF-8 text (line {line})"))
-        })?;
+        let text =
+            smr_model::decode_text(bytes).map_err(|why| Problem::new(&name, why.to_string()))?;
         Self::parse(&text, &name, host)
     }
 

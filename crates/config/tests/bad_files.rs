@@ -396,7 +396,7 @@ fn files_that_cannot_be_read_are_named_with_the_reason() {
     std::fs::write(&missing, b"[api]\n\xff\xfe").unwrap();
     assert_eq!(
         load(&missing).to_string(),
-        format!("{}: is not UTF-8 text (line 2)", missing.display())
+        format!("{}: line 2, column 1 is not UTF-8; save the file as UTF-8", missing.display())
     );
     std::fs::write(&missing, vec![b'#'; (1 << 20) + 1]).unwrap();
     assert_eq!(

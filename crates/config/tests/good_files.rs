@@ -281,3 +281,14 @@ proptest! {
         let _ = Config::defaults(&host()).override_with(&[item]);
     }
 }
+
+#[test]
+fn a_file_in_utf_16_is_read() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("smr.toml");
+    let text = "\u{feff}[node]\r\nname = \"from-notepad\"\r\n";
+    for order in [u16::to_le_bytes, u16::to_be_bytes] {
+        std::fs::write(&path, text.encode_utf16().flat_map(order).collect::<Vec<u8>>()).unwrap();
+        assert!(Config::load(&path, &host()).unwrap().render().contains("from-notepad"));
+    }
+}
