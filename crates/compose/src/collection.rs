@@ -9,7 +9,7 @@ use smr_model::tree::{Content, Node};
 
 use crate::{
     place::At,
-    reader::{Marks, Read, Reader, what},
+    reader::{Marks, Read, Reader, is_service, what},
 };
 
 /// An item of a list. Items with the same key are one: the later one replaces the earlier one in its place.
@@ -193,6 +193,11 @@ impl<T: Read> Read for Table<T> {
         for entry in reader.entries(node)? {
             let is_name = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '_' | '-');
             if entry.key.starts_with("x-") {
+                if is_service(&entry.value) {
+                    let message = format!("`{}` is an extension and does not run", entry.key);
+                    let hint = "rename it if it is a service, or move it to the top level";
+                    reader.warning(&Node::text(entry.position, ""), &message, hint);
+                }
                 continue;
             }
             if reader.report.is_done() {
@@ -307,6 +312,12 @@ impl Read for Pairs {
                     }
                     let value = match &entry.value.content {
                         _ if entry.value.is_null() => None,
+                        // YAML reads these as booleans, which Compose writes in lower case.
+                        Content::Scalar { text, plain: true }
+                            if matches!(text.as_str(), "True" | "TRUE" | "False" | "FALSE") =>
+                        {
+                            Some(text.to_lowercase())
+                        }
                         Content::Scalar { .. } => {
                             reader.within(&entry.key, |it| it.text(&entry.value)).map(str::to_owned)
                         }

@@ -1,8 +1,10 @@
 //! From a project to definitions: a project is a group, a service a `containers` object.
 
+mod addresses;
 mod checks;
 mod content;
 mod mounts;
+mod network_mode;
 mod networks;
 mod objects;
 mod placement;
@@ -138,16 +140,22 @@ impl Converter<'_> {
             if self.report.is_done() {
                 break;
             }
-            let object = object_name(name);
+            let object = service_object_name(&self.group, name);
             if let Some(other) = names.insert(object.clone(), name) {
                 let message = format!("`{other}` and `{name}` are both `{object}` in the cluster");
                 let path = format!("services.{name}");
                 self.report.error(&service.place, &path, &message, "rename one of them");
             }
+            if object != object_name(name) {
+                let message =
+                    format!("is too long for a host name, so its object is called `{object}`");
+                self.report.note(&service.place, &format!("services.{name}"), &message, "");
+            }
             let spec = self.service(name, service);
             let place = service.place.clone();
             containers.push(Object { kind: "containers", name: object, place, spec });
         }
+        self.check_fixed_addresses();
         objects.extend(std::mem::take(&mut self.contents.objects));
         objects.extend(containers);
         if self.report.is_done() {
@@ -175,6 +183,7 @@ impl Converter<'_> {
         checks::replicas(service, &mut spec);
         self.restart(name, service, &mut spec);
         process::process(service, &mut spec);
+        self.network_mode(name, service, &mut spec);
         self.attachments(name, service, &mut spec);
         self.ports(name, service, &mut spec);
         self.mounts(name, service, &mut spec);
@@ -204,6 +213,34 @@ impl Converter<'_> {
 pub(crate) fn object_name(name: &str) -> String {
     let name = name.to_lowercase().replace(['_', '.'], "-");
     name.trim_matches('-').to_owned()
+}
+
+/// Longest name of an object, and longest host name.
+const LONGEST_NAME: usize = 63;
+
+/// The name of a service's object. It is shortened only if `GROUP-NAME-1` is too long for a host name.
+pub(crate) fn service_object_name(group: &str, service: &str) -> String {
+    let name = object_name(service);
+    let room = |suffix: &str| LONGEST_NAME.saturating_sub(group.len() + 1 + suffix.len());
+    if name.len() <= room("-1") { name } else { shortened(name, room("-999")) }
+}
+
+/// The name of a network, volume or resource, shortened if it is too long for an object.
+fn fitted(name: String) -> String {
+    shortened(name, LONGEST_NAME)
+}
+
+/// A name cut to `room` characters, with a hash (FNV-1a) that keeps it apart from others. Stored objects and volumes are
+/// found by it, so the result must never change.
+fn shortened(name: String, room: usize) -> String {
+    if name.len() <= room {
+        return name;
+    }
+    let hash = name
+        .bytes()
+        .fold(0x811c_9dc5_u32, |hash, byte| (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193));
+    let start: String = name.chars().take(room.saturating_sub(7).max(1)).collect();
+    format!("{}-{:06x}", start.trim_end_matches('-'), hash & 0xff_ffff)
 }
 
 /// A name of Compose as that of another object, in which `.` and `_` may be.

@@ -19,6 +19,13 @@ pub(crate) struct Mistake {
 /// Variables in the order of the file.
 pub(crate) type Assignments = Vec<(String, String)>;
 
+/// A value that uses a variable which is not set.
+pub(crate) struct Unset {
+    pub(crate) line: usize,
+    /// The variable, if it is in braces. What follows a bare `$` may be the rest of a password.
+    pub(crate) name: Option<String>,
+}
+
 /// Reads a file. A key without `=` takes its value from `outside`, and so do variables in values that are not defined
 /// further up. With `raw` a value is everything behind the `=`.
 pub(crate) fn parse(
@@ -26,9 +33,9 @@ pub(crate) fn parse(
     raw: bool,
     outside: &dyn Fn(&str) -> Option<String>,
     meter: &mut Meter,
-) -> Result<Assignments, Mistake> {
+) -> Result<(Assignments, Vec<Unset>), Mistake> {
     let (done, last) = (Vec::new(), BTreeMap::new());
-    let mut parser = Parser { rest: text, line: 1, done, last, outside, meter };
+    let mut parser = Parser { rest: text, line: 1, done, last, unset: Vec::new(), outside, meter };
     // A file without a variable takes its time, too, and many services may name it.
     if let Err(excess) = parser.meter.make(text.len()) {
         return Err(parser.mistake(excess.message, excess.hint));
@@ -36,7 +43,7 @@ pub(crate) fn parse(
     while parser.skip_to_key() {
         parser.assignment(raw)?;
     }
-    Ok(parser.done)
+    Ok((parser.done, parser.unset))
 }
 
 struct Parser<'a> {
@@ -45,6 +52,7 @@ struct Parser<'a> {
     done: Assignments,
     /// Where in `done` each variable has its last value.
     last: BTreeMap<String, usize>,
+    unset: Vec<Unset>,
     outside: &'a dyn Fn(&str) -> Option<String>,
     meter: &'a mut Meter,
 }
@@ -155,7 +163,12 @@ impl Parser<'_> {
         let get = |name: &str| {
             outside(name).or_else(|| last.get(name).map(|index| done[*index].1.clone()))
         };
-        let filled = expand(text, &mut Lookup::new(&get, self.meter));
+        let mut lookup = Lookup::new(&get, self.meter);
+        let filled = expand(text, &mut lookup);
+        if let Some(name) = lookup.missing.into_iter().next() {
+            let name = text.contains(&format!("${{{name}}}")).then_some(name);
+            self.unset.push(Unset { line: self.line, name });
+        }
         filled.map_err(|fault| match fault {
             Fault::Excess(excess) => self.mistake(excess.message, excess.hint),
             fault => {
@@ -201,7 +214,7 @@ mod tests {
     fn read(text: &str) -> String {
         let outside = |name: &str| (name == "HOME").then(|| "/root".to_owned());
         match parse(text, false, &outside, &mut Meter::default()) {
-            Ok(pairs) => pairs
+            Ok((pairs, _)) => pairs
                 .iter()
                 .map(|(key, value)| format!("{key}={value}|"))
                 .collect::<Vec<_>>()
@@ -226,6 +239,6 @@ mod tests {
             assert_eq!(read(text), expected, "{text}");
         }
         let raw = parse("A=\"x\" # $B\n", true, &|_| None, &mut Meter::default()).unwrap();
-        assert_eq!(raw, [("A".to_owned(), "\"x\" # $B".to_owned())]);
+        assert_eq!(raw.0, [("A".to_owned(), "\"x\" # $B".to_owned())]);
     }
 }

@@ -12,6 +12,7 @@
 mod budget;
 mod check;
 mod collection;
+mod command;
 mod convert;
 pub mod deploy;
 mod document;
@@ -22,6 +23,7 @@ mod load;
 mod model;
 mod mount;
 mod normal;
+mod outline;
 mod place;
 mod port;
 mod reader;
@@ -32,17 +34,19 @@ mod variables;
 
 pub use budget::{Budget, DEPTH, SERVICES};
 pub use collection::{Labels, List, Other, Pairs, Table};
+pub use command::Command;
 pub use convert::{Definition, Target, convert};
 pub use document::Line;
 pub use files::{Entry, Files, Memory, Private, resolve};
-pub use load::{FILES, Options, load, project_files};
+pub use load::{FILES, Options, load, load_env, project_files};
 pub use model::{External, FileObject, Ipam, Network, Pool, Pools, Project, Volume};
 pub use mount::{Bind, ImageOptions, Mount, MountSource, TmpfsOptions, VolumeOptions};
+pub use outline::Outline;
 pub use place::{At, Place, Source};
 pub use port::Port;
 pub use report::Report;
 pub use scalar::{Count, FilePath, Flag, Int, Mode, Number, Period, Size};
 pub use service::{
-    Attachment, Build, Command, Dependency, Device, EnvFile, Extends, Grant, Grants, Healthcheck,
-    Hosts, LabelFile, Logging, Service, Test, Ulimit,
+    Attachment, Build, Dependency, Device, EnvFile, Extends, Grant, Grants, Healthcheck, Hosts,
+    LabelFile, Logging, Service, Test, Ulimit,
 };

@@ -13,11 +13,11 @@ use smr_model::{
 };
 
 use crate::{
-    budget::{Budget, DEPTH, Excess, Meter, SERVICES},
+    budget::{Budget, DEPTH, Excess, LOOK, Meter, SERVICES},
     collection::LONGEST,
     dotenv,
     extend::Extending,
-    files::{Files, resolve},
+    files::{Entry, Files, resolve},
     model::{Include, Model, Project},
     normal,
     place::{At, Place, Source},
@@ -46,17 +46,17 @@ pub struct Options {
 
 /// Names under which a Compose file is looked for in a directory, the preferred one first.
 pub const FILES: [&str; 4] =
-    ["compose.yaml", "compose.yml", "docker-compose.yaml", "docker-compose.yml"];
+    ["compose.yaml", "compose.yml", "docker-compose.yml", "docker-compose.yaml"];
 
 /// The files of the project in a directory, by the names in it: the Compose file, and what overrides it.
 pub fn project_files(names: &[String]) -> Vec<String> {
     let has = |name: &&str| names.iter().any(|it| it == name);
     let Some(file) = FILES.iter().find(|name| has(name)) else { return Vec::new() };
     let overrides = [
-        "compose.override.yaml",
         "compose.override.yml",
-        "docker-compose.override.yaml",
+        "compose.override.yaml",
         "docker-compose.override.yml",
+        "docker-compose.override.yaml",
     ];
     let of_file = overrides.iter().find(|name| has(name));
     std::iter::once(*file).chain(of_file.copied()).map(str::to_owned).collect()
@@ -65,15 +65,8 @@ pub fn project_files(names: &[String]) -> Vec<String> {
 /// Reads a project. The first file says where relative paths begin and where `.env` is. What is wrong is in the report;
 /// with a mistake the project is only as good as what could be read.
 pub fn load(paths: &[PathBuf], options: &Options, files: &dyn Files) -> (Project, Report) {
-    let mut variables = Variables::default();
-    for layer in &options.variables {
-        variables = variables.with(layer.clone());
-    }
+    let (mut loader, mut variables) = Loader::new(options, files);
     let directory = directory(paths.first().map_or(Path::new(""), PathBuf::as_path));
-    let home = variables.get("HOME").map(str::to_owned);
-    let report = Report::new(options.budget);
-    let texts = BTreeMap::new();
-    let mut loader = Loader { files, report, home, missing: BTreeSet::new(), texts };
     let env = loader.env_files(&[directory.join(".env")], &variables, None);
     variables = variables.with(env);
 
@@ -102,6 +95,27 @@ pub fn load(paths: &[PathBuf], options: &Options, files: &dyn Files) -> (Project
     (project, loader.report)
 }
 
+/// The variables of a `.env` file; none if there is no such file.
+///
+/// # Errors
+/// It cannot be read, or a line is wrong.
+pub fn load_env(
+    path: &Path,
+    options: &Options,
+    files: &dyn Files,
+) -> Result<BTreeMap<String, String>, Vec<Issue>> {
+    let (mut loader, variables) = Loader::new(options, files);
+    let env = loader.env_files(&[path.to_owned()], &variables, None);
+    if loader.report.has_errors() { Err(loader.report.issues) } else { Ok(env) }
+}
+
+/// A text as Compose makes a project name of it. The names of volumes begin with that, so it has to be the same.
+fn normalized_name(text: &str) -> String {
+    let mut name = text.to_lowercase();
+    name.retain(|c| c.is_ascii_alphanumeric() || matches!(c, '-' | '_'));
+    name.trim_start_matches(['-', '_']).to_owned()
+}
+
 fn too_many_services() -> Excess {
     let message = format!("the project has more than {SERVICES} services");
     Excess::new(message, "split it into several projects")
@@ -126,7 +140,18 @@ pub(crate) struct Loader<'a> {
 /// The text of a file, nothing if there is none, or why it cannot be read.
 type Text = Result<Option<Arc<str>>, String>;
 
-impl Loader<'_> {
+impl<'a> Loader<'a> {
+    /// A loader, and the variables that the options give.
+    fn new(options: &Options, files: &'a dyn Files) -> (Self, Variables) {
+        let mut variables = Variables::default();
+        for layer in &options.variables {
+            variables = variables.with(layer.clone());
+        }
+        let home = variables.get("HOME").map(str::to_owned);
+        let report = Report::new(options.budget);
+        (Self { files, report, home, missing: BTreeSet::new(), texts: BTreeMap::new() }, variables)
+    }
+
     /// The text of a file, or why there is none.
     pub(crate) fn text(&mut self, path: &Path) -> Text {
         if let Some(text) = self.texts.get(path) {
@@ -189,13 +214,8 @@ impl Loader<'_> {
         variables: &Variables,
     ) -> String {
         let given = options.project_name.as_deref().or(variables.get("COMPOSE_PROJECT_NAME"));
-        let is_name = |name: &str| {
-            name.len() <= LONGEST
-                && name.starts_with(|c: char| c.is_ascii_lowercase() || c.is_ascii_digit())
-                && name
-                    .chars()
-                    .all(|c| c.is_ascii_lowercase() || c.is_ascii_digit() || matches!(c, '-' | '_'))
-        };
+        let is_name =
+            |name: &str| (1..=LONGEST).contains(&name.len()) && normalized_name(name) == name;
         let hint =
             "allowed: lower-case letters, digits, `-` and `_`, beginning with a letter or digit";
         let message = |name: &str| format!("`{name}` is not the name of a project");
@@ -224,22 +244,19 @@ impl Loader<'_> {
             if let Content::Scalar { text, .. } = &node.content
                 && !text.is_empty()
             {
-                if !is_name(text) {
-                    let at = node.position;
-                    let (line, column) = (at.line, at.column);
-                    let place = Place { source: Arc::clone(source), line, column };
+                let Position { line, column } = node.position;
+                let place = Place { source: Arc::clone(source), line, column };
+                let name = normalized_name(text);
+                if !is_name(&name) {
                     self.report.error(&place, "name", &message(text), hint);
+                } else if name != *text {
+                    let message = format!("the project is called `{name}`, as in Compose");
+                    self.report.note(&place, "name", &message, "");
                 }
-                return text.clone();
+                return name;
             }
         }
-        let name: String = options
-            .directory_name
-            .to_lowercase()
-            .chars()
-            .filter(|c| c.is_ascii_lowercase() || c.is_ascii_digit() || matches!(c, '-' | '_'))
-            .collect();
-        let name = name.trim_start_matches(['-', '_']);
+        let name = normalized_name(&options.directory_name);
         if name.is_empty() {
             let source = trees.first().map_or("", |(source, _)| &source.name);
             let hint = "write `name: shop` at the top of the file, or use `--project-name`";
@@ -248,7 +265,7 @@ impl Loader<'_> {
             let issue = tree::issue(Severity::Error, &source, at, "", message, hint);
             self.report.extend(vec![issue]);
         }
-        name.to_owned()
+        name
     }
 
     /// What the documents of a file say together.
@@ -431,11 +448,28 @@ impl Loader<'_> {
         let name = self.files.name(path);
         let text = match self.text(path) {
             Ok(Some(text)) => text,
-            found => {
+            Ok(None) => {
                 if let Some(place) = needed {
-                    let why = found.err().unwrap_or_else(|| "does not exist".to_owned());
                     let hint = "make it, or write `required: false` beside its path";
-                    self.report.error(place, "env_file", &format!("`{name}` {why}"), hint);
+                    self.report.error(place, "env_file", &format!("`{name}` does not exist"), hint);
+                }
+                return Vec::new();
+            }
+            Err(why) => {
+                if let Some(place) = needed {
+                    self.report.error(place, "env_file", &format!("`{name}`: {why}"), "");
+                } else if !matches!(self.files.entry(path), Entry::Directory(_)) {
+                    // Taken as empty, it would start a database without its password. A directory called `.env` is a
+                    // virtual environment of Python.
+                    let (source, at) = (SourceName::new(name), Position::default());
+                    self.report.extend(vec![tree::issue(
+                        Severity::Error,
+                        &source,
+                        at,
+                        "",
+                        &why,
+                        "",
+                    )]);
                 }
                 return Vec::new();
             }
@@ -444,7 +478,21 @@ impl Loader<'_> {
             variables.get(name).map(str::to_owned).or_else(|| before.get(name).cloned())
         };
         match dotenv::parse(&text, raw, &outside, &mut self.report.meter) {
-            Ok(pairs) => pairs,
+            Ok((pairs, unset)) => {
+                let source = Arc::new(Source::new(name, directory(path), text));
+                for dotenv::Unset { line, name } in unset {
+                    let place = Place { source: Arc::clone(&source), line, column: 1 };
+                    if !self.report.make(&place, LOOK) {
+                        break;
+                    }
+                    let variable =
+                        name.map_or("a variable".to_owned(), |it| format!("variable `{it}`"));
+                    let message = format!("{variable} is not set, and nothing is in its place");
+                    let hint = "set it, or put the value in single quotes if `$` belongs to it";
+                    self.report.warning(&place, "", &message, hint);
+                }
+                pairs
+            }
             Err(mistake) => {
                 let position = Position { line: mistake.line, column: 1 };
                 let (source, severity) = (SourceName::new(name), Severity::Error);

@@ -164,7 +164,8 @@ impl Mount {
                 _ => {
                     let hint =
                         "allowed: `ro`, `rw`, `z`, `Z`, `nocopy` and the kinds of propagation";
-                    reader.error(node, &format!("`{option}` is not an option of a mount"), hint);
+                    let message = format!("`{option}` is not an option of a mount, and is ignored");
+                    reader.warning(node, &message, hint);
                 }
             }
         }

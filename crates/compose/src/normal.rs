@@ -8,7 +8,7 @@ use crate::{
     budget::LOOK,
     check,
     collection::{LONGEST, Pairs, Table},
-    convert::object_name,
+    convert::{object_name, service_object_name},
     files::resolve,
     load::Loader,
     model::{FileObject, Model, Network, Project, Volume},
@@ -44,7 +44,8 @@ pub(crate) fn project(
         }
     }
     let inactive = inactive(&mut project.services, profiles);
-    project.inactive = inactive.names().map(object_name).collect();
+    let group = object_name(&project.name);
+    project.inactive = inactive.names().map(|name| service_object_name(&group, name)).collect();
     for (name, service) in &mut project.services.entries {
         environment(name, service, variables, loader);
         implied_dependencies(service);
@@ -98,6 +99,11 @@ fn environment(
 ) {
     let mut pairs = Pairs::default();
     let mut before = std::collections::BTreeMap::new();
+    // Values in the files may use those of `environment`, after the variables of the project.
+    let own =
+        service.environment.iter().filter(|_| service.env_file.is_some()).flat_map(|it| it.given());
+    let visible =
+        variables.with(own.map(|(key, it)| (key.to_owned(), it.value.to_owned())).collect());
     for file in service.env_file.take().map(|it| it.value.0).unwrap_or_default() {
         let Some(path) = &file.path else { continue };
         if !loader.report.make(&file.place, LOOK) {
@@ -106,7 +112,7 @@ fn environment(
         let raw = file.format.as_ref().is_some_and(|format| format.value == "raw");
         let is_needed = file.required.as_ref().is_none_or(|it| it.0);
         let needed = is_needed.then_some(&file.place);
-        for (key, value) in loader.env_file(&path.path, raw, variables, &before, needed) {
+        for (key, value) in loader.env_file(&path.path, raw, &visible, &before, needed) {
             before.insert(key.clone(), value.clone());
             pairs.put(key, file.with(Some(value)));
         }
@@ -186,7 +192,14 @@ fn implied_dependencies(service: &mut At<Service>) {
 /// What a service has without a word.
 fn defaults(service: &mut At<Service>) {
     let place = service.place.clone();
-    if service.network_mode.is_none() {
+    // Variables that are not set leave empty texts behind.
+    service.network_mode.take_if(|mode| mode.is_empty());
+    if let Some(servers) = &mut service.dns {
+        servers.0.retain(|server| !server.is_empty());
+    }
+    if service.network_mode.is_some() {
+        service.networks.take_if(|networks| networks.entries.is_empty());
+    } else {
         let networks = service.networks.get_or_insert_with(|| place_table(&place));
         if networks.entries.is_empty() {
             networks.value.add("default", At { place: place.clone(), value: Default::default() });

@@ -46,7 +46,10 @@ impl Port {
 
     /// Port of the host, or several of which one is taken; empty if the engine chooses.
     pub fn host(&self) -> &str {
-        Self::text(self.published.as_ref())
+        match Self::text(self.published.as_ref()) {
+            "0" => "",
+            ports => ports,
+        }
     }
 
     /// Address of the host; empty for all.
@@ -112,7 +115,7 @@ struct Short {
 /// `[[ADDRESS:]HOST:]CONTAINER[/PROTOCOL]`, where both ports may be ranges.
 fn short(text: &str) -> Result<Vec<Short>, String> {
     let (ports, protocol) = text.split_once('/').unwrap_or((text, "tcp"));
-    let protocol = protocol.to_ascii_lowercase();
+    let protocol = if protocol.is_empty() { "tcp" } else { protocol }.to_ascii_lowercase();
     if !matches!(protocol.as_str(), "tcp" | "udp" | "sctp") {
         return Err(format!("`{protocol}` is not a protocol"));
     }
@@ -128,7 +131,7 @@ fn short(text: &str) -> Result<Vec<Short>, String> {
     }
     let (first, last) = range(container)?;
     let count = last - first + 1;
-    let hosts = if host.is_empty() { None } else { Some(range(host)?) };
+    let hosts = if matches!(host, "" | "0") { None } else { Some(range(host)?) };
     if let Some((low, high)) = hosts
         && high - low + 1 != count
         && count != 1
@@ -137,7 +140,7 @@ fn short(text: &str) -> Result<Vec<Short>, String> {
         return Err(format!("{count} container ports do not go with {published} host ports"));
     }
     let published = |offset: u16| match hosts {
-        None => String::new(),
+        None => host.to_owned(),
         Some((low, high)) if count == 1 && low != high => host.to_owned(),
         Some((low, _)) => (low + offset).to_string(),
     };

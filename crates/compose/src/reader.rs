@@ -20,6 +20,9 @@ use crate::{
 /// A type of the specification: how it is read, what an override file does to it, and when the normal form leaves it
 /// out.
 pub(crate) trait Read: Sized {
+    /// Whether an empty value takes away that of an earlier file, as `!reset` does.
+    const NULL_RESETS: bool = false;
+
     /// Reads a value, whichever of its forms it has. What is wrong is reported.
     fn read(node: &Node, reader: &mut Reader<'_>) -> Option<Self>;
 
@@ -59,6 +62,11 @@ pub struct Marks {
 }
 
 impl Marks {
+    /// As if these fields had `!reset`.
+    pub(crate) fn resetting(fields: &[&str]) -> Self {
+        Self { reset: fields.iter().map(|it| (*it).to_owned()).collect(), ..Self::default() }
+    }
+
     /// The field of a mapping, of which the later file has these marks.
     pub(crate) fn merge<T: Read>(
         &self,
@@ -196,6 +204,9 @@ impl<'a> Reader<'a> {
                 return None;
             }
             Some("!override") => drop(marks.replaced.insert(entry.key.clone())),
+            _ if T::NULL_RESETS && entry.value.is_null() => {
+                marks.reset.insert(entry.key.clone());
+            }
             _ => {}
         }
         if self.report.is_done() || !self.make::<T>(&entry.value) {
@@ -242,7 +253,7 @@ impl<'a> Reader<'a> {
 }
 
 /// Whether something looks like a service.
-fn is_service(node: &Node) -> bool {
+pub(crate) fn is_service(node: &Node) -> bool {
     match &node.content {
         Content::Map(entries) => {
             entries.iter().any(|it| matches!(it.key.as_str(), "image" | "build"))

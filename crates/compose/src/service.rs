@@ -7,11 +7,12 @@ use smr_model::tree::{Content, Node};
 
 use crate::{
     collection::{Item, Labels, List, Other, Pairs, Table},
+    command::Command,
     deploy::{Deploy, Devices},
     mount::Mount,
     place::At,
     port::Port,
-    reader::{Read, Reader, fields, plain_fields},
+    reader::{Marks, Read, Reader, fields, plain_fields},
     scalar::{Count, FilePath, Flag, Int, Mode, Number, Period, Size},
 };
 
@@ -197,31 +198,6 @@ impl Read for Build {
     }
 }
 
-/// A command: a list of words, or a text that is split as a shell splits it.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
-pub struct Command(pub Vec<String>);
-
-impl Read for Command {
-    fn read(node: &Node, reader: &mut Reader<'_>) -> Option<Self> {
-        if let Content::List(items) = &node.content {
-            return Some(Self(
-                items.iter().filter_map(|it| reader.text(it).map(str::to_owned)).collect(),
-            ));
-        }
-        let text = reader.text(node)?;
-        let words = shell_words::split(text);
-        if words.is_err() {
-            let hint = "close it, or write the command as a list of words";
-            reader.error(node, "a quote in the command is not closed", hint);
-        }
-        words.ok().map(Self)
-    }
-
-    fn weight(&self) -> usize {
-        self.0.iter().map(|word| size_of::<String>() + word.len()).sum()
-    }
-}
-
 /// A config or secret that a service gets.
 pub type Grants = List<Grant>;
 
@@ -282,8 +258,9 @@ impl Read for Dependency {
         self.weight_of_fields()
     }
 
+    /// The short form stands for the defaults, so it overrides what an earlier file says.
     fn of_name() -> Option<Self> {
-        Some(Self::default())
+        Some(Self { marks: Marks::resetting(&["condition", "required"]), ..Self::default() })
     }
 }
 
@@ -351,13 +328,17 @@ impl Read for Test {
         let words: Vec<String> =
             items.iter().filter_map(|it| reader.text(it).map(str::to_owned)).collect();
         let first = words.first().map_or("", String::as_str);
-        if !matches!(first, "CMD" | "CMD-SHELL" | "NONE") {
+        if !items.is_empty() && !matches!(first, "CMD" | "CMD-SHELL" | "NONE") {
             let hint =
                 "begin with `CMD` for a program, `CMD-SHELL` for a line of the shell, or `NONE`";
             reader.error(node, &format!("`{first}` does not say how the check is run"), hint);
             return None;
         }
         Some(Self(words))
+    }
+
+    fn is_default(&self) -> bool {
+        self.0.is_empty()
     }
 
     fn weight(&self) -> usize {
@@ -430,8 +411,12 @@ impl Item for EnvFile {
         path.map(|path| Self { path: Some(path), ..Self::default() }).into_iter().collect()
     }
 
+    /// Compose reads a file again that is named again in another spelling, so its values win.
     fn key(&self) -> String {
-        self.path.as_ref().map(|path| path.path.display().to_string()).unwrap_or_default()
+        self.path
+            .as_ref()
+            .map(|it| format!("{}:{}", it.path.display(), it.written))
+            .unwrap_or_default()
     }
 
     fn size(&self) -> usize {
@@ -541,6 +526,11 @@ impl Serialize for Ulimit {
 #[derive(Clone, Default)]
 pub struct Hosts(pub Vec<At<(String, String)>>);
 
+/// An address without the brackets that IPv6 may have.
+fn bare_address(text: &str) -> String {
+    text.trim().trim_start_matches('[').trim_end_matches(']').to_owned()
+}
+
 impl Read for Hosts {
     fn read(node: &Node, reader: &mut Reader<'_>) -> Option<Self> {
         let mut hosts = Self::default();
@@ -557,15 +547,14 @@ impl Read for Hosts {
                         }
                         let place = reader.place(entry.position);
                         let Some(address) = reader.text(address) else { continue };
-                        hosts.0.push(At { place, value: (entry.key.clone(), address.to_owned()) });
+                        hosts
+                            .0
+                            .push(At { place, value: (entry.key.clone(), bare_address(address)) });
                     }
                 }
             }
             Content::List(items) => {
                 for item in items {
-                    if !reader.make::<(String, String)>(item) {
-                        break;
-                    }
                     let Some(text) = reader.text(item) else { continue };
                     let Some((name, address)) =
                         text.split_once('=').or_else(|| text.split_once(':'))
@@ -574,9 +563,14 @@ impl Read for Hosts {
                         reader.error(item, &format!("`{text}` has no address"), hint);
                         continue;
                     };
-                    let address = address.trim_start_matches('[').trim_end_matches(']');
-                    let value = (name.trim().to_owned(), address.trim().to_owned());
-                    hosts.0.push(At { place: reader.place(item.position), value });
+                    for address in address.split(',') {
+                        if !reader.make_bytes(item, size_of::<At<(String, String)>>() + name.len())
+                        {
+                            return None;
+                        }
+                        let value = (name.trim().to_owned(), bare_address(address));
+                        hosts.0.push(At { place: reader.place(item.position), value });
+                    }
                 }
             }
             Content::Scalar { .. } => {

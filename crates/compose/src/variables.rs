@@ -131,7 +131,7 @@ fn name_length(text: &str) -> usize {
     text.find(|c: char| !c.is_ascii_alphanumeric() && c != '_').unwrap_or(text.len())
 }
 
-/// Where the brace that the text begins with is closed.
+/// Where the brace that the text begins with is closed. If a default opens more than it closes, the last one counts.
 fn closing(text: &str) -> Option<usize> {
     let mut depth = 0;
     for (at, c) in text.char_indices() {
@@ -142,7 +142,7 @@ fn closing(text: &str) -> Option<usize> {
             _ => {}
         }
     }
-    None
+    text.rfind('}')
 }
 
 fn value(name: &str, lookup: &mut Lookup<'_>) -> String {

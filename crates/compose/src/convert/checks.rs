@@ -1,6 +1,6 @@
 //! How many, when they are started again, what they wait for, and when they are ready.
 
-use super::{Converter, object_name};
+use super::{Converter, service_object_name};
 use crate::{
     document::{Map, Yaml},
     place::{At, Place},
@@ -15,7 +15,7 @@ pub(super) fn replicas(service: &At<Service>, spec: &mut Map) {
     }
 }
 
-fn written_count(service: &At<Service>) -> Option<&At<Count>> {
+pub(super) fn written_count(service: &At<Service>) -> Option<&At<Count>> {
     let replicas = service.deploy.as_ref().and_then(|it| it.replicas.as_ref());
     replicas.or(service.scale.as_ref())
 }
@@ -76,8 +76,9 @@ impl Converter<'_> {
                 "service_completed_successfully" => "completed",
                 _ => "started",
             };
-            let map =
-                Map::default().with("group", self.group.as_str()).with("name", object_name(other));
+            let map = Map::default()
+                .with("group", self.group.as_str())
+                .with("name", service_object_name(&self.group, other));
             let mut map = map.with("condition", condition);
             if dependency.required.as_ref().is_some_and(|it| !it.0) {
                 map = map.with("required", false);
@@ -139,6 +140,11 @@ fn healthcheck(check: &At<Healthcheck>, test: &[String]) -> Map {
     let at = place(check.test.as_ref().map(|it| &it.place));
     match test {
         [first, line] if first == "CMD-SHELL" => map.put("command", line.as_str(), &at),
+        // The engine puts the shell before all words: the first is the script, the others are its arguments.
+        [first, words @ ..] if first == "CMD-SHELL" => {
+            let shell = ["/bin/sh".to_owned(), "-c".to_owned()];
+            map.put("command", [&shell, words].concat().as_slice(), &at);
+        }
         [_, words @ ..] => map.put("command", words, &at),
         [] => {}
     }

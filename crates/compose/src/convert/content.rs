@@ -9,7 +9,7 @@ use std::{
 
 use base64::{Engine, engine::general_purpose::STANDARD};
 
-use super::{Converter, Object, loose_name};
+use super::{Converter, Object, fitted, loose_name};
 use crate::{
     budget::LOOK,
     document::Map,
@@ -45,11 +45,11 @@ impl Contents {
         }
         let wanted = loose_name(wanted);
         let wanted = if wanted.is_empty() { "files".to_owned() } else { wanted };
-        let mut name = wanted.clone();
+        let mut name = fitted(wanted.clone());
         let number = self.numbers.entry(wanted.clone()).or_insert(1);
         while !self.taken.insert(name.clone()) {
             *number += 1;
-            name = format!("{wanted}-{number}");
+            name = fitted(format!("{wanted}-{number}"));
         }
         self.names.insert(made_of.to_owned(), name.clone());
         (name, true)

@@ -8,7 +8,7 @@ use std::{
 use super::{
     Converter, Object, checks, content,
     content::Directories,
-    literal, loose_name, object_name,
+    fitted, literal, loose_name, object_name,
     objects::is_on_one_node,
     placement::{is_absolute, is_of_every_machine},
 };
@@ -393,8 +393,10 @@ impl Converter<'_> {
                 let volume = self.project.volumes.get(key);
                 let external = volume.filter(|it| it.external.as_ref().is_some_and(|it| it.is));
                 let engine = external.and_then(|it| it.name.as_ref());
-                map =
-                    map.with("name", engine.map_or_else(|| loose_name(key), |it| it.value.clone()));
+                map = map.with(
+                    "name",
+                    engine.map_or_else(|| fitted(loose_name(key)), |it| it.value.clone()),
+                );
                 let service = self.project.services.get(name);
                 if volume.is_some_and(|it| !is_on_one_node(it)) {
                     map = map.with("movable", true);
@@ -418,7 +420,7 @@ impl Converter<'_> {
         if let Some(volume) = self.shared.get(&path) {
             return volume.clone();
         }
-        let volume = loose_name(&format!("{}-{}", object_name(name), loose_name(written)));
+        let volume = fitted(loose_name(&format!("{}-{}", object_name(name), loose_name(written))));
         let object = Object {
             kind: "volume",
             name: volume.clone(),

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Converter, object_name};
+use super::{Converter, LONGEST_NAME, object_name, service_object_name};
 use crate::{
     document::{Map, Yaml},
     model::Project,
@@ -22,7 +22,9 @@ pub(super) struct Names {
 
 impl Names {
     pub(super) fn from_project(project: &Project) -> Self {
-        let services = project.services.names().map(object_name).collect();
+        let group = object_name(&project.name);
+        let services =
+            project.services.names().map(|name| service_object_name(&group, name)).collect();
         let mut names = Self { services, ..Self::default() };
         for (_, service) in &project.services.entries {
             for link in service.links.iter().flat_map(|it| &it.0) {
@@ -38,20 +40,6 @@ impl Names {
 
 impl Converter<'_> {
     pub(super) fn attachments(&mut self, name: &str, service: &At<Service>, spec: &mut Map) {
-        if let Some(mode) = &service.network_mode {
-            match mode.as_str() {
-                "host" | "none" | "bridge" => spec.put("network_mode", mode.as_str(), &mode.place),
-                other => {
-                    let of = other.split_once(':').map_or(other, |(_, name)| name);
-                    let message = format!("the network of `{of}` cannot be shared");
-                    let hint = format!(
-                        "remove it: both are on the project's network, where `{of}` is reached by its name; \
-                         publish the ports at the service that listens"
-                    );
-                    self.error(name, "network_mode", &mode.place, &message, &hint);
-                }
-            }
-        }
         if let Some(networks) = &service.networks {
             let mut items = Vec::new();
             for (key, attachment) in &networks.entries {
@@ -101,7 +89,10 @@ impl Converter<'_> {
         let Some(mode) = service.deploy.as_ref().and_then(|it| it.endpoint_mode.as_ref()) else {
             return;
         };
-        let has_addresses = service.network_mode.as_ref().is_none_or(|it| it.as_str() == "bridge");
+        let has_addresses = service
+            .network_mode
+            .as_ref()
+            .is_none_or(|it| matches!(it.as_str(), "bridge" | "default"));
         let (message, hint) = match mode.as_str() {
             "vip" if has_addresses => return spec.put("endpoint", "vip", &mode.place),
             "dnsrr" if has_addresses => return spec.put("endpoint", "dns", &mode.place),
@@ -113,7 +104,7 @@ impl Converter<'_> {
 
     /// The names by which others know a service, besides that of its object.
     fn aliases(&mut self, name: &str, service: &At<Service>) -> Vec<(String, Place)> {
-        let own = object_name(name);
+        let own = service_object_name(&self.group, name);
         let mut seen: BTreeSet<String> = BTreeSet::new();
         let mut aliases: Vec<(String, Place)> = Vec::new();
         let mut add = |alias: &str, place: &Place| {
@@ -126,7 +117,9 @@ impl Converter<'_> {
         if service.network_mode.is_some() {
             return Vec::new();
         }
-        add(name, &service.place);
+        if name.len() <= LONGEST_NAME {
+            add(name, &service.place);
+        }
         for (_, attachment) in service.networks.iter().flat_map(|it| &it.entries) {
             for alias in attachment.aliases.iter().flat_map(|it| &it.0) {
                 add(alias, &alias.place);

@@ -1,6 +1,6 @@
 //! Networks and volumes.
 
-use super::{Converter, Object, literal, loose_name};
+use super::{Converter, Object, fitted, literal, loose_name};
 use crate::{
     collection::Labels,
     document::{Map, Yaml},
@@ -14,6 +14,16 @@ impl Converter<'_> {
         for (key, network) in &self.project.networks.entries {
             let path = format!("networks.{key}");
             if network.external.as_ref().is_some_and(|it| it.is) {
+                if let Some(written) = &network.name
+                    && let name = fitted(loose_name(written))
+                    && name != written.value
+                {
+                    let message = format!("`{}` has to be a network of the engine", written.value);
+                    let hint = format!(
+                        "if another project of the cluster declares it, write `name: {name}`"
+                    );
+                    self.report.note(&written.place, &path, &message, &hint);
+                }
                 continue;
             }
             let mut spec = Map::default();
@@ -58,6 +68,14 @@ impl Converter<'_> {
                 }
             }
             let name = self.network_name(key);
+            let implied = format!("{}_{key}", self.project.name);
+            if let Some(written) =
+                network.name.as_ref().filter(|it| it.value != name && it.value != implied)
+            {
+                let message = format!("`{}` is called `{name}` in the cluster", written.value);
+                let hint = format!("write `name: {name}` here and in the projects that use it");
+                self.report.warning(&written.place, &path, &message, &hint);
+            }
             objects.push(Object { kind: "network", name, place: network.place.clone(), spec });
         }
         objects
@@ -68,7 +86,7 @@ impl Converter<'_> {
         let network = self.project.networks.get(key);
         let name = network.and_then(|it| it.name.as_ref()).map_or(key, |it| it.as_str());
         let is_external = network.is_some_and(|it| it.external.as_ref().is_some_and(|it| it.is));
-        if is_external { name.to_owned() } else { loose_name(name) }
+        if is_external { name.to_owned() } else { fitted(loose_name(name)) }
     }
 
     pub(super) fn volumes(&mut self) -> Vec<Object> {
@@ -87,7 +105,7 @@ impl Converter<'_> {
             if let Some(options) = &volume.driver_opts {
                 spec.put("driver_opts", pairs(options, str::to_owned), &options.place);
             }
-            let name = loose_name(key);
+            let name = fitted(loose_name(key));
             objects.push(Object { kind: "volume", name, place: volume.place.clone(), spec });
         }
         objects

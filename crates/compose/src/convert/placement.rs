@@ -9,9 +9,9 @@ use super::{
     Converter,
     content::Directories,
     mounts::{Destination, destination},
-    object_name,
+    network_mode::network_owner,
     objects::is_on_one_node,
-    texts,
+    service_object_name, texts,
 };
 use crate::{
     document::{Map, Yaml},
@@ -67,7 +67,7 @@ impl Neighbours {
                 let other = other.split_once(':').map_or(other.as_str(), |(name, _)| name);
                 share(format!("service {other}"), true);
             }
-            for mode in [&service.pid, &service.ipc].into_iter().flatten() {
+            for mode in [&service.pid, &service.ipc, &service.network_mode].into_iter().flatten() {
                 if let Some(other) = mode.strip_prefix("service:") {
                     share(format!("service {other}"), true);
                 }
@@ -83,6 +83,10 @@ impl Neighbours {
         let stay: BTreeSet<&str> = at_home.iter().map(|name| groups.root(name)).collect();
         let mut leaders = BTreeMap::new();
         let mut first: BTreeMap<&str, &str> = BTreeMap::new();
+        // A service whose network others use has their ports too, so it chooses the node.
+        for owner in project.services.entries.values().filter_map(|it| network_owner(it)) {
+            first.entry(groups.root(owner)).or_insert(owner);
+        }
         for name in project.services.names() {
             let group = groups.root(name);
             let leader = *first.entry(group).or_insert(name);
@@ -197,7 +201,8 @@ impl Converter<'_> {
             map.put("platforms", std::slice::from_ref(&platform.value), &platform.place);
         }
         if let Some(leader) = self.neighbours.leaders.get(name) {
-            let other = format!("containers/{}/{}", self.group, object_name(leader));
+            let other =
+                format!("containers/{}/{}", self.group, service_object_name(&self.group, leader));
             map = map.with("affinity", [other].as_slice());
         }
         let place = rules.filter(|_| is_ruled).map_or(&service.place, |it| &it.place);

@@ -2,7 +2,7 @@
 
 use smr_model::Bytes;
 
-use super::{Converter, literal, object_name, objects, texts};
+use super::{Converter, literal, objects, service_object_name, texts};
 use crate::{
     document::{Map, Yaml},
     place::{At, Place},
@@ -55,7 +55,10 @@ impl Converter<'_> {
             "always" => "Always",
             "never" => "Never",
             "missing" | "build" => "IfNotPresent",
-            other if other == "daily" || other == "weekly" || other.starts_with("every_") => {
+            other
+                if matches!(other, "refresh" | "daily" | "weekly")
+                    || other.starts_with("every_") =>
+            {
                 let hint = "`smrctl restart --pull` looks for a newer image";
                 let message = format!("`{other}` has no effect: an image that is there is used");
                 self.warning(name, "pull_policy", &policy.place, &message, hint);
@@ -180,7 +183,11 @@ impl Converter<'_> {
             let Some(mode) = mode.as_ref().filter(|it| !it.is_empty()) else { continue };
             match mode.strip_prefix("service:") {
                 Some(other) if matches!(field, "pidMode" | "ipcMode") => {
-                    let replica = format!("container:{}-{}-1", self.group, object_name(other));
+                    let replica = format!(
+                        "container:{}-{}-1",
+                        self.group,
+                        service_object_name(&self.group, other)
+                    );
                     spec.put(field, replica, &mode.place);
                 }
                 Some(_) => {

@@ -9,7 +9,7 @@ use crate::{
 /// A field, where it is, and what is said of it.
 type Said<'a> = (&'static str, Option<&'a Place>, &'static str, &'static str);
 
-fn at<T>(field: Option<&At<T>>) -> Option<&Place> {
+pub(super) fn at<T>(field: Option<&At<T>>) -> Option<&Place> {
     field.map(|it| &it.place)
 }
 

@@ -1,0 +1,63 @@
+//! `network_mode`: a network of the engine, or the network stack of another service.
+//!
+//! That other service is often a VPN client. So nothing here falls back to the project's network, and no hint suggests
+//! removing the field: the traffic would go around the tunnel.
+
+use super::{Converter, checks::written_count, service_object_name, unsupported::at};
+use crate::{document::Map, place::At, service::Service};
+
+/// The service whose network stack this one uses.
+pub(super) fn network_owner(service: &Service) -> Option<&str> {
+    service.network_mode.as_ref()?.strip_prefix("service:")
+}
+
+impl Converter<'_> {
+    pub(super) fn network_mode(&mut self, name: &str, service: &At<Service>, spec: &mut Map) {
+        let Some(mode) = &service.network_mode else { return };
+        if let Some(owner) = network_owner(service) {
+            self.check_shared_network(name, service, &mode.with(owner));
+            let owner = service_object_name(&self.group, owner);
+            spec.put("network_mode", format!("container:{}-{owner}-1", self.group), &mode.place);
+        } else if let Some(container) = mode.strip_prefix("container:") {
+            let message =
+                format!("the cluster does not know on which node container `{container}` runs");
+            let hint = "run it as a service of this project and write `service:NAME`; without `network_mode` \
+                        the traffic would go around it";
+            self.error(name, "network_mode", &mode.place, &message, hint);
+        } else {
+            let network = if mode.value == "default" { "bridge" } else { mode.as_str() };
+            spec.put("network_mode", network, &mode.place);
+        }
+    }
+
+    fn check_shared_network(&mut self, name: &str, service: &Service, owner: &At<&str>) {
+        let (place, owner) = (&owner.place, owner.value);
+        let is_single = self.project.services.get(owner).is_some_and(|it| {
+            let mode = it.deploy.as_ref().and_then(|it| it.mode.as_ref());
+            mode.is_none_or(|it| !it.starts_with("global"))
+                && written_count(it).is_none_or(|it| it.0 <= 1)
+        });
+        if !is_single {
+            let message = format!("`{owner}` has to run as one container to share its network");
+            let hint = "give it one replica, and activate its profile if it has one";
+            return self.error(name, "network_mode", place, &message, hint);
+        }
+        // The engine refuses to create a container with one of these.
+        let conflicts = [
+            ("ports", at(service.ports.as_ref().filter(|it| !it.0.is_empty()))),
+            ("expose", at(service.expose.as_ref().filter(|it| !it.0.is_empty()))),
+            ("dns", at(service.dns.as_ref().filter(|it| !it.0.is_empty()))),
+            ("extra_hosts", at(service.extra_hosts.as_ref().filter(|it| !it.0.is_empty()))),
+        ];
+        for (field, place) in conflicts {
+            if let Some(place) = place {
+                let message = format!("cannot be set in the network of `{owner}`");
+                self.error(name, field, place, &message, &format!("move it to `{owner}`"));
+            }
+        }
+        let message = format!("has no network after `{owner}` was restarted or replaced");
+        let object = service_object_name(&self.group, name);
+        let hint = format!("`smrctl restart containers/{}/{object}` connects it again", self.group);
+        self.note(name, "network_mode", place, &message, &hint);
+    }
+}
