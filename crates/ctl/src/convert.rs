@@ -9,7 +9,7 @@ use std::{
 };
 
 use smr_cli_runtime::{args::ConvertArgs, error::Error, settings::Settings};
-use smr_pack::Found;
+use smr_pack::{Found, Piece};
 
 use super::{DONE, Outcome};
 use crate::source::{self, Reading};
@@ -23,6 +23,9 @@ pub(crate) async fn run(settings: &Settings, args: ConvertArgs) -> Outcome {
         let more = source::project(&group, &reading).await?;
         found.pieces.extend(more.pieces);
         found.objects.extend(more.objects);
+    }
+    for warning in validate(&found.pieces)? {
+        settings.printer.note(format_args!("warning: {warning}"));
     }
     let objects = found.objects.iter().zip(&found.pieces);
     let Some(dir) = args.output else {
@@ -43,6 +46,16 @@ pub(crate) async fn run(settings: &Settings, args: ConvertArgs) -> Outcome {
         settings.printer.line(dir.join(name).display())?;
     }
     Ok(DONE)
+}
+
+/// Refuses definitions that `apply` would refuse as invalid. Returns the warnings.
+fn validate(pieces: &[Piece]) -> Result<Vec<String>, Error> {
+    let (mut issues, mut warnings) = (Vec::new(), Vec::new());
+    for parsed in pieces.iter().map(Piece::parse) {
+        issues.extend(parsed.errors().map(ToString::to_string));
+        warnings.extend(parsed.warnings().map(ToString::to_string));
+    }
+    if issues.is_empty() { Ok(warnings) } else { Err(Error::Definitions { issues }) }
 }
 
 /// A service has a file of its own, everything else one for its kind.
@@ -80,6 +93,17 @@ mod tests {
     use std::os::unix::fs::PermissionsExt as _;
 
     use super::*;
+
+    #[test]
+    fn invalid_definitions_are_refused_at_their_line_of_the_compose_file() {
+        let text = "name: shop\nservices:\n  web:\n    image: web\n    dns: nowhere\n";
+        let piece = Piece::new("compose.yaml".to_owned(), text.to_owned());
+        let found = smr_pack::read_project_text(piece, &[], &Default::default()).unwrap();
+        let Err(Error::Definitions { issues }) = validate(&found.pieces) else {
+            panic!("it is accepted")
+        };
+        assert!(issues[0].starts_with("compose.yaml:5:"), "{issues:?}");
+    }
 
     #[test]
     fn files_are_private_and_those_that_are_there_stay() {

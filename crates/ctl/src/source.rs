@@ -96,22 +96,29 @@ pub(crate) async fn project(names: &[&str], reading: &Reading) -> Result<Found, 
     Ok(found)
 }
 
-/// The sources in groups that are read together: Compose files of one directory, one after the other, are one project,
-/// in which the later ones override the earlier ones.
+/// The sources in groups that are read together: the Compose files of one project, in which the later ones override the
+/// earlier ones. Says so where a Compose file follows another and begins a project of its own.
 pub(crate) fn together(names: &[String]) -> Vec<Vec<&str>> {
-    let project = |name: &str| {
-        let path = Path::new(name);
-        smr_pack::is_compose_file(path).then(|| path.parent().map(Path::to_owned))
-    };
-    let mut groups: Vec<(Option<Option<PathBuf>>, Vec<&str>)> = Vec::new();
+    let mut groups: Vec<Vec<&str>> = Vec::new();
     for name in names {
-        let own = project(name);
-        match groups.last_mut() {
-            Some((last, group)) if own.is_some() && *last == own => group.push(name),
-            _ => groups.push((own, vec![name])),
+        let path = Path::new(name);
+        if let Some(group) = groups.last_mut() {
+            let earlier: Vec<&Path> = group.iter().copied().map(Path::new).collect();
+            if smr_pack::continues_project(&earlier, path) {
+                group.push(name);
+                continue;
+            }
+            if smr_pack::is_compose_file(earlier[0]) && smr_pack::is_compose_file(path) {
+                smr_cli_runtime::output::tell(&format!(
+                    "note: `{name}` is another project than `{}`; for one project list both in \
+                     `COMPOSE_FILE` and name the directory\n",
+                    group[0]
+                ));
+            }
         }
+        groups.push(vec![name]);
     }
-    groups.into_iter().map(|(_, group)| group).collect()
+    groups
 }
 
 /// A text without files beside it.

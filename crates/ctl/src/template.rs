@@ -1,7 +1,7 @@
 //! `template`: what a pack renders to.
 
 use smr_cli_runtime::{args::TemplateArgs, error::Error, settings::Settings};
-use smr_model::{SourceName, parse, to_yaml};
+use smr_model::to_yaml;
 
 use super::{DONE, Outcome};
 use crate::source::{self, Reading, Source};
@@ -21,12 +21,7 @@ pub(crate) async fn run(settings: &Settings, args: TemplateArgs) -> Outcome {
             }
         };
         for piece in pieces {
-            let mut parsed = parse(&piece.text, &SourceName::new(&piece.file));
-            for issue in &mut parsed.issues {
-                let (file, line, column) = piece.place(issue.line, issue.column);
-                (issue.line, issue.column) = (line, column);
-                file.clone_into(&mut issue.file);
-            }
+            let parsed = piece.parse();
             for warning in parsed.warnings() {
                 settings.printer.note(format_args!("warning: {warning}"));
             }

@@ -1,19 +1,15 @@
-//! Compose files as definitions: which files they are, and their projects as texts.
+//! Compose files as definitions: how they are recognised, and their projects as texts.
 
 use std::{
     collections::BTreeMap,
-    fs,
     path::{Path, PathBuf},
 };
 
-use smr_compose::{Budget, Files, Memory, Options, Target, convert, load, project_files};
-use smr_model::{
-    Severity, SourceName,
-    tree::{Position, issue},
-};
+use smr_compose::{Budget, Files, Memory, Options, Target, convert, load};
 
 use crate::{
-    Error, Found, Piece, directory::Decrypt, disk::Disk, file, folder::Folder, render::assignment,
+    Error, Found, Piece, directory::Decrypt, disk::Disk, file, folder::Folder,
+    project_files::ProjectFiles, render::assignment,
 };
 
 /// What decides besides the files of a project.
@@ -62,56 +58,12 @@ pub fn is_compose_file(path: &Path) -> bool {
 /// Whether a path is a Compose file, or a directory with one.
 pub fn is_project(path: &Path) -> bool {
     if path.is_dir() {
-        files_of(path, &Compose::default(), None).is_ok_and(|files| !files.is_empty())
+        // A wrong `COMPOSE_FILE` is reported when the project is read.
+        let found = ProjectFiles::find(path, &[], &Compose::default(), None, &Ok);
+        !found.is_ok_and(|files| files.paths.is_empty())
     } else {
         is_compose_file(path)
     }
-}
-
-/// The Compose files of a directory: those that `.env` or the environment name in `COMPOSE_FILE`, or those with the
-/// usual names. A third-party project has to stay in its folder, `only`.
-pub(crate) fn files_of(
-    dir: &Path,
-    compose: &Compose,
-    only: Option<&Folder>,
-) -> Result<Vec<PathBuf>, Error> {
-    let is_allowed = |path: &Path| only.is_none_or(|only| only.has(path));
-    let list = |given: &str| -> Vec<PathBuf> {
-        let given = given.trim().trim_matches(['"', '\'']);
-        let names = given.split(':').filter(|name| !name.is_empty());
-        // With more than there may be, the project is refused when it is read.
-        names.take(compose.budget.files + 1).map(|name| dir.join(name)).collect()
-    };
-    let exist = |paths: Vec<PathBuf>| paths.into_iter().filter(|path| path.is_file()).collect();
-    // The shell variable of the user may be about another project: it counts only if it names files in the folder.
-    let of_environment = compose.environment.get("COMPOSE_FILE");
-    let of_environment =
-        of_environment.filter(|given| list(given).iter().all(|path| is_allowed(path)));
-    let env = dir.join(".env");
-    let text = if is_allowed(&env) { file::read_text(&env).ok() } else { None }.unwrap_or_default();
-    let lines = (1..).zip(text.lines());
-    let written = lines.filter_map(|(line, it)| Some((line, it.strip_prefix("COMPOSE_FILE=")?)));
-    let given = of_environment.map(|given| (0, given.as_str())).or(written.last());
-    if let Some((line, paths)) = given.map(|(line, given)| (line, list(given)))
-        && !paths.is_empty()
-    {
-        if let Some(outside) = paths.iter().find(|path| !is_allowed(path)) {
-            let message = format!(
-                "`COMPOSE_FILE` names `{}`, which is outside of the directory of the project",
-                outside.display()
-            );
-            let source = SourceName::new(env.display().to_string());
-            let hint = "name files beside `.env` or below it";
-            let at = Position { line, column: 1 };
-            let issue = issue(Severity::Error, &source, at, "", &message, hint);
-            return Err(Error::Compose { issues: vec![issue.to_string()] });
-        }
-        return Ok(exist(paths));
-    }
-    let names = fs::read_dir(dir).into_iter().flatten().flatten();
-    let names: Vec<String> =
-        names.map(|entry| entry.file_name().to_string_lossy().into_owned()).collect();
-    Ok(exist(project_files(&names).iter().map(|name| dir.join(name)).collect()))
 }
 
 /// Reads the project of one or several Compose files; later ones override earlier ones.
@@ -165,6 +117,26 @@ pub fn read_project_text(piece: Piece, set: &[String], compose: &Compose) -> Res
     project(&[path], set, compose, "", &memory)
 }
 
+/// What the reader of Compose files is told, for a project in a directory of this name.
+pub(crate) fn options(
+    set: &[String],
+    compose: &Compose,
+    directory: &str,
+) -> Result<Options, Error> {
+    let mut given = BTreeMap::new();
+    for text in set {
+        let (key, value) = assignment(text)?;
+        given.insert(key.join("."), value.to_owned());
+    }
+    Ok(Options {
+        project_name: compose.project_name.clone(),
+        directory_name: compose.directory_name.clone().unwrap_or_else(|| directory.to_owned()),
+        profiles: compose.profiles.clone(),
+        variables: vec![given, compose.environment.clone()],
+        budget: compose.budget,
+    })
+}
+
 fn project(
     paths: &[PathBuf],
     set: &[String],
@@ -172,19 +144,7 @@ fn project(
     directory: &str,
     files: &dyn Files,
 ) -> Result<Found, Error> {
-    let mut given = BTreeMap::new();
-    for text in set {
-        let (key, value) = assignment(text)?;
-        given.insert(key.join("."), value.to_owned());
-    }
-    let options = Options {
-        project_name: compose.project_name.clone(),
-        directory_name: compose.directory_name.clone().unwrap_or_else(|| directory.to_owned()),
-        profiles: compose.profiles.clone(),
-        variables: vec![given, compose.environment.clone()],
-        budget: compose.budget,
-    };
-    let (project, mut report) = load(paths, &options, files);
+    let (project, mut report) = load(paths, &options(set, compose, directory)?, files);
     let target = Target { local: compose.local && !compose.closed, comments: compose.comments };
     let definitions = if report.has_errors() {
         Vec::new()

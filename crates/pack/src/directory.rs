@@ -4,9 +4,10 @@ use std::path::Path;
 
 use crate::{
     Error, Piece,
-    compose::{Compose, files_of, read_project_in},
+    compose::{Compose, read_project_in},
     file,
     folder::Folder,
+    project_files::ProjectFiles,
     render::render,
 };
 
@@ -77,9 +78,13 @@ pub fn read_encrypted_dir(
             Err(Error::NotAPack { dir: dir.to_owned(), missing: dir.join("Pack.yaml") })
         }
         (false, false) => {
-            let project = files_of(dir, compose, only)?;
+            let ProjectFiles { paths: project, variables: mut environment, warnings } =
+                ProjectFiles::find(dir, set, compose, only, decrypt)?;
             if !project.is_empty() {
-                let mut found = read_project_in(only, &project, set, compose, decrypt)?;
+                environment.extend(compose.environment.clone());
+                let compose = Compose { environment, ..compose.clone() };
+                let mut found = read_project_in(only, &project, set, &compose, decrypt)?;
+                found.warnings.extend(warnings);
                 for path in file::Listing::of(dir, false)?.definitions {
                     if !project.contains(&path) && file::has_definitions(&path) {
                         let reason =

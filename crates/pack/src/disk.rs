@@ -13,7 +13,7 @@ use smr_compose::{Entry, Files, Private};
 use crate::{Error, Piece, directory::Decrypt, folder::Folder};
 
 /// Largest file that is read. More is refused by what is done with it.
-const LARGEST: u64 = 32 << 20;
+pub(crate) const LARGEST: u64 = 32 << 20;
 
 /// Why a third-party project cannot read a file.
 const OUTSIDE: &str = "is outside of the directory of the project";
@@ -54,6 +54,10 @@ impl<'a> Disk<'a> {
     }
 }
 
+fn is_null_device(path: &Path) -> bool {
+    fs::canonicalize(path).is_ok_and(|real| real == Path::new("/dev/null"))
+}
+
 impl Files for Disk<'_> {
     fn read(&self, path: &Path) -> Result<Option<Vec<u8>>, String> {
         if !self.is_allowed(path) {
@@ -66,6 +70,8 @@ impl Files for Disk<'_> {
                 return Ok(None);
             }
             Err(error) => return Err(format!("cannot be read: {error}")),
+            // The usual way to say that there are no variables.
+            Ok(metadata) if !metadata.is_file() && is_null_device(path) => Vec::new(),
             Ok(metadata) if !metadata.is_file() => return Err("is not a file".to_owned()),
             Ok(metadata) if metadata.len() > LARGEST => {
                 return Err(format!("has {} MiB", metadata.len() >> 20));

@@ -17,6 +17,7 @@ mod file;
 mod folder;
 mod piece;
 mod plain;
+mod project_files;
 mod render;
 
 pub use compose::{
@@ -27,4 +28,5 @@ pub use error::Error;
 pub use file::{piece as read_file, read_stdin, read_text};
 pub use piece::{Piece, origin};
 pub use plain::read_plain_files;
+pub use project_files::continues_project;
 pub use smr_compose::{Budget, FILES as COMPOSE_FILES};

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use smr_compose::Line;
+use smr_model::{Parsed, SourceName, parse};
 
 /// A text with definitions.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -41,6 +42,17 @@ impl Piece {
             }
         }
         piece
+    }
+
+    /// Parses and validates the definitions. Issues have the places of the files that the text was made of.
+    pub fn parse(&self) -> Parsed {
+        let mut parsed = parse(&self.text, &SourceName::new(&self.file));
+        for issue in &mut parsed.issues {
+            let (file, line, column) = self.place(issue.line, issue.column);
+            (issue.line, issue.column) = (line, column);
+            file.clone_into(&mut issue.file);
+        }
+        parsed
     }
 
     /// The line of the file that a line of the text is from.

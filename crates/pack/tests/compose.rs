@@ -111,11 +111,13 @@ fn a_project_of_others_does_not_choose_the_folder_that_it_may_read() {
     assert!(refused.contains("outside of the directory"), "{refused}");
 
     // The variable of the user's own shell is about another project.
-    let environment = [("COMPOSE_FILE".to_owned(), outside.display().to_string())].into();
     fs::remove_file(shop.join(".env")).unwrap();
     write(&shop, &[("compose.yaml", WEB)]);
-    let found = read(&shop, &Compose { environment, ..closed }).unwrap();
-    assert!(text(&found).contains("name: web"));
+    for named in [outside.display().to_string(), "compose.yaml:missing.yaml".to_owned()] {
+        let environment = [("COMPOSE_FILE".to_owned(), named)].into();
+        let found = read(&shop, &Compose { environment, ..closed.clone() }).unwrap();
+        assert!(text(&found).contains("name: web"));
+    }
 }
 
 #[test]

@@ -1,0 +1,170 @@
+//! Which Compose files make a project: those of a directory, and those named one after the other.
+
+use std::{
+    collections::BTreeMap,
+    fs,
+    path::{Path, PathBuf},
+};
+
+use smr_compose::{FILES, Outline, load_env, project_files, resolve};
+use smr_model::{
+    Severity, SourceName, decode_text,
+    tree::{Position, issue},
+};
+
+use crate::{
+    Compose, Error, compose::options, directory::Decrypt, disk::Disk, file, folder::Folder,
+    is_compose_file,
+};
+
+/// The project of a directory.
+#[derive(Default)]
+pub(crate) struct ProjectFiles {
+    /// Its Compose files; none if the directory is no project.
+    pub(crate) paths: Vec<PathBuf>,
+    /// The directory's `.env`, if the first file is in another directory. It comes before the `.env` there.
+    pub(crate) variables: BTreeMap<String, String>,
+    pub(crate) warnings: Vec<String>,
+}
+
+impl ProjectFiles {
+    /// The files that the environment or `.env` name in `COMPOSE_FILE`, or those with the usual names. A third-party
+    /// project has to stay in its folder, `only`.
+    pub(crate) fn find(
+        dir: &Path,
+        set: &[String],
+        compose: &Compose,
+        only: Option<&Folder>,
+        decrypt: &Decrypt<'_>,
+    ) -> Result<Self, Error> {
+        let is_allowed = |path: &Path| only.is_none_or(|only| only.has(path));
+        let usual = Self::with_usual_names(dir);
+        let env = dir.join(".env");
+        let disk = Disk::new(dir, only, decrypt)?;
+        // Beside plain definitions `.env` may belong to any other program, so it is parsed only if it names files.
+        let line = if is_allowed(&env) { line_of_compose_file(&env) } else { None };
+        let read_env = || {
+            load_env(&disk.dir().join(".env"), &options(set, compose, "")?, &disk).map_err(
+                |issues| {
+                    let issues = issues.iter().map(ToString::to_string).collect();
+                    disk.failure.take().unwrap_or(Error::Compose { issues })
+                },
+            )
+        };
+        let written = if line.is_some() { read_env()? } else { BTreeMap::new() };
+        let separator = [&compose.environment, &written]
+            .into_iter()
+            .find_map(|it| it.get("COMPOSE_PATH_SEPARATOR").filter(|it| !it.is_empty()))
+            .map_or(":", String::as_str);
+        let list = |variables: &BTreeMap<String, String>| -> Option<Vec<PathBuf>> {
+            let given = variables.get("COMPOSE_FILE")?.trim().trim_matches(['"', '\'']);
+            let names = given.split(separator).filter(|name| !name.is_empty());
+            // With more than there may be, the project is refused when it is read.
+            Some(names.take(compose.budget.files + 1).map(|name| dir.join(name)).collect())
+        };
+        // The user's shell variable may be about another project than this directory.
+        let from_shell = list(&compose.environment).filter(|paths| {
+            if only.is_some() {
+                return paths.iter().all(|path| is_allowed(path) && path.is_file());
+            }
+            line.is_some() || !usual.paths.is_empty() || paths.iter().any(|it| it.is_file())
+        });
+        let line = line.filter(|_| from_shell.is_none());
+        let Some(paths) = from_shell.or_else(|| list(&written)).filter(|it| !it.is_empty()) else {
+            return Ok(usual);
+        };
+        for path in &paths {
+            let (problem, hint) = if !is_allowed(path) {
+                (
+                    "is outside of the directory of the project",
+                    "name files beside `.env` or below it",
+                )
+            } else if !path.is_file() {
+                ("does not exist as a file", "correct the name, or remove it from the list")
+            } else {
+                continue;
+            };
+            let message = format!("`COMPOSE_FILE` names `{}`, which {problem}", path.display());
+            let (source, at) = match line {
+                Some(line) => (env.display().to_string(), Position { line, column: 1 }),
+                None => ("environment".to_owned(), Position::default()),
+            };
+            let issue = issue(Severity::Error, &SourceName::new(source), at, "", &message, hint);
+            return Err(Error::Compose { issues: vec![issue.to_string()] });
+        }
+        let mut files = Self { paths, ..Self::default() };
+        if directory(&files.paths[0]) != disk.dir() {
+            files.variables = read_env()?;
+            // Another name would give a project that is deployed already new, empty volumes.
+            if files.variables.remove("COMPOSE_PROJECT_NAME").is_some() {
+                files.warnings.push(format!(
+                    "{}: `COMPOSE_PROJECT_NAME` counts only beside the first Compose file; write `name:` in `{}`",
+                    env.display(),
+                    files.paths[0].display()
+                ));
+            }
+        }
+        Ok(files)
+    }
+
+    fn with_usual_names(dir: &Path) -> Self {
+        let entries = fs::read_dir(dir).into_iter().flatten().flatten();
+        let names: Vec<String> = entries.map(|entry| file::name(&entry.path())).collect();
+        let paths = project_files(&names).into_iter().map(|name| dir.join(name));
+        let paths: Vec<PathBuf> = paths.filter(|path| path.is_file()).collect();
+        let mut warnings = Vec::new();
+        for path in &paths {
+            for other in ["yaml", "yml"].map(|ending| path.with_extension(ending)) {
+                if other != *path && names.contains(&file::name(&other)) {
+                    let reason = format!("`{}` is read instead", file::name(path));
+                    warnings.push(file::left_out(&(other, reason)));
+                }
+            }
+        }
+        Self { paths, warnings, ..Self::default() }
+    }
+}
+
+/// The last line of a file that sets `COMPOSE_FILE`, even if other lines are not UTF-8.
+fn line_of_compose_file(env: &Path) -> Option<usize> {
+    fs::metadata(env).ok().filter(|it| it.is_file() && it.len() <= crate::disk::LARGEST)?;
+    let bytes = fs::read(env).ok()?;
+    let text =
+        decode_text(bytes.clone()).unwrap_or_else(|_| String::from_utf8_lossy(&bytes).into_owned());
+    let sets_it = |line: &str| {
+        line.trim_start().trim_start_matches("export").trim_start().starts_with("COMPOSE_FILE")
+    };
+    (1..).zip(text.lines()).filter(|(_, line)| sets_it(line)).last().map(|(number, _)| number)
+}
+
+/// The absolute directory of a file.
+fn directory(path: &Path) -> PathBuf {
+    resolve(&std::path::absolute(path).unwrap_or_else(|_| path.to_owned()), "..")
+}
+
+/// Whether a Compose file continues the project of the files named before it, rather than beginning another.
+///
+/// One command may name several projects, and two of them may well have a service `db`. So a file of another directory
+/// needs more than that: it cannot stand alone, or it is below the first file and does not look like a project's main file.
+pub fn continues_project(earlier: &[&Path], path: &Path) -> bool {
+    let Some(first) = earlier.first().filter(|it| is_compose_file(it) && is_compose_file(path))
+    else {
+        return false;
+    };
+    let dir = directory(path);
+    if earlier.iter().any(|it| directory(it) == dir) {
+        return true;
+    }
+    let outline = |path: &Path| Outline::parse(&file::read_text(path).unwrap_or_default());
+    let own = outline(path);
+    let outlines: Vec<Outline> = earlier.iter().map(|it| outline(it)).collect();
+    let name = file::name(path);
+    let is_main_file = FILES.contains(&name.as_str())
+        || name == file::name(first)
+        || (own.name.is_some() && outlines.iter().all(|it| it.name != own.name));
+    let is_subordinate = !is_main_file && dir.starts_with(directory(first));
+    own.services.iter().any(|(service, has_image)| {
+        (is_subordinate || !has_image)
+            && outlines.iter().any(|it| it.services.contains_key(service))
+    })
+}
