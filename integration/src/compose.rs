@@ -1,4 +1,4 @@
-//! The real Compose, to compare with: the plug-in of Debian 13, which runs on Debian 12 too.
+//! The real Compose, to compare with: the plug-ins of Debian 13 and 14, which run on Debian 12 too.
 
 use std::{
     fs::{self, File},
@@ -19,19 +19,42 @@ pub fn program() -> Result<PathBuf> {
     if own.exists() {
         return Ok(own);
     }
-    let home = cache_dir().join("compose");
-    let program = home.join("tree").join(PLUGIN);
-    fs::create_dir_all(&home).with_context(|| format!("create `{}`", home.display()))?;
-    // One process fetches it, others wait for that one.
-    let lock = File::create(home.join("lock"))?;
-    lock.lock()?;
-    if !program.exists() {
-        fetch(&home)?;
-    }
-    Ok(program)
+    Version::Older.program()
 }
 
-fn fetch(home: &Path) -> Result<()> {
+/// The versions of Compose that smr is compared with.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Version {
+    /// That of Debian 13: 2.26.1.
+    Older,
+    /// That of Debian 14: 2.40.3.
+    Newer,
+}
+
+impl Version {
+    /// Both versions.
+    pub const ALL: [Self; 2] = [Self::Older, Self::Newer];
+
+    /// Its program, fetched once and kept.
+    pub fn program(self) -> Result<PathBuf> {
+        let (folder, suite) = match self {
+            Self::Older => ("compose", "trixie"),
+            Self::Newer => ("compose-forky", "forky"),
+        };
+        let home = cache_dir().join(folder);
+        let program = home.join("tree").join(PLUGIN);
+        fs::create_dir_all(&home).with_context(|| format!("create `{}`", home.display()))?;
+        // One process fetches it, others wait for that one.
+        let lock = File::create(home.join("lock"))?;
+        lock.lock()?;
+        if !program.exists() {
+            fetch(&home, suite)?;
+        }
+        Ok(program)
+    }
+}
+
+fn fetch(home: &Path, suite: &str) -> Result<()> {
     let work = home.join("work");
     let _ = fs::remove_dir_all(&work);
     for dir in ["lists/partial", "cache/archives/partial"] {
@@ -41,7 +64,7 @@ fn fetch(home: &Path) -> Result<()> {
     let key = "/usr/share/keyrings/debian-archive-keyring.gpg";
     fs::write(
         &sources,
-        format!("deb [signed-by={key}] http://deb.debian.org/debian trixie main\n"),
+        format!("deb [signed-by={key}] http://deb.debian.org/debian {suite} main\n"),
     )?;
     let apt = |arguments: &[&str]| {
         let option = |name: &str, path: &Path| format!("-o{name}={}", path.display());

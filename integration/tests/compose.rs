@@ -1,4 +1,4 @@
-//! The projects of `integration/compose` in normal form, field by field as the real Compose has it.
+//! The projects of `integration/compose`, and generated ones, in normal form, field by field as the real Compose has it.
 
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
@@ -11,7 +11,14 @@ use std::{
 
 use serde_json::Value;
 use smr_compose::{Memory, Options, load, project_files};
-use smr_integration::compose;
+use smr_integration::compose::Version;
+
+#[path = "compose/generated.rs"]
+mod generated;
+#[path = "compose/generator.rs"]
+mod generator;
+#[path = "compose/intended.rs"]
+mod intended;
 
 /// All files below a directory, by their absolute paths.
 fn files(dir: &Path) -> Memory {
@@ -30,18 +37,21 @@ fn files(dir: &Path) -> Memory {
 }
 
 /// What Compose makes of the project in a directory.
-fn theirs(program: &Path, dir: &Path) -> Value {
+fn theirs(program: &Path, dir: &Path) -> Result<Value, String> {
     let mut command = Command::new(program);
     let command = command.args(["config", "--format", "json"]).current_dir(dir);
-    let output = command.env_clear().env("HOME", "/root").output().unwrap();
-    let said = String::from_utf8_lossy(&output.stderr);
-    assert!(output.status.success(), "{}: {said}", dir.display());
+    // Collecting garbage is much of the work of such a short run.
+    let output = command.env_clear().env("HOME", "/root").env("GOGC", "800").output().unwrap();
+    if !output.status.success() {
+        let said = String::from_utf8_lossy(&output.stderr);
+        return Err(said.lines().filter(|line| !line.contains("level=warning")).collect());
+    }
     // What it prints can be read again, so every `$` is doubled.
     let text = String::from_utf8(output.stdout).unwrap().replace("$$", "$");
-    serde_json::from_str(&text).unwrap()
+    Ok(serde_json::from_str(&text).unwrap())
 }
 
-fn ours(dir: &Path) -> Value {
+fn ours(dir: &Path) -> Result<Value, String> {
     let files = files(dir);
     let names: Vec<String> = fs::read_dir(dir)
         .unwrap()
@@ -60,9 +70,10 @@ fn ours(dir: &Path) -> Value {
         ..Options::default()
     };
     let (project, report) = load(&paths, &options, &files);
-    let errors: Vec<_> = report.issues.iter().filter(|issue| issue.is_error()).collect();
-    assert!(errors.is_empty(), "{errors:#?}");
-    serde_json::to_value(project).unwrap()
+    match report.issues.iter().find(|issue| issue.is_error()) {
+        Some(error) => Err(error.to_string()),
+        None => Ok(serde_json::to_value(project).unwrap()),
+    }
 }
 
 /// Where two values differ. Compose writes some fields out that say nothing.
@@ -81,8 +92,9 @@ fn differences(path: &str, theirs: &Value, ours: &Value, found: &mut Vec<String>
                     (Some(one), Some(other)) => differences(&path, one, other, found),
                     (Some(Value::Null), None) if path.ends_with(".command") => {}
                     (Some(Value::Null), None) if path.ends_with(".entrypoint") => {}
-                    _ if name.starts_with("x-") => {}
-                    (one, other) => found.push(format!("{path}: {one:?}, not {other:?}")),
+                    _ if name.starts_with("x-") && !path.starts_with(".services.x-") => {}
+                    (Some(one), None) => found.push(format!("{path}: {one}, not absent")),
+                    (None, _) => found.push(format!("{path}: absent, not {}", other[name])),
                 }
             }
         }
@@ -91,24 +103,56 @@ fn differences(path: &str, theirs: &Value, ours: &Value, found: &mut Vec<String>
     }
 }
 
-#[test]
-fn every_project_is_understood_as_compose_understands_it() {
-    let program = match compose::program() {
-        Ok(program) => program,
+/// How the readings of the project in a directory differ. A refusal by either program counts.
+fn compare(program: &Path, dir: &Path) -> Vec<String> {
+    let mut found = Vec::new();
+    match (theirs(program, dir), ours(dir)) {
+        (Ok(theirs), Ok(ours)) => differences("", &theirs, &ours, &mut found),
+        (theirs, ours) => {
+            found.extend(theirs.err().map(|why| format!("Compose refuses: {why}")));
+            found.extend(ours.err().map(|why| format!("smr refuses: {why}")));
+        }
+    }
+    found
+}
+
+/// As [`compare`], for files in one text. A line `=== NAME` begins another file than `compose.yaml`.
+fn compare_text(program: &Path, text: &str) -> Vec<String> {
+    let temporary = tempfile::tempdir().unwrap();
+    let dir = fs::canonicalize(temporary.path()).unwrap().join("My Shop");
+    for file in format!("compose.yaml\n{text}").split("=== ") {
+        let (name, content) = file.split_once('\n').unwrap();
+        let path = dir.join(name);
+        fs::create_dir_all(path.parent().unwrap()).unwrap();
+        fs::write(path, content).unwrap();
+    }
+    compare(program, &dir)
+}
+
+/// The program of a version, or nothing if the test is to be skipped.
+#[expect(clippy::print_stderr, reason = "a test that skips itself says so")]
+fn require(version: Version) -> Option<PathBuf> {
+    match version.program() {
+        Ok(program) => Some(program),
         Err(error) if std::env::var("SMR_LAB").is_ok_and(|it| it == "required") => {
             panic!("there is no Compose: {error:#}")
         }
         Err(error) => {
             eprintln!("skipped, there is no Compose: {error:#}");
-            return;
+            None
         }
-    };
+    }
+}
+
+#[test]
+fn every_project_is_understood_as_compose_understands_it() {
+    let Some(program) = require(Version::Older) else { return };
     let root = fs::canonicalize("compose").unwrap();
     let mut found = Vec::new();
     let mut count = 0;
     for dir in fs::read_dir(root).unwrap().map(|entry| entry.unwrap().path()) {
         let name = dir.file_name().unwrap().to_string_lossy().into_owned();
-        differences(&name, &theirs(&program, &dir), &ours(&dir), &mut found);
+        found.extend(compare(&program, &dir).iter().map(|line| format!("{name}: {line}")));
         count += 1;
     }
     assert!(count >= 40, "{count} projects");

@@ -191,8 +191,10 @@ fn lab() -> Result<Option<Lab>> {
         }
     });
     // The tests that need them say so.
-    if let Err(error) = compose::program() {
-        say(&format!("warning: no Docker Compose to compare with: {error:#}"));
+    for version in compose::Version::ALL {
+        if let Err(error) = version.program() {
+            say(&format!("warning: no Docker Compose to compare with: {error:#}"));
+        }
     }
     if let Err(error) = Kernel::get(&say) {
         say(&format!("warning: no kernel for virtual machines: {error:#}"));

@@ -1,0 +1,38 @@
+//! Generated projects, compared with both versions of Compose. `SMR_COMPOSE_PROJECTS` says how many, `SMR_SEED` is the first.
+
+use smr_integration::compose::Version;
+
+use crate::{compare_text, generator::projects, require};
+
+/// Projects for one run of Compose, whose start costs as much as reading dozens of them.
+const BATCH: u64 = 40;
+
+fn compare_with(version: Version) {
+    let Some(program) = require(version) else { return };
+    let number = |name: &str| std::env::var(name).ok().map(|it| it.parse::<u64>().unwrap());
+    let first = number("SMR_SEED").unwrap_or(1);
+    let end = first + number("SMR_COMPOSE_PROJECTS").unwrap_or(400);
+    for start in (first..end).step_by(BATCH as usize) {
+        let seeds = start..end.min(start + BATCH);
+        let found = compare_text(&program, &projects(seeds.clone(), version));
+        if found.is_empty() {
+            continue;
+        }
+        for seed in seeds.clone() {
+            let text = projects(seed..seed + 1, version);
+            let found = compare_text(&program, &text).join("\n");
+            assert!(found.is_empty(), "SMR_SEED={seed}\n{text}\nCompose says:\n{found}");
+        }
+        panic!("of the seeds {seeds:?} together Compose says:\n{}", found.join("\n"));
+    }
+}
+
+#[test]
+fn projects_are_read_as_by_the_older_compose() {
+    compare_with(Version::Older);
+}
+
+#[test]
+fn projects_are_read_as_by_the_newer_compose() {
+    compare_with(Version::Newer);
+}
