@@ -1,6 +1,6 @@
 //! Why something could not be done with a repository.
 
-use std::{io, path::PathBuf};
+use std::{io, path::PathBuf, time::Duration};
 
 /// Why something could not be done with a repository.
 #[derive(Debug, thiserror::Error)]
@@ -13,6 +13,16 @@ pub enum Error {
         address: String,
         /// What the network said.
         why: String,
+    },
+    /// The server is overloaded, limits the rate of requests, or has a fault of its own.
+    #[error("`{address}` is busy (status {status})")]
+    Busy {
+        /// The repository.
+        address: String,
+        /// The HTTP status, with its name.
+        status: String,
+        /// The delay that its `Retry-After` header asks for.
+        retry_after: Option<Duration>,
     },
     /// It took too long.
     #[error("`{address}` did not finish within {seconds} s")]

@@ -6,7 +6,8 @@ use std::{
 };
 
 use git2::{
-    AutotagOption, Direction, ErrorClass, FetchOptions, Oid, RemoteCallbacks, RepositoryInitOptions,
+    AutotagOption, Direction, ErrorClass, ErrorCode, FetchOptions, Oid, RemoteCallbacks,
+    RepositoryInitOptions,
 };
 use jiff::Timestamp;
 use tokio_util::sync::CancellationToken;
@@ -120,7 +121,7 @@ impl Repository {
             return Err(Error::NoRepository { address });
         }
         let mut remote = self.inner.remote_anonymous(&connection.url())?;
-        remote.connect(Direction::Fetch)?;
+        remote.connect(Direction::Fetch).map_err(|error| connection.transfer_error(error))?;
         connection.has_listed();
         // Code hosts have a name for each change that was ever proposed.
         let is_meant = |name: &str| {
@@ -238,10 +239,15 @@ fn download(
     if depth > 0 {
         options.depth(depth);
     }
-    remote.fetch(what, Some(&mut options), None).map_err(|error| match error.class() {
-        ErrorClass::Indexer | ErrorClass::Invalid | ErrorClass::Zlib => {
-            connection.refused_pack(error.message())
+    let Err(error) = remote.fetch(what, Some(&mut options), None) else { return Ok(()) };
+    match error.class() {
+        // The server lacks the capability `shallow`. The whole history counts against the same limits.
+        ErrorClass::Net if error.code() == ErrorCode::Invalid && depth > 0 => {
+            download(connection, remote, what, 0)
         }
-        _ => error.into(),
-    })
+        ErrorClass::Indexer | ErrorClass::Invalid | ErrorClass::Zlib => {
+            Err(connection.refused_pack(error.message()))
+        }
+        _ => Err(connection.transfer_error(error)),
+    }
 }

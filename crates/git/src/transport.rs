@@ -21,7 +21,7 @@ use std::{
 };
 
 use git2::{
-    ConfigLevel,
+    ConfigLevel, ErrorCode,
     transport::{Service, SmartSubtransport, SmartSubtransportStream, Transport},
 };
 use libgit2_sys::{
@@ -63,6 +63,8 @@ pub(crate) struct Session {
     host_key: Mutex<Option<String>>,
     /// Where an HTTP server has sent us to.
     moved: Mutex<Option<String>>,
+    /// Whether an anonymous HTTP request has failed.
+    needs_login: AtomicBool,
 }
 
 /// A session as long as it is in the list.
@@ -126,6 +128,7 @@ impl Connection {
             failure: Mutex::default(),
             host_key: Mutex::default(),
             moved: Mutex::default(),
+            needs_login: AtomicBool::new(false),
         });
         let number = NUMBERS.fetch_add(1, Ordering::Relaxed);
         let mut sessions = SESSIONS.lock().unwrap_or_else(PoisonError::into_inner);
@@ -151,6 +154,14 @@ impl Connection {
         let size = self.session.source.limits.bytes.max(OBJECT) >> 20;
         let (address, why) = (self.address(), why.to_owned());
         Error::Pack { address, why, size, objects: MOST_OBJECTS }
+    }
+
+    /// Converts an error of the library that occurred while it talked to the server.
+    pub(crate) fn transfer_error(&self, error: git2::Error) -> Error {
+        match error.code() {
+            ErrorCode::Eof => self.session.unreachable("it closed the connection"),
+            _ => error.into(),
+        }
     }
 
     /// The server has told its names; what comes now are objects.

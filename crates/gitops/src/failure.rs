@@ -21,6 +21,8 @@ pub(crate) struct Failure {
     pub(crate) is_passing: bool,
     /// Finding this out took so much that it is not tried again with the same commit, unless somebody asks.
     pub(crate) is_costly: bool,
+    /// The delay that the server asked for before the next fetch.
+    pub(crate) retry_after: Option<Duration>,
 }
 
 impl Failure {
@@ -29,7 +31,15 @@ impl Failure {
         let reason = Reason::new(code, message.into());
         let state = GitopsState::GitInvalid;
         let (mistakes, details) = (Vec::new(), Vec::new());
-        Self { state, reason, mistakes, details, is_passing: false, is_costly: false }
+        Self {
+            state,
+            reason,
+            mistakes,
+            details,
+            is_passing: false,
+            is_costly: false,
+            retry_after: None,
+        }
     }
 
     /// Its definitions cannot be applied.
@@ -41,7 +51,15 @@ impl Failure {
         let reason = Reason::new(code, message.into());
         let state = GitopsState::DefinitionsInvalid;
         let details = Vec::new();
-        Self { state, reason, mistakes, details, is_passing: false, is_costly: false }
+        Self {
+            state,
+            reason,
+            mistakes,
+            details,
+            is_passing: false,
+            is_costly: false,
+            retry_after: None,
+        }
     }
 
     /// What others wrote takes longer than it may.
@@ -78,7 +96,7 @@ impl From<GitError> for Failure {
             return Self::ended();
         }
         let code = match &error {
-            GitError::Unreachable { .. } => "Unreachable",
+            GitError::Unreachable { .. } | GitError::Busy { .. } => "Unreachable",
             GitError::TimedOut { .. } => "TimedOut",
             GitError::TooLarge { .. }
             | GitError::TooManyFiles { .. }
@@ -95,7 +113,11 @@ impl From<GitError> for Failure {
             GitError::LeadsOut { .. } => "LeadsOut",
             _ => "Git",
         };
-        Self::git(code, describe(&error))
+        let retry_after = match error {
+            GitError::Busy { retry_after, .. } => retry_after,
+            _ => None,
+        };
+        Self { retry_after, ..Self::git(code, describe(&error)) }
     }
 }
 

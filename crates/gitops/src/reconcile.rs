@@ -19,7 +19,7 @@ use crate::{
     pack_source::is_pack,
     plan::{Place, check_owners},
     reread,
-    schedule::{is_due, next_poll},
+    schedule::{is_due, next_poll, next_retry},
     settled::{Compared, Mark, Same},
 };
 
@@ -238,7 +238,7 @@ impl Round<'_> {
         self.status.branch = fetched.branch;
         self.status.commit = Some(fetched.commit);
         self.status.failures = 0;
-        self.status.next_poll = Some(next_poll(now, self.interval(), 0));
+        self.status.next_poll = Some(next_poll(now, self.interval()));
         Ok(())
     }
 
@@ -387,7 +387,7 @@ impl Round<'_> {
                 let is_fetch = failure.state == GitopsState::GitInvalid;
                 if is_fetch && self.status.polled != self.before.polled {
                     self.status.failures = self.before.failures + 1;
-                    let next = next_poll(now, self.interval(), self.status.failures);
+                    let next = next_retry(now, self.interval(), self.status.failures, &failure);
                     self.status.next_poll = Some(next);
                 }
                 (failure.state, Some(failure.reason), failure.mistakes)

@@ -5,10 +5,16 @@ use std::time::Duration;
 use jiff::{SignedDuration, Timestamp};
 use smr_wire::GitopsStatus;
 
+use crate::failure::Failure;
+
 /// Time between two questions, unless the definition says something else.
 const INTERVAL: Duration = Duration::from_secs(360);
 /// Pause after the first failure; it doubles.
 const FIRST_PAUSE: Duration = Duration::from_secs(10);
+/// The same when the server is busy, slow or unreachable.
+const FIRST_TRANSIENT_PAUSE: Duration = Duration::from_secs(2);
+/// Longest delay that a server can ask for.
+const LONGEST_RETRY_AFTER: Duration = Duration::from_secs(3600);
 
 /// Whether the repository has to be asked now, or what is known of it is enough.
 pub(crate) fn is_due(now: Timestamp, status: &GitopsStatus, generation: u64) -> bool {
@@ -16,14 +22,27 @@ pub(crate) fn is_due(now: Timestamp, status: &GitopsStatus, generation: u64) -> 
     status.generation != generation || !is_known || status.next_poll.is_none_or(|next| next <= now)
 }
 
-/// When it is asked next, after `failures` in a row.
-pub(crate) fn next_poll(now: Timestamp, interval: Option<Duration>, failures: u32) -> Timestamp {
-    let interval = interval.unwrap_or(INTERVAL);
-    let pause = match failures {
-        0 => interval,
-        // A repository that is back is not waited for longer than it would be otherwise.
-        failures => FIRST_PAUSE.saturating_mul(1 << (failures - 1).min(10)).min(interval),
-    };
+/// When it is asked next after a successful fetch.
+pub(crate) fn next_poll(now: Timestamp, interval: Option<Duration>) -> Timestamp {
+    later(now, interval.unwrap_or(INTERVAL))
+}
+
+/// When it is asked next after `failures` in a row, the last of which is `last`.
+pub(crate) fn next_retry(
+    now: Timestamp,
+    interval: Option<Duration>,
+    failures: u32,
+    last: &Failure,
+) -> Timestamp {
+    let is_transient = last.state.is_transient(&last.reason);
+    let first = if is_transient { FIRST_TRANSIENT_PAUSE } else { FIRST_PAUSE };
+    let backoff = first.saturating_mul(1 << failures.saturating_sub(1).min(10));
+    // A repository that is back is not waited for longer than it would be otherwise, unless its server asks for that.
+    let requested = last.retry_after.unwrap_or_default().min(LONGEST_RETRY_AFTER);
+    later(now, backoff.min(interval.unwrap_or(INTERVAL)).max(requested))
+}
+
+fn later(now: Timestamp, pause: Duration) -> Timestamp {
     now + SignedDuration::try_from(pause).unwrap_or(SignedDuration::from_secs(360))
 }
 
@@ -36,11 +55,24 @@ mod tests {
     #[test]
     fn failures_are_tried_again_sooner_and_never_later() {
         let now = Timestamp::UNIX_EPOCH;
-        let after = |interval: Option<u64>, failures| {
-            next_poll(now, interval.map(Duration::from_secs), failures).as_second()
+        let after = |code, interval: Option<u64>| {
+            let (interval, last) = (interval.map(Duration::from_secs), Failure::git(code, ""));
+            [1, 2, 3, 6, 60].map(|it| next_retry(now, interval, it, &last).as_second())
         };
-        assert_eq!([0, 1, 2, 3, 6, 60].map(|it| after(None, it)), [360, 10, 20, 40, 320, 360]);
-        assert_eq!([0, 1, 9].map(|it| after(Some(5), it)), [5, 5, 5]);
+        assert_eq!(next_poll(now, None).as_second(), 360);
+        assert_eq!(after("Unauthorized", None), [10, 20, 40, 320, 360]);
+        assert_eq!(after("Unreachable", None), [2, 4, 8, 64, 360]);
+        assert_eq!(after("TimedOut", Some(5)), [2, 4, 5, 5, 5]);
+    }
+
+    #[test]
+    fn retry_after_delays_a_fetch_by_an_hour_at_most() {
+        let after = |seconds| {
+            let retry_after = Some(Duration::from_secs(seconds));
+            let last = Failure { retry_after, ..Failure::git("Unreachable", "") };
+            next_retry(Timestamp::UNIX_EPOCH, None, 1, &last).as_second()
+        };
+        assert_eq!([0, 900, u64::MAX].map(after), [2, 900, 3600]);
     }
 
     #[test]

@@ -113,6 +113,11 @@ impl GitopsState {
     pub fn is_trouble(self) -> bool {
         matches!(self, Self::GitInvalid | Self::DefinitionsInvalid)
     }
+
+    /// Whether this state with this reason usually ends by itself: the server is busy, slow or unreachable.
+    pub fn is_transient(self, reason: &Reason) -> bool {
+        self == Self::GitInvalid && matches!(reason.code.as_str(), "Unreachable" | "TimedOut")
+    }
 }
 
 /// One commit.

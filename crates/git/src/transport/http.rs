@@ -3,11 +3,13 @@
 use std::{
     io::{self, Read, Write},
     path::PathBuf,
-    sync::{Arc, PoisonError},
+    sync::{Arc, PoisonError, atomic::Ordering},
+    time::Duration,
 };
 
 use bytes::Bytes;
 use git2::transport::Service;
+use jiff::{Timestamp, fmt::rfc2822::DateTimeParser};
 use reqwest::{Client, Method, Response, StatusCode, Url, header, redirect::Policy};
 use rustls::{
     ClientConfig, RootCertStore, pki_types::CertificateDer, pki_types::pem::PemObject as _,
@@ -15,7 +17,7 @@ use rustls::{
 use secrecy::ExposeSecret as _;
 
 use super::{Session, program};
-use crate::{Credentials, Error};
+use crate::{Credentials, Error, Source};
 
 /// Where Linux distributions keep whom their programs trust.
 const BUNDLES: [&str; 3] = [
@@ -43,8 +45,34 @@ impl Exchange {
         Ok(Self { session, client, service, body: Vec::new(), response: None, left: Bytes::new() })
     }
 
-    /// Asks, and looks whether it is Git that answers.
+    /// Sends the request; anonymously first if the address has a user but no password.
+    ///
+    /// Such a user is either an account name, which hosts refuse without its password even for public repositories, or
+    /// a token. Hosts turn anonymous clients away in many ways (401, 404, a rate limit, a sign-in page), so every
+    /// failure is retried with the user.
     async fn ask(&mut self) -> Result<Response, Error> {
+        let body = Bytes::from(std::mem::take(&mut self.body));
+        match self.send(&body).await {
+            Err(anonymous) if self.withholds_user() => {
+                self.session.needs_login.store(true, Ordering::Relaxed);
+                // After an outage, a refused user says nothing about whether a login is needed.
+                let is_outage = matches!(anonymous, Error::Busy { .. } | Error::Unreachable { .. });
+                self.send(&body).await.map_err(|error| if is_outage { anonymous } else { error })
+            }
+            result => result,
+        }
+    }
+
+    fn withholds_user(&self) -> bool {
+        let Source { address, credentials, .. } = &self.session.source;
+        !matches!(credentials, Credentials::Password { .. })
+            && !address.user.is_empty()
+            && address.password.is_none()
+            && !self.session.needs_login.load(Ordering::Relaxed)
+    }
+
+    /// Sends the request, follows redirects, and checks that a Git server answers.
+    async fn send(&self, body: &Bytes) -> Result<Response, Error> {
         let name = program(self.service);
         let is_list = matches!(self.service, Service::UploadPackLs | Service::ReceivePackLs);
         let base = self.base();
@@ -55,7 +83,6 @@ impl Exchange {
             (Method::POST, format!("{base}/{name}"), format!("application/x-{name}-result"))
         };
         let mut url = Url::parse(&url).map_err(|error| self.session.unreachable(error))?;
-        let body = std::mem::take(&mut self.body);
         let mut redirects = 0;
         let response = loop {
             let mut request =
@@ -123,6 +150,13 @@ impl Exchange {
         if matches!(status, StatusCode::NOT_FOUND | StatusCode::GONE) {
             return Err(Error::NoRepository { address });
         }
+        if status.is_server_error()
+            || matches!(status, StatusCode::REQUEST_TIMEOUT | StatusCode::TOO_MANY_REQUESTS)
+        {
+            let value = response.headers().get(header::RETRY_AFTER);
+            let retry_after = value.and_then(|it| retry_after(it.to_str().ok()?, Timestamp::now()));
+            return Err(Error::Busy { address, status: status.to_string(), retry_after });
+        }
         if !status.is_success() {
             return Err(Error::NotGit { address, why: format!("status {status}") });
         }
@@ -148,7 +182,7 @@ impl Exchange {
             return Some((user, password.expose_secret()));
         }
         let password = source.address.password.as_ref().map(|it| it.expose_secret());
-        let is_named = !source.address.user.is_empty();
+        let is_named = !source.address.user.is_empty() && !self.withholds_user();
         is_named.then(|| (source.address.user.as_str(), password.unwrap_or_default()))
     }
 }
@@ -220,6 +254,14 @@ fn client() -> Result<Client, String> {
         .map_err(cause)
 }
 
+/// The delay in a `Retry-After` header: seconds, or a date in the future.
+fn retry_after(value: &str, now: Timestamp) -> Option<Duration> {
+    if let Ok(seconds) = value.parse() {
+        return Some(Duration::from_secs(seconds));
+    }
+    DateTimeParser::new().parse_timestamp(value).ok()?.duration_since(now).try_into().ok()
+}
+
 /// Where a server sends us instead of an answer.
 fn redirect(response: &Response) -> Option<Url> {
     let target =
@@ -255,6 +297,15 @@ fn cause(error: reqwest::Error) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn retry_after_is_seconds_or_a_date() {
+        let now = "2026-12-21T21:04:00Z".parse().unwrap();
+        let seconds = |value| retry_after(value, now).map(|it| it.as_secs());
+        assert_eq!(seconds("120"), Some(120));
+        assert_eq!(seconds("Mon, 21 Dec 2026 21:04:30 GMT"), Some(30));
+        assert_eq!(["Mon, 21 Dec 2026 21:03:00 GMT", "-1", ""].map(seconds), [None; 3]);
+    }
 
     #[test]
     fn no_redirect_leaves_encryption_or_goes_on_for_ever() {

@@ -9,5 +9,6 @@ mod manifests;
 mod packs;
 mod registry;
 mod removal;
+mod retries;
 mod support;
 mod trouble;
