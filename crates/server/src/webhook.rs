@@ -1,4 +1,4 @@
-//! The port on which Git servers tell of new commits: GitHub, GitLab, Gitea and Forgejo.
+//! The port on which Git servers tell of new commits: GitHub, GitLab, Gitea, Forgejo and Bitbucket.
 //!
 //! Whoever knows the secret can have repositories looked at, and nothing else: what a message says is only used to
 //! find out which one is meant.
@@ -7,9 +7,10 @@
 //! so many at once, and one address does not have all places.
 
 mod message;
+mod proof;
 
 use std::{
-    collections::HashMap,
+    collections::{HashMap, HashSet},
     net::{IpAddr, SocketAddr},
     sync::{Arc, Mutex, PoisonError},
     time::Duration,
@@ -18,7 +19,9 @@ use std::{
 use axum::{Router, body::Body, extract::State, middleware, response::Response, routing::post};
 use futures_util::StreamExt as _;
 use http::{HeaderMap, StatusCode};
-use message::{Begin, Proof, addresses, plain};
+use jiff::Timestamp;
+use message::{Begin, addresses, plain};
+use proof::{Proof, Rejection, TOLERANCE};
 use serde_json::Value;
 use smr_control::{Actor, Control};
 use smr_listener::{Connection, Error, Http, Limits, Listener, network};
@@ -37,11 +40,17 @@ const CONNECTIONS: usize = 32;
 const OF_ONE_ADDRESS: usize = 16;
 /// Time for a message, from the connection to the end of the answer. Git servers wait ten seconds for that.
 const TIME: Duration = Duration::from_secs(30);
+/// Most repositories without a `gitops` object that are logged.
+const UNMATCHED: usize = 100;
+/// Characters of such a repository's address that are shown.
+const ADDRESS: usize = 200;
 
 #[derive(Clone)]
 struct Parts {
     control: Control,
     secret: Arc<str>,
+    /// Repositories without a `gitops` object that were logged already.
+    unmatched: Arc<Mutex<HashSet<String>>>,
 }
 
 /// Serves `POST /` to Git servers that know `secret`.
@@ -70,7 +79,7 @@ pub async fn start_webhook_within(
     let router = Router::new()
         .route("/", post(receive))
         .layer(middleware::from_fn(remainder::discard))
-        .with_state(Parts { control, secret: secret.into() });
+        .with_state(Parts { control, secret: secret.into(), unmatched: Arc::default() });
     let limits = Limits {
         pending: CONNECTIONS,
         handshakes: CONNECTIONS,
@@ -149,11 +158,7 @@ async fn receive(
     headers: HeaderMap,
     body: Body,
 ) -> Result<Response, Failure> {
-    let unsigned = || {
-        let hint = "give the server the secret that `gitops.webhook_secret_file` has";
-        Failure::new(Code::Unauthenticated, "the message is not signed with the secret").hint(hint)
-    };
-    let mut proof = Proof::new(&headers, &parts.secret).ok_or_else(unsigned)?;
+    let mut proof = Proof::new(&headers, &parts.secret, Timestamp::now()).map_err(refusal)?;
     let (mut begin, mut size) = (Begin::default(), 0_usize);
     let mut body = body.into_data_stream();
     while let Some(part) = body.next().await {
@@ -167,7 +172,7 @@ async fn receive(
         begin.add(&part);
     }
     if !proof.holds() {
-        return Err(unsigned());
+        return Err(refusal(Rejection::Unsigned));
     }
     // Of a message that was too long to be kept nobody knows which repository it means: all are looked at.
     let named = match begin.whole() {
@@ -189,7 +194,39 @@ async fn receive(
             asked.push(view.key.to_string());
         }
     }
-    Ok(json(StatusCode::OK, &serde_json::json!({ "refreshed": asked })))
+    let mut answer = serde_json::json!({ "refreshed": asked });
+    if let Some(address) = named.iter().flatten().next().filter(|_| asked.is_empty()) {
+        answer["note"] = note_unmatched(&parts, address).into();
+    }
+    Ok(json(StatusCode::OK, &answer))
+}
+
+/// Says that no object has a repository, and logs that once. It is no error: the webhook of an organisation reports
+/// all its repositories, and hosts disable webhooks that fail.
+fn note_unmatched(parts: &Parts, address: &str) -> String {
+    let address: String = address.chars().filter(|it| !it.is_control()).take(ADDRESS).collect();
+    let note = format!(
+        "no `gitops` object has the repository `{address}`; if it was renamed, update `repoURL`"
+    );
+    let mut logged = parts.unmatched.lock().unwrap_or_else(PoisonError::into_inner);
+    if logged.len() < UNMATCHED && logged.insert(address) {
+        tracing::warn!("a webhook refreshed nothing: {note}");
+    }
+    note
+}
+
+fn refusal(rejection: Rejection) -> Failure {
+    let (message, hint) = match rejection {
+        Rejection::Unsigned => (
+            "the message is not signed with the secret".to_owned(),
+            "give the server the secret that `gitops.webhook_secret_file` has",
+        ),
+        Rejection::Stale => (
+            format!("the timestamp of the message is off by more than {TOLERANCE} s"),
+            "check the clocks of this node and of the Git server",
+        ),
+    };
+    Failure::new(Code::Unauthenticated, message).hint(hint)
 }
 
 #[cfg(test)]

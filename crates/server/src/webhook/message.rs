@@ -1,65 +1,9 @@
-//! What Git servers send: whether they know the secret, and which repository is meant.
+//! What Git servers send: the message, and which repository it means.
 
-use http::HeaderMap;
-use ring::hmac;
 use serde_json::Value;
 
 /// Most of a message that is kept, in bytes. A push has some kilobytes, and megabytes when it changes thousands of files.
 pub(super) const KEPT: usize = 1 << 20;
-
-/// Checks a message while it comes, so that it need not be kept for that.
-pub(super) enum Proof {
-    /// GitLab sends the secret itself.
-    Known,
-    /// The others sign the message with it.
-    Signature(Box<Signature>),
-}
-
-/// A signature that is compared with what comes.
-pub(super) struct Signature {
-    expected: Vec<u8>,
-    key: hmac::Key,
-    found: hmac::Context,
-}
-
-impl Proof {
-    /// Of the headers; none when they show already that the sender does not know the secret.
-    pub(super) fn new(headers: &HeaderMap, secret: &str) -> Option<Self> {
-        let text = |name: &str| headers.get(name).and_then(|value| value.to_str().ok());
-        let key = hmac::Key::new(hmac::HMAC_SHA256, secret.as_bytes());
-        if let Some(token) = text("x-gitlab-token") {
-            // So compared, the time it takes says nothing of the secret.
-            let tag = hmac::sign(&key, token.as_bytes());
-            return hmac::verify(&key, secret.as_bytes(), tag.as_ref())
-                .is_ok()
-                .then_some(Self::Known);
-        }
-        let signature = ["x-hub-signature-256", "x-gitea-signature", "x-forgejo-signature"];
-        let signature = signature.into_iter().find_map(text)?;
-        let expected = hex::decode(signature.strip_prefix("sha256=").unwrap_or(signature)).ok()?;
-        let found = hmac::Context::with_key(&key);
-        Some(Self::Signature(Box::new(Signature { expected, key, found })))
-    }
-
-    /// Takes the next part of the message.
-    pub(super) fn update(&mut self, part: &[u8]) {
-        if let Self::Signature(signature) = self {
-            signature.found.update(part);
-        }
-    }
-
-    /// Whether the sender of the whole message knows the secret.
-    pub(super) fn holds(self) -> bool {
-        match self {
-            Self::Known => true,
-            Self::Signature(signature) => {
-                let Signature { expected, key, found } = *signature;
-                let tag = hmac::sign(&key, found.sign().as_ref());
-                hmac::verify(&key, &expected, tag.as_ref()).is_ok()
-            }
-        }
-    }
-}
 
 /// The begin of a message, or all of it.
 #[derive(Default)]
@@ -98,10 +42,13 @@ pub(super) fn addresses(message: &Value) -> Vec<String> {
     ];
     let places = ["repository", "project"].map(|place| &message[place]);
     let found = places.into_iter().flat_map(|place| FIELDS.map(|field| &place[field]));
-    found.filter_map(Value::as_str).map(plain).collect()
+    // Bitbucket Cloud has a link to its page, Bitbucket Data Center a list of clone addresses.
+    let links = &message["repository"]["links"];
+    let links = links["clone"].as_array().into_iter().flatten().chain([&links["html"]]);
+    found.chain(links.map(|link| &link["href"])).filter_map(Value::as_str).map(plain).collect()
 }
 
-/// An address without what differs between protocols: `host/path`.
+/// An address without what differs between protocols: `host/path`, in lower case.
 pub(super) fn plain(address: &str) -> String {
     let rest = address.split_once("://").map_or(address, |(_, rest)| rest);
     let is_url = rest.len() != address.len();
@@ -111,8 +58,15 @@ pub(super) fn plain(address: &str) -> String {
     };
     let place = place.rsplit('@').next().unwrap_or(place);
     let host = place.split(':').next().unwrap_or(place).to_lowercase();
-    let path = path.trim_matches('/');
-    format!("{host}/{}", path.strip_suffix(".git").unwrap_or(path))
+    // Code hosts offer SSH on port 443 under names of their own.
+    let host = match host.as_str() {
+        "ssh.github.com" => "github.com",
+        "altssh.gitlab.com" => "gitlab.com",
+        "altssh.bitbucket.org" => "bitbucket.org",
+        host => host,
+    };
+    let path = path.trim_matches('/').to_lowercase();
+    format!("{host}/{}", path.strip_suffix(".git").unwrap_or(&path))
 }
 
 #[cfg(test)]
@@ -123,6 +77,7 @@ mod tests {
     fn one_repository_has_many_addresses() {
         let addresses = [
             "https://github.com/org/app.git",
+            "ssh://git@ssh.github.com:443/Org/App.git",
             "git@github.com:org/app.git",
             "ssh://git@GitHub.com:22/org/app",
             "https://me:secret@github.com/org/app/",
@@ -131,32 +86,5 @@ mod tests {
             assert_eq!(plain(address), "github.com/org/app", "{address}");
         }
         assert_ne!(plain("https://github.com/org/other"), "github.com/org/app");
-    }
-
-    #[test]
-    fn only_who_knows_the_secret_is_heard() {
-        let is_signed = |headers: &HeaderMap, body: &[u8], secret: &str| {
-            let Some(mut proof) = Proof::new(headers, secret) else { return false };
-            body.chunks(1).for_each(|part| proof.update(part));
-            proof.holds()
-        };
-        let signed = |name: &'static str, value: String| {
-            HeaderMap::from_iter([(http::HeaderName::from_static(name), value.parse().unwrap())])
-        };
-        let key = hmac::Key::new(hmac::HMAC_SHA256, b"secret");
-        let tag = hmac::sign(&key, b"{}");
-        let tag = hex::encode(tag);
-        let github = signed("x-hub-signature-256", format!("sha256={tag}"));
-        assert!(is_signed(&github, b"{}", "secret"));
-        assert!(!is_signed(&github, b"{ }", "secret") && !is_signed(&github, b"{}", "other"));
-        assert!(is_signed(&signed("x-gitea-signature", tag), b"{}", "secret"));
-        assert!(is_signed(&signed("x-gitlab-token", "secret".to_owned()), b"{}", "secret"));
-        assert!(!is_signed(&signed("x-gitlab-token", String::new()), b"{}", "secret"));
-        assert!(!is_signed(
-            &signed("x-hub-signature-256", "sha256=zz".to_owned()),
-            b"{}",
-            "secret"
-        ));
-        assert!(!is_signed(&HeaderMap::new(), b"{}", "secret"));
     }
 }
