@@ -62,6 +62,9 @@ async fn login(settings: &Settings, args: RegistryLoginArgs) -> Outcome {
     settings
         .printer
         .line(format_args!("{registry}: all nodes pull as `{}`", credential.username))?;
+    if let Some(warning) = credential.expiry_warning() {
+        settings.printer.note(warning);
+    }
     Ok(DONE)
 }
 

@@ -1,6 +1,7 @@
 //! Who asks a registry: names and passwords that were kept by this program, its predecessor, or Docker.
 
 mod docker;
+mod expiry;
 mod helper;
 mod own;
 
@@ -37,7 +38,7 @@ impl CredentialFiles {
     /// The credentials for the registry `HOST[:PORT]`; `None` to ask as anybody.
     ///
     /// # Errors
-    /// A file is damaged, or a program that keeps passwords fails.
+    /// A file is damaged or has an identity token only, or a program that keeps passwords fails.
     pub async fn find(&self, registry: &str) -> Result<Option<Credential>, Error> {
         if let Some(path) = &self.own
             && let Some(credential) = own::find(path, registry)?
@@ -50,6 +51,10 @@ impl CredentialFiles {
         for source in docker::sources(&text, registry).ok_or_else(damaged)? {
             let found = match source {
                 Source::Entry(credential) => Some(credential),
+                Source::IdentityToken => {
+                    let (path, registry) = (path.clone(), registry.to_owned());
+                    return Err(Error::IdentityToken { path, registry });
+                }
                 Source::Helper { name, server } => helper::ask(&name, &server).await?,
             };
             if found.is_some() {

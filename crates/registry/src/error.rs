@@ -205,6 +205,14 @@ pub enum Error {
         /// The file.
         path: PathBuf,
     },
+    /// Docker's configuration has a token that must be exchanged for others, and no password.
+    #[error("`{}` has an identity token for `{registry}`, which is not supported", path.display())]
+    IdentityToken {
+        /// The file.
+        path: PathBuf,
+        /// The registry.
+        registry: String,
+    },
     /// A program that keeps passwords did not give one.
     #[error("`{program}` did not give the password for `{registry}`: {why}")]
     Helper {
@@ -304,6 +312,10 @@ impl Error {
                 "put a copy of what it means in its place, or take it out of the pack"
             }
             Self::Exists { .. } => "move it away first",
+            Self::IdentityToken { .. } | Self::Helper { why: HelperFailure::IdentityToken, .. } => {
+                "log in with a name and password: `smrctl registry login REGISTRY --username NAME` for images, \
+                 `smrctl pack login REGISTRY` for packs"
+            }
             Self::Helper { .. } => {
                 "log in with `smrctl pack login REGISTRY`, which needs no such program"
             }

@@ -13,6 +13,8 @@ use super::{Credential, means};
 pub(super) enum Source {
     /// In the file itself.
     Entry(Credential),
+    /// Nowhere: the file has an identity token in its place.
+    IdentityToken,
     /// With a program.
     Helper {
         /// What follows `docker-credential-` in its name.
@@ -41,6 +43,8 @@ struct Entry {
     username: String,
     #[serde(default)]
     password: String,
+    #[serde(default, rename = "identitytoken")]
+    identity_token: Option<String>,
 }
 
 /// Where to look for the password of a registry, in this order. `None` if the text is damaged.
@@ -56,12 +60,12 @@ pub(super) fn sources(text: &str, registry: &str) -> Option<Vec<Source>> {
         None => registry.to_owned(),
     };
     let helper = (!name.is_empty()).then_some(Source::Helper { name, server });
-    let entry = entry.and_then(|(_, entry)| entry.credential()).map(Source::Entry);
+    let entry = entry.and_then(|(_, entry)| entry.into_source());
     Some(helper.into_iter().chain(entry).collect())
 }
 
 impl Entry {
-    fn credential(self) -> Option<Credential> {
+    fn into_source(self) -> Option<Source> {
         let decoded = BASE64_STANDARD.decode(self.auth.trim()).ok().map(Zeroizing::new);
         let text = decoded.as_ref().and_then(|bytes| std::str::from_utf8(bytes).ok());
         let (username, password) = match text.and_then(|text| text.split_once(':')) {
@@ -69,8 +73,11 @@ impl Entry {
             Some((name, password)) => (name.to_owned(), password.trim_end_matches('\0').to_owned()),
             None => (self.username, self.password),
         };
+        if password.is_empty() && self.identity_token.is_some_and(|it| !it.is_empty()) {
+            return Some(Source::IdentityToken);
+        }
         let password = SecretString::from(password);
-        (!username.is_empty()).then_some(Credential { username, password })
+        (!username.is_empty()).then_some(Source::Entry(Credential { username, password }))
     }
 }
 
@@ -94,6 +101,7 @@ mod tests {
     fn found(config: &str, registry: &str) -> Vec<String> {
         let told = |source| match source {
             Source::Entry(it) => format!("{} {}", it.username, it.password.expose_secret()),
+            Source::IdentityToken => "identity token".to_owned(),
             Source::Helper { name, server } => format!("ask {name} for {server}"),
         };
         sources(config, registry).unwrap().into_iter().map(told).collect()

@@ -1,0 +1,42 @@
+//! Short-lived tokens of cloud registries, recognised by the fixed user names that they come with.
+
+use super::Credential;
+
+impl Credential {
+    /// If the password is a token that expires: a warning that says when, and what to use instead.
+    pub fn expiry_warning(&self) -> Option<String> {
+        let (issuer, lifetime, remedy) = match self.username.as_str() {
+            "AWS" => ("Amazon ECR", "12 hours", "repeat this login from a timer, every 6 hours"),
+            "oauth2accesstoken" | "_dcgcloud_token" => (
+                "Google Cloud",
+                "an hour",
+                "use the key of a service account, with `--username _json_key_base64`",
+            ),
+            "00000000-0000-0000-0000-000000000000" => (
+                "Azure",
+                "3 hours",
+                "use a service principal, or a token from `az acr token create`",
+            ),
+            _ => return None,
+        };
+        Some(format!(
+            "this token of {issuer} expires within {lifetime}, and pulls fail from then on; {remedy}"
+        ))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_short_lived_tokens_have_a_warning() {
+        let warning = |user: &str| {
+            Credential { username: user.to_owned(), password: "s3cret".into() }.expiry_warning()
+        };
+        assert!(warning("AWS").unwrap().contains("12 hours"));
+        assert!(warning("oauth2accesstoken").unwrap().contains("service account"));
+        assert!(warning("00000000-0000-0000-0000-000000000000").unwrap().contains("Azure"));
+        assert_eq!(["ci", "_json_key_base64"].map(warning), [None, None]);
+    }
+}
