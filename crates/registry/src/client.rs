@@ -18,7 +18,7 @@ use bytes::Bytes;
 use futures_util::StreamExt as _;
 use reqwest::{
     Method, Response, StatusCode, Url,
-    header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE, HeaderValue, WWW_AUTHENTICATE},
+    header::{ACCEPT, AUTHORIZATION, CONTENT_LENGTH, CONTENT_TYPE, HeaderValue, WWW_AUTHENTICATE},
 };
 use secrecy::{ExposeSecret as _, zeroize::Zeroizing};
 use serde::Deserialize;
@@ -172,6 +172,11 @@ impl Client {
         }
         if let Some((media_type, body)) = &ask.body {
             request = request.header(CONTENT_TYPE, media_type).body(body.clone());
+        }
+        // The HTTP library omits the length of an empty body; strict registries and proxies answer 411 to that.
+        let is_empty = ask.body.as_ref().is_none_or(|(_, body)| body.is_empty());
+        if is_empty && matches!(ask.method, Method::POST | Method::PUT) {
+            request = request.header(CONTENT_LENGTH, 0);
         }
         let response = request.send().await;
         let response =

@@ -1,14 +1,25 @@
 //! Manifests about other manifests, such as signatures.
 
-use reqwest::{Method, StatusCode, header::CONTENT_TYPE};
+use reqwest::{Method, StatusCode, Url, header::CONTENT_TYPE};
 use serde_json::{Value, json};
 
-use super::Client;
+use super::{Client, tags::next_link};
 use crate::{
     Descriptor, Error, MANIFEST_LIMIT, Version,
     digest::Digest,
     manifest::{IMAGE_INDEX, IMAGE_MANIFEST, Index, Manifest, to_json},
 };
+
+/// Most pages of a list of referrers that are read.
+const PAGES: usize = 100;
+/// No further page is read once this many referrers of the wanted type are known.
+const ENOUGH: usize = 100;
+
+/// One page of the registry's own list of referrers.
+struct Page {
+    index: Vec<u8>,
+    next: Option<Url>,
+}
 
 impl Client {
     /// Manifests of one type about another manifest. Registries without a list of them have it below a tag.
@@ -21,13 +32,19 @@ impl Client {
         subject: &Digest,
         artifact_type: &str,
     ) -> Result<Vec<Descriptor>, Error> {
-        let list = match self.listed_referrers(repository, subject).await? {
-            Some(list) => list,
-            None => self.tagged_referrers(repository, subject).await?.unwrap_or_default(),
+        let mut url = self.url(repository, &format!("referrers/{subject}"))?;
+        url.query_pairs_mut().append_pair("artifactType", artifact_type);
+        let Some(mut page) = self.referrers_page(url).await? else {
+            let index = self.tagged_referrers(repository, subject).await?.unwrap_or_default();
+            return Ok(entries_of_type(&index, artifact_type));
         };
-        let index: Index = serde_json::from_slice(&list).unwrap_or(Index { manifests: Vec::new() });
-        let mut found = index.manifests;
-        found.retain(|it| it.artifact_type.as_deref() == Some(artifact_type));
+        let mut found = entries_of_type(&page.index, artifact_type);
+        for _ in 1..PAGES {
+            let Some(url) = page.next.filter(|_| found.len() < ENOUGH) else { break };
+            let Some(next) = self.referrers_page(url).await? else { break };
+            found.extend(entries_of_type(&next.index, artifact_type));
+            page = next;
+        }
         Ok(found)
     }
 
@@ -49,13 +66,8 @@ impl Client {
         self.put_manifest(repository, &tag, IMAGE_INDEX, list).await.map(drop)
     }
 
-    /// The registry's own list; `None` where it keeps none.
-    async fn listed_referrers(
-        &self,
-        repository: &str,
-        subject: &Digest,
-    ) -> Result<Option<Vec<u8>>, Error> {
-        let url = self.url(repository, &format!("referrers/{subject}"))?;
+    /// A page of the registry's own list; `None` where it keeps none.
+    async fn referrers_page(&self, url: Url) -> Result<Option<Page>, Error> {
         let mut ask = self.ask(Method::GET, url);
         ask.accept = Some(IMAGE_INDEX);
         let response = self.send(&ask).await?;
@@ -66,7 +78,16 @@ impl Client {
         match status {
             StatusCode::OK if is_index => {
                 let what = "the list of signatures";
-                Ok(Some(self.body(response, MANIFEST_LIMIT, what, |_| ()).await?))
+                let link = next_link(response.headers());
+                let next = link.and_then(|link| ask.url.join(&link).ok()).map(|link| {
+                    // Behind a proxy, a registry may not know its public scheme and host.
+                    let mut next = self.base.clone();
+                    next.set_path(link.path());
+                    next.set_query(link.query());
+                    next
+                });
+                let index = self.body(response, MANIFEST_LIMIT, what, |_| ()).await?;
+                Ok(Some(Page { index, next }))
             }
             StatusCode::FORBIDDEN | StatusCode::TOO_MANY_REQUESTS => {
                 Err(self.refusal(response).await)
@@ -89,6 +110,13 @@ impl Client {
             Err(err) => Err(err),
         }
     }
+}
+
+/// The entries of one type in an index. Registries may ignore the filter of the request.
+fn entries_of_type(index: &[u8], artifact_type: &str) -> Vec<Descriptor> {
+    let mut found = serde_json::from_slice(index).map_or(Vec::new(), |it: Index| it.manifests);
+    found.retain(|it| it.artifact_type.as_deref() == Some(artifact_type));
+    found
 }
 
 /// A list with one more entry. What others wrote into it stays as it is.

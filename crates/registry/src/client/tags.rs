@@ -79,7 +79,7 @@ fn compare(one: &str, other: &str) -> Ordering {
 }
 
 /// Where the next part of a list is.
-fn next_link(headers: &HeaderMap) -> Option<String> {
+pub(super) fn next_link(headers: &HeaderMap) -> Option<String> {
     let links = headers.get_all(LINK).iter().filter_map(|value| value.to_str().ok());
     let mut links = links.flat_map(|header| header.split(','));
     links.find_map(|link| {

@@ -1,6 +1,6 @@
 //! What registries do that the one in the other tests does not.
 
-use smr_registry::{Digest, Error, Version};
+use smr_registry::{CredentialFiles, Digest, Error, Version};
 
 use crate::support::{Canned, client};
 
@@ -66,7 +66,7 @@ async fn a_list_of_signatures_is_taken_from_registries_that_have_one() {
     let subject = Digest::of(b"a");
     let registry = Canned::start(|_, request, _| {
         let digest = Digest::of(b"a");
-        assert_eq!(request, format!("GET /v2/a/b/referrers/{digest}"));
+        assert_eq!(request, format!("GET /v2/a/b/referrers/{digest}?artifactType=y"));
         let entry = |kind| {
             format!(r#"{{"mediaType":"m","digest":"{digest}","size":1,"artifactType":"{kind}"}}"#)
         };
@@ -108,4 +108,46 @@ async fn a_registry_that_is_gone_is_told_apart_from_one_that_refuses() {
     let name = silent.local_addr().unwrap().to_string();
     let gone = client(&name, None).ping().await.unwrap_err();
     assert!(matches!(gone, Error::Unreachable { .. }) && gone.is_unreachable(), "{gone:?}");
+}
+
+#[tokio::test]
+async fn signatures_on_later_pages_are_found_and_the_pages_have_a_limit() {
+    let registry = Canned::start(|_, request, _| {
+        let page = request.split_once("page=").map_or(1, |(_, page)| page.parse::<u32>().unwrap());
+        let (digest, kind) = (Digest::of(b"a"), if page == 3 { "signature" } else { "sbom" });
+        let entry = format!(r#""mediaType":"m","digest":"{digest}","size":1"#);
+        let list = format!(r#"{{"manifests":[{{{entry},"artifactType":"{kind}"}}]}}"#);
+        let link = format!("Link: <?page={}>; rel=\"next\"\r\n", page + 1);
+        (200, format!("Content-Type: application/vnd.oci.image.index.v1+json\r\n{link}"), list)
+    })
+    .await;
+    let found = client(&registry.name, None).referrers("a/b", &Digest::of(b"a"), "signature").await;
+    assert_eq!(found.unwrap().len(), 1);
+    assert_eq!(registry.asked.lock().unwrap().len(), 100);
+}
+
+#[tokio::test]
+async fn an_upload_begins_with_a_content_length() {
+    let registry = Canned::start(|_, request, _| match request.split(' ').next() {
+        Some("POST") => (202, "Location: /upload\r\n".to_owned(), String::new()),
+        Some("PUT") => (201, String::new(), String::new()),
+        _ => (404, String::new(), String::new()),
+    })
+    .await;
+    assert!(client(&registry.name, None).push_blob("a/b", "blob".into()).await.unwrap());
+}
+
+#[tokio::test]
+async fn an_identity_token_is_not_mistaken_for_an_empty_password() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("config.json");
+    let config = r#"{"auths": {
+        "token.example.com": {"auth": "bWU6", "identitytoken": "s3cret"},
+        "both.example.com": {"auth": "bWU6eA==", "identitytoken": "s3cret"}
+    }}"#;
+    std::fs::write(&path, config).unwrap();
+    let files = CredentialFiles { own: None, docker: Some(path) };
+    let error = files.find("token.example.com").await.unwrap_err().to_string();
+    assert!(error.contains("identity token") && !error.contains("s3cret"), "{error}");
+    assert_eq!(files.find("both.example.com").await.unwrap().unwrap().username, "me");
 }

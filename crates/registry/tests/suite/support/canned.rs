@@ -42,9 +42,14 @@ impl Canned {
         let (own, log) = (name.clone(), asked.clone());
         let task = tokio::spawn(async move {
             while let Ok((stream, _)) = listener.accept().await {
-                let (request, authorization, mut stream) = read(stream).await;
+                let (request, authorization, has_length, mut stream) = read(stream).await;
                 log.lock().unwrap().push(format!("{request} {authorization}").trim().to_owned());
-                let (status, headers, body) = answer(&own, &request, &authorization);
+                let (status, headers, body) = if request.starts_with("POST") && !has_length {
+                    // As strict registries and proxies do.
+                    (411, String::new(), String::new())
+                } else {
+                    answer(&own, &request, &authorization)
+                };
                 let length = body.len();
                 let head = format!("HTTP/1.1 {status} X\r\nConnection: close\r\n{headers}");
                 let text = format!("{head}Content-Length: {length}\r\n\r\n{body}");
@@ -55,10 +60,10 @@ impl Canned {
     }
 }
 
-/// Method and path, the header `Authorization`, and where to answer.
-async fn read(stream: TcpStream) -> (String, String, TcpStream) {
+/// Method and path, the header `Authorization`, whether there is a `Content-Length`, and where to answer.
+async fn read(stream: TcpStream) -> (String, String, bool, TcpStream) {
     let mut stream = BufReader::new(stream);
-    let (mut request, mut authorization, mut length) = (String::new(), String::new(), 0);
+    let (mut request, mut authorization, mut length) = (String::new(), String::new(), None);
     loop {
         let mut line = String::new();
         stream.read_line(&mut line).await.unwrap();
@@ -72,11 +77,11 @@ async fn read(stream: TcpStream) -> (String, String, TcpStream) {
                 authorization = value.to_owned();
             }
             Some((name, value)) if name.eq_ignore_ascii_case("content-length") => {
-                length = value.parse().unwrap();
+                length = Some(value.parse().unwrap());
             }
             _ => {}
         }
     }
-    stream.read_exact(&mut vec![0; length]).await.unwrap();
-    (request, authorization, stream.into_inner())
+    stream.read_exact(&mut vec![0; length.unwrap_or(0)]).await.unwrap();
+    (request, authorization, length.is_some(), stream.into_inner())
 }
