@@ -4,7 +4,7 @@ import { read } from "./address.js";
 import { dialog } from "./dialog.js";
 import { h, render } from "./dom.js";
 import { listen } from "./keys.js";
-import { needs, reuse, workloads } from "./model.js";
+import { needs, reuse, streamProblem, workloads } from "./model.js";
 import { events } from "./pages/events.js";
 import { gitops } from "./pages/gitops.js";
 import { network } from "./pages/network.js";
@@ -130,10 +130,8 @@ function light() {
 
 function troubleWithLink() {
   const told = link().problem;
-  if (!stream.live && stream.retry > 0) {
-    return h("div", { key: "link", class: "notice", role: "status" }, `This is as of ${new Date(stream.at).toLocaleTimeString()}: `,
-      atNode ? "the node does not answer. Trying again." : "the dashboard does not answer. Trying again; if `smrctl dashboard` has ended, start it again and open the new link.");
-  }
+  const broken = streamProblem(stream, atNode);
+  if (broken) return h("div", { key: "link", class: "notice", role: "status" }, broken);
   return told && h("div", { key: "link", class: "notice", role: "status" }, h("strong", null, told.message), told.hint && `. ${told.hint}`,
     ["no_quorum", "no_leader"].includes(told.code) && ". What is shown is one node's own copy, and nothing can be changed.");
 }

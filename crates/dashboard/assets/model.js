@@ -261,3 +261,18 @@ export const brief = (value) => {
   const text = value === undefined ? "nothing" : typeof value === "string" ? `"${value}"` : JSON.stringify(value);
   return text.length > 200 ? `${text.slice(0, 200)}...` : text;
 };
+
+/**
+ * Why a page that is signed in gets no data; empty while it does, or still connects.
+ * @param {{live: boolean, hasOpened: boolean, at: number, retry: number}} stream @param {boolean} atNode
+ */
+export function streamProblem({ live, hasOpened, at, retry }, atNode) {
+  if (live || retry === 0) return "";
+  // Browsers do not tell a page why its WebSocket failed.
+  if (atNode && !hasOpened) {
+    return "The node answers, but its WebSocket does not open. Safari and browsers on iOS may need a trusted certificate for it " +
+      "(`dashboard.certificate`); a proxy has to pass on the `Upgrade` header. Trying again.";
+  }
+  return `This is as of ${new Date(at).toLocaleTimeString()}: ` +
+    (atNode ? "the node does not answer. Trying again." : "the dashboard does not answer. Trying again; if `smrctl dashboard` has ended, start it again and open the new link.");
+}

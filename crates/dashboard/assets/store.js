@@ -18,8 +18,8 @@ export const lists = /** @type {any} */ ({});
 /** How often each list has changed. @type {Record<string, number>} */
 export const versions = {};
 
-/** @type {{live: boolean, at: number, refused: Failure | null, retry: number}} */
-export const stream = { live: false, at: Date.now(), refused: null, retry: 0 };
+/** @type {{live: boolean, hasOpened: boolean, at: number, refused: Failure | null, retry: number}} */
+export const stream = { live: false, hasOpened: false, at: Date.now(), refused: null, retry: 0 };
 
 /** @type {Map<string, {data?: any, error?: Failure, version?: unknown, busy: boolean, at: number}>} */
 let answers = new Map();
@@ -93,6 +93,7 @@ function open() {
     silence = setTimeout(() => own.close(), 40_000);
   };
   const greet = () => {
+    stream.hasOpened = true;
     heard();
     own.send(JSON.stringify({ token: token(), context, ...place }));
     if (wantedLogs) own.send(JSON.stringify({ logs: wantedLogs }));

@@ -15,6 +15,14 @@ use crate::{
 /// Where everything is that is no page: nothing there can be the name of a context.
 pub(crate) const OWN: &str = "/-/";
 
+/// The WebSocket of pages.
+pub(crate) const STREAM: &str = "/-/stream";
+/// Scripts and styles, which hold no data.
+const ASSETS: &str = "/-/assets/";
+
+const PROXY_HINT: &str = "a proxy has to serve HTTPS under a name that `dashboard.names` has, and should pass on the \
+                          browser's `Host` header with its port";
+
 const FETCH_SITE: HeaderName = HeaderName::from_static("sec-fetch-site");
 
 /// Where pages are served.
@@ -76,7 +84,12 @@ pub(crate) fn check(site: &Site, uri: &Uri, headers: &HeaderMap) -> Result<(), A
     if let Some(origin) = text(header::ORIGIN)
         && origin.strip_prefix(page) != Some(host)
     {
-        return Err(forbidden(format!("requests from pages of `{origin}` are refused")));
+        let refusal = forbidden(format!("requests from pages of `{origin}` are refused"));
+        match site {
+            Site::Loopback => return Err(refusal),
+            Site::Node { .. } if is_proxied(site, origin, uri.path(), text(FETCH_SITE)) => {}
+            Site::Node { .. } => return Err(refusal.hint(PROXY_HINT)),
+        }
     }
     // Others may link to our pages, which hold nothing, and may not use anything else.
     if uri.path().starts_with(OWN)
@@ -86,6 +99,21 @@ pub(crate) fn check(site: &Site, uri: &Uri, headers: &HeaderMap) -> Result<(), A
         return Err(forbidden("requests from other sites are refused".to_owned()));
     }
     Ok(())
+}
+
+/// Whether a request whose `Origin` differs from its `Host` is from our own page, through a proxy that changed `Host`.
+///
+/// A name of the node is not enough, since containers publish their pages on its other ports: the browser has to
+/// confirm that page and request have one origin.
+fn is_proxied(site: &Site, origin: &str, path: &str, fetch_site: Option<&str>) -> bool {
+    let is_ours = origin.strip_prefix("https://").is_some_and(|host| site.is_ours(host));
+    match fetch_site {
+        // Under an unknown name the page needs its scripts to show why it is refused.
+        Some("same-origin") => is_ours || path.starts_with(ASSETS),
+        Some(_) => false,
+        // Not all browsers send the header with a WebSocket handshake. The stream gives nothing without the token.
+        None => is_ours && path == STREAM,
+    }
 }
 
 fn forbidden(message: String) -> ApiError {
@@ -170,6 +198,21 @@ mod tests {
         for origin in ["http://127.0.0.1:8080", "https://127.0.0.1:1444", "null", "http://evil"] {
             assert!(!passes(api, &[host, ("origin", origin)]), "{origin}");
         }
+    }
+
+    #[test]
+    fn stream_and_scripts_pass_a_proxy_that_changes_the_host() {
+        let names = Arc::new(Names::new(["dash.example.com".to_owned()]));
+        let site = Site::Node { names, at: "10.0.0.5".parse().unwrap() };
+        let host = ("host", "10.0.0.5:8443");
+        let (ours, other) =
+            (("origin", "https://dash.example.com"), ("origin", "https://a.example"));
+        assert!(passes_at(&site, STREAM, &[host, ours]));
+        assert!(!passes_at(&site, STREAM, &[host, other]));
+        assert!(!passes_at(&site, STREAM, &[host, ours, ("sec-fetch-site", "same-site")]));
+        let unknown_name = [host, other, ("sec-fetch-site", "same-origin")];
+        assert!(passes_at(&site, "/-/assets/app.js", &unknown_name));
+        assert!(!passes_at(&site, STREAM, &unknown_name));
     }
 
     #[test]

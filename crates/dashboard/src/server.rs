@@ -149,7 +149,7 @@ impl Dashboard {
         Router::new()
             .route("/-/sign-in", post(sign_in).layer(DefaultBodyLimit::max(CODE)))
             .route("/-/session/{context}", get(session))
-            .route("/-/stream", get(stream))
+            .route(guard::STREAM, get(stream))
             .route("/-/api/{context}/{*path}", any(api).layer(once.clone()))
             .route("/-/exec/{context}/{group}/{replica}", post(exec).layer(once))
             .route("/-/assets/{*path}", get(asset))

@@ -456,3 +456,27 @@ async fn codes_are_tried_a_few_times_only() {
     assert_eq!(tried("code").await, 503, "the right one too, for a minute");
     assert_eq!(node.codes.lock().unwrap().len(), 1);
 }
+
+#[tokio::test]
+async fn a_proxy_may_change_the_host_header_for_a_name_of_the_node() {
+    let (node, front, http) = node(Role::Viewer).await;
+    let address = front.addresses()[0].to_string();
+    let sign_in = async |host: &str, origin: &str, site: &str| {
+        node.codes.lock().unwrap().push("code".to_owned());
+        let request = http.post(format!("https://{address}/-/sign-in"));
+        let request = request.header("host", host).header("origin", origin);
+        let request = request.header("sec-fetch-site", site);
+        request.body(json!({"code": "code"}).to_string()).send().await.unwrap()
+    };
+    for (host, origin) in [
+        ("node-1.example.com", "https://node-1.example.com:8444"),
+        (address.as_str(), "https://node-1.example.com"),
+    ] {
+        assert_eq!(sign_in(host, origin, "same-origin").await.status(), 200, "{origin}");
+        assert_eq!(sign_in(host, origin, "same-site").await.status(), 403, "{origin}");
+    }
+    let refused = sign_in(&address, "https://other.example.com", "same-origin").await;
+    assert_eq!(refused.status(), 403);
+    let text = refused.text().await.unwrap();
+    assert!(text.contains("proxy") && text.contains("`dashboard.names`"), "{text}");
+}

@@ -6,7 +6,7 @@ import { test } from "node:test";
 import { path, read, withQuery } from "./address.js";
 import { points, processors, together } from "./curve.js";
 import { pattern, plain } from "./log.js";
-import { gitopsTree, levelOf, matches, natural, needs, ranges, reuse, size, withAbove, workloads } from "./model.js";
+import { gitopsTree, levelOf, matches, natural, needs, ranges, reuse, size, streamProblem, withAbove, workloads } from "./model.js";
 
 const NOW = Date.parse("2026-01-31T10:00:00Z");
 const before = (seconds) => new Date(NOW - seconds * 1000).toISOString();
@@ -127,4 +127,12 @@ test("replicas are added up at the same times, also those that began later or en
 
 test("processors are told with as many digits as mean something", () => {
   assert.deepEqual([12, 400, 9949, 12_400].map(processors), ["0.01", "0.4", "9.9", "12"]);
+});
+
+test("a WebSocket that never opens is told apart from a node that is gone", () => {
+  const failed = { live: false, hasOpened: false, at: NOW, retry: 1 };
+  assert.match(streamProblem(failed, true), /trusted certificate.*proxy/);
+  assert.match(streamProblem({ ...failed, hasOpened: true }, true), /the node does not answer/);
+  assert.match(streamProblem(failed, false), /the dashboard does not answer/);
+  assert.equal(streamProblem({ ...failed, retry: 0 }, true), "");
 });
