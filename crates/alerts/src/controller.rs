@@ -20,6 +20,10 @@ use crate::{
 const RETRY: Duration = Duration::from_secs(5);
 /// Longest pause between two attempts.
 const LONGEST_RETRY: Duration = Duration::from_secs(600);
+/// Time for one mail. Servers delay their greeting, and scan the text before they answer.
+const MAIL_LIMIT: Duration = Duration::from_secs(300);
+/// The same for a test message, which has to be done before the API request for it times out.
+const TEST_MAIL_LIMIT: Duration = Duration::from_secs(20);
 /// Pause after the cluster could not do something.
 const PAUSE: SignedDuration = SignedDuration::from_secs(1);
 /// Certificates are looked at this often.
@@ -82,7 +86,7 @@ impl Alerting {
         for (index, receiver) in self.config.receivers.iter().cloned().enumerate() {
             let (control, message) = (self.control.clone(), Message::test(&receiver.name, node));
             tests.spawn(async move {
-                let answer = deliver(&control, &receiver, &message).await;
+                let answer = deliver(&control, &receiver, &message, TEST_MAIL_LIMIT).await;
                 let ok = answer.is_ok();
                 let message = answer.unwrap_or_else(|failure| failure.message);
                 let kind = receiver.kind.as_str().to_owned();
@@ -231,7 +235,7 @@ impl Driver {
         let (control, receiver) = (self.alerting.control.clone(), line.receiver.clone());
         let message = Message::new(&news, control.node_name());
         self.sending.spawn(async move {
-            let answer = deliver(&control, &receiver, &message).await;
+            let answer = deliver(&control, &receiver, &message, MAIL_LIMIT).await;
             (name, news, answer)
         });
     }

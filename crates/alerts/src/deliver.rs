@@ -9,7 +9,7 @@ use smr_model::{Kind, ObjectKey, Spec};
 
 use crate::{book::Delivery, form::Post, mail, message::Message};
 
-/// Longest time for one message.
+/// Longest time for one request to a webhook, and for connecting to a mail server.
 pub(crate) const LIMIT: Duration = Duration::from_secs(10);
 /// Characters of an answer that are shown.
 const ANSWER: usize = 120;
@@ -28,11 +28,12 @@ impl Failure {
     }
 }
 
-/// Sends a message; what the receiver answered.
+/// Sends a message; what the receiver answered. A mail server has `mail_limit` for it.
 pub(crate) async fn deliver(
     control: &Control,
     receiver: &Receiver,
     message: &Message,
+    mail_limit: Duration,
 ) -> Result<String, Failure> {
     let address = read(control, &receiver.url).await?;
     let url = Url::parse(&address).ok().filter(Url::has_host);
@@ -49,9 +50,11 @@ pub(crate) async fn deliver(
     };
     let password = password.as_deref();
     if receiver.kind == ReceiverType::Mail {
-        return mail::send(receiver, &url, password, authorities.as_deref(), message).await;
+        return mail::send(receiver, &url, password, authorities.as_deref(), message, mail_limit)
+            .await;
     }
-    post(url, authorities.as_deref(), Post::new(receiver.kind, password, message)).await
+    let request = Post::new(receiver.kind, url.path(), password, message);
+    post(url, authorities.as_deref(), request).await
 }
 
 /// The text of a source, read each time, so that a new one counts at once.

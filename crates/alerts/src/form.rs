@@ -22,14 +22,21 @@ pub(crate) struct Post {
 }
 
 impl Post {
-    /// The message in the form of a receiver.
-    pub(crate) fn new(kind: ReceiverType, token: Option<&str>, message: &Message) -> Self {
+    /// The message in the form of a receiver, whose address has `path`.
+    pub(crate) fn new(
+        kind: ReceiverType,
+        path: &str,
+        token: Option<&str>,
+        message: &Message,
+    ) -> Self {
         let Message { title, text, is_bad, data } = message;
         let json = ("content-type", "application/json".to_owned());
         let bearer = token.map(|token| ("authorization", format!("Bearer {token}")));
         match kind {
             ReceiverType::Slack => {
-                let text = format!("*{}*\n{}", escaped(title), escaped(&block(text, SLACK)));
+                // Mattermost and Rocket.Chat have their webhooks below `/hooks/`, Slack below `/services/`.
+                let escape = if path.contains("/hooks/") { without_tags } else { escaped };
+                let text = format!("*{}*\n{}", escape(title), escape(&block(text, SLACK)));
                 Self { path: "", headers: vec![json], body: json!({ "text": text }).to_string() }
             }
             ReceiverType::Discord => {
@@ -80,6 +87,12 @@ fn plain(text: &str) -> String {
 /// The three characters that mean something to Slack everywhere.
 fn escaped(text: &str) -> String {
     text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;")
+}
+
+/// Mattermost shows entities in a code block literally, yet understands tags such as `<!channel>`: the character that
+/// begins one is replaced by a similar one.
+fn without_tags(text: &str) -> String {
+    text.replace('<', "\u{2039}")
 }
 
 #[cfg(test)]

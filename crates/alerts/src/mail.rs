@@ -1,15 +1,26 @@
 //! Messages as mail, over SMTP with TLS.
 
+use std::{
+    hash::{BuildHasher as _, RandomState},
+    time::Duration,
+};
+
+use jiff::Timestamp;
 use lettre::{
-    AsyncSmtpTransport, AsyncTransport as _, Message as Mail, Tokio1Executor,
+    Address, Message as Mail,
+    address::Envelope,
     message::{Mailbox, header::ContentType},
     transport::smtp::{
-        authentication::Credentials,
-        client::{Certificate, Tls, TlsParameters},
+        Error as SmtpError,
+        authentication::{Credentials, DEFAULT_MECHANISMS},
+        client::{AsyncSmtpConnection, Certificate, Tls, TlsParameters},
+        commands,
+        extension::{ClientId, MailBodyParameter, MailParameter},
     },
 };
 use reqwest::Url;
 use smr_config::Receiver;
+use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::{
     book::Delivery,
@@ -23,18 +34,21 @@ const SUBMISSION: u16 = 587;
 const SUBMISSIONS: u16 = 465;
 /// Port of mail servers for their own machine.
 const LOCAL: u16 = 25;
+/// Time for the answer to `QUIT`, which does not change the result.
+const QUIT: Duration = Duration::from_secs(1);
 
-/// Sends a message to everybody the receiver names.
+/// Sends a message to everybody the receiver names, within `limit`.
 pub(crate) async fn send(
     receiver: &Receiver,
     server: &Url,
     password: Option<&str>,
     authorities: Option<&[u8]>,
     message: &Message,
+    limit: Duration,
 ) -> Result<String, Failure> {
     let mail = mail(receiver, message)?;
     let host = server.host_str().unwrap_or_default().trim_matches(['[', ']']);
-    let tls = || -> Result<TlsParameters, lettre::transport::smtp::Error> {
+    let tls = || -> Result<TlsParameters, SmtpError> {
         let mut tls = TlsParameters::builder(host.to_owned());
         if let Some(pem) = authorities {
             tls = tls.add_root_certificate(Certificate::from_pem(pem)?);
@@ -49,42 +63,106 @@ pub(crate) async fn send(
         "smtp" => (Tls::Required(tls()?), SUBMISSION),
         _ => return Err(Failure::refused("its address is not one; write `smtp://...`")),
     };
-    let mut transport = AsyncSmtpTransport::<Tokio1Executor>::builder_dangerous(host)
-        .port(server.port().unwrap_or(port))
-        .timeout(Some(LIMIT))
-        .tls(tls);
-    if let (Some(user), Some(password)) = (&receiver.user, password) {
-        transport = transport.credentials(Credentials::new(user.clone(), password.to_owned()));
-    }
-    // The library bounds each step; all of them together are bounded here.
-    let sent = tokio::time::timeout(LIMIT, transport.build().send(mail)).await;
-    let late = || Failure {
-        message: format!("no answer within {} s", LIMIT.as_secs()),
-        became: Delivery::Unknown,
+    let login = receiver.user.clone().zip(password);
+    let login = login.map(|(user, password)| Credentials::new(user, password.to_owned()));
+    let (deadline, seconds) = (Instant::now() + limit, limit.as_secs());
+    let text = mail.formatted();
+    let prepared = timeout_at(deadline, async {
+        // Some relays close the connection on the default, a loopback address.
+        let domain = mail.envelope().from().and_then(qualified_domain);
+        let hello = domain.map(ClientId::Domain).unwrap_or_default();
+        let mut connection = connect((host, server.port().unwrap_or(port)), tls, &hello).await?;
+        if let Some(login) = &login {
+            connection.auth(DEFAULT_MECHANISMS, login).await?;
+        }
+        send_envelope(&mut connection, mail.envelope(), &text).await?;
+        Ok(connection)
+    });
+    let mut connection = prepared
+        .await
+        .map_err(|_| Failure::refused(format!("no answer within {seconds} s")))?
+        .map_err(|error| Failure::refused(describe(&error)))?;
+    // A server that scans mail before it answers delivers it even if the client is gone: each retry would be a duplicate.
+    // The library's transport does not tell in which step time ran out, so the steps are taken here.
+    let Ok(answer) = timeout_at(deadline, connection.message(&text)).await else {
+        return Ok(format!("sent, but not confirmed within {seconds} s"));
     };
-    match sent.map_err(|_| late())? {
-        Ok(answer) => {
-            let said = answer.message().next().unwrap_or_default();
-            Ok(format!("answered {} {said}", answer.code()).trim().to_owned())
-        }
-        Err(error) => {
-            let is_refused = error.is_permanent() || error.is_transient() || error.is_tls();
-            let became = if is_refused { Delivery::Refused } else { Delivery::Unknown };
-            let message = match error.status() {
-                Some(code) => format!("answered {code} {}", cause(&error)),
-                None => cause(&error),
-            };
-            Err(Failure { message, became })
-        }
+    let _ = timeout(QUIT, connection.abort()).await;
+    let answer = answer.map_err(|error| {
+        let became = if error.status().is_some() { Delivery::Refused } else { Delivery::Unknown };
+        Failure { message: describe(&error), became }
+    })?;
+    let said = answer.message().next().unwrap_or_default();
+    Ok(format!("answered {} {said}", answer.code()).trim().to_owned())
+}
+
+async fn connect(
+    server: (&str, u16),
+    tls: Tls,
+    hello: &ClientId,
+) -> Result<AsyncSmtpConnection, SmtpError> {
+    let (implicit, starttls) = match tls {
+        Tls::None => (None, None),
+        Tls::Wrapper(tls) => (Some(tls), None),
+        Tls::Required(tls) | Tls::Opportunistic(tls) => (None, Some(tls)),
+    };
+    let mut connection =
+        AsyncSmtpConnection::connect_tokio1(server, Some(LIMIT), hello, implicit, None).await?;
+    if let Some(tls) = starttls {
+        connection.starttls(tls, hello).await?;
     }
+    Ok(connection)
+}
+
+/// Names sender and recipients; after that the server expects `text`.
+async fn send_envelope(
+    connection: &mut AsyncSmtpConnection,
+    envelope: &Envelope,
+    text: &[u8],
+) -> Result<(), SmtpError> {
+    let mut addresses = envelope.to().iter().chain(envelope.from());
+    let needs_utf8 = addresses.any(|it| !(it.user().is_ascii() && it.domain().is_ascii()));
+    let parameters = [
+        needs_utf8.then_some(MailParameter::SmtpUtfEight),
+        (!text.is_ascii()).then_some(MailParameter::Body(MailBodyParameter::EightBitMime)),
+    ];
+    let parameters = parameters.into_iter().flatten().collect();
+    connection.command(commands::Mail::new(envelope.from().cloned(), parameters)).await?;
+    for recipient in envelope.to() {
+        connection.command(commands::Rcpt::new(recipient.clone(), Vec::new())).await?;
+    }
+    connection.command(commands::Data).await.map(drop)
+}
+
+fn describe(error: &SmtpError) -> String {
+    match error.status() {
+        Some(code) => format!("answered {code} {}", cause(error)),
+        None => cause(error),
+    }
+}
+
+/// The domain of an address in ASCII, if it is fully qualified; strict servers refuse a greeting with any other.
+fn qualified_domain(address: &Address) -> Option<String> {
+    let url = Url::parse(&format!("https://{}", address.domain())).ok()?;
+    url.domain().filter(|domain| domain.contains('.')).map(str::to_owned)
+}
+
+/// A unique `Message-ID`. Gmail refuses mail without one, and not every relay adds it.
+fn message_id(from: &Address) -> String {
+    let time = Timestamp::now().as_second();
+    let random = RandomState::new().hash_one(time);
+    let domain = qualified_domain(from);
+    format!("<{time:x}.{random:016x}@{}>", domain.as_deref().unwrap_or("localhost"))
 }
 
 fn mail(receiver: &Receiver, message: &Message) -> Result<Mail, Failure> {
     let mailbox = |text: &String| -> Result<Mailbox, Failure> {
         text.parse().map_err(|_| Failure::refused(format!("`{text}` is not an address of mail")))
     };
+    let from = mailbox(&receiver.from)?;
     let mut mail = Mail::builder()
-        .from(mailbox(&receiver.from)?)
+        .message_id(Some(message_id(&from.email)))
+        .from(from)
         .subject(&message.title)
         .date_now()
         .header(ContentType::TEXT_PLAIN);

@@ -24,10 +24,10 @@ fn header<'a>(post: &'a Post, name: &str) -> &'a str {
 #[test]
 fn no_text_gets_out_of_its_block_or_calls_anybody() {
     let evil = message("``` @everyone <!channel> & *x*");
-    let slack = Post::new(ReceiverType::Slack, None, &evil);
+    let slack = Post::new(ReceiverType::Slack, "/", None, &evil);
     let text = body(&slack)["text"].as_str().unwrap().to_owned();
     assert_eq!(text, "*web: &lt;b&gt;*\n```\n''' @everyone &lt;!channel&gt; &amp; *x*\n```");
-    let discord = Post::new(ReceiverType::Discord, None, &evil);
+    let discord = Post::new(ReceiverType::Discord, "/", None, &evil);
     assert_eq!(body(&discord)["allowed_mentions"], json!({ "parse": [] }));
     assert_eq!(body(&discord)["content"].as_str().unwrap().matches("```").count(), 2);
 }
@@ -35,15 +35,15 @@ fn no_text_gets_out_of_its_block_or_calls_anybody() {
 #[test]
 fn what_is_long_is_cut_to_what_the_receiver_takes() {
     let long = message(&"ä".repeat(20_000));
-    let discord = Post::new(ReceiverType::Discord, None, &long);
+    let discord = Post::new(ReceiverType::Discord, "/", None, &long);
     assert!(body(&discord)["content"].as_str().unwrap().chars().count() <= 2000);
-    assert!(Post::new(ReceiverType::Ntfy, None, &long).body.len() <= 4096);
+    assert!(Post::new(ReceiverType::Ntfy, "/", None, &long).body.len() <= 4096);
 }
 
 #[test]
 fn tokens_go_where_each_receiver_looks_for_them() {
     let it = message("text");
-    let post = |kind| Post::new(kind, Some("hunter2"), &it);
+    let post = |kind| Post::new(kind, "/", Some("hunter2"), &it);
     assert_eq!(header(&post(ReceiverType::Webhook), "authorization"), "Bearer hunter2");
     assert_eq!(body(&post(ReceiverType::Webhook)), json!({"a": 1}));
     assert_eq!(header(&post(ReceiverType::Ntfy), "authorization"), "Bearer hunter2");
@@ -51,4 +51,10 @@ fn tokens_go_where_each_receiver_looks_for_them() {
     let gotify = post(ReceiverType::Gotify);
     assert_eq!((gotify.path, header(&gotify, "x-gotify-key")), ("message", "hunter2"));
     assert_eq!(body(&gotify), json!({"title": "web: <b>", "message": "text", "priority": 8}));
+}
+
+#[test]
+fn mattermost_gets_neither_entities_nor_tags() {
+    let post = Post::new(ReceiverType::Slack, "/hooks/abc", None, &message("a && b <!channel>"));
+    assert_eq!(body(&post)["text"], "*web: \u{2039}b>*\n```\na && b \u{2039}!channel>\n```");
 }

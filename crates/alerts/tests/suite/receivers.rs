@@ -126,3 +126,33 @@ async fn a_mail_server_that_refuses_says_why() {
     let said = &alerting.test().await.answers[0];
     assert_eq!((said.ok, said.message.as_str()), (false, "answered 550 no such user"));
 }
+
+fn mail_receiver(address: std::net::SocketAddr, user: &str) -> String {
+    format!(
+        "[alerts.receivers.{user}]\ntype = \"mail\"\nurl = \"smtp://{address}\"\n\
+         from = \"smr <smr@shop.example.com>\"\nto = \"{user}@example.com\"\n"
+    )
+}
+
+#[tokio::test]
+async fn mail_has_the_domain_of_its_sender_in_greeting_and_message_id() {
+    let (address, mut received, _) = mail(Encryption::None).await;
+    let node = Node::start().await;
+    node.alerting(&["kim", "ops"].map(|it| mail_receiver(address, it)).concat()).test().await;
+    let ids = [received.next().await, received.next().await].map(|mail| {
+        assert!(mail.starts_with("EHLO shop.example.com\r\n"), "{mail}");
+        mail.lines().find(|line| line.starts_with("Message-ID: <")).expect(&mail).to_owned()
+    });
+    assert!(ids[0].ends_with("@shop.example.com>") && ids[0] != ids[1], "{ids:?}");
+}
+
+#[tokio::test]
+async fn a_timeout_counts_as_delivery_only_after_the_text_was_sent() {
+    let (address, _received, _) = mail(Encryption::None).await;
+    let node = Node::start().await;
+    let config = ["stalled", "unconfirmed"].map(|it| mail_receiver(address, it)).concat();
+    let answers = node.alerting(&config).test().await.answers;
+    let answers: Vec<_> = answers.iter().map(|it| (it.ok, it.message.as_str())).collect();
+    let unconfirmed = "sent, but not confirmed within 20 s";
+    assert_eq!(answers, [(false, "no answer within 20 s"), (true, unconfirmed)]);
+}

@@ -169,12 +169,16 @@ async fn session(
             "." if is_text => {
                 sender.send(all.clone()).unwrap();
                 is_text = false;
+                if all.contains("<unconfirmed@") {
+                    continue;
+                }
                 b"250 queued\r\n"
             }
             _ if is_text => continue,
             line if line.starts_with("EHLO") => b"250-mail\r\n250 AUTH PLAIN\r\n",
             line if line.starts_with("AUTH") => b"235 welcome\r\n",
             line if line.contains("<nobody@") => b"550 no such user\r\n",
+            line if line.contains("<stalled@") => continue,
             "DATA" => {
                 is_text = true;
                 b"354 go on\r\n"
