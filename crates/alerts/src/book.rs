@@ -11,7 +11,7 @@ use std::{
 use jiff::{SignedDuration, Timestamp};
 use smr_wire::{Alert, Told, ToldState};
 
-use crate::condition::{Condition, Conditions};
+use crate::condition::{Condition, Survey};
 
 /// How long an alert that is over is remembered: what begins again within that time has to be well for twice as long
 /// each time, so that what comes and goes is told ever less.
@@ -74,15 +74,15 @@ impl Book {
     /// Takes in what is wrong now; when to look again though nothing changed.
     pub(crate) fn follow(
         &mut self,
-        found: &Conditions,
+        survey: &Survey,
         receivers: &[String],
         timing: &Timing,
         now: Timestamp,
     ) -> Option<Timestamp> {
-        let mut wake: Vec<Timestamp> = Vec::new();
-        self.wrong.retain(|object, _| found.contains_key(object));
-        self.well.retain(|object, _| !found.contains_key(object));
-        for (object, condition) in found {
+        let mut wake: Vec<Timestamp> = survey.unsettled.values().flatten().copied().collect();
+        self.wrong.retain(|object, _| !survey.is_well(object));
+        self.well.retain(|object, _| survey.is_well(object));
+        for (object, condition) in &survey.conditions {
             if let Some(alert) = self.alerts.get_mut(object).filter(|it| it.ended.is_none()) {
                 if renew(alert, condition) {
                     self.changed.insert(object.clone());
@@ -99,12 +99,13 @@ impl Book {
             self.begin(object, condition, now);
         }
         for (object, alert) in &mut self.alerts {
-            if alert.ended.is_some() || found.contains_key(object) {
+            if alert.ended.is_some() || !survey.is_well(object) {
                 continue;
             }
             let since = seen(&mut self.well, object, now);
             let due = later(since, patience_of(alert, timing));
-            if due > now {
+            alert.removed = survey.removed.contains(object);
+            if due > now && !alert.removed {
                 wake.push(due);
                 continue;
             }
@@ -116,11 +117,19 @@ impl Book {
         wake.into_iter().min()
     }
 
+    /// The objects whose alerts have not ended.
+    pub(crate) fn active(&self) -> BTreeSet<String> {
+        let active = self.alerts.values().filter(|alert| alert.ended.is_none());
+        active.map(|alert| alert.object.clone()).collect()
+    }
+
     /// What the receiver does not know yet.
     pub(crate) fn news(&self, receiver: &str) -> News {
         let mut news = News::default();
         for alert in self.alerts.values() {
             match (alert.ended, alert.told.get(receiver).map(|told| told.state)) {
+                // The problem is over; it is reported only if it returns before the alert ends.
+                (None, _) if self.well.contains_key(&alert.object) => {}
                 (None, None | Some(ToldState::Sending | ToldState::End)) => {
                     news.begun.push(alert.clone());
                 }
@@ -173,6 +182,7 @@ impl Book {
             help: String::new(),
             since: condition.since.min(now),
             ended: None,
+            removed: false,
             noted: now,
             times: 1,
             told: BTreeMap::new(),

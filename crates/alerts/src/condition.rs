@@ -1,17 +1,29 @@
 //! What is wrong, as a function of what is known.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 use jiff::Timestamp;
 use smr_control::Rollouts;
-use smr_model::{Availability, Health, NodeHealth, ReplicaState, ReplicaStatus, RolloutState};
-use smr_wire::{AuthorityInfo, CertificateInfo, GitopsState, GitopsView, NodeView};
+use smr_model::{
+    Availability, Health, NodeHealth, ReplicaKey, ReplicaState, ReplicaStatus, RolloutState,
+};
+use smr_reconcile::crash_delay;
+use smr_wire::{AuthorityInfo, CertificateInfo, GitopsState, GitopsStatus, GitopsView, NodeView};
 
 /// A certificate is renewed when a third of its time is left. With less than this part of it left, that
 /// has failed for long.
 const PART_LEFT: i64 = 5;
 /// An authority that ends within so many seconds is to be replaced: 90 days, the time that certificates of nodes have.
 const AUTHORITY_LEFT: i64 = 90 * 24 * 3600;
+/// Name of the alert about the authority.
+const AUTHORITY: &str = "certificate/authority";
+/// Replicas that the alert of their node names.
+const NAMED: usize = 5;
+/// Shortest run that ends a crash loop: the first pauses are fractions of a second.
+const SHORTEST_RECOVERY: Duration = Duration::from_secs(10);
 
 /// Everything that is looked at.
 #[derive(Debug, Default)]
@@ -39,20 +51,107 @@ pub(crate) struct Condition {
 /// By what it is about.
 pub(crate) type Conditions = BTreeMap<String, Condition>;
 
+/// The result of one look at the cluster.
+#[derive(Debug, Default)]
+pub(crate) struct Survey {
+    pub(crate) conditions: Conditions,
+    /// Objects that are not well, and no reason for an alert of their own: theirs neither begins nor ends. With the time
+    /// at which they count as well, if time alone decides that.
+    pub(crate) unsettled: BTreeMap<String, Option<Timestamp>>,
+    /// Objects that have an alert and no longer exist.
+    pub(crate) removed: BTreeSet<String>,
+}
+
+impl Survey {
+    pub(crate) fn is_well(&self, object: &str) -> bool {
+        !self.conditions.contains_key(object) && !self.unsettled.contains_key(object)
+    }
+}
+
 impl View {
-    /// Everything that is wrong.
-    pub(crate) fn conditions(&self, now: Timestamp) -> Conditions {
-        let mut found = Conditions::new();
+    /// Everything that is wrong. `active` are the objects that have an alert.
+    pub(crate) fn survey(&self, active: &BTreeSet<String>, now: Timestamp) -> Survey {
+        let mut survey = Survey { removed: self.removed(active), ..Survey::default() };
+        survey.conditions.extend(self.nodes.iter().filter_map(|node| self.node(node, now)));
+        survey.conditions.extend(self.rollouts());
+        survey.conditions.extend(self.certificates(now));
+        self.survey_replicas(&mut survey, active, now);
+        for view in &self.gitops {
+            // One failed fetch says nothing, however long the server wants the next one to be delayed.
+            if is_outage(&view.status) && view.status.failures < 2 {
+                survey.unsettled.insert(view.key.to_string(), None);
+            } else {
+                survey.conditions.extend(gitops(view));
+            }
+        }
+        survey
+    }
+
+    fn survey_replicas(&self, survey: &mut Survey, active: &BTreeSet<String>, now: Timestamp) {
         let down: BTreeSet<u64> =
             self.nodes.iter().filter(|node| is_down(node)).map(|node| node.status.id).collect();
-        found.extend(self.nodes.iter().filter_map(|node| self.node(node, now)));
-        // What a node that is down runs is a part of that.
-        let elsewhere = self.replicas.iter().filter(|replica| !down.contains(&replica.node_id));
-        found.extend(elsewhere.filter_map(replica));
-        found.extend(self.rollouts());
-        found.extend(self.gitops.iter().filter_map(gitops));
-        found.extend(self.certificates(now));
-        found
+        for status in &self.replicas {
+            let condition = replica(status);
+            let recovery = recovery_time(status, now);
+            if condition.is_none() && recovery.is_none() {
+                continue;
+            }
+            let own = status.key.to_string();
+            let rollout = self.causing_rollout(status, active);
+            for object in rollout.iter().chain([&own]) {
+                survey.unsettled.insert(object.clone(), recovery);
+            }
+            // What runs on a node that is down is part of that node's alert.
+            let Some(mut condition) = condition.filter(|_| !down.contains(&status.node_id)) else {
+                continue;
+            };
+            if rollout.is_some() {
+                condition.reason = format!("replica {}: {}", status.key.index, condition.reason);
+            }
+            // Of the problems of one rollout the first failure is reported; its own verdict comes before its replicas.
+            let object = rollout.unwrap_or(own);
+            if survey.conditions.get(&object).is_none_or(|known| known.waits && !condition.waits) {
+                survey.conditions.insert(object, condition);
+            }
+        }
+    }
+
+    /// The alert name of the rollout that has given a replica its definition, if its problems belong to that alert.
+    fn causing_rollout(&self, status: &ReplicaStatus, active: &BTreeSet<String>) -> Option<String> {
+        let ReplicaKey { group, name, index } = &status.key;
+        let (rollout, _) = self.rollouts.get(&(group.clone(), name.clone()))?;
+        let object = rollout_name(group, name);
+        let is_changed = status.generation == rollout.to;
+        let is_cause = match rollout.state {
+            RolloutState::RolledBack => false,
+            // With `onFailure: continue` a rollout completes while its replicas fail: its alert continues.
+            RolloutState::Completed => is_changed && active.contains(&object),
+            _ => {
+                is_changed || rollout.changed.contains_key(index) || rollout.failed.contains(index)
+            }
+        };
+        is_cause.then_some(object)
+    }
+
+    /// Those of the objects that no longer exist.
+    fn removed(&self, objects: &BTreeSet<String>) -> BTreeSet<String> {
+        let replicas = self.replicas.iter().filter(|it| it.state != ReplicaState::Delete);
+        // The record of a rollout is also dropped when nothing is left to roll out; its replicas stay then.
+        let replicas =
+            replicas.flat_map(|it| [it.key.to_string(), rollout_name(&it.key.group, &it.key.name)]);
+        let nodes = self.nodes.iter().map(|node| &node.status.name);
+        let mut existing = replicas
+            .chain(nodes.flat_map(|name| [format!("node/{name}"), format!("certificate/{name}")]))
+            .chain(self.rollouts.keys().map(|(group, name)| rollout_name(group, name)))
+            .chain(self.gitops.iter().map(|view| view.key.to_string()))
+            .chain([AUTHORITY.to_owned()]);
+        let mut removed = objects.clone();
+        while !removed.is_empty()
+            && let Some(object) = existing.next()
+        {
+            removed.remove(&object);
+        }
+        removed
     }
 
     fn node(&self, node: &NodeView, now: Timestamp) -> Option<(String, Condition)> {
@@ -76,10 +175,14 @@ impl View {
             if !NodeHealth::is_down_by_engine(health) {
                 "down".clone_into(&mut condition.state);
             }
-            let left = self.replicas.iter().filter(|replica| replica.node_id == status.id).count();
+            let stranded = self.replicas.iter().filter(|replica| replica.node_id == status.id);
+            let left = stranded.clone().count();
             if left > 0 {
                 let replicas = if left == 1 { "replica waits" } else { "replicas wait" };
-                condition.reason = format!("{}; {left} {replicas} for it", condition.reason);
+                let names = stranded.take(NAMED).map(|replica| replica.key.generated_name());
+                let names = names.collect::<Vec<_>>().join(", ");
+                let more = if left > NAMED { ", ..." } else { "" };
+                condition.reason += &format!("; {left} {replicas} for it: {names}{more}");
             }
         }
         Some((format!("node/{}", status.name), condition))
@@ -101,7 +204,7 @@ impl View {
                 help: format!("smrctl rollout status containers/{group}/{name}"),
                 since: rollout.since,
             };
-            failed.then(|| (format!("rollout/{group}/{name}"), condition))
+            failed.then(|| (rollout_name(group, name), condition))
         })
     }
 
@@ -140,7 +243,7 @@ impl View {
             if seconds(now, not_after) < AUTHORITY_LEFT {
                 let reason = format!("the cluster's authority ends at {}", minute(not_after));
                 let ends = condition("ends", reason, "smrctl cert rotate-ca");
-                found.insert("certificate/authority".to_owned(), ends);
+                found.insert(AUTHORITY.to_owned(), ends);
             }
         }
         found
@@ -156,7 +259,23 @@ fn is_down(node: &NodeView) -> bool {
     node.health.as_ref().is_some_and(|health| health.state == Health::Down)
 }
 
-fn replica(status: &ReplicaStatus) -> Option<(String, Condition)> {
+fn rollout_name(group: &str, name: &str) -> String {
+    format!("rollout/{group}/{name}")
+}
+
+/// For a replica that has died repeatedly and not recovered yet: the earliest time at which it has run for longer than its
+/// last pause. Until then `running` is one phase of a crash loop.
+fn recovery_time(status: &ReplicaStatus, now: Timestamp) -> Option<Timestamp> {
+    use ReplicaState as S;
+    if status.quick_deaths < 2 || matches!(status.state, S::Completed | S::Failed | S::Delete) {
+        return None;
+    }
+    let started = if status.state == S::Running { status.since } else { now };
+    let pause = crash_delay(status.quick_deaths, &status.key.generated_name());
+    started.checked_add(pause.max(SHORTEST_RECOVERY)).ok().filter(|time| *time > now)
+}
+
+fn replica(status: &ReplicaStatus) -> Option<Condition> {
     use ReplicaState as S;
     let waits = matches!(status.state, S::Pending | S::Transfering | S::DependsChecking);
     if !waits && !status.state.is_trouble() {
@@ -164,7 +283,7 @@ fn replica(status: &ReplicaStatus) -> Option<(String, Condition)> {
     }
     let object = status.key.to_string();
     let wrote = matches!(status.state, S::Backoff | S::Failed | S::ReadinessFailed);
-    let condition = Condition {
+    Some(Condition {
         waits,
         node: status.node.clone(),
         state: status.state.as_str().to_owned(),
@@ -175,27 +294,31 @@ fn replica(status: &ReplicaStatus) -> Option<(String, Condition)> {
         },
         help: format!("smrctl {} {object}", if wrote { "logs" } else { "inspect" }),
         since: status.since,
-    };
-    Some((object, condition))
+    })
+}
+
+/// Whether the server of a repository is busy, slow or unreachable.
+fn is_outage(status: &GitopsStatus) -> bool {
+    status.reason.as_ref().is_some_and(|reason| status.state.is_transient(reason))
 }
 
 fn gitops(view: &GitopsView) -> Option<(String, Condition)> {
     let status = &view.status;
-    let waits = status.state == GitopsState::Drifted;
-    if !waits && !status.state.is_trouble() {
+    let is_drifted = status.state == GitopsState::Drifted;
+    if !is_drifted && !status.state.is_trouble() {
         return None;
     }
     let object = view.key.to_string();
     let condition = Condition {
-        waits,
+        waits: is_drifted || is_outage(status),
         node: String::new(),
         state: status.state.as_str().to_owned(),
         reason: match &status.reason {
             Some(reason) => reason.message.clone(),
-            None if waits => "the cluster differs from the repository".to_owned(),
+            None if is_drifted => "the cluster differs from the repository".to_owned(),
             None => status.mistakes.first().cloned().unwrap_or_default(),
         },
-        help: format!("smrctl gitops {} {object}", if waits { "diff" } else { "definitions" }),
+        help: format!("smrctl gitops {} {object}", if is_drifted { "diff" } else { "definitions" }),
         since: status.since,
     };
     Some((object, condition))

@@ -164,7 +164,8 @@ impl Driver {
     /// Does what is due; when something is again.
     async fn step(&mut self) -> Timestamp {
         let now = Timestamp::now();
-        if self.look <= now
+        // Changes are read with a delay, and a message must not report what ended meanwhile.
+        if (self.look <= now || !self.due(now).0.is_empty())
             && let Err(error) = self.look(now).await
         {
             tracing::warn!(%error, "what is wrong cannot be read, trying again");
@@ -204,8 +205,8 @@ impl Driver {
         let config = &self.alerting.config;
         let timing = Timing { after: config.after, waiting: config.waiting, quiet: config.quiet };
         let receivers: Vec<String> = self.lines.keys().cloned().collect();
-        let found = self.view.conditions(now);
-        let wake = self.book.follow(&found, &receivers, &timing, now);
+        let survey = self.view.survey(&self.book.active(), now);
+        let wake = self.book.follow(&survey, &receivers, &timing, now);
         self.looked = now;
         self.look = wake.unwrap_or(Timestamp::MAX).min(self.certificates);
         Ok(())

@@ -33,7 +33,7 @@ impl Message {
         let News { begun, ended } = news;
         let title = match (begun.as_slice(), ended.as_slice()) {
             ([one], []) => format!("{}: {}", one.object, one.state),
-            ([], [one]) => format!("{}: well again", one.object),
+            ([], [one]) => format!("{}: {}", one.object, ending(one)),
             (begun, []) => format!("{} alerts", begun.len()),
             ([], ended) => format!("{} alerts are over", ended.len()),
             (begun, ended) => format!("{} new alerts, {} over", begun.len(), ended.len()),
@@ -50,7 +50,7 @@ impl Message {
         more(&mut text, begun.len());
         for alert in ended.iter().take(SHOWN) {
             let (since, end) = (minute(alert.since), alert.ended.map(minute).unwrap_or_default());
-            let _ = writeln!(text, "{}: well again", place(alert));
+            let _ = writeln!(text, "{}: {}", place(alert), ending(alert));
             let _ = writeln!(text, "  it was {} from {since} to {end}", alert.state);
         }
         more(&mut text, ended.len());
@@ -77,6 +77,10 @@ impl Message {
         self.data["text"] = json!(self.text);
         self
     }
+}
+
+fn ending(alert: &Alert) -> &'static str {
+    if alert.removed { "removed" } else { "well again" }
 }
 
 fn place(alert: &Alert) -> String {
@@ -121,6 +125,9 @@ fn data(alert: &Alert) -> Value {
     });
     if let Some(ended) = ended {
         data["ended"] = json!(ended);
+    }
+    if alert.removed {
+        data["removed"] = json!(true);
     }
     data
 }

@@ -29,6 +29,9 @@ pub struct Alert {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Option<String>")]
     pub ended: Option<Timestamp>,
+    /// Whether it ended because its object was removed.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub removed: bool,
     /// When the leader took note of its begin, or of its end.
     #[schemars(with = "String")]
     pub noted: Timestamp,

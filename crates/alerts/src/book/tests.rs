@@ -25,8 +25,9 @@ fn wrong(waits: bool) -> Condition {
     }
 }
 
-fn found(objects: &[&str]) -> Conditions {
-    objects.iter().map(|object| ((*object).to_owned(), wrong(false))).collect()
+fn found(objects: &[&str]) -> Survey {
+    let conditions = objects.iter().map(|object| ((*object).to_owned(), wrong(false))).collect();
+    Survey { conditions, ..Survey::default() }
 }
 
 struct Story {
@@ -79,7 +80,7 @@ fn what_is_short_is_never_told_and_what_waits_has_more_time() {
     it.look(20, &["a"]);
     it.look(29, &[]);
     assert!(it.book.unstored().is_empty());
-    let waits: Conditions = [("w".to_owned(), wrong(true))].into();
+    let waits = Survey { conditions: [("w".to_owned(), wrong(true))].into(), ..Survey::default() };
     let mut follow = |second| it.book.follow(&waits, &[], &TIMING, at(second));
     follow(40);
     assert_eq!(follow(99), Some(at(100)));
@@ -113,6 +114,19 @@ fn a_message_that_was_refused_comes_again_and_no_end_without_a_begin() {
     it.look(20, &[]);
     it.look(80, &[]);
     assert_eq!(it.book.news("ops"), News::default(), "nobody knows of it");
+}
+
+#[test]
+fn a_problem_that_is_over_before_its_message_is_not_sent_unless_it_returns() {
+    let mut it = Story::new();
+    it.look(0, &["a", "b"]);
+    it.look(10, &["a", "b"]);
+    it.look(14, &[]);
+    assert_eq!(it.send(15), (0, 0));
+    it.look(20, &["b"]);
+    assert_eq!(it.send(20), (1, 0));
+    it.look(80, &["b"]);
+    assert_eq!(it.send(85), (0, 0), "no end without a begin");
 }
 
 #[derive(Debug, Clone, Copy)]

@@ -4,6 +4,7 @@ use serde_json::json;
 use smr_model::{ObjectKey, Reason, ReplicaKey, Rollout};
 
 use super::*;
+use crate::book::{Book, Delivery, Timing};
 
 fn now() -> Timestamp {
     "2026-12-21T21:04:00Z".parse().unwrap()
@@ -29,8 +30,37 @@ fn down(view: &mut NodeView) {
     view.health = Some(NodeHealth { state: Health::Down, since: now(), cause: None, message });
 }
 
+fn rollout(state: RolloutState, failed: Vec<u32>) -> Rollout {
+    Rollout {
+        uid: String::new(),
+        from: 1,
+        to: 2,
+        state,
+        message: "replica 1 failed".to_owned(),
+        promoted: false,
+        changed: BTreeMap::new(),
+        failed,
+        started: now(),
+        since: now(),
+    }
+}
+
+fn repository(name: &str, state: GitopsState) -> GitopsView {
+    GitopsView {
+        key: ObjectKey::new(smr_model::Kind::Gitops, "shop", name),
+        repository: String::new(),
+        revision: String::new(),
+        directory: String::new(),
+        automatic_sync: true,
+        ready: 0,
+        replicas: 0,
+        requested: Vec::new(),
+        status: smr_wire::GitopsStatus { state, ..smr_wire::GitopsStatus::default() },
+    }
+}
+
 fn objects(view: &View) -> Vec<String> {
-    let found = view.conditions(now());
+    let found = view.survey(&BTreeSet::new(), now()).conditions;
     found.iter().map(|(object, it)| format!("{object} {}", it.state)).collect()
 }
 
@@ -42,7 +72,7 @@ fn replicas_in_trouble_and_those_that_wait_are_found() {
         (1..).zip(states).map(|(index, state)| status(index, 1, state)).collect();
     replicas[1].reason = Some(Reason::new("CrashLoop", "exit code 137, six times in a row"));
     let view = View { replicas, nodes: vec![node(1, |_| ())], ..View::default() };
-    let found = view.conditions(now());
+    let found = view.survey(&BTreeSet::new(), now()).conditions;
     let shown = ["backoff", "pending", "failed"];
     assert_eq!(found.values().map(|it| it.state.as_str()).collect::<Vec<_>>(), shown);
     let crashed = &found["containers/shop/shop-web-2"];
@@ -56,9 +86,12 @@ fn a_node_that_is_down_is_one_alert_with_what_runs_there() {
     let replicas = vec![status(1, 2, ReplicaState::Backoff), status(2, 2, ReplicaState::Pending)];
     let mut view =
         View { replicas, nodes: vec![node(1, |_| ()), node(2, down)], ..View::default() };
-    let found = view.conditions(now());
+    let found = view.survey(&BTreeSet::new(), now()).conditions;
     assert_eq!(found.len(), 1);
-    assert_eq!(found["node/node-2"].reason, "no answer for 5 s; 2 replicas wait for it");
+    assert_eq!(
+        found["node/node-2"].reason,
+        "no answer for 5 s; 2 replicas wait for it: shop-web-1, shop-web-2"
+    );
     view.nodes[1].availability = Availability::Drain;
     assert_eq!(objects(&view), [""; 0], "somebody works on it");
 }
@@ -79,18 +112,6 @@ fn a_node_without_its_engine_is_found() {
 
 #[test]
 fn rollouts_that_stopped_themselves_are_found_and_those_that_people_paused_are_not() {
-    let rollout = |state: RolloutState, failed: Vec<u32>| Rollout {
-        uid: String::new(),
-        from: 1,
-        to: 2,
-        state,
-        message: "replica 1 failed".to_owned(),
-        promoted: false,
-        changed: BTreeMap::new(),
-        failed,
-        started: now(),
-        since: now(),
-    };
     let rollouts = [
         ("by-hand", rollout(RolloutState::Paused, Vec::new())),
         ("by-itself", rollout(RolloutState::Paused, vec![1])),
@@ -104,25 +125,14 @@ fn rollouts_that_stopped_themselves_are_found_and_those_that_people_paused_are_n
 
 #[test]
 fn repositories_that_fail_or_stay_different_are_found() {
-    let view = |name: &str, state: GitopsState| GitopsView {
-        key: ObjectKey::new(smr_model::Kind::Gitops, "shop", name),
-        repository: String::new(),
-        revision: String::new(),
-        directory: String::new(),
-        automatic_sync: true,
-        ready: 0,
-        replicas: 0,
-        requested: Vec::new(),
-        status: smr_wire::GitopsStatus { state, ..smr_wire::GitopsStatus::default() },
-    };
     let gitops = vec![
-        view("a", GitopsState::InSync),
-        view("b", GitopsState::Drifted),
-        view("c", GitopsState::GitInvalid),
+        repository("a", GitopsState::InSync),
+        repository("b", GitopsState::Drifted),
+        repository("c", GitopsState::GitInvalid),
     ];
     let view = View { gitops, ..View::default() };
     assert_eq!(objects(&view), ["gitops/shop/b drifted", "gitops/shop/c git_invalid"]);
-    assert!(view.conditions(now())["gitops/shop/b"].waits);
+    assert!(view.survey(&BTreeSet::new(), now()).conditions["gitops/shop/b"].waits);
 }
 
 #[test]
@@ -159,4 +169,111 @@ fn the_newest_certificate_of_a_member_counts() {
     assert_eq!(objects(&view), ["certificate/node-2 ends"], "the third is no member any more");
     view.authorities = vec![authority("2027-01-31T00:00:00Z")];
     assert_eq!(objects(&view).len(), 2);
+}
+
+fn at(second: i64) -> Timestamp {
+    now() + jiff::SignedDuration::from_secs(second)
+}
+
+/// The messages of 20 minutes with the default timing, given the cluster at each second.
+fn messages(cluster: impl Fn(i64) -> View) -> Vec<String> {
+    let [after, waiting, quiet] = [10, 60, 60].map(std::time::Duration::from_secs);
+    let timing = Timing { after, waiting, quiet };
+    let (mut book, mut sent) = (Book::default(), Vec::new());
+    for second in 0..1200 {
+        book.follow(&cluster(second).survey(&book.active(), at(second)), &[], &timing, at(second));
+        let news = book.news("ops");
+        book.sent("ops", &news, Delivery::Taken, at(second));
+        sent.extend(news.begun.iter().map(|it| format!("{second} begun {}", it.object)));
+        sent.extend(news.ended.iter().map(|it| format!("{second} ended {}", it.object)));
+    }
+    sent
+}
+
+/// A rollout of `shop/web` to generation 2, and crashing replicas of these generations.
+fn changing(state: RolloutState, generations: &[u64]) -> View {
+    let crashing = |(index, &generation)| ReplicaStatus {
+        generation,
+        ..status(index, 1, ReplicaState::Backoff)
+    };
+    let failed = if state == RolloutState::Updating { Vec::new() } else { vec![1] };
+    let rollouts = [(("shop".to_owned(), "web".to_owned()), (rollout(state, failed), 1))].into();
+    View { replicas: (1..).zip(generations).map(crashing).collect(), rollouts, ..View::default() }
+}
+
+#[test]
+fn one_bad_change_is_one_alert() {
+    use RolloutState as S;
+    for (noticed, state) in
+        [(0, S::Paused), (330, S::Paused), (330, S::RollingBack), (330, S::Completed)]
+    {
+        let sent = messages(|second| match second {
+            600.. => changing(S::Completed, &[]),
+            _ => changing(if second < noticed { S::Updating } else { state }, &[2, 2]),
+        });
+        assert_eq!(sent, ["10 begun rollout/shop/web", "660 ended rollout/shop/web"], "{state:?}");
+    }
+}
+
+#[test]
+fn a_rollout_does_not_hide_failures_that_it_did_not_cause() {
+    let sent = messages(|_| changing(RolloutState::Paused, &[2, 1]));
+    assert_eq!(sent, ["10 begun containers/shop/shop-web-2", "10 begun rollout/shop/web"]);
+    let sent = messages(|_| changing(RolloutState::Completed, &[2]));
+    assert_eq!(sent, ["10 begun containers/shop/shop-web-1"]);
+}
+
+#[test]
+fn the_alert_of_a_removed_rollout_ends_at_once() {
+    let sent = messages(|second| match second {
+        ..100 => changing(RolloutState::RolledBack, &[]),
+        _ => View::default(),
+    });
+    assert_eq!(sent, ["10 begun rollout/shop/web", "100 ended rollout/shop/web"]);
+}
+
+#[test]
+fn a_crash_loop_is_one_alert_until_the_container_outlives_its_last_pause() {
+    let crashing = |quick_deaths, pause: i64, life: i64, rounds: i64| {
+        messages(|second| {
+            let started = (second / (pause + life)).min(rounds - 1) * (pause + life) + pause;
+            let state =
+                if second < started { ReplicaState::Backoff } else { ReplicaState::Running };
+            let since = at(started.min(second));
+            let replica = ReplicaStatus { quick_deaths, since, ..status(1, 1, state) };
+            View { replicas: vec![replica], ..View::default() }
+        })
+    };
+    assert_eq!(crashing(7, 3, 3, 1000), ["12 begun containers/shop/shop-web-1"]);
+    assert_eq!(crashing(13, 200, 90, 1000), ["10 begun containers/shop/shop-web-1"]);
+    assert_eq!(crashing(7, 3, 3, 10)[1..], ["127 ended containers/shop/shop-web-1"]);
+    assert_eq!(crashing(7, 3, 3, 1), [""; 0], "it recovered in time");
+}
+
+#[test]
+fn a_failing_replica_is_not_well_again_because_its_node_goes_down() {
+    let sent = messages(|second| View {
+        replicas: vec![status(1, 1, ReplicaState::Backoff)],
+        nodes: vec![if second < 100 { node(1, |_| ()) } else { node(1, down) }],
+        ..View::default()
+    });
+    assert_eq!(sent, ["10 begun containers/shop/shop-web-1", "110 begun node/node-1"]);
+}
+
+#[test]
+fn a_short_outage_of_a_git_host_is_no_message() {
+    let outage = |code: &str, failures, end| {
+        messages(|second| {
+            let mut it = repository("a", GitopsState::InSync);
+            if second < end {
+                it.status.state = GitopsState::GitInvalid;
+                (it.status.reason, it.status.failures) = (Some(Reason::new(code, "")), failures);
+            }
+            View { gitops: vec![it], ..View::default() }
+        })
+    };
+    assert_eq!(outage("Unreachable", 1, 900), [""; 0], "one failure, with a long `Retry-After`");
+    assert_eq!(outage("TimedOut", 3, 30), [""; 0]);
+    assert_eq!(outage("Unreachable", 3, 1200), ["60 begun gitops/shop/a"]);
+    assert_eq!(outage("Unauthorized", 1, 1200), ["10 begun gitops/shop/a"]);
 }

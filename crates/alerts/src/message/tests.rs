@@ -14,6 +14,7 @@ pub(crate) fn alert(index: usize) -> Alert {
         help: format!("smrctl logs containers/shop/shop-web-{index}"),
         since: time("2026-12-21T21:04:11Z"),
         ended: None,
+        removed: false,
         noted: time("2026-12-21T21:04:21Z"),
         times: 1,
         told: BTreeMap::new(),

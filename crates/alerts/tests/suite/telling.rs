@@ -99,3 +99,26 @@ async fn a_receiver_that_refuses_is_named_and_tried_again_and_keeps_nobody_else(
     told(&node, "bad", ToldState::Begin).await;
     leader.abort();
 }
+
+#[tokio::test]
+async fn an_alert_ends_as_soon_as_its_replica_is_removed() {
+    let (address, mut received) = web(|_| answer("200 OK", "ok")).await;
+    let node = Node::start().await;
+    let alerting = node.alerting(&format!(
+        "[alerts]\nafter = \"1s\"\nquiet = \"1h\"\n\
+         [alerts.receivers]\nops = {{ type = \"webhook\", url = \"http://{address}/\" }}\n"
+    ));
+    report(&node, 1, ReplicaState::Backoff).await;
+    let first = lead(&node, &alerting);
+    received.next().await;
+    told(&node, "ops", ToldState::Begin).await;
+    // A new leader does not wait for `quiet` before its first message.
+    first.abort();
+    let second = lead(&node, &alerting);
+    report(&node, 1, ReplicaState::Delete).await;
+    let ended = received.next().await;
+    assert!(ended.contains("\"title\":\"containers/shop/shop-web-1: removed\""), "{ended}");
+    assert!(ended.contains("\"removed\":true") && !ended.contains("well again"), "{ended}");
+    assert!(node.control.alerts().await.unwrap().items.is_empty());
+    second.abort();
+}
