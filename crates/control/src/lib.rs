@@ -56,6 +56,7 @@ mod node_volumes;
 mod nodes;
 mod objects;
 mod origin;
+mod owners;
 mod placement;
 mod projects;
 mod propose;

@@ -18,6 +18,7 @@ use crate::{
     lookups::{Changed, Concern, is_looked_up, version_ops},
     network::Survey,
     origin::{self, ApplyOptions, Origin},
+    owners::{belongs, check_owner, made_again},
     record::{to_value, unmask},
     steps::{BYTES, Step, joined, op_bytes},
 };
@@ -669,37 +670,4 @@ impl Request<'_> {
             concern.pins = concern.until.keys().filter_map(pin).collect();
         }
     }
-}
-
-/// No owner changes what belongs to another one. People may: the owner sees it, and has the last word.
-pub(crate) fn check_owner(
-    key: &ObjectKey,
-    stored: Option<&Owner>,
-    asking: Option<&Owner>,
-) -> Result<(), Error> {
-    match (stored, asking) {
-        (Some(owner), Some(asking)) if owner != asking => {
-            Err(Error::Owned { key: Box::new(key.clone()), owner: Box::new(owner.clone()) })
-        }
-        _ => Ok(()),
-    }
-}
-
-/// What a person is told who deletes an object that belongs to another one.
-fn made_again(key: &ObjectKey, owner: &Owner) -> Warning {
-    let owner = format!("{}/{}/{}", owner.kind, owner.group, owner.name);
-    let message = format!(
-        "`{key}` belongs to `{owner}`, whose next sync makes it again; remove its definition from the repository"
-    );
-    Warning { message }
-}
-
-/// What a person is told who changes an object that belongs to another one.
-fn belongs(key: &ObjectKey, owner: &Owner) -> Warning {
-    let owner = format!("{}/{}/{}", owner.kind, owner.group, owner.name);
-    let message = format!(
-        "`{key}` belongs to `{owner}`, whose next sync undoes this; change it in the repository, for \
-         example with `smrctl gitops commit {owner} {key} PATCH`"
-    );
-    Warning { message }
 }
