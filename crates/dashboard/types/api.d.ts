@@ -8,6 +8,7 @@ declare namespace Api {
     noted: string;
     object: string;
     reason?: string;
+    removed?: boolean;
     since: string;
     state: string;
     times: number;
