@@ -252,8 +252,13 @@ fn compare(
     let alike = wait("the project to behave alike", LIMIT, || {
         now = look(rig.hosts(), &names, &of_smr);
         // An alias is a name of the service on all its networks, not on one.
+        let is_alias = |name: &str| !expected.services.contains_key(&plain(name));
+        // A virtual address exists as long as its service, also after the last container has exited.
+        let has_exited = |name: &str| {
+            expected.services[&plain(name)].iter().all(|state| state.starts_with("exited"))
+        };
         let is_more = |pair: &(String, String)| {
-            !expected.services.contains_key(&plain(&pair.1)) && !expected.names.contains(pair)
+            !expected.names.contains(pair) && (is_alias(&pair.1) || has_exited(&pair.1))
         };
         now.names.retain(|pair| !is_more(pair));
         if now == expected { Ok(()) } else { Err(String::new()) }
