@@ -368,6 +368,8 @@ pub enum EngineEventKind {
     Created,
     /// Its main process runs.
     Started,
+    /// The engine sent a signal to its main process.
+    Signalled,
     /// Its main process ended with this exit code.
     Died(i64),
     /// The kernel killed a process of it for lack of memory.

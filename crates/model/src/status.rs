@@ -282,6 +282,9 @@ pub struct ReplicaStatus {
     /// Deaths in a row, each within ten minutes of its start.
     #[serde(default)]
     pub quick_deaths: u32,
+    /// Whether the last exit came from outside: with the host or the engine, or by `docker stop` or `docker kill`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub interrupted: bool,
     /// When the container was last started.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Option<String>")]
@@ -332,6 +335,7 @@ impl ReplicaStatus {
             exit_code: None,
             restarts: 0,
             quick_deaths: 0,
+            interrupted: false,
             started_at: None,
             retry_at: None,
             restart_token: String::new(),

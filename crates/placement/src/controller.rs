@@ -67,6 +67,8 @@ pub struct Controller {
     pub(crate) fresh: BTreeSet<u64>,
     /// Revision up to which everything is known.
     revision: Revision,
+    /// When the keyspace was read: the whole cluster may have been off until then.
+    pub(crate) loaded_at: Timestamp,
     /// Something was removed.
     removed: bool,
     /// Everything is being read: what comes was there already.
@@ -95,6 +97,7 @@ impl Controller {
             accepting: BTreeSet::new(),
             fresh: BTreeSet::new(),
             revision: 0,
+            loaded_at: Timestamp::UNIX_EPOCH,
             removed: false,
             is_loading: false,
         }
@@ -128,6 +131,7 @@ impl Controller {
             self.apply(&kv.key, Some(kv), now);
         }
         self.is_loading = false;
+        self.loaded_at = now;
         self.revision = revision;
         Arc::make_mut(&mut self.nodes).is_loaded = true;
         // Nodes that are there already are no news.

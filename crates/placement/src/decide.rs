@@ -396,6 +396,9 @@ impl Controller {
                 generation: assignment.generation,
                 assigned: assignment.since,
                 reachable,
+                available_since: assignment.node.map_or(self.loaded_at, |node| {
+                    self.nodes.available_since(node).max(self.loaded_at)
+                }),
                 status: status.map(|seen| seen.rollout.clone()),
             };
             (*index, replica)

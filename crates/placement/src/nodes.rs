@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use jiff::Timestamp;
 use serde::de::DeserializeOwned;
 use smr_model::{Availability, Health, Member, NodeHealth, NodeSettings, NodeStatus, keyspace};
 use smr_scheduler::Node;
@@ -93,6 +94,11 @@ impl Nodes {
     /// Whether the verdict on a node is that it is down.
     pub fn is_down(&self, id: u64) -> bool {
         self.health.get(&id).is_some_and(|(health, _)| health.state == Health::Down)
+    }
+
+    /// When the verdict on a node changed last.
+    pub(crate) fn available_since(&self, id: u64) -> Timestamp {
+        self.health.get(&id).map(|(health, _)| health.since).unwrap_or_default()
     }
 
     /// Whether a node was removed with everything on it. One that is down may only be restarting, and its volumes come back with it.

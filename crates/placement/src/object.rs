@@ -285,7 +285,7 @@ impl Seen {
         now: Timestamp,
         was_there: bool,
     ) -> Self {
-        let state = stable(status.state);
+        let state = rollout_state(status);
         let like_before = before.filter(|it| {
             let it = &it.rollout;
             it.state == state && it.ready == status.ready && it.generation == status.generation
@@ -301,8 +301,10 @@ impl Seen {
             None if was_there => status.since.min(now),
             None => now,
         };
-        let rollout =
-            RolloutSeen { generation: status.generation, state, since, ready: status.ready };
+        let reason = status.reason.as_ref().filter(|_| state.is_end());
+        let reason = reason.map(|reason| reason.message.clone());
+        let (generation, ready) = (status.generation, status.ready);
+        let rollout = RolloutSeen { generation, state, since, ready, reason };
         Self { rollout, entered: status.since, has_container: status.engine_state.is_some() }
     }
 
@@ -312,10 +314,12 @@ impl Seen {
     }
 }
 
-/// Two states that mean the same here.
-fn stable(state: ReplicaState) -> ReplicaState {
-    match state {
+/// The state as a rollout judges it.
+fn rollout_state(status: &ReplicaStatus) -> ReplicaState {
+    match status.state {
         ReplicaState::ReadinessReady => ReplicaState::Running,
+        // An exit with the host or the engine says nothing about the definition.
+        ReplicaState::Dead if status.interrupted => ReplicaState::Restarting,
         other => other,
     }
 }
@@ -325,6 +329,16 @@ mod tests {
     use smr_model::ReplicaKey;
 
     use super::*;
+
+    #[test]
+    fn an_exit_with_the_host_is_no_death_to_a_rollout() {
+        let now = Timestamp::UNIX_EPOCH;
+        let mut status = ReplicaStatus::new(ReplicaKey::new("g", "web", 1), "n", 1, now);
+        status.state = ReplicaState::Dead;
+        assert_eq!(Seen::new(&status, None, now, false).rollout.state, ReplicaState::Dead);
+        status.interrupted = true;
+        assert_eq!(Seen::new(&status, None, now, false).rollout.state, ReplicaState::Restarting);
+    }
 
     #[test]
     fn a_replica_that_was_dead_before_its_change_did_not_die_of_it() {

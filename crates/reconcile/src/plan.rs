@@ -106,6 +106,8 @@ pub struct Memory {
     pub(crate) retire_failures: u32,
     /// The engine was away: deaths found now are not the replica's fault.
     pub(crate) forgiven: bool,
+    /// Container that got a signal from outside, or exited while nobody watched it.
+    pub(crate) interrupted: Option<String>,
     /// When it is tried again to write down where the data of the running container are.
     pub(crate) claim_at: Option<Timestamp>,
 }
@@ -114,6 +116,11 @@ impl Memory {
     /// Deaths that are found next do not count towards a crash loop: the engine itself was away.
     pub fn forgive(&mut self) {
         self.forgiven = true;
+    }
+
+    /// Notes that the engine has sent a signal to a container, as it does to all of them when it shuts down.
+    pub fn signalled(&mut self, container: &str) {
+        self.interrupted = Some(container.to_owned());
     }
 }
 
@@ -189,6 +196,7 @@ impl Planner<'_> {
                     status.container_id.clone_from(&main.id);
                     status.ready = false;
                     status.exit_code = None;
+                    status.interrupted = false;
                 }
                 status.spec_hash.clone_from(&main.spec_hash);
                 status.engine_state = Some(main.state);

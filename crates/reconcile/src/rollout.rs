@@ -65,6 +65,8 @@ pub struct RolloutReplica {
     pub assigned: Timestamp,
     /// Whether it has a node, and the node is not down.
     pub reachable: bool,
+    /// Since when its node and the leader have been up. An outage does not count towards the time to become ready.
+    pub available_since: Timestamp,
     /// Its status on that node.
     pub status: Option<RolloutSeen>,
 }
@@ -80,6 +82,8 @@ pub struct RolloutSeen {
     pub since: Timestamp,
     /// Whether it is ready.
     pub ready: bool,
+    /// Why it has failed, if it has.
+    pub reason: Option<String>,
 }
 
 /// What to do about a rollout.

@@ -48,6 +48,8 @@ pub struct ContainerEvent {
 pub enum ContainerChange {
     /// Its main process runs.
     Started,
+    /// The engine sent a signal to its main process.
+    Signalled,
     /// Its main process ended with this exit code.
     Died(i64),
     /// The kernel killed a process of it for lack of memory.
@@ -168,6 +170,12 @@ impl<R: Records> Controller<R> {
                 seen.finished_at = Some(event.time);
                 // The engine may give them to others from now on.
                 slot.addresses.remove(id);
+            }
+            ContainerChange::Signalled => {
+                if part == Part::Main {
+                    slot.replica.memory.signalled(id);
+                }
+                return;
             }
             ContainerChange::OutOfMemory => seen.oom_killed = true,
             ContainerChange::Removed => *slot.replica.part_mut(part) = None,

@@ -106,6 +106,7 @@ impl ControlLoop {
             }
             EngineEventKind::Created | EngineEventKind::Health(_) => return,
             EngineEventKind::Started => ContainerChange::Started,
+            EngineEventKind::Signalled => ContainerChange::Signalled,
             EngineEventKind::Died(code) => ContainerChange::Died(*code),
             EngineEventKind::OutOfMemory => ContainerChange::OutOfMemory,
             EngineEventKind::Removed => ContainerChange::Removed,

@@ -20,9 +20,10 @@ use crate::{
     types::{EngineEvent, EngineEventKind, Health},
 };
 
-const ACTIONS: [&str; 10] = [
+const ACTIONS: [&str; 11] = [
     "create",
     "start",
+    "kill",
     "die",
     "oom",
     "destroy",
@@ -108,6 +109,7 @@ impl Filter {
                 let kind = match action.as_str() {
                     "create" => EngineEventKind::Created,
                     "start" => EngineEventKind::Started,
+                    "kill" => EngineEventKind::Signalled,
                     "die" => EngineEventKind::Died(text("exitCode").parse().unwrap_or(-1)),
                     "oom" => EngineEventKind::OutOfMemory,
                     "destroy" => EngineEventKind::Removed,

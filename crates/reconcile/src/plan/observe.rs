@@ -114,6 +114,10 @@ impl Replica {
         if which == Part::Main && was_down && has_ended {
             self.memory.forgive();
         }
+        // After a power cut the first list has only exited containers. If one has crashed instead, it will do so again.
+        if which == Part::Main && has_ended && (was_down || !self.memory.looked) {
+            self.memory.interrupted = found.as_ref().map(|main| main.id.clone());
+        }
         let part = self.part_mut(which);
         let is_news = *part != found;
         *part = found;

@@ -405,6 +405,9 @@ impl<'a> Planner<'a> {
     fn account_death(&mut self, target: &Arc<Target>, main: &ObservedContainer) {
         let killed = self.replica.memory.kill.take();
         self.replica.status.ready = false;
+        let interrupted = self.replica.memory.interrupted.take();
+        self.replica.status.interrupted =
+            killed.is_none() && interrupted.as_ref() == Some(&main.id);
         let text = format!("the main process {}", exit_text(main));
         let policy = target.rendered.restart;
         let well = main.exit_code == Some(0) && killed.is_none();

@@ -37,7 +37,7 @@ pub(super) fn judge(
     // What happens to a replica later, or after a move, is not the work of the rollout.
     let end = after(begin, it.ready_within.saturating_add(monitor));
     let was_judged = replica.assigned > end;
-    let deadline = after(begin.max(replica.assigned), it.ready_within);
+    let deadline = after(begin.max(replica.assigned).max(replica.available_since), it.ready_within);
     let late = || {
         // Nor does the rollout wait for it: it may never become ready, and moves are the scheduler's.
         if was_judged {
@@ -63,7 +63,8 @@ pub(super) fn judge(
         };
     }
     if is_failure(status.state) && status.since >= begin && status.since <= end {
-        return Verdict::Failed(format!("is in state `{}`", status.state));
+        let reason = status.reason.as_ref().map(|it| format!(": {it}")).unwrap_or_default();
+        return Verdict::Failed(format!("is in state `{}`{reason}", status.state));
     }
     if now < deadline {
         Verdict::Waiting(Some(deadline))

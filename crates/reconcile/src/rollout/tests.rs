@@ -31,7 +31,9 @@ impl Story {
             generation: 1,
             assigned: long_ago,
             reachable: true,
+            available_since: Timestamp::UNIX_EPOCH,
             status: Some(RolloutSeen {
+                reason: None,
                 generation: 1,
                 state: ReplicaState::Running,
                 since: long_ago,
@@ -96,7 +98,7 @@ impl Story {
 
     pub(super) fn set(&mut self, index: u32, generation: u64, state: ReplicaState) {
         let ready = state == ReplicaState::Running;
-        let status = RolloutSeen { generation, state, since: self.now, ready };
+        let status = RolloutSeen { generation, state, since: self.now, ready, reason: None };
         self.replicas.get_mut(&index).unwrap().status = Some(status);
     }
 
