@@ -234,7 +234,7 @@ impl Executor {
                 volumes::discard(&self.control, engine, key, &volumes).await
             }
             Action::Readiness { id, target } => {
-                Ok(probes::readiness(engine, &id, &target.rendered.readiness).await)
+                Ok(probes::readiness(engine, &id, &target.rendered).await)
             }
             Action::Liveness { id, target } => {
                 let _turn = turn(&self.checks).await?;

@@ -12,6 +12,7 @@ mod container_routes;
 mod control_loop;
 mod debug_log;
 mod endpoint_publisher;
+mod health_output;
 mod host;
 mod image_source;
 mod images;

@@ -4,10 +4,13 @@ use std::{net::IpAddr, time::Duration};
 
 use smr_engine::{Container, ContainerEngine, ErrorClass, Health};
 use smr_model::spec::HttpMethod;
-use smr_reconcile::{Outcome, Probe, ProbeCheck, Problem, ProblemKind};
+use smr_reconcile::{Outcome, Probe, ProbeCheck, Problem, ProblemKind, Rendered};
 use tokio::{net::TcpStream, time::Instant};
 
-use crate::seen::{chain, problem};
+use crate::{
+    health_output,
+    seen::{chain, problem},
+};
 
 /// First pause between two attempts, and how it grows (spec 4.4).
 const FIRST_PAUSE: Duration = Duration::from_millis(100);
@@ -21,6 +24,8 @@ const ATTEMPT: Duration = Duration::from_secs(10);
 enum Miss {
     /// The replica is not ready; try again.
     NotYet(String),
+    /// The engine's own check fails, with this output.
+    Unhealthy(String),
     /// It cannot become ready as it is: another try is of no use.
     Never(String),
     /// The container has ended, or the engine is away.
@@ -28,8 +33,12 @@ enum Miss {
 }
 
 /// Makes the checks one after the other, each repeated until it succeeds or its time is over.
-pub(crate) async fn readiness(engine: &dyn ContainerEngine, id: &str, probes: &[Probe]) -> Outcome {
-    for probe in probes {
+pub(crate) async fn readiness(
+    engine: &dyn ContainerEngine,
+    id: &str,
+    replica: &Rendered,
+) -> Outcome {
+    for probe in &replica.readiness {
         // No timeout is as long as it takes.
         let deadline = Instant::now() + probe.timeout.min(LONGEST);
         let mut pause = FIRST_PAUSE;
@@ -46,6 +55,14 @@ pub(crate) async fn readiness(engine: &dyn ContainerEngine, id: &str, probes: &[
                     return failed(engine, "ReadinessFailed", "readiness", probe, why).await;
                 }
                 Err(Miss::NotYet(why)) => last = why,
+                Err(Miss::Unhealthy(output)) => {
+                    last = health_output::describe(&output, &replica.main);
+                    // A written timeout says how long to wait for a recovery.
+                    if probe.timeout == Duration::MAX {
+                        let (kind, code) = (ProblemKind::Unhealthy, "Unhealthy".to_owned());
+                        return Outcome::Failed(Problem { kind, code, message: last });
+                    }
+                }
             }
             let left = deadline.saturating_duration_since(Instant::now());
             tokio::time::sleep(pause.min(left)).await;
@@ -64,6 +81,10 @@ pub(crate) async fn liveness(engine: &dyn ContainerEngine, id: &str, probes: &[P
         match attempt(engine, id, probe, probe.timeout).await {
             Ok(()) => {}
             Err(Miss::Over(problem)) => return Outcome::Failed(problem),
+            Err(Miss::Unhealthy(_)) => {
+                let why = "the engine calls it unhealthy".to_owned();
+                return failed(engine, "LivenessFailed", "liveness", probe, why).await;
+            }
             Err(Miss::NotYet(why) | Miss::Never(why)) => {
                 return failed(engine, "LivenessFailed", "liveness", probe, why).await;
             }
@@ -140,12 +161,13 @@ async fn run_command(
 
 /// What the engine's own check says.
 async fn health(engine: &dyn ContainerEngine, id: &str) -> Result<(), Miss> {
-    match running(engine, id).await?.health {
+    let container = running(engine, id).await?;
+    match container.health {
         Health::Healthy => Ok(()),
         Health::Starting => {
             Err(Miss::NotYet("the engine has not called it healthy yet".to_owned()))
         }
-        Health::Unhealthy => Err(Miss::NotYet("the engine calls it unhealthy".to_owned())),
+        Health::Unhealthy => Err(Miss::Unhealthy(container.health_output)),
         Health::None => {
             Err(Miss::Never("neither the definition nor the image has a `healthcheck`".to_owned()))
         }

@@ -108,6 +108,8 @@ pub struct Container {
     pub pid: Option<u32>,
     /// Result of the engine's own health check.
     pub health: Health,
+    /// Output of the last run of that check; only from `inspect`. It may contain secrets.
+    pub health_output: String,
     /// Volumes and directories of the host that are mounted into it.
     pub mounts: Vec<Mount>,
 }

@@ -82,6 +82,8 @@ pub struct Memory {
     pub(crate) check_at: Option<Timestamp>,
     /// Container whose readiness checks succeeded.
     pub(crate) ready_id: Option<String>,
+    /// Container that was not ready yet and that the engine calls unhealthy, with the reason.
+    pub(crate) unhealthy: Option<(String, Reason)>,
     /// Liveness failures in a row.
     pub(crate) liveness_failures: u32,
     /// When liveness is checked next.
@@ -422,7 +424,11 @@ impl Planner<'_> {
             || target.rendered.readiness.is_empty()
             || self.replica.memory.ready_id.as_deref() == Some(main.id.as_str());
         if !ready {
-            self.enter(ReplicaState::ReadinessCheck, None);
+            match self.replica.memory.unhealthy.clone().filter(|(id, _)| *id == main.id) {
+                // A rollout fails at once. The container is not killed: a database may need long to recover.
+                Some((_, reason)) => self.enter(ReplicaState::ReadinessFailed, Some(reason)),
+                None => self.enter(ReplicaState::ReadinessCheck, None),
+            }
             if let Some(at) = self.replica.memory.check_at.filter(|at| *at > self.now) {
                 return self.wake_at(at);
             }

@@ -328,6 +328,7 @@ pub(super) fn from_inspect(response: ContainerInspectResponse) -> Container {
         Some(ContainerStateStatusEnum::DEAD) => EngineState::Dead,
         _ => EngineState::Created,
     };
+    let check = state.health.unwrap_or_default();
     let ended = matches!(engine_state, EngineState::Exited | EngineState::Dead);
     // Never started, but an attempt was made: the engine keeps the code of the failed attempt.
     let failed_start = engine_state == EngineState::Created && state.exit_code.unwrap_or(0) != 0;
@@ -350,7 +351,8 @@ pub(super) fn from_inspect(response: ContainerInspectResponse) -> Container {
         addresses: addresses(networks),
         gateways: gateways(networks),
         pid: state.pid.and_then(|pid| u32::try_from(pid).ok()).filter(|pid| *pid != 0),
-        health: health(state.health.and_then(|health| health.status)),
+        health: health(check.status),
+        health_output: check.log.and_then(|mut log| log.pop()?.output).unwrap_or_default(),
         mounts: mounts::mounted(response.mounts.as_deref()),
     }
 }

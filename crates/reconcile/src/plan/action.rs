@@ -235,6 +235,8 @@ pub enum ProblemKind {
     NotFound,
     /// A check did not succeed.
     CheckFailed,
+    /// The engine calls the container unhealthy. It keeps running, and may recover.
+    Unhealthy,
     /// The action was dropped half-way because it had become pointless.
     Cancelled,
     /// The engine refused.

@@ -12,6 +12,8 @@ use crate::{backoff::retry_delay, seen::ObservedContainer};
 
 /// Pause after a check that could not be made, for example of a paused container.
 const CHECK_AGAIN: SignedDuration = SignedDuration::from_secs(1);
+/// Pause before an unhealthy container is checked again.
+const UNHEALTHY_AGAIN: SignedDuration = SignedDuration::from_secs(2);
 
 /// Pause before it is tried again to write down where the data of a running container are.
 const CLAIM_AGAIN: SignedDuration = SignedDuration::from_secs(10);
@@ -102,6 +104,7 @@ fn done(replica: &mut Replica, kind: ActionKind) {
             replica.status.image_state = ImageState::Pulled;
         }
         ActionKind::Readiness => {
+            replica.memory.unhealthy = None;
             replica.memory.ready_id = replica.main.as_ref().map(|main| main.id.clone());
         }
         ActionKind::Liveness => replica.memory.liveness_failures = 0,
@@ -128,6 +131,10 @@ fn failed(now: Timestamp, replica: &mut Replica, kind: ActionKind, problem: Prob
             if replica.memory.liveness_failures >= liveness_limit(replica) {
                 replica.memory.kill = Some((ReplicaState::ReadinessFailed, reason));
             }
+        }
+        (ProblemKind::Unhealthy, _) => {
+            replica.memory.unhealthy = replica.main.as_ref().map(|main| (main.id.clone(), reason));
+            replica.memory.check_at = Some(now + UNHEALTHY_AGAIN);
         }
         (ProblemKind::CheckFailed, _) => {
             replica.memory.kill = Some((ReplicaState::ReadinessFailed, reason));
