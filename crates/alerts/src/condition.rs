@@ -1,16 +1,13 @@
 //! What is wrong, as a function of what is known.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    time::Duration,
-};
+use std::collections::{BTreeMap, BTreeSet};
 
 use jiff::Timestamp;
 use smr_control::Rollouts;
 use smr_model::{
     Availability, Health, NodeHealth, ReplicaKey, ReplicaState, ReplicaStatus, RolloutState,
 };
-use smr_reconcile::crash_delay;
+use smr_reconcile::recovery_period;
 use smr_wire::{AuthorityInfo, CertificateInfo, GitopsState, GitopsStatus, GitopsView, NodeView};
 
 /// A certificate is renewed when a third of its time is left. With less than this part of it left, that
@@ -22,8 +19,6 @@ const AUTHORITY_LEFT: i64 = 90 * 24 * 3600;
 const AUTHORITY: &str = "certificate/authority";
 /// Replicas that the alert of their node names.
 const NAMED: usize = 5;
-/// Shortest run that ends a crash loop: the first pauses are fractions of a second.
-const SHORTEST_RECOVERY: Duration = Duration::from_secs(10);
 
 /// Everything that is looked at.
 #[derive(Debug, Default)]
@@ -267,12 +262,12 @@ fn rollout_name(group: &str, name: &str) -> String {
 /// last pause. Until then `running` is one phase of a crash loop.
 fn recovery_time(status: &ReplicaStatus, now: Timestamp) -> Option<Timestamp> {
     use ReplicaState as S;
-    if status.quick_deaths < 2 || matches!(status.state, S::Completed | S::Failed | S::Delete) {
+    if matches!(status.state, S::Completed | S::Failed | S::Delete) {
         return None;
     }
     let started = if status.state == S::Running { status.since } else { now };
-    let pause = crash_delay(status.quick_deaths, &status.key.generated_name());
-    started.checked_add(pause.max(SHORTEST_RECOVERY)).ok().filter(|time| *time > now)
+    let period = recovery_period(status.quick_deaths, &status.key.generated_name())?;
+    started.checked_add(period).ok().filter(|time| *time > now)
 }
 
 fn replica(status: &ReplicaStatus) -> Option<Condition> {

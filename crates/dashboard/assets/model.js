@@ -23,7 +23,7 @@ export const worst = (levels) => levels.reduce((one, other) => (ORDER[other] < O
 
 /** @param {Api.ReplicaStatus} status @param {number} now @returns {Level} */
 export function levelOf(status, now) {
-  if (TROUBLE.includes(status.state)) return "bad";
+  if (TROUBLE.includes(status.state) || status.reason?.code === "CrashLoop") return "bad";
   if (status.state === "completed") return "good";
   if (status.state === "running") return status.ready ? "good" : "busy";
   if ((status.restarts ?? 0) > 0 && (status.quickDeaths ?? 0) > 1) return "bad";

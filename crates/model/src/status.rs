@@ -216,6 +216,9 @@ pub struct Reason {
 }
 
 impl Reason {
+    /// Code of a replica that dies again and again: between two runs, and while the latest run is still short.
+    pub const CRASH_LOOP: &str = "CrashLoop";
+
     /// A reason from its parts.
     pub fn new(code: impl Into<String>, message: impl Into<String>) -> Self {
         Self { code: code.into(), message: message.into() }
@@ -315,6 +318,11 @@ pub struct ReplicaStatus {
 }
 
 impl ReplicaStatus {
+    /// Whether it dies again and again, even if it runs at the moment.
+    pub fn is_crash_looping(&self) -> bool {
+        self.reason.as_ref().is_some_and(|reason| reason.code == Reason::CRASH_LOOP)
+    }
+
     /// Status of a replica nobody has looked at yet.
     pub fn new(key: ReplicaKey, node: impl Into<String>, node_id: u64, now: Timestamp) -> Self {
         Self {

@@ -3,6 +3,8 @@
 use std::time::Duration;
 
 const CAP: Duration = Duration::from_secs(300);
+/// Shortest run that ends a crash loop: the first delays are fractions of a second.
+const SHORTEST_RECOVERY: Duration = Duration::from_secs(10);
 
 /// Delay before a replica is started again after its `deaths`-th quick death in a row.
 ///
@@ -13,6 +15,12 @@ pub fn crash_delay(deaths: u32, salt: &str) -> Duration {
         0 | 1 => Duration::ZERO,
         n => spread(exponential(Duration::from_millis(100), n - 2), n, salt),
     }
+}
+
+/// How long a replica that has died repeatedly must run to count as recovered: longer than its last delay. Until then
+/// `running` is one phase of a crash loop. `None` after a single death.
+pub fn recovery_period(deaths: u32, salt: &str) -> Option<Duration> {
+    (deaths >= 2).then(|| crash_delay(deaths, salt).max(SHORTEST_RECOVERY))
 }
 
 /// Delay before a failed step (pull, create, init container) is tried again; `failures` counts

@@ -447,7 +447,7 @@ impl Planner<'_> {
             self.enter(ReplicaState::Running, None);
         }
         // A reason that no longer holds (a template failed meanwhile) must not stay.
-        self.replica.status.reason = None;
+        self.replica.status.reason = self.crash_loop_reason();
         if self.replica.previous.is_some() && self.retires(target) {
             return;
         }

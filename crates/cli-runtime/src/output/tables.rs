@@ -71,7 +71,9 @@ fn short_digest(digest: &str) -> String {
 /// One line for each replica that waits or is in trouble and says why.
 pub fn reason_lines(replicas: &[ReplicaStatus]) -> Vec<String> {
     let waiting = replicas.iter().filter(|r| {
-        r.state.is_trouble() || matches!(r.state, ReplicaState::Pending | ReplicaState::Dead)
+        r.state.is_trouble()
+            || r.is_crash_looping()
+            || matches!(r.state, ReplicaState::Pending | ReplicaState::Dead)
     });
     let with_reason = waiting.filter_map(|r| {
         let reason = r.reason.as_ref()?;
@@ -127,7 +129,7 @@ pub(super) fn engine_state(replica: &ReplicaStatus) -> String {
 /// Colour of a state.
 pub(super) fn paint(replica: &ReplicaStatus) -> Paint {
     match replica.state {
-        _ if is_lost(replica) => Paint::Bad,
+        _ if is_lost(replica) || replica.is_crash_looping() => Paint::Bad,
         state if state.is_done() => Paint::Good,
         state if state.is_trouble() => Paint::Bad,
         ReplicaState::Dead => Paint::Bad,

@@ -10,7 +10,7 @@ use smr_model::{
 
 use super::{Action, Plan, Replica, Target, Wanted, action::Role, replace::PREVIOUS, span};
 use crate::{
-    backoff::{crash_delay, retry_delay},
+    backoff::{crash_delay, recovery_period, retry_delay},
     dependencies::DependencyState,
     seen::ObservedContainer,
 };
@@ -402,6 +402,19 @@ impl<'a> Planner<'a> {
         self.remove_all(false);
     }
 
+    /// Keeps a ready replica that has died repeatedly from looking well before it has recovered.
+    pub(super) fn crash_loop_reason(&mut self) -> Option<Reason> {
+        let status = &self.replica.status;
+        let deaths = status.quick_deaths;
+        let recovered = status.since + span(recovery_period(deaths, &status.key.generated_name())?);
+        if recovered <= self.now {
+            return None;
+        }
+        self.wake_at(recovered);
+        let message = format!("has died {deaths} times in a row, and has only just been restarted");
+        Some(Reason::new(Reason::CRASH_LOOP, message))
+    }
+
     fn account_death(&mut self, target: &Arc<Target>, main: &ObservedContainer) {
         let killed = self.replica.memory.kill.take();
         self.replica.status.ready = false;
@@ -442,7 +455,7 @@ impl<'a> Planner<'a> {
                 reason.message,
                 delay.as_secs_f64()
             );
-            self.enter(ReplicaState::Backoff, Some(Reason::new("CrashLoop", message)));
+            self.enter(ReplicaState::Backoff, Some(Reason::new(Reason::CRASH_LOOP, message)));
         }
     }
 }

@@ -136,6 +136,8 @@ fn when_the_next_one_fails_the_one_from_before_serves_and_the_status_says_so() {
         assert!(story.step() && story.step());
         assert_eq!(story.replica.previous, Some(old));
     }
+    // It has died three times: the status says so until it has run for a while.
+    story.now = story.run().wake_at.unwrap();
     story.run();
     story.check_replaced("hash of b");
 }
