@@ -66,6 +66,7 @@ impl NodeStates {
             return status;
         };
         status.ready = false;
+        status.node_down = true;
         // The leader may have said why it stays there.
         status.reason = match why.filter(|why| why.code == UNAVAILABLE) {
             Some(why) => Some(why.clone()),
@@ -102,7 +103,7 @@ mod tests {
         assert_eq!(nodes.correct(there.clone(), None), there);
         let lost = nodes.correct(on(2, ReplicaState::Running), None);
         let reason = lost.reason.unwrap();
-        assert_eq!((lost.state, lost.ready), (ReplicaState::Running, false));
+        assert_eq!((lost.state, lost.ready, lost.node_down), (ReplicaState::Running, false, true));
         assert_eq!(reason.code, "NodeUnavailable");
         assert_eq!(reason.message, "node `berta` is down: no answer for 5 s");
         let kept =

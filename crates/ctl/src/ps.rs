@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use futures_util::StreamExt as _;
 use jiff::Timestamp;
+use serde_json::Value;
 use smr_cli_runtime::{
     args::{Output, ReplicaView},
     error::Error,
@@ -13,7 +14,7 @@ use smr_cli_runtime::{
     settings::{Persona, Settings, stderr_is_terminal},
 };
 use smr_client::Client;
-use smr_model::Kind;
+use smr_model::{Kind, ReplicaStatus};
 use smr_wire::{ReplicaList, ReplicaQuery, StreamItem, WatchKind, WatchQuery};
 
 use super::{DONE, Outcome};
@@ -115,10 +116,23 @@ fn print(settings: &Settings, found: &ReplicaList, output: Output) -> Result<(),
             }
             Ok(())
         }
-        Output::Json => printer.json(&list),
-        Output::Yaml => printer.yaml(&list),
+        Output::Json => printer.json(&documents(list)),
+        Output::Yaml => printer.yaml(&documents(list)),
         Output::Name => printer.lines(list.iter().map(|replica| &replica.key)),
     }
+}
+
+/// Statuses with the state that the table shows, so that a script does not count a replica of a lost node as running.
+fn documents(list: &[ReplicaStatus]) -> Vec<Value> {
+    let document = |status: &ReplicaStatus| {
+        let mut document = serde_json::to_value(status).expect("a status is plain data");
+        if status.node_down {
+            document["lastState"] = status.state.as_str().into();
+            document["state"] = status.shown_state().into();
+        }
+        document
+    };
+    list.iter().map(document).collect()
 }
 
 /// `images`.

@@ -257,7 +257,7 @@ fn is_hopeless(replica: &ReplicaStatus) -> bool {
 
 /// Replica, state, reason.
 pub(crate) fn line(replica: &ReplicaStatus) -> String {
-    let mut line = format!("{}: {}", replica.key, replica.state);
+    let mut line = format!("{}: {}", replica.key, replica.shown_state());
     if let Some(reason) = &replica.reason {
         line.push_str(": ");
         line.push_str(&reason.message);

@@ -23,12 +23,15 @@ export const worst = (levels) => levels.reduce((one, other) => (ORDER[other] < O
 
 /** @param {Api.ReplicaStatus} status @param {number} now @returns {Level} */
 export function levelOf(status, now) {
-  if (TROUBLE.includes(status.state) || status.reason?.code === "CrashLoop") return "bad";
+  if (TROUBLE.includes(status.state) || status.nodeDown || status.reason?.code === "CrashLoop") return "bad";
   if (status.state === "completed") return "good";
   if (status.state === "running") return status.ready ? "good" : "busy";
   if ((status.restarts ?? 0) > 0 && (status.quickDeaths ?? 0) > 1) return "bad";
   return now - Date.parse(status.since) > PATIENCE ? "bad" : "busy";
 }
+
+/** The state to show: that of a node that is down may be outdated. @param {Api.ReplicaStatus} status */
+export const stateOf = (status) => (status.nodeDown ? "node_down" : status.state);
 
 /** The word for a state: as it is, with spaces. @param {string} state */
 export const word = (state) => (state === "insync" ? "in sync" : String(state).replaceAll("_", " "));
@@ -149,7 +152,7 @@ export function needs(all, nodes, gitops, now) {
       const [first] = list;
       const numbers = ranges(list.map((status) => status.key.index));
       found.push({
-        key: `${work.key} ${key}`, level: "bad", state: first.state, kind: "containers", group, name,
+        key: `${work.key} ${key}`, level: "bad", state: stateOf(first), kind: "containers", group, name,
         title: work.wanted > 1 ? `replica${list.length > 1 ? "s" : ""} ${numbers}` : "",
         text: reasonOf(first), since: first.since, until: first.retryAt, count: list.length, replica: fullName(first),
         previous: work.generation > 1 && first.generation === work.generation ? work.generation - 1 : undefined,

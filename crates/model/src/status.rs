@@ -256,6 +256,9 @@ pub struct ReplicaStatus {
     pub reason: Option<Reason>,
     /// Whether readiness checks succeeded and the main process has run ever since.
     pub ready: bool,
+    /// Whether its node is down: `state` is then the last one that the node has reported. Not stored.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub node_down: bool,
     /// Generation of the object this status is about.
     pub generation: u64,
     /// Keyed digest of the rendered specification the container was made from.
@@ -318,6 +321,11 @@ pub struct ReplicaStatus {
 }
 
 impl ReplicaStatus {
+    /// The state as commands show it: `node_down` instead of one that may be outdated.
+    pub fn shown_state(&self) -> &'static str {
+        if self.node_down { "node_down" } else { self.state.as_str() }
+    }
+
     /// Whether it dies again and again, even if it runs at the moment.
     pub fn is_crash_looping(&self) -> bool {
         self.reason.as_ref().is_some_and(|reason| reason.code == Reason::CRASH_LOOP)
@@ -333,6 +341,7 @@ impl ReplicaStatus {
             since: now,
             reason: None,
             ready: false,
+            node_down: false,
             generation: 0,
             spec_hash: String::new(),
             image: String::new(),

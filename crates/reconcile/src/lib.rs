@@ -32,7 +32,7 @@ mod variables;
 mod volume_names;
 mod volumes;
 
-pub use backoff::{crash_delay, retry_delay};
+pub use backoff::{crash_delay, recovery_period, retry_delay};
 pub use dependencies::{DependencyState, Peer, Peers, dependencies, is_job};
 pub use desired::{Desired, ReplicaView};
 pub use handover::{

@@ -5,9 +5,9 @@ use smr_model::ReplicaStatus;
 use smr_wire::{GitopsObjectState, GitopsView};
 
 use super::{
-    Paint, Table, age,
+    Paint, Table,
     gitops_tables::{revision, short, state},
-    tables::{engine_state, or_dash, paint, ports},
+    tables::{engine_state, or_dash, paint, ports, smr_state},
 };
 
 /// `smr ps`: one row per replica.
@@ -20,7 +20,7 @@ pub fn older_replica_table(replicas: &[ReplicaStatus], now: Timestamp) -> Table 
             (ports(replica), Paint::Plain),
             (or_dash(replica.dependencies.join(" ")), Paint::Plain),
             (engine_state(replica), Paint::Plain),
-            (format!("{} ({})", replica.state, age(replica.since, now)), paint(replica)),
+            (smr_state(replica, now), paint(replica)),
         ]);
     }
     table

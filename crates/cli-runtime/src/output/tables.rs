@@ -40,7 +40,7 @@ pub fn replica_table(
             (ports(replica), Paint::Plain),
             (replica.image_state.as_str().to_owned(), Paint::Plain),
             (engine_state(replica), Paint::Plain),
-            (format!("{} ({})", replica.state, age(replica.since, now)), paint(replica)),
+            (smr_state(replica, now), paint(replica)),
         ];
         if wide {
             cells.extend([
@@ -94,9 +94,9 @@ pub fn silent_nodes(replicas: &[ReplicaStatus]) -> Vec<String> {
     nodes.into_iter().map(|why| format!("note: {why}; states are the last known")).collect()
 }
 
-/// Whether it ran when its node was last heard of, and nobody is served by it now.
+/// Whether its node is down or its engine does not answer, so that it serves nobody.
 fn is_lost(replica: &ReplicaStatus) -> bool {
-    replica.state == ReplicaState::Running && !replica.ready
+    replica.node_down || (replica.state == ReplicaState::Running && !replica.ready)
 }
 
 /// `images`.
@@ -121,8 +121,17 @@ pub fn object_table<'a>(keys: impl IntoIterator<Item = &'a ObjectKey>) -> Table 
     table
 }
 
+/// The state with its age. The age of a state says nothing about how long a node has been down.
+pub(super) fn smr_state(replica: &ReplicaStatus, now: Timestamp) -> String {
+    if replica.node_down {
+        return replica.shown_state().to_owned();
+    }
+    format!("{} ({})", replica.state, age(replica.since, now))
+}
+
 pub(super) fn engine_state(replica: &ReplicaStatus) -> String {
-    let state = replica.engine_state.map(|state| format!("{} (docker)", state.as_str()));
+    let known = replica.engine_state.filter(|_| !replica.node_down);
+    let state = known.map(|state| format!("{} (docker)", state.as_str()));
     or_dash(state.unwrap_or_default())
 }
 

@@ -2,7 +2,7 @@
 
 import { nodeAvailability } from "../actions.js";
 import { h } from "../dom.js";
-import { fullName, levelOf, matches, nodeState, reasonOf, size } from "../model.js";
+import { fullName, levelOf, matches, nodeState, reasonOf, size, stateOf } from "../model.js";
 import { ago, button, find, link, nothing, objectLink, pill, select, table, to } from "../parts.js";
 import { may } from "../session.js";
 import { lists } from "../store.js";
@@ -58,7 +58,7 @@ function one(name, node) {
       { title: "Replica", width: "minmax(0,1.5fr)" }, { title: "State", width: "minmax(0,1fr)" }, { title: "For", width: "5rem" }, { title: "Why", width: "minmax(0,2fr)" },
     ], here, (status) => ({
       key: fullName(status), level: levelOf(status, Date.now()),
-      cells: [[objectLink("containers", status.key.group, status.key.name), h("span", { class: "dim" }, ` ${status.key.index}`)], pill(levelOf(status, Date.now()), status.state), ago(status.since), reasonOf(status)],
+      cells: [[objectLink("containers", status.key.group, status.key.name), h("span", { class: "dim" }, ` ${status.key.index}`)], pill(levelOf(status, Date.now()), stateOf(status)), ago(status.since), reasonOf(status)],
     })),
   ];
 }

@@ -2,7 +2,7 @@
 
 import { goBack, remove, restart, restartReplica, rollout, runCommand, scale } from "../actions.js";
 import { h } from "../dom.js";
-import { fullName, levelOf, reasonOf, shortName } from "../model.js";
+import { fullName, levelOf, reasonOf, shortName, stateOf } from "../model.js";
 import { ago, answered, bar, button, choose, link, nothing, pill, table, tabs, to } from "../parts.js";
 import { may } from "../session.js";
 import { ask, lists } from "../store.js";
@@ -23,7 +23,8 @@ export function workload(address, known) {
   const { group = "", name = "", view, query } = address;
   const work = known.workloads.find((work) => work.key === `${group}/${name}`);
   if (!work) return [h("h1", null, `${group}/${name}`), h("p", null, "There is no such workload, or not any more. ", link(to("workloads"), "All workloads"))];
-  const state = work.level === "good" ? "fine" : work.replicas.find((status) => levelOf(status, Date.now()) === work.level)?.state ?? "changing";
+  const worst = work.replicas.find((status) => levelOf(status, Date.now()) === work.level);
+  const state = work.level === "good" ? "fine" : worst ? stateOf(worst) : "changing";
   const owner = work.object?.definition.meta.owner;
   const views = {
     "": () => replicas(work, query.why),
@@ -97,7 +98,7 @@ function replicas(work, open) {
       level: levelOf(status, Date.now()),
       cells: [
         h("a", { href: logs, class: "name" }, shortName(status)),
-        pill(levelOf(status, Date.now()), status.state),
+        pill(levelOf(status, Date.now()), stateOf(status)),
         ago(status.since),
         status.node && link(to("nodes", status.node), status.node),
         String(status.restarts),

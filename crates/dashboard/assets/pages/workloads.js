@@ -2,7 +2,7 @@
 
 import { workloadActions } from "../actions.js";
 import { h } from "../dom.js";
-import { levelOf, matches, reasonOf, word } from "../model.js";
+import { levelOf, matches, reasonOf, stateOf, word } from "../model.js";
 import { choose, find, link, nothing, objectLink, pill, select, squares, table, to } from "../parts.js";
 
 /** @typedef {import("../model.js").Workload} Workload */
@@ -68,7 +68,7 @@ function row(work) {
       [work.nodes.length > 3 ? `${work.nodes.length} nodes` : work.nodes.map((node, at) => [at > 0 && ", ", link(to("nodes", node), node)]),
         ports.length > 0 && h("span", { class: "dim" }, ` :${ports.map((/** @type {any} */ port) => port.host).join(", :")}`)],
       work.level === "good" ? pill("good", "fine")
-        : [pill(work.level, troubled ? troubled.state : work.object ? "changing" : "being removed"), " ", troubled && reasonOf(troubled), changing && h("span", { class: "dim" }, ` ${word(changing)}`)],
+        : [pill(work.level, troubled ? stateOf(troubled) : work.object ? "changing" : "being removed"), " ", troubled && reasonOf(troubled), changing && h("span", { class: "dim" }, ` ${word(changing)}`)],
       workloadActions(work),
     ],
   };
