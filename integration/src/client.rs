@@ -60,6 +60,8 @@ impl Client {
         command
             .env("HOME", self.dir.join("home"))
             .env("NO_COLOR", "1")
+            // Hundreds of tests would wait five seconds each.
+            .env("SMR_MONITOR", "0s")
             .env_remove("SUDO_USER")
             .env_remove("SMR_CONFIG")
             .env_remove("SMR_CONTEXT")

@@ -24,7 +24,7 @@ pub(crate) async fn run(settings: &Settings, args: ApplyArgs) -> Outcome {
     let client = settings.client()?;
     let query = ApplyQuery {
         dry_run: args.dry_run,
-        settle: args.wait,
+        settle: args.waiting.wait,
         here: args.here,
         ..ApplyQuery::default()
     };
@@ -63,7 +63,7 @@ pub(crate) async fn run(settings: &Settings, args: ApplyArgs) -> Outcome {
             }
         }
     }
-    if args.wait && !args.dry_run {
+    if args.waiting.wait && !args.dry_run {
         let all = || response.results.iter().chain(&response.followers);
         let wanted = all().map(|r| (r.key.clone(), r.generation));
         // What is new is not rolled out but made.
@@ -71,10 +71,12 @@ pub(crate) async fn run(settings: &Settings, args: ApplyArgs) -> Outcome {
         let changed = changed.map(|r| (r.key.clone(), r.generation)).collect::<Vec<_>>();
         let started = Instant::now();
         let applied = response.results.iter().map(|result| &result.key);
-        inventory::made(settings, &client, applied, args.timeout.0).await?;
-        let timeout = args.timeout.0.saturating_sub(started.elapsed());
-        let ready = waiting::ready(settings, &client, Ready::new(wanted), &changed, timeout).await;
-        ready.map_err(|err| waiting::after_all(err, args.timeout.0))?;
+        inventory::made(settings, &client, applied, args.waiting.timeout.0).await?;
+        let timeout = args.waiting.timeout.0.saturating_sub(started.elapsed());
+        let written = all().filter(|r| r.action != ApplyAction::Unchanged).map(|r| &r.key);
+        let wanted = Ready::new(wanted).monitoring(written, args.waiting.monitor.map(|it| it.0));
+        let ready = waiting::ready(settings, &client, wanted, &changed, timeout).await;
+        ready.map_err(|err| waiting::after_all(err, args.waiting.timeout.0))?;
         if given.body.is_project {
             let applied = response.results.iter().map(|result| &result.key).collect::<Vec<_>>();
             for line in published(&client, &applied).await? {

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 use smr_cli_runtime::{
-    args::{Output, RolloutCommand, RolloutStatusArgs, RolloutViewArgs},
+    args::{Output, RolloutCommand, RolloutStatusArgs, RolloutUndoArgs, RolloutViewArgs},
     error::{Error, count},
     output::{age, history_table, rollout_table},
     settings::Settings,
@@ -14,7 +14,7 @@ use smr_model::{Kind, ObjectKey, ObjectRef, RolloutState};
 use smr_wire::{RolloutAction, RolloutView};
 use tokio::time::Instant;
 
-use super::{DONE, Outcome, object_key, patiently};
+use super::{DONE, Outcome, object_key, patiently, waiting};
 
 /// How often a rollout is looked at; watches do not tell of it.
 const PAUSE: Duration = Duration::from_millis(500);
@@ -34,13 +34,13 @@ pub(crate) async fn run(settings: &Settings, command: RolloutCommand) -> Outcome
             change(settings, &args.resource, RolloutAction::Promote, None).await
         }
         RolloutCommand::Undo(args) => {
-            change(settings, &args.resource.resource, RolloutAction::Undo, args.to).await
+            change(settings, &args.resource.resource, RolloutAction::Undo, Some(&args)).await
         }
     }
 }
 
-/// The object a rollout is of.
-fn containers(settings: &Settings, resource: &ObjectRef) -> Result<ObjectKey, Error> {
+/// The `containers` object that an argument names.
+pub(crate) fn containers(settings: &Settings, resource: &ObjectRef) -> Result<ObjectKey, Error> {
     let key = object_key(settings, resource)?;
     match key.kind {
         Kind::Containers => Ok(key),
@@ -111,6 +111,8 @@ fn is_at_rest(view: &RolloutView) -> bool {
     match &view.rollout {
         // The leader has not begun yet, or there is nothing to roll out.
         Some(rollout) if rollout.to != view.generation && rollout.state.is_over() => has_all(view),
+        // Right after `undo` the record is still that of the change before. Failures are forgiven with the new one.
+        Some(rollout) if rollout.to != view.generation && !rollout.failed.is_empty() => false,
         Some(rollout) => {
             rollout.state.is_over()
                 || matches!(rollout.state, RolloutState::Paused | RolloutState::Canary)
@@ -204,11 +206,11 @@ async fn change(
     settings: &Settings,
     resource: &ObjectRef,
     action: RolloutAction,
-    to: Option<u64>,
+    undo: Option<&RolloutUndoArgs>,
 ) -> Outcome {
     let key = containers(settings, resource)?;
     let client = settings.client()?;
-    let asked = client.change_rollout(&key.group, &key.name, action, to);
+    let asked = client.change_rollout(&key.group, &key.name, action, undo.and_then(|it| it.to));
     let done = patiently(settings, "changing the rollout", asked).await?;
     settings.printer.line(match action {
         RolloutAction::Pause => format!("{key}: rollout paused"),
@@ -220,6 +222,9 @@ async fn change(
         settings.printer.note(format_args!(
             "the rollout is still paused; `smrctl rollout resume {key}` lets it go on"
         ));
+    }
+    if let Some(undo) = undo.filter(|it| it.waiting.wait) {
+        waiting::rolled_out(settings, &client, &key, done.generation, &undo.waiting).await?;
     }
     Ok(DONE)
 }
@@ -263,6 +268,9 @@ mod tests {
         assert!(!ends(Some("rolling_back"), 3, &[true]));
         assert!(!ends(Some("completed"), 2, &[true, false]), "not begun yet");
         assert!(ends(Some("completed"), 2, &[true]), "a change of the count alone");
+        let mut undone = view(Some("paused"), 2, &[false]);
+        undone.rollout.as_mut().unwrap().failed.push(1);
+        assert!(!is_at_rest(&undone), "the leader has not seen the undo yet");
         assert!(ends(None, 3, &[true]) && !ends(None, 3, &[false]));
     }
 

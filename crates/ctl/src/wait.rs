@@ -1,8 +1,12 @@
 //! Waiting until replicas are ready or gone: what was seen, as data.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::{Duration, Instant},
+};
 
-use smr_model::{Kind, ObjectKey, ReplicaState, ReplicaStatus};
+use serde_json::Value;
+use smr_model::{Kind, ObjectKey, ReplicaState, ReplicaStatus, spec::UpdatePolicy};
 use smr_wire::{WatchEvent, WatchKind};
 
 /// What is waited for, and what was seen so far.
@@ -11,6 +15,10 @@ pub(crate) struct Ready {
     wanted: BTreeMap<ObjectKey, Wanted>,
     seen: BTreeMap<(String, String), ReplicaStatus>,
     told: BTreeMap<(String, String), Told>,
+    /// When each replica was first seen ready with its present container, by this machine's clock.
+    ready_since: BTreeMap<(String, String), Instant>,
+    /// Overrides the monitor time of definitions.
+    monitor: Option<Duration>,
     synced: bool,
 }
 
@@ -22,12 +30,16 @@ struct Told {
     states: BTreeSet<(&'static str, String)>,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct Wanted {
     generation: u64,
     replicas: Option<u32>,
     /// As many as there are nodes for: all that are there count.
     everywhere: bool,
+    /// Whether its containers are new, so that nobody knows yet if they keep running.
+    is_changed: bool,
+    /// How long a replica must stay ready; zero where a readiness check says that it works.
+    monitor: Duration,
 }
 
 /// How far it is.
@@ -44,10 +56,37 @@ pub(crate) enum Progress {
 impl Ready {
     /// Waits for the replicas of these objects, of this generation or a later one.
     pub(crate) fn new(objects: impl IntoIterator<Item = (ObjectKey, u64)>) -> Self {
-        let wanted = objects.into_iter().filter(|(key, _)| key.kind == Kind::Containers).map(
-            |(key, generation)| (key, Wanted { generation, replicas: None, everywhere: false }),
-        );
+        let wanted = objects
+            .into_iter()
+            .filter(|(key, _)| key.kind == Kind::Containers)
+            .map(|(key, generation)| (key, Wanted { generation, ..Wanted::default() }));
         Self { wanted: wanted.collect(), ..Self::default() }
+    }
+
+    /// Also waits until replicas of these objects have stayed up for their monitor time, or for `monitor`. Without a
+    /// readiness check a container is ready the moment it starts, even if it exits a second later.
+    pub(crate) fn monitoring<'k>(
+        mut self,
+        changed: impl IntoIterator<Item = &'k ObjectKey>,
+        monitor: Option<Duration>,
+    ) -> Self {
+        for key in changed {
+            if let Some(wanted) = self.wanted.get_mut(key) {
+                wanted.is_changed = true;
+            }
+        }
+        Self { monitor, ..self }
+    }
+
+    /// When the last of the running replicas will have stayed up for long enough.
+    pub(crate) fn monitored_until(&self) -> Option<Instant> {
+        let until = |(place, since): (&(String, String), &Instant)| {
+            let replica = self.seen.get(place)?;
+            let wanted = self.wanted(replica)?;
+            let is_doubtful = wanted.is_changed || replica.is_crash_looping();
+            since.checked_add(wanted.monitor).filter(|_| is_doubtful)
+        };
+        self.ready_since.iter().filter_map(until).max()
     }
 
     /// Whether there is nothing to wait for.
@@ -79,6 +118,7 @@ impl Ready {
             let strategy = object.definition.pointer("/spec/placement/strategy");
             wanted.everywhere = strategy.is_some_and(|strategy| strategy == "global");
             wanted.generation = wanted.generation.max(object.generation);
+            wanted.monitor = monitor_time(&object.definition, self.monitor);
         } else if event.kind == WatchKind::Delete
             && let Some(key) = &event.key
             && self.wanted.remove(key).is_none()
@@ -88,7 +128,12 @@ impl Ready {
         let replica = event.replica.filter(|_| event.kind == WatchKind::Put)?;
         self.wanted(&replica)?;
         let place = (replica.key.group.clone(), replica.key.generated_name());
-        self.seen.insert(place.clone(), replica.clone());
+        let before = self.seen.insert(place.clone(), replica.clone());
+        if !replica.ready {
+            self.ready_since.remove(&place);
+        } else if before.is_none_or(|it| !it.ready || it.container_id != replica.container_id) {
+            self.ready_since.insert(place.clone(), Instant::now());
+        }
         let told = self.told.entry(place).or_default();
         if told.generation != replica.generation {
             *told = Told { generation: replica.generation, ..Told::default() };
@@ -236,15 +281,25 @@ impl Gone {
     }
 }
 
+/// How long replicas of a definition must stay up.
+fn monitor_time(definition: &Value, given: Option<Duration>) -> Duration {
+    if definition.pointer("/spec/readiness/0").is_some() {
+        return Duration::ZERO;
+    }
+    let policy = definition.pointer("/spec/update").cloned();
+    let policy: Option<UpdatePolicy> = policy.and_then(|it| serde_json::from_value(it).ok());
+    given.unwrap_or_else(|| policy.unwrap_or_default().monitor_time())
+}
+
 /// Whether it serves, or has run to its end. One whose node is down still has the state it was seen in
 /// last.
-fn is_ready(replica: &ReplicaStatus) -> bool {
+pub(crate) fn is_ready(replica: &ReplicaStatus) -> bool {
     replica.state.is_done() && (replica.ready || replica.state == ReplicaState::Completed)
 }
 
 /// Whether waiting longer is pointless: it ended for good, dies again and again, or the engine
 /// refuses the definition. The node goes on trying where that makes sense; a person has to look.
-fn is_hopeless(replica: &ReplicaStatus) -> bool {
+pub(crate) fn is_hopeless(replica: &ReplicaStatus) -> bool {
     match replica.state {
         ReplicaState::Failed | ReplicaState::Backoff => true,
         ReplicaState::DaemonFailure => {

@@ -10,6 +10,7 @@ use crossterm::{
 use futures_util::StreamExt as _;
 use jiff::Timestamp;
 use smr_cli_runtime::{
+    args::WaitArgs,
     error::{Error, count},
     output::Printer,
     settings::{Settings, stderr_is_terminal},
@@ -62,8 +63,15 @@ pub(super) async fn ready(
     };
     let replicas = async {
         let mut watch = Watch::new(client, settings.printer);
+        let mut monitored_until = None;
         loop {
-            match watch.next().await? {
+            let seen = match monitored_until {
+                Some(at) => {
+                    tokio::time::timeout_at(at, watch.next()).await.unwrap_or(Ok(Seen::Nothing))
+                }
+                None => watch.next().await,
+            };
+            match seen? {
                 Seen::Again => ready.restart(),
                 Seen::Change(event) => {
                     let change = ready.see(*event);
@@ -80,8 +88,14 @@ pub(super) async fn ready(
                 screen.draw(&lines);
             }
             match ready.progress() {
-                Progress::Waiting => {}
-                Progress::Done(replicas) => return Ok(Waited::Ready(replicas)),
+                Progress::Waiting => monitored_until = None,
+                Progress::Done(replicas) => {
+                    let until = ready.monitored_until().map(Instant::from_std);
+                    monitored_until = until.filter(|at| *at > Instant::now());
+                    if monitored_until.is_none() {
+                        return Ok(Waited::Ready(replicas));
+                    }
+                }
                 Progress::Failed(failed) => return Err(Error::ReplicasFailed { failed }),
             }
         }
@@ -108,6 +122,19 @@ pub(super) async fn ready(
         ),
     });
     Ok(())
+}
+
+/// Waits until all replicas of an object are ready with a generation that a command has just made.
+pub(super) async fn rolled_out(
+    settings: &Settings,
+    client: &Client,
+    key: &ObjectKey,
+    generation: u64,
+    args: &WaitArgs,
+) -> Result<(), Error> {
+    let changed = [(key.clone(), generation)];
+    let wanted = Ready::new(changed.clone()).monitoring([key], args.monitor.map(|it| it.0));
+    ready(settings, client, wanted, &changed, args.timeout.0).await
 }
 
 /// How a wait ended well.

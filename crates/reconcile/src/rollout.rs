@@ -21,9 +21,6 @@ use smr_model::{
 
 use judge::{Verdict, judge};
 
-/// How long a changed replica is watched after it became ready, if the definition does not say.
-const MONITOR: Duration = Duration::from_secs(5);
-
 /// A `containers` object whose replicas may have to change.
 #[derive(Debug, Clone)]
 pub struct RolloutInput<'a> {

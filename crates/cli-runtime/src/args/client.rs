@@ -175,14 +175,24 @@ pub struct ApplyArgs {
     /// Remove services that were taken out of the Compose file since it was applied last; volumes stay
     #[arg(long)]
     pub remove_orphans: bool,
+    #[command(flatten)]
+    pub waiting: WaitArgs,
+    #[command(flatten)]
+    pub output: OutputArg,
+}
+
+/// Whether and how long a command waits for the replicas that it changes.
+#[derive(Debug, Args)]
+pub struct WaitArgs {
     /// Wait until all replicas are ready
     #[arg(long, short)]
     pub wait: bool,
     /// Longest time to wait
     #[arg(long, value_name = "DURATION", default_value = "5m", requires = "wait")]
     pub timeout: Seconds,
-    #[command(flatten)]
-    pub output: OutputArg,
+    /// With `--wait`: how long new containers without a readiness check must stay up; `update.monitor`, or 5s, when not given
+    #[arg(long, value_name = "DURATION", env = "SMR_MONITOR", hide_env = true)]
+    pub monitor: Option<Seconds>,
 }
 
 /// Arguments of `remove`.
@@ -359,6 +369,8 @@ pub struct RestartArgs {
     /// Only if the image of an object is another one at its registry by now, with that
     #[arg(long)]
     pub pull: bool,
+    #[command(flatten)]
+    pub waiting: WaitArgs,
 }
 
 /// Arguments of `logs`.

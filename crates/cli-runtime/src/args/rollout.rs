@@ -2,7 +2,7 @@
 
 use clap::{Args, Subcommand};
 
-use super::{OutputArg, ResourceArg, SourceArgs};
+use super::{OutputArg, ResourceArg, SourceArgs, WaitArgs};
 use crate::settings::Seconds;
 
 /// Commands of `rollout`.
@@ -62,6 +62,8 @@ pub struct RolloutUndoArgs {
     /// Generation to go back to, as `rollout history` shows it; the one before when not given
     #[arg(long, value_name = "GENERATION")]
     pub to: Option<u64>,
+    #[command(flatten)]
+    pub waiting: WaitArgs,
 }
 
 /// Arguments of `plan`.

@@ -79,11 +79,11 @@ fn all_replicas_of_the_new_definition_have_to_be_ready() {
 #[test]
 fn a_replica_whose_node_is_down_is_waited_for() {
     let mut lost = status(1, 2, ReplicaState::Running);
-    lost.ready = false;
+    (lost.ready, lost.node_down) = (false, true);
     lost.reason = Some(Reason::new("NodeUnavailable", "node `n` is down"));
     let waits = after([object(2, json!({})), replica(lost), event(WatchKind::Synced)]);
     assert_eq!((waits.progress(), waits.counts()), (Progress::Waiting, (0, 1)));
-    assert_eq!(waits.missing(), ["containers/shop/shop-web-1: running: node `n` is down"]);
+    assert_eq!(waits.missing(), ["containers/shop/shop-web-1: node_down: node `n` is down"]);
 }
 
 #[test]
@@ -219,4 +219,20 @@ fn gone_is_when_nothing_is_left() {
     assert!(waits.is_done());
     waits.restart();
     assert!(!waits.is_done());
+}
+
+#[test]
+fn changed_replicas_without_a_readiness_check_are_monitored() {
+    let monitored = |spec, changed: &[ObjectKey], given| {
+        let mut ready = Ready::new([(web(), 2)]).monitoring(changed, given);
+        ready.see(object(2, spec));
+        ready.see(replica(status(1, 2, ReplicaState::Running)));
+        let since = *ready.ready_since.values().next().unwrap();
+        ready.monitored_until().map_or(0, |until| (until - since).as_secs())
+    };
+    assert_eq!(monitored(json!({}), &[web()], None), 5);
+    assert_eq!(monitored(json!({"update": {"monitor": "1m"}}), &[web()], None), 60);
+    assert_eq!(monitored(json!({}), &[web()], Some(Duration::from_secs(2))), 2);
+    assert_eq!(monitored(json!({"readiness": [{"tcp": "80"}]}), &[web()], None), 0);
+    assert_eq!(monitored(json!({}), &[], None), 0, "unchanged");
 }

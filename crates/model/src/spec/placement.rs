@@ -118,3 +118,10 @@ pub enum FailureAction {
     /// It goes on.
     Continue,
 }
+
+impl UpdatePolicy {
+    /// How long a changed replica is watched after it became ready.
+    pub fn monitor_time(&self) -> std::time::Duration {
+        self.monitor.map_or(std::time::Duration::from_secs(5), |monitor| monitor.0)
+    }
+}

@@ -33,7 +33,7 @@ pub(super) fn judge(
     if !replica.reachable {
         return Verdict::Away;
     }
-    let monitor = it.policy.monitor.map_or(MONITOR, |monitor| monitor.0);
+    let monitor = it.policy.monitor_time();
     // What happens to a replica later, or after a move, is not the work of the rollout.
     let end = after(begin, it.ready_within.saturating_add(monitor));
     let was_judged = replica.assigned > end;
