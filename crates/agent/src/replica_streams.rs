@@ -10,7 +10,7 @@ use smr_control::{
     Control, ExecInput, ExecOutput, ExecSession, LogChunk, ReplicaStreams, keyspace,
 };
 use smr_engine::{Channel, ContainerEngine, ExecRequest, LogRequest, TerminalSize};
-use smr_model::{EngineState, ReplicaKey, ReplicaState, ReplicaStatus};
+use smr_model::{EngineState, ReplicaKey, ReplicaStatus};
 use smr_wire::{ApiError, Code, ExecQuery, LogQuery};
 use tokio::sync::{broadcast, mpsc};
 
@@ -72,9 +72,7 @@ impl LocalReplicas {
         let status = keyspace::status(replica, self.control.node_id());
         let status = self.control.store().get(&status).map_err(smr_control::Error::from)?;
         let status = status.and_then(|kv| serde_json::from_slice::<ReplicaStatus>(&kv.value).ok());
-        let rests = status.is_some_and(|status| {
-            matches!(status.state, ReplicaState::Completed | ReplicaState::Failed)
-        });
+        let rests = status.is_some_and(|status| status.state.is_at_rest());
         if let Some(dead) = present.filter(|it| it.state == EngineState::Exited && !rests) {
             return self.engine.logs(&dead.id, request).await.map_err(|e| engine_error(&e));
         }

@@ -170,7 +170,10 @@ impl View {
             if !NodeHealth::is_down_by_engine(health) {
                 "down".clone_into(&mut condition.state);
             }
-            let stranded = self.replicas.iter().filter(|replica| replica.node_id == status.id);
+            let stranded = self
+                .replicas
+                .iter()
+                .filter(|it| it.node_id == status.id && it.state != ReplicaState::Stopped);
             let left = stranded.clone().count();
             if left > 0 {
                 let replicas = if left == 1 { "replica waits" } else { "replicas wait" };

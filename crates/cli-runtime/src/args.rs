@@ -10,6 +10,7 @@ mod context;
 mod dashboard;
 mod gitops;
 mod image;
+mod lifecycle;
 mod manager;
 mod net;
 mod node;
@@ -34,6 +35,7 @@ pub use context::*;
 pub use dashboard::*;
 pub use gitops::*;
 pub use image::*;
+pub use lifecycle::*;
 pub use manager::*;
 pub use net::*;
 pub use node::*;
@@ -64,6 +66,10 @@ pub struct Smrctl {
 pub enum SmrctlCommand {
     #[command(flatten)]
     Client(ClientCommand),
+    /// Stop a replica, or all replicas of an object, until they are started; no apply undoes it
+    Stop(ReplicaStopArgs),
+    /// Start what `stop` has stopped
+    Start(ReplicaStartArgs),
     /// Give all nodes another version of the program, one after the other
     Upgrade(ClusterUpgradeArgs),
 }

@@ -202,6 +202,12 @@ pub enum Error {
         /// Replica, state and reason, one line each.
         failed: Vec<String>,
     },
+    /// Replicas whose node is down, so that their containers may still run.
+    #[error("{} could not be stopped", count(replicas.len(), "replica"))]
+    NotStopped {
+        /// Replica, state and reason, one line each.
+        replicas: Vec<String>,
+    },
     /// Networks or volumes that nodes do not make.
     #[error("{} cannot be made", if failed.len() == 1 { "a network or volume" } else { "networks or volumes" })]
     NotMade {
@@ -513,7 +519,7 @@ impl Error {
             Self::NetworkStays { reasons, .. } => reasons.clone(),
             Self::ReplicasFailed { failed } | Self::NotMade { failed } => failed.clone(),
             Self::ContainerEnded { log, .. } => log.lines().map(str::to_owned).collect(),
-            Self::UpgradeRefused { lines } => lines.clone(),
+            Self::UpgradeRefused { lines } | Self::NotStopped { replicas: lines } => lines.clone(),
             Self::UpgradeStopped { missing, .. } => missing.clone(),
             Self::Edited { source, .. } => source.lines(),
             _ => Vec::new(),

@@ -17,17 +17,23 @@ mod running;
 mod upgrade;
 mod user;
 
-use std::{ffi::OsStr, ffi::OsString, io::Write as _, panic::AssertUnwindSafe, process::ExitCode};
+use std::{
+    ffi::OsStr, ffi::OsString, io::Write as _, panic::AssertUnwindSafe, process::ExitCode,
+    time::Duration,
+};
 
 use clap::{Arg, Command, CommandFactory as _, FromArgMatches as _};
 use clap_complete::CompleteEnv;
 use smr_cli_runtime::{
-    args::{NodeCommand, Smr, SmrCommand, Smrctl, SmrctlCommand, Smrmgr},
+    args::{
+        NodeCommand, NodeStopArgs, ReplicaArg, ReplicaStartArgs, ReplicaStopArgs, Smr, SmrCommand,
+        Smrctl, SmrctlCommand, Smrmgr, StartArgs, WaitArgs,
+    },
     complete,
     error::{Error, exit},
     outcome::{DONE, Outcome, block},
     output::tell,
-    settings::{Persona, Settings},
+    settings::{Persona, Seconds, Settings},
 };
 
 pub use self::{
@@ -118,6 +124,8 @@ fn parse_and_run(
             let settings = Settings::new(persona, &global);
             match command {
                 SmrctlCommand::Client(command) => smr_ctl::client(&settings, command),
+                SmrctlCommand::Stop(args) => block(smr_ctl::lifecycle::stop(&settings, &args)),
+                SmrctlCommand::Start(args) => block(smr_ctl::lifecycle::start(&settings, &args)),
                 SmrctlCommand::Upgrade(args) => block(smr_ctl::upgrade::run(&settings, &args)),
             }
         }
@@ -130,6 +138,16 @@ fn parse_and_run(
 
 fn node_command(settings: &Settings, command: NodeCommand, hooks: Hooks) -> Outcome {
     match command {
+        NodeCommand::Start(StartArgs { replica: Some(replica), .. }) => {
+            let waiting = WaitArgs { wait: false, timeout: Seconds(Duration::ZERO), monitor: None };
+            let args = ReplicaStartArgs { replica: ReplicaArg { replica }, waiting };
+            block(smr_ctl::lifecycle::start(settings, &args))
+        }
+        NodeCommand::Stop(NodeStopArgs { replica: Some(replica), stop, .. }) => {
+            let replica = ReplicaArg { replica };
+            let args = ReplicaStopArgs { replica, no_wait: false, timeout: stop.timeout };
+            block(smr_ctl::lifecycle::stop(settings, &args))
+        }
         NodeCommand::Start(args) => node::start(settings, &args, hooks),
         NodeCommand::Stop(args) => node::stop_node(settings, &args, hooks),
         NodeCommand::Status(args) => node::status(settings, &args),

@@ -8,10 +8,10 @@ use serde_json::Value;
 use smr_model::ObjectKey;
 use smr_pki::KeyLock;
 use smr_wire::{
-    ApiError, ApplyQuery, ApplyResponse, ApplyResult, Code, DeleteQuery, DeleteResponse, EventList,
-    EventQuery, Health, ImageList, LogQuery, Object, ObjectList, ObjectQuery, PackApply,
-    ReplicaDetail, ReplicaList, ReplicaQuery, RestartQuery, RestartResponse, StreamItem, Version,
-    WatchQuery, routes,
+    ApiError, ApplyQuery, ApplyResponse, Code, DeleteQuery, DeleteResponse, EventList, EventQuery,
+    Health, ImageList, LogQuery, Object, ObjectList, ObjectQuery, PackApply, ReplicaDetail,
+    ReplicaList, ReplicaQuery, RestartQuery, RestartResponse, StreamItem, Version, WatchQuery,
+    routes,
 };
 
 use crate::{
@@ -60,7 +60,7 @@ impl Client {
     }
 
     /// Changes an object by a JSON merge patch (RFC 7396).
-    pub async fn patch(&self, key: &ObjectKey, patch: &Value) -> Result<ApplyResult, Error> {
+    pub async fn patch(&self, key: &ObjectKey, patch: &Value) -> Result<ApplyResponse, Error> {
         let query = DeleteQuery { prefix: prefix(key), source: None };
         let request = self.request(Method::PATCH, &object_path(key)).query(&query);
         let body = patch.to_string();
@@ -92,6 +92,17 @@ impl Client {
     ) -> Result<RestartResponse, Error> {
         let path = replica_path(routes::RESTART, group, replica);
         self.json(self.request(Method::POST, &path).query(query)).await
+    }
+
+    /// Stops or starts a replica, or all replicas of the object of that name.
+    pub async fn set_stopped(
+        &self,
+        group: &str,
+        replica: &str,
+        is_stopped: bool,
+    ) -> Result<smr_wire::StopResponse, Error> {
+        let route = if is_stopped { routes::STOP } else { routes::START };
+        self.json(self.request(Method::POST, &replica_path(route, group, replica))).await
     }
 
     /// The log of a container.

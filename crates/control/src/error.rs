@@ -76,6 +76,14 @@ pub enum Error {
         /// The node.
         node: String,
     },
+    /// An older node would keep a stopped replica running.
+    #[error("`{key}` cannot be stopped while node `{node}` runs an older version")]
+    OlderNodeCannotStop {
+        /// The object.
+        key: Box<ObjectKey>,
+        /// The node.
+        node: String,
+    },
     /// A `gitops` object cannot be released while an older node may lead, which would remove the application.
     #[error("the application of `{key}` cannot be kept while `{node}` runs an older version")]
     OlderLeader {
@@ -249,6 +257,7 @@ impl Error {
             Self::Owned { .. }
             | Self::NameTaken { .. }
             | Self::OlderNode { .. }
+            | Self::OlderNodeCannotStop { .. }
             | Self::OlderLeader { .. }
             | Self::InUse { .. }
             | Self::RolloutState { .. }
@@ -310,6 +319,9 @@ impl Error {
                  first (`smrctl upgrade`)"
                     .into(),
             ),
+            Self::OlderNodeCannotStop { .. } => {
+                Some("upgrade all nodes first (`smrctl upgrade`), or scale it to 0".into())
+            }
             Self::OlderLeader { .. } => Some(
                 "it could remove the application; upgrade all nodes first (`smrctl upgrade`); nothing was changed"
                     .into(),

@@ -71,6 +71,7 @@ mod runtime;
 mod selector;
 mod settings;
 mod steps;
+mod stops;
 mod stream;
 mod templates;
 mod tokens;

@@ -3,7 +3,9 @@
 use std::collections::BTreeMap;
 
 use serde::Deserialize;
-use smr_model::{Health, NodeHealth, Reason, ReplicaState, ReplicaStatus};
+use smr_model::{
+    Health, NodeHealth, ObjectKey, Reason, ReplicaKey, ReplicaStatus, StoppedReplicas,
+};
 use smr_state::RangeQuery;
 
 use crate::{Control, Error, keyspace};
@@ -17,6 +19,8 @@ pub(crate) struct NodeStates {
     names: BTreeMap<u64, String>,
     /// What the leader says of those that are down.
     down: BTreeMap<u64, String>,
+    /// Stopped replicas: for those without a node nobody reports it.
+    stops: BTreeMap<ObjectKey, StoppedReplicas>,
 }
 
 impl Control {
@@ -31,7 +35,11 @@ impl Control {
                 down.insert(id, health.message);
             }
         }
-        Ok(NodeStates { names: self.node_names()?, down })
+        let stops = self.scan(RangeQuery::prefix(keyspace::STOPS))?.kvs;
+        let stops = stops.iter().filter_map(|kv| {
+            Some((keyspace::parse_stop(&kv.key)?, serde_json::from_slice(&kv.value).ok()?))
+        });
+        Ok(NodeStates { names: self.node_names()?, down, stops: stops.collect() })
     }
 
     /// The name of every node that is or was known.
@@ -58,10 +66,14 @@ impl NodeStates {
         self.names.get(&id).cloned().unwrap_or_else(|| format!("node-{id}"))
     }
 
+    pub(crate) fn is_stopped(&self, replica: &ReplicaKey) -> bool {
+        self.stops.get(&replica.object()).is_some_and(|stopped| stopped.contains(replica.index))
+    }
+
     /// Nobody is served by a replica whose node is down, whatever that node said last. What has run to
     /// its end has.
     pub(crate) fn correct(&self, mut status: ReplicaStatus, why: Option<&Reason>) -> ReplicaStatus {
-        let ended = matches!(status.state, ReplicaState::Completed | ReplicaState::Failed);
+        let ended = status.state.is_at_rest();
         let Some(verdict) = self.down.get(&status.node_id).filter(|_| !ended) else {
             return status;
         };
@@ -84,7 +96,7 @@ impl NodeStates {
 
 #[cfg(test)]
 mod tests {
-    use smr_model::ReplicaKey;
+    use smr_model::ReplicaState;
 
     use super::*;
 
@@ -98,7 +110,7 @@ mod tests {
     fn what_a_node_said_before_it_went_down_does_not_count() {
         let names = BTreeMap::from([(2, "berta".to_owned())]);
         let down = BTreeMap::from([(2, "no answer for 5 s".to_owned())]);
-        let nodes = NodeStates { names, down };
+        let nodes = NodeStates { names, down, ..NodeStates::default() };
         let there = on(1, ReplicaState::Running);
         assert_eq!(nodes.correct(there.clone(), None), there);
         let lost = nodes.correct(on(2, ReplicaState::Running), None);

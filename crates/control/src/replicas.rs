@@ -73,8 +73,20 @@ impl Control {
     }
 
     /// Asks for a restart of the replica with this generated name, at once; or, if `name` is that of a
-    /// `containers` object, of all its replicas, which a rollout gets to one after the other.
+    /// `containers` object, of all its replicas, which a rollout gets to one after the other. Stopped replicas are started.
     pub async fn restart(
+        &self,
+        group: &str,
+        name: &str,
+        actor: &Actor,
+    ) -> Result<RestartResponse, Error> {
+        let response = self.request_restart(group, name, actor).await?;
+        // In this order a stopped replica gets one new container, not two.
+        self.set_stopped(group, name, false, actor).await?;
+        Ok(response)
+    }
+
+    async fn request_restart(
         &self,
         group: &str,
         name: &str,
@@ -261,6 +273,11 @@ impl Parts {
         node.is_some_and(|id| !self.statuses.contains_key(&id))
     }
 
+    /// Whether no node can run the replica.
+    pub(crate) fn has_no_node(&self) -> bool {
+        self.assignment.as_ref().is_some_and(|assignment| assignment.node.is_none())
+    }
+
     /// Whether the replica is assigned to this node.
     pub(crate) fn is_on(&self, node: u64) -> bool {
         self.assignment.as_ref().is_some_and(|assignment| assignment.node == Some(node))
@@ -290,7 +307,9 @@ impl Parts {
         };
         status.generation = wanted.generation;
         status.reason.clone_from(&wanted.reason);
-        if wanted.node.is_none() {
+        if wanted.node.is_none() && nodes.is_stopped(key) {
+            status.state = ReplicaState::Stopped;
+        } else if wanted.node.is_none() {
             status.state = ReplicaState::Pending;
             status.reason.get_or_insert_with(|| Reason::new("NoNode", "no node is fit"));
         }

@@ -184,9 +184,17 @@ impl Watching {
                 judged = true;
                 let there = self.known.iter().filter(|(_, parts)| parts.is_on(node));
                 changed.extend(there.map(|(key, _)| key.clone()));
+            } else if let Some(object) = keyspace::parse_stop(path) {
+                let known = self.known.iter().filter(|(_, parts)| parts.has_no_node());
+                for (key, _) in known.filter(|(key, _)| key.object() == object) {
+                    judged = true;
+                    changed.insert(key.clone());
+                }
             }
         }
-        let nameless = |key: &ReplicaKey| self.known.get(key).is_some_and(Parts::needs_name);
+        let nameless = |key: &ReplicaKey| {
+            self.known.get(key).is_some_and(|it| it.needs_name() || it.has_no_node())
+        };
         if judged || changed.iter().any(nameless) {
             self.states = self.control.node_states()?;
         }

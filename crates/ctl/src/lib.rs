@@ -19,6 +19,7 @@ mod gitops;
 mod image;
 mod inspect;
 mod inventory;
+pub mod lifecycle;
 mod list;
 mod logs;
 mod net;
@@ -93,7 +94,7 @@ pub fn client(settings: &Settings, command: ClientCommand) -> Outcome {
         ClientCommand::Containers(args) => match args.command {
             None => block(ps::replicas(settings, &args.view)),
             Some(ContainersCommand::Images(output)) => block(ps::images(settings, output.output)),
-            Some(ContainersCommand::Restart(args)) => block(logs::restart(settings, &args)),
+            Some(ContainersCommand::Restart(args)) => block(lifecycle::restart(settings, &args)),
         },
         ClientCommand::List(args) => {
             block(list::run(settings, args.kind, args.selector, args.prefix, args.output.output))
@@ -101,7 +102,8 @@ pub fn client(settings: &Settings, command: ClientCommand) -> Outcome {
         ClientCommand::Get(args) => block(inspect::get(settings, args)),
         ClientCommand::Inspect(args) => block(inspect::inspect(settings, args)),
         ClientCommand::Edit(args) => block(edit::run(settings, &args.resource.resource)),
-        ClientCommand::Restart(args) => block(logs::restart(settings, &args)),
+        ClientCommand::Restart(args) => block(lifecycle::restart(settings, &args)),
+        ClientCommand::Scale(args) => block(lifecycle::scale(settings, &args)),
         ClientCommand::Logs(args) => block(logs::logs(settings, args)),
         ClientCommand::Trace(args) => block(logs::trace(settings, args)),
         ClientCommand::Exec(args) => block(exec::run(settings, args)),

@@ -1,13 +1,13 @@
-//! `logs`, `debug`, `restart`.
+//! `logs` and `trace`.
 
 use futures_util::StreamExt as _;
 use jiff::Timestamp;
 use smr_cli_runtime::{
-    args::{LogsArgs, Part, RestartArgs, TraceArgs},
+    args::{LogsArgs, Part, TraceArgs},
     settings::Settings,
 };
 use smr_client::LogSource;
-use smr_wire::{LogQuery, RestartQuery};
+use smr_wire::LogQuery;
 
 use super::{DONE, Outcome, replica::with_replica};
 
@@ -64,37 +64,6 @@ pub(crate) async fn trace(settings: &Settings, args: TraceArgs) -> Outcome {
     .await?;
     while let Some(chunk) = log.next().await {
         settings.printer.bytes(&chunk?)?;
-    }
-    Ok(DONE)
-}
-
-/// Restarts replicas.
-pub(crate) async fn restart(settings: &Settings, args: &RestartArgs) -> Outcome {
-    let query = RestartQuery { pull: args.pull };
-    let (group, name, response) =
-        with_replica(settings, &args.replica.replica, async |client, group, replica| {
-            let response = client.restart(group, replica, &query).await?;
-            Ok((group.to_owned(), replica.to_owned(), response))
-        })
-        .await?;
-    for warning in &response.warnings {
-        settings.printer.note(format_args!("warning: {}", warning.message));
-    }
-    match response.generation {
-        Some(generation) => settings.printer.note(format_args!(
-            "containers/{group}/{name}: restarts one after the other as generation {generation}; \
-             `smrctl rollout status containers/{group}/{name}` shows how far it is"
-        )),
-        None if args.pull => {
-            settings.printer.note(format_args!("containers/{group}/{name}: unchanged"));
-        }
-        None => {}
-    }
-    for replica in response.replicas {
-        settings.printer.line(format_args!(
-            "proposed for action: {}/event/containers/{group}/{replica}",
-            smr_model::DEFAULT_PREFIX
-        ))?;
     }
     Ok(DONE)
 }

@@ -10,7 +10,7 @@ use smr_cli_runtime::{
     settings::Settings,
 };
 use smr_client::Client;
-use smr_model::{Kind, ObjectKey, ObjectRef, RolloutState};
+use smr_model::{Kind, ObjectKey, ObjectRef, ReplicaState, RolloutState};
 use smr_wire::{RolloutAction, RolloutView};
 use tokio::time::Instant;
 
@@ -124,7 +124,9 @@ fn is_at_rest(view: &RolloutView) -> bool {
 /// Whether every replica is ready with what it is to run, and that is the stored definition.
 fn has_all(view: &RolloutView) -> bool {
     view.replicas.iter().all(|replica| {
-        replica.wanted == view.generation && replica.generation == view.generation && replica.ready
+        replica.wanted == view.generation
+            && replica.generation == view.generation
+            && (replica.ready || replica.state == ReplicaState::Stopped)
     })
 }
 

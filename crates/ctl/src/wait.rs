@@ -6,7 +6,7 @@ use std::{
 };
 
 use serde_json::Value;
-use smr_model::{Kind, ObjectKey, ReplicaState, ReplicaStatus, spec::UpdatePolicy};
+use smr_model::{Kind, ObjectKey, ReplicaKey, ReplicaState, ReplicaStatus, spec::UpdatePolicy};
 use smr_wire::{WatchEvent, WatchKind};
 
 /// What is waited for, and what was seen so far.
@@ -17,6 +17,8 @@ pub(crate) struct Ready {
     told: BTreeMap<(String, String), Told>,
     /// When each replica was first seen ready with its present container, by this machine's clock.
     ready_since: BTreeMap<(String, String), Instant>,
+    /// If set, the other replicas of the objects do not count.
+    only: Option<Vec<ReplicaKey>>,
     /// Overrides the monitor time of definitions.
     monitor: Option<Duration>,
     synced: bool,
@@ -78,6 +80,11 @@ impl Ready {
         Self { monitor, ..self }
     }
 
+    /// Waits for these replicas of one object, whatever state its others are in.
+    pub(crate) fn only(self, replicas: &[ReplicaKey]) -> Self {
+        Self { only: Some(replicas.to_vec()), ..self }
+    }
+
     /// When the last of the running replicas will have stayed up for long enough.
     pub(crate) fn monitored_until(&self) -> Option<Instant> {
         let until = |(place, since): (&(String, String), &Instant)| {
@@ -114,10 +121,14 @@ impl Ready {
             && let Some(wanted) = self.wanted.get_mut(&object.key)
         {
             let replicas = object.definition.pointer("/spec/replicas").and_then(|n| n.as_u64());
-            wanted.replicas = Some(replicas.unwrap_or(1) as u32);
+            let only = self.only.as_ref().map(|only| only.len() as u64);
+            wanted.replicas = Some(only.or(replicas).unwrap_or(1) as u32);
             let strategy = object.definition.pointer("/spec/placement/strategy");
             wanted.everywhere = strategy.is_some_and(|strategy| strategy == "global");
-            wanted.generation = wanted.generation.max(object.generation);
+            // Single replicas run the generation that they are assigned, also in a paused rollout.
+            if only.is_none() {
+                wanted.generation = wanted.generation.max(object.generation);
+            }
             wanted.monitor = monitor_time(&object.definition, self.monitor);
         } else if event.kind == WatchKind::Delete
             && let Some(key) = &event.key
@@ -127,6 +138,9 @@ impl Ready {
         }
         let replica = event.replica.filter(|_| event.kind == WatchKind::Put)?;
         self.wanted(&replica)?;
+        if self.only.as_ref().is_some_and(|only| !only.contains(&replica.key)) {
+            return None;
+        }
         let place = (replica.key.group.clone(), replica.key.generated_name());
         let before = self.seen.insert(place.clone(), replica.clone());
         if !replica.ready {
@@ -291,10 +305,10 @@ fn monitor_time(definition: &Value, given: Option<Duration>) -> Duration {
     given.unwrap_or_else(|| policy.unwrap_or_default().monitor_time())
 }
 
-/// Whether it serves, or has run to its end. One whose node is down still has the state it was seen in
+/// Whether it serves, has run to its end, or is stopped. One whose node is down still has the state it was seen in
 /// last.
 pub(crate) fn is_ready(replica: &ReplicaStatus) -> bool {
-    replica.state.is_done() && (replica.ready || replica.state == ReplicaState::Completed)
+    replica.state.is_done() && (replica.ready || replica.state.is_at_rest())
 }
 
 /// Whether waiting longer is pointless: it ended for good, dies again and again, or the engine

@@ -1,6 +1,6 @@
 //! Waits with progress on standard error: redrawn on a terminal, else a line per change.
 
-use std::{io::Write as _, time::Duration};
+use std::{collections::BTreeMap, io::Write as _, time::Duration};
 
 use crossterm::{
     QueueableCommand as _,
@@ -16,8 +16,8 @@ use smr_cli_runtime::{
     settings::{Settings, stderr_is_terminal},
 };
 use smr_client::Client;
-use smr_model::{Kind, ObjectKey};
-use smr_wire::{StreamItem, WatchEvent, WatchQuery};
+use smr_model::{Kind, ObjectKey, ReplicaKey, ReplicaStatus};
+use smr_wire::{StreamItem, WatchEvent, WatchKind, WatchQuery};
 use tokio::time::Instant;
 
 use super::{nodes::Evacuation, rollout};
@@ -135,6 +135,55 @@ pub(super) async fn rolled_out(
     let changed = [(key.clone(), generation)];
     let wanted = Ready::new(changed.clone()).monitoring([key], args.monitor.map(|it| it.0));
     ready(settings, client, wanted, &changed, args.timeout.0).await
+}
+
+/// What the status of a replica means to a wait.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Check {
+    Waiting,
+    Done,
+    Failed,
+}
+
+/// Waits until `check` is content with each of the replicas. One that does not exist any more is not waited for.
+pub(super) async fn each(
+    settings: &Settings,
+    client: &Client,
+    replicas: &[ReplicaKey],
+    what: &str,
+    check: impl Fn(&ReplicaStatus) -> Check,
+    timeout: Duration,
+) -> Result<(), Error> {
+    let mut seen: BTreeMap<String, ReplicaStatus> = BTreeMap::new();
+    let lines = |seen: &BTreeMap<String, ReplicaStatus>, result| -> Vec<String> {
+        seen.values().filter(|status| check(status) == result).map(line).collect()
+    };
+    let waited = tokio::time::timeout(timeout, async {
+        let mut watch = Watch::new(client, settings.printer);
+        let mut is_synced = false;
+        while !is_synced || !lines(&seen, Check::Waiting).is_empty() {
+            match watch.next().await? {
+                Seen::Again => (seen, is_synced) = (BTreeMap::new(), false),
+                Seen::Change(event) => match (event.kind, event.key, event.replica) {
+                    (WatchKind::Synced, ..) => is_synced = true,
+                    (WatchKind::Delete, Some(key), _) => drop(seen.remove(&key.to_string())),
+                    (_, Some(key), Some(status)) if replicas.contains(&status.key) => {
+                        seen.insert(key.to_string(), status);
+                    }
+                    _ => {}
+                },
+                Seen::Nothing => {}
+            }
+        }
+        let failed = lines(&seen, Check::Failed);
+        if failed.is_empty() { Ok(()) } else { Err(Error::ReplicasFailed { failed }) }
+    })
+    .await;
+    waited.map_err(|_| Error::WaitTimeout {
+        what: what.to_owned(),
+        seconds: timeout.as_secs(),
+        missing: lines(&seen, Check::Waiting),
+    })?
 }
 
 /// How a wait ended well.

@@ -24,7 +24,7 @@ export const worst = (levels) => levels.reduce((one, other) => (ORDER[other] < O
 /** @param {Api.ReplicaStatus} status @param {number} now @returns {Level} */
 export function levelOf(status, now) {
   if (TROUBLE.includes(status.state) || status.nodeDown || status.reason?.code === "CrashLoop") return "bad";
-  if (status.state === "completed") return "good";
+  if (status.state === "completed" || status.state === "stopped") return "good";
   if (status.state === "running") return status.ready ? "good" : "busy";
   if ((status.restarts ?? 0) > 0 && (status.quickDeaths ?? 0) > 1) return "bad";
   return now - Date.parse(status.since) > PATIENCE ? "bad" : "busy";
@@ -87,7 +87,8 @@ export function workloads(objects, replicas, rollouts, now) {
     const [group, name] = object ? [object.key.group, object.key.name] : [list[0].key.group, list[0].key.name];
     list.sort((one, other) => one.key.index - other.key.index);
     const each = spec.spread || spec.placement?.strategy === "global";
-    const wanted = !object ? 0 : each ? list.length : (spec.replicas ?? 1);
+    const stopped = list.filter((status) => status.state === "stopped").length;
+    const wanted = !object ? 0 : Math.max(0, (each ? list.length : (spec.replicas ?? 1)) - stopped);
     const ready = list.filter((status) => status.ready || status.state === "completed").length;
     const rollout = rollouts.get(key)?.rollout;
     const levels = list.map((status) => levelOf(status, now));

@@ -11,6 +11,7 @@
 //! | `/smr/history/<object>/<generation>` | the same record, last 10 generations and those that replicas still run; of secrets and the like the versions that were in use | who applies |
 //! | `/smr/name/<kind>/<name>` | which object has a name on the engines | who applies |
 //! | `/smr/restart/<group>/<name>/<index>` | token of the last restart that was asked for | users |
+//! | `/smr/replica-stop/<group>/<name>` | `StoppedReplicas`: which replicas `smrctl stop` has stopped | users |
 //! | `/smr/replica/<group>/<name>/<index>` | `Assignment`: node or reason, generation | leader |
 //! | `/smr/rollout/<group>/<name>` | `Rollout`: from, to, state, what was changed | leader; users by compare-and-set |
 //! | `/smr/service-address/<group>/<name>` | `ServiceAddresses`: the virtual address of an object in each of its networks; only objects with `endpoint: vip` have one | who applies; leader |
@@ -54,6 +55,8 @@ pub const STATUSES: &str = "/smr/status/containers/";
 pub const NODES: &str = "/smr/node/";
 /// Every restart token.
 pub const RESTARTS: &str = "/smr/restart/";
+/// The stopped replicas of every object that has some.
+pub const STOPS: &str = "/smr/replica-stop/";
 /// Every assignment of a replica to a node.
 pub const ASSIGNMENTS: &str = "/smr/replica/";
 /// Former definitions of objects, by generation.
@@ -387,6 +390,17 @@ pub fn restarts_of(group: &str, name: &str) -> String {
 /// The replica a restart key belongs to.
 pub fn parse_restart(key: &str) -> Option<ReplicaKey> {
     parse_replica(key.strip_prefix(RESTARTS)?)
+}
+
+/// The key that says which replicas of a `containers` object are stopped.
+pub fn stop(group: &str, name: &str) -> String {
+    format!("{STOPS}{group}/{name}")
+}
+
+/// The `containers` object that a key of [`STOPS`] belongs to.
+pub fn parse_stop(key: &str) -> Option<ObjectKey> {
+    let [group, name] = elements(key.strip_prefix(STOPS)?)?;
+    Some(ObjectKey::new(Kind::Containers, group, name))
 }
 
 /// The key of a node.

@@ -33,6 +33,7 @@ mod shape;
 pub mod spec;
 mod spelling;
 mod status;
+mod stopped;
 mod suggest;
 mod text;
 mod ulimit;
@@ -75,7 +76,9 @@ pub use service_addresses::{FormerServiceAddresses, ServiceAddresses};
 pub use status::{
     DEFINITIONS, EngineState, Event, ImageState, NEW_FIELDS, NodeStatus, PortMapping,
     RELEASED_APPLICATIONS, Reason, ReplicaState, ReplicaStatus, SERVICE_ADDRESSES,
+    STOPPED_REPLICAS,
 };
+pub use stopped::StoppedReplicas;
 pub use text::{FileName, NotText, decode_text, is_wrapping};
 pub use ulimit::{UlimitError, ulimits};
 pub use validate::validate;

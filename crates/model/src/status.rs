@@ -70,6 +70,8 @@ pub enum ReplicaState {
     Completed,
     /// Ended with an error and is not to be restarted.
     Failed,
+    /// A user has stopped it; it stays so until it is started.
+    Stopped,
     /// Is being removed.
     Delete,
 }
@@ -100,14 +102,20 @@ impl ReplicaState {
             Self::DaemonFailure => "daemon_failure",
             Self::Completed => "completed",
             Self::Failed => "failed",
+            Self::Stopped => "stopped",
             Self::Delete => "delete",
         }
     }
 
-    /// Whether waiting for the replica may end here with success: it runs and is ready, or has
-    /// run to its end.
+    /// Whether waiting for the replica may end here with success: it runs and is ready, has
+    /// run to its end, or was stopped on purpose.
     pub fn is_done(self) -> bool {
-        matches!(self, Self::Running | Self::Completed)
+        matches!(self, Self::Running | Self::Completed | Self::Stopped)
+    }
+
+    /// Whether nothing runs, and nothing will until a user does something.
+    pub fn is_at_rest(self) -> bool {
+        matches!(self, Self::Completed | Self::Failed | Self::Stopped)
     }
 
     /// Whether the state tells how an attempt to run the replica ended.
@@ -390,7 +398,7 @@ pub struct Event {
 
 /// Version of the definitions that this program knows all fields of. Older nodes pass over fields they do not know,
 /// so [`Definition::new_fields`](crate::Definition::new_fields) are refused while one is a member.
-pub const DEFINITIONS: u32 = 3;
+pub const DEFINITIONS: u32 = 4;
 
 /// The version that [`Definition::new_fields`](crate::Definition::new_fields) came with.
 pub const NEW_FIELDS: u32 = 1;
@@ -400,6 +408,9 @@ pub const RELEASED_APPLICATIONS: u32 = 2;
 
 /// The version since which members know virtual addresses of services.
 pub const SERVICE_ADDRESSES: u32 = 3;
+
+/// The version since which members know that replicas can be stopped.
+pub const STOPPED_REPLICAS: u32 = 4;
 
 /// What is known of a node.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]

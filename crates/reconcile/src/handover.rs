@@ -87,7 +87,7 @@ pub fn handover(
     let successor = others.iter().find(|other| other.node == node && !other.down);
     let done = successor.is_some_and(|other| {
         (other.status.ready && other.status.generation == assignment.generation)
-            || other.status.state == ReplicaState::Completed
+            || matches!(other.status.state, ReplicaState::Completed | ReplicaState::Stopped)
     });
     if done || order() == UpdateOrder::StopFirst {
         ReplicaRole::Leave

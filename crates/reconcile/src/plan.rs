@@ -8,6 +8,7 @@ mod observe;
 mod replace;
 mod settle;
 mod steps;
+mod stop;
 
 use std::sync::Arc;
 
@@ -130,6 +131,8 @@ impl Memory {
 pub struct Replica {
     /// What it should be; `None` when it should not exist.
     pub wanted: Option<Wanted>,
+    /// Whether a user has stopped it.
+    pub is_stopped: bool,
     /// Its main container.
     pub main: Option<ObservedContainer>,
     /// Its init container.
@@ -247,6 +250,7 @@ impl Planner<'_> {
             let ended = matches!(kind, ActionKind::Readiness | ActionKind::Liveness)
                 && !self.replica.main.as_ref().is_some_and(answers);
             let stale = ended
+                || self.replica.is_stopped
                 || wanted.restart_token != self.replica.status.restart_token
                 || wanted.target.as_ref().is_ok_and(|t| t.main_hash != *hash);
             self.plan.cancel = stale && kind.is_cancellable();
@@ -258,6 +262,12 @@ impl Planner<'_> {
             return;
         }
         if self.engine_is_down() {
+            return;
+        }
+        if self.replica.is_stopped {
+            return self.stop(&wanted);
+        }
+        if self.clears_stopped_container() {
             return;
         }
         if let Some(problem) = self.replica.memory.problem.take() {

@@ -64,8 +64,9 @@ pub(crate) enum Effect {
 }
 
 /// Prefixes of the keys that the controller is told of.
-pub const PREFIXES: [&str; 8] = [
+pub const PREFIXES: [&str; 9] = [
     keyspace::OBJECTS,
+    keyspace::STOPS,
     keyspace::RESTARTS,
     keyspace::ASSIGNMENTS,
     keyspace::STATUSES,
@@ -271,7 +272,7 @@ fn name_of(key: &str) -> Option<u64> {
     keyspace::parse_node(key).or_else(|| keyspace::parse_id(keyspace::MEMBERS, key))
 }
 
-fn read<T: DeserializeOwned>(kv: &KeyValue) -> Option<T> {
+pub(crate) fn read<T: DeserializeOwned>(kv: &KeyValue) -> Option<T> {
     serde_json::from_slice(&kv.value)
         .inspect_err(|error| tracing::error!(key = %kv.key, %error, "cannot be read"))
         .ok()

@@ -172,6 +172,10 @@ impl<R: Records> Controller<R> {
             } else if let Some(replica) = keyspace::parse_restart(key) {
                 self.changed = revision;
                 self.restart_requested(replica, event);
+            } else if let Some(object) = keyspace::parse_stop(key) {
+                self.changed = revision;
+                self.dirty.extend(self.world.affected_by(&object));
+                self.world.set_stopped(object, (event.kind == EventKind::Put).then_some(&event.kv));
             } else {
                 match self.world.cluster.apply(event) {
                     Effect::Nothing => {}

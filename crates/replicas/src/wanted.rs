@@ -15,8 +15,10 @@ impl<R: Records> World<R> {
     pub(crate) fn refresh_wanted(&mut self, records: &R, key: &ReplicaKey) {
         let wanted = self.wanted(records, key);
         let located = self.located(key);
+        let is_stopped = self.is_stopped(key);
         if let Some(slot) = self.slots.get_mut(key) {
             slot.replica.wanted = wanted;
+            slot.replica.is_stopped = is_stopped;
             slot.replica.located = located;
         }
     }

@@ -4,12 +4,17 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use jiff::Timestamp;
 use smr_model::{
-    Definition, Kind, ObjectKey, ReplicaKey, ReplicaState, ReplicaStatus, Spec, keyspace,
+    Definition, Kind, ObjectKey, ReplicaKey, ReplicaState, ReplicaStatus, Spec, StoppedReplicas,
+    keyspace,
 };
 use smr_reconcile::{DependencyState, NodeFacts, Objects, Peer, Peers, RemoteStatus, is_job};
 use smr_state::KeyValue;
 
-use crate::{ObjectView, Records, cluster::Cluster, slot::Slot};
+use crate::{
+    ObjectView, Records,
+    cluster::{Cluster, read},
+    slot::Slot,
+};
 
 /// What became of each object that is a network or a volume: there, or why not.
 pub type Infrastructure = BTreeMap<ObjectKey, Result<(), String>>;
@@ -23,6 +28,8 @@ pub(crate) struct World<R: Records> {
     pub(crate) unreadable: BTreeSet<ObjectKey>,
     /// The last request to restart, by replica.
     pub(crate) restarts: BTreeMap<ReplicaKey, String>,
+    /// The stopped replicas of objects that have some.
+    stops: BTreeMap<ObjectKey, StoppedReplicas>,
     /// Assignments, and what other nodes say.
     pub(crate) cluster: Cluster,
     /// Former definitions that replicas here are, or were, assigned at.
@@ -88,6 +95,7 @@ impl<R: Records> World<R> {
             objects: BTreeMap::new(),
             unreadable: BTreeSet::new(),
             restarts: BTreeMap::new(),
+            stops: BTreeMap::new(),
             cluster: Cluster::new(node_id),
             former: BTreeMap::new(),
             slots: BTreeMap::new(),
@@ -116,6 +124,7 @@ impl<R: Records> World<R> {
         self.objects.clear();
         self.unreadable.clear();
         self.restarts.clear();
+        self.stops.clear();
         self.former.clear();
         self.waits.clear();
         for kv in kvs {
@@ -127,6 +136,8 @@ impl<R: Records> World<R> {
             } else if let Some(replica) = keyspace::parse_restart(&kv.key) {
                 let request = String::from_utf8_lossy(&kv.value).into_owned();
                 self.restarts.insert(replica, request);
+            } else if let Some(object) = keyspace::parse_stop(&kv.key) {
+                self.set_stopped(object, Some(kv));
             } else {
                 self.cluster.put(kv);
             }
@@ -157,6 +168,18 @@ impl<R: Records> World<R> {
                 Err(error) => tracing::error!(key = %kv.key, %error, "a status cannot be read"),
             }
         }
+    }
+
+    /// Takes in which replicas of an object are stopped; without a record none is.
+    pub(crate) fn set_stopped(&mut self, object: ObjectKey, record: Option<&KeyValue>) {
+        match record.and_then(read) {
+            Some(stopped) => drop(self.stops.insert(object, stopped)),
+            None => drop(self.stops.remove(&object)),
+        }
+    }
+
+    pub(crate) fn is_stopped(&self, key: &ReplicaKey) -> bool {
+        self.stops.get(&key.object()).is_some_and(|stopped| stopped.contains(key.index))
     }
 
     pub(crate) fn object(&self, key: &ObjectKey) -> Option<ObjectView<'_>> {

@@ -30,10 +30,10 @@ use smr_wire::{
     NodeRemoveQuery, NodeRemoved, NodeView, Object, ObjectList, ObjectQuery, PackApply,
     PlacementExplanation, PlacementPlan, ProgramInfo, ProgramQuery, ReplicaDetail, ReplicaList,
     ReplicaQuery, RestartQuery, RestartResponse, RevokeRequest, RevokeResponse, RolloutQuery,
-    RolloutResponse, RolloutView, RotateRequest, StoredImageList, StreamItem, TokenCreate,
-    TokenCreated, TokenInfo, TokenList, TransferRequest, UsageList, UsageQuery, UserCreate,
-    UserCreated, Version, VolumeForget, VolumeForgotten, VolumeList, VolumePlace, VolumePlaced,
-    WatchQuery, routes,
+    RolloutResponse, RolloutView, RotateRequest, StopResponse, StoredImageList, StreamItem,
+    TokenCreate, TokenCreated, TokenInfo, TokenList, TransferRequest, UsageList, UsageQuery,
+    UserCreate, UserCreated, Version, VolumeForget, VolumeForgotten, VolumeList, VolumePlace,
+    VolumePlaced, WatchQuery, routes,
 };
 
 use crate::route::{
@@ -120,6 +120,12 @@ fn replicas() -> Vec<Route> {
             )
             .query::<RestartQuery>()
             .json::<RestartResponse>(),
+        Route::new(Change, M::POST, routes::STOP, "stop_replica", || post(replicas::stop))
+            .summary("Stop a replica, or all replicas of the object of that name, until they are started")
+            .json::<StopResponse>(),
+        Route::new(Change, M::POST, routes::START, "start_replica", || post(replicas::start))
+            .summary("Start a stopped replica, or all replicas of the object of that name")
+            .json::<StopResponse>(),
         Route::new(Read, M::GET, routes::LOGS, "read_logs", || get(replicas::logs))
             .summary("Read the log of a container, as a stream of frames")
             .query::<LogQuery>()

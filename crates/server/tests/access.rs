@@ -28,6 +28,8 @@ const ROUTES: [(&str, &str, &str); 66] = [
     ("GET", routes::REPLICAS, READ),
     ("GET", "/api/v1/replicas/g/g-web-1", READ),
     ("POST", "/api/v1/replicas/g/g-web-1/restart", CHANGE),
+    ("POST", "/api/v1/replicas/g/g-web-1/stop", CHANGE),
+    ("POST", "/api/v1/replicas/g/g-web-1/start", CHANGE),
     ("GET", "/api/v1/replicas/g/g-web-1/logs", READ),
     ("GET", "/api/v1/replicas/g/g-web-1/debug", READ),
     ("GET", "/api/v1/replicas/g/g-web-1/exec", "operator admin node"),

@@ -65,7 +65,7 @@ pub use placement::{
 };
 pub use replicas::{
     Image, ImageList, LogQuery, ReplicaDetail, ReplicaList, ReplicaQuery, RestartQuery,
-    RestartResponse,
+    RestartResponse, StopResponse,
 };
 pub use rollout::{
     HistoryEntry, RolloutAction, RolloutQuery, RolloutReplica, RolloutResponse, RolloutView,

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
-use smr_model::{Event, ImageState, ReplicaStatus};
+use smr_model::{Event, ImageState, ReplicaKey, ReplicaStatus};
 
 use crate::Warning;
 
@@ -96,6 +96,17 @@ pub struct RestartResponse {
     /// Registries that did not answer.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<Warning>,
+}
+
+/// Replicas that will be stopped or started.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct StopResponse {
+    /// Revision after the request was stored.
+    pub revision: u64,
+    /// The replicas that the name means.
+    pub replicas: Vec<ReplicaKey>,
+    /// `false` when that had been requested already.
+    pub changed: bool,
 }
 
 /// How to restart.

@@ -19,6 +19,10 @@ pub const REPLICAS: &str = "/api/v1/replicas";
 pub const REPLICA: &str = "/api/v1/replicas/{group}/{replica}";
 /// `POST`: restart a replica, or all replicas of an object ([`crate::RestartResponse`]).
 pub const RESTART: &str = "/api/v1/replicas/{group}/{replica}/restart";
+/// `POST`: stop a replica, or all replicas of an object, until they are started ([`crate::StopResponse`]).
+pub const STOP: &str = "/api/v1/replicas/{group}/{replica}/stop";
+/// `POST`: start what was stopped ([`crate::StopResponse`]).
+pub const START: &str = "/api/v1/replicas/{group}/{replica}/start";
 /// `GET`: container log as a stream of frames ([`crate::LogQuery`]).
 pub const LOGS: &str = "/api/v1/replicas/{group}/{replica}/logs";
 /// Header of the answer to [`LOGS`]: the parameters that choose lines and that this node heeds, with commas

@@ -60,6 +60,8 @@ pub enum ClientCommand {
     Edit(EditArgs),
     /// Restart a replica at once, or all replicas of an object one after the other
     Restart(RestartArgs),
+    /// Change the number of replicas of an object
+    Scale(super::ScaleArgs),
     /// Show the log of a container
     Logs(LogsArgs),
     /// Show what the node did about a replica, step by step

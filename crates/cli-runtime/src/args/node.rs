@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
+use smr_model::ObjectRef;
 
 use super::{AgentCommand, GenerateArgs, OutputArg, RoleArg, UpgradeArgs, UserCommand};
 use crate::settings::Seconds;
@@ -99,6 +100,9 @@ Examples:
   smr start --token-file join-token --domain node-2.example.com --listen 0.0.0.0:1443 \\
     --cluster-listen 0.0.0.0:9212              # `smrctl token create` makes the token")]
 pub struct StartArgs {
+    /// Start this stopped object or replica instead, as `smrctl start` does
+    #[arg(value_name = "REPLICA", value_parser = super::replica, conflicts_with = "OverrideArgs")]
+    pub replica: Option<ObjectRef>,
     #[command(flatten)]
     pub config: ConfigArg,
     #[command(flatten)]
@@ -124,6 +128,9 @@ pub struct StopArgs {
 /// Arguments of `stop`.
 #[derive(Debug, Args)]
 pub struct NodeStopArgs {
+    /// Stop this object or replica instead, as `smrctl stop` does
+    #[arg(value_name = "REPLICA", value_parser = super::replica, conflicts_with_all = ["purge", "data_dir"])]
+    pub replica: Option<ObjectRef>,
     #[command(flatten)]
     pub stop: StopArgs,
     /// Also take routes, firewall rules and links of the overlay off this machine, and the network

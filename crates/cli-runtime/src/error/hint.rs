@@ -111,6 +111,9 @@ impl Error {
                 "more than half of the voters have to answer; `smrctl node ls --stale` shows who \
                  is missing"
             }
+            Self::NotStopped { .. } => {
+                "the request is stored: the node stops them when it is back, and no other node starts them"
+            }
             Self::ReplicasFailed { .. } => "`smrctl logs REPLICA` shows its output",
             Self::StartedAndEnded { log, .. } => {
                 return Some(format!("`{}` says why", log.display()));

@@ -124,10 +124,8 @@ impl Evacuation {
 
     /// A line for each replica that is still there once the node counts as empty: no other node can run it.
     fn staying(&self) -> Vec<String> {
-        let stays = |replica: &&ReplicaStatus| {
-            let ended = matches!(replica.state, ReplicaState::Completed | ReplicaState::Failed);
-            replica.node_id == self.node && !ended
-        };
+        let stays =
+            |replica: &&ReplicaStatus| replica.node_id == self.node && !replica.state.is_at_rest();
         self.replicas.values().filter(stays).map(line).collect()
     }
 

@@ -24,7 +24,7 @@ export function workload(address, known) {
   const work = known.workloads.find((work) => work.key === `${group}/${name}`);
   if (!work) return [h("h1", null, `${group}/${name}`), h("p", null, "There is no such workload, or not any more. ", link(to("workloads"), "All workloads"))];
   const worst = work.replicas.find((status) => levelOf(status, Date.now()) === work.level);
-  const state = work.level === "good" ? "fine" : worst ? stateOf(worst) : "changing";
+  const state = work.level === "good" ? (worst?.state === "stopped" && !work.wanted ? "stopped" : "fine") : worst ? stateOf(worst) : "changing";
   const owner = work.object?.definition.meta.owner;
   const views = {
     "": () => replicas(work, query.why),

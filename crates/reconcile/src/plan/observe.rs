@@ -37,6 +37,7 @@ impl Replica {
     pub fn new(status: ReplicaStatus) -> Self {
         Self {
             wanted: None,
+            is_stopped: false,
             main: None,
             init: None,
             previous: None,

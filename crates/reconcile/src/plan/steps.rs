@@ -462,7 +462,7 @@ impl<'a> Planner<'a> {
 
 impl Replica {
     /// Grace time of a stop when the definition is not at hand any more.
-    fn stop_timeout(&self) -> std::time::Duration {
+    pub(super) fn stop_timeout(&self) -> std::time::Duration {
         self.last_stop_timeout.unwrap_or(std::time::Duration::from_secs(10))
     }
 }

@@ -6,7 +6,9 @@ use smr_model::{EngineSpec, ImageState, ReplicaKey};
 
 mod delays;
 mod histories;
+mod readiness;
 mod replace;
+mod stop;
 mod volumes;
 
 use super::*;
@@ -72,6 +74,7 @@ impl Story {
         let key = ReplicaKey::new("shop", "web", 1);
         let replica = Replica {
             wanted: Some(wanted(rendered)),
+            is_stopped: false,
             main: None,
             init: None,
             previous: None,

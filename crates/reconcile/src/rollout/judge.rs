@@ -3,7 +3,7 @@
 use jiff::Timestamp;
 use smr_model::ReplicaState;
 
-use super::{MONITOR, RolloutInput, RolloutReplica, after};
+use super::{RolloutInput, RolloutReplica, after};
 
 /// What became of a changed replica.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -49,7 +49,7 @@ pub(super) fn judge(
     let Some(status) = it.status(replica, replica.generation) else {
         return if now < deadline { Verdict::Waiting(Some(deadline)) } else { late() };
     };
-    if status.state == ReplicaState::Completed {
+    if matches!(status.state, ReplicaState::Completed | ReplicaState::Stopped) {
         return Verdict::Good(status.since.max(changed));
     }
     if status.ready {

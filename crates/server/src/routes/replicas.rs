@@ -48,6 +48,26 @@ pub(super) async fn restart(
     Ok(json(StatusCode::OK, &restarting))
 }
 
+pub(super) async fn stop(
+    State(api): State<Api>,
+    caller: Caller,
+    Path(path): Path<ReplicaPath>,
+) -> Result<Response, Failure> {
+    let response =
+        api.control.set_stopped(&path.group, &path.replica, true, &caller.actor()).await?;
+    Ok(json(StatusCode::OK, &response))
+}
+
+pub(super) async fn start(
+    State(api): State<Api>,
+    caller: Caller,
+    Path(path): Path<ReplicaPath>,
+) -> Result<Response, Failure> {
+    let response =
+        api.control.set_stopped(&path.group, &path.replica, false, &caller.actor()).await?;
+    Ok(json(StatusCode::OK, &response))
+}
+
 pub(super) async fn images(Reading(control): Reading) -> Result<Response, Failure> {
     Ok(json(StatusCode::OK, &control.images().await?))
 }

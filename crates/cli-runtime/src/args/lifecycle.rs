@@ -1,0 +1,49 @@
+//! Arguments of the commands that stop, start and scale replicas.
+
+use clap::Args;
+
+use super::{ReplicaArg, WaitArgs};
+use crate::settings::Seconds;
+
+/// Arguments of `smrctl stop`.
+#[derive(Debug, Args)]
+#[command(after_help = "\
+Examples:
+  smrctl stop shop/web                 # all its replicas
+  smrctl stop shop/web-2               # one of them")]
+pub struct ReplicaStopArgs {
+    #[command(flatten)]
+    pub replica: ReplicaArg,
+    /// Return at once, not when the containers have exited
+    #[arg(long)]
+    pub no_wait: bool,
+    /// Longest time to wait
+    #[arg(long, value_name = "DURATION", default_value = "5m", conflicts_with = "no_wait")]
+    pub timeout: Seconds,
+}
+
+/// Arguments of `smrctl start`.
+#[derive(Debug, Args)]
+pub struct ReplicaStartArgs {
+    #[command(flatten)]
+    pub replica: ReplicaArg,
+    #[command(flatten)]
+    pub waiting: WaitArgs,
+}
+
+/// Arguments of `scale`.
+#[derive(Debug, Args)]
+#[command(after_help = "\
+Examples:
+  smrctl scale shop/web 5 --wait")]
+pub struct ScaleArgs {
+    /// Object: containers/GROUP/NAME, or GROUP/NAME
+    #[arg(value_name = "OBJECT", value_parser = super::replica,
+          add = clap_complete::ArgValueCompleter::new(crate::complete::resources))]
+    pub object: smr_model::ObjectRef,
+    /// Number of replicas
+    #[arg(value_name = "REPLICAS")]
+    pub replicas: u32,
+    #[command(flatten)]
+    pub waiting: WaitArgs,
+}

@@ -1,0 +1,174 @@
+//! `stop`, `start`, `restart` and `scale`.
+
+use std::collections::BTreeMap;
+
+use serde_json::json;
+use smr_cli_runtime::{
+    args::{ReplicaArg, ReplicaStartArgs, ReplicaStopArgs, RestartArgs, ScaleArgs, WaitArgs},
+    error::{Error, count},
+    settings::Settings,
+};
+use smr_client::Client;
+use smr_model::{Kind, ObjectKey, ReplicaKey, ReplicaState, ReplicaStatus};
+use smr_wire::{ReplicaQuery, RestartQuery, StopResponse};
+
+use super::{DONE, Outcome, replica::with_replica, rollout, waiting};
+use crate::{
+    wait::{Ready, is_hopeless, is_ready},
+    waiting::Check,
+};
+
+/// Stops replicas, and waits until their containers have exited.
+pub async fn stop(settings: &Settings, args: &ReplicaStopArgs) -> Outcome {
+    let response = set_stopped(settings, &args.replica, true).await?;
+    if !args.no_wait {
+        let check = |status: &ReplicaStatus| match status {
+            _ if status.state.is_at_rest() => Check::Done,
+            // Its container may still run there. The request is stored, and holds when the node is back.
+            ReplicaStatus { node_down: true, .. } => Check::Failed,
+            _ => Check::Waiting,
+        };
+        let (client, timeout) = (settings.client()?, args.timeout.0);
+        let stopped =
+            waiting::each(settings, &client, &response.replicas, "stopped", check, timeout);
+        stopped.await.map_err(|err| match err {
+            Error::ReplicasFailed { failed } => Error::NotStopped { replicas: failed },
+            other => other,
+        })?;
+    }
+    let word = if args.no_wait { "stop requested" } else { "stopped" };
+    settings.printer.lines(response.replicas.iter().map(|key| format!("{key}: {word}")))?;
+    Ok(DONE)
+}
+
+/// Starts stopped replicas.
+pub async fn start(settings: &Settings, args: &ReplicaStartArgs) -> Outcome {
+    let response = set_stopped(settings, &args.replica, false).await?;
+    let word = if response.changed { "start requested" } else { "not stopped" };
+    settings.printer.lines(response.replicas.iter().map(|key| format!("{key}: {word}")))?;
+    if !args.waiting.wait {
+        return Ok(DONE);
+    }
+    until_ready(settings, &settings.client()?, &response.replicas, |_| true, &args.waiting).await
+}
+
+async fn set_stopped(
+    settings: &Settings,
+    named: &ReplicaArg,
+    is_stopped: bool,
+) -> Result<StopResponse, Error> {
+    with_replica(settings, &named.replica, async |client, group, replica| {
+        client.set_stopped(group, replica, is_stopped).await
+    })
+    .await
+}
+
+/// Restarts replicas.
+pub(crate) async fn restart(settings: &Settings, args: &RestartArgs) -> Outcome {
+    let query = RestartQuery { pull: args.pull };
+    let (group, name, before, response) =
+        with_replica(settings, &args.replica.replica, async |client, group, replica| {
+            let before = match args.waiting.wait {
+                true => client.replicas(&of_group(group)).await?.items,
+                false => Vec::new(),
+            };
+            let response = client.restart(group, replica, &query).await?;
+            Ok((group.to_owned(), replica.to_owned(), before, response))
+        })
+        .await?;
+    for warning in &response.warnings {
+        settings.printer.note(format_args!("warning: {}", warning.message));
+    }
+    match response.generation {
+        Some(generation) => settings.printer.note(format_args!(
+            "containers/{group}/{name}: restarts one after the other as generation {generation}; \
+             `smrctl rollout status containers/{group}/{name}` shows how far it is"
+        )),
+        None if args.pull => {
+            settings.printer.note(format_args!("containers/{group}/{name}: unchanged"));
+        }
+        None => {}
+    }
+    for replica in &response.replicas {
+        settings.printer.line(format_args!(
+            "proposed for action: {}/event/containers/{group}/{replica}",
+            smr_model::DEFAULT_PREFIX
+        ))?;
+    }
+    if !args.waiting.wait {
+        return Ok(DONE);
+    }
+    let client = settings.client()?;
+    if let Some(generation) = response.generation {
+        let key = ObjectKey::new(Kind::Containers, &group, &name);
+        // A rollout counts stopped replicas as done, and these are about to start.
+        let stopped = before.into_iter().filter(|it| it.state == ReplicaState::Stopped);
+        let stopped: Vec<ReplicaKey> =
+            stopped.map(|it| it.key).filter(|it| it.object() == key).collect();
+        let check = |status: &ReplicaStatus| match status.state {
+            ReplicaState::Stopped => Check::Waiting,
+            _ => Check::Done,
+        };
+        waiting::each(settings, &client, &stopped, "started", check, args.waiting.timeout.0)
+            .await?;
+        waiting::rolled_out(settings, &client, &key, generation, &args.waiting).await?;
+        return Ok(DONE);
+    }
+    let restarted =
+        before.into_iter().filter(|it| response.replicas.contains(&it.key.generated_name()));
+    let tokens: BTreeMap<_, _> = restarted.map(|it| (it.key, it.restart_token)).collect();
+    let replicas: Vec<ReplicaKey> = tokens.keys().cloned().collect();
+    let is_new = |status: &ReplicaStatus| tokens.get(&status.key) != Some(&status.restart_token);
+    until_ready(settings, &client, &replicas, is_new, &args.waiting).await
+}
+
+/// Changes the number of replicas in the stored definition.
+pub(crate) async fn scale(settings: &Settings, args: &ScaleArgs) -> Outcome {
+    let key = rollout::containers(settings, &args.object)?;
+    let client = settings.client()?;
+    let definition = client.object(&key, false).await?.definition;
+    if definition.pointer("/spec/placement/strategy").is_some_and(|it| it == "global") {
+        return Err(Error::usage(
+            format!("`{key}` is global: it has one replica on each node"),
+            format!("`smrctl stop {key}` stops all of them"),
+        ));
+    }
+    let response = client.patch(&key, &json!({"spec": {"replicas": args.replicas}})).await?;
+    settings.printer.line(format_args!("{key}: {}", count(args.replicas as usize, "replica")))?;
+    let next = if definition.pointer("/meta/owner").is_some() { "sync" } else { "apply" };
+    settings.printer.note(format_args!("note: the next {next} sets the number that the file says"));
+    if let Some(result) = response.results.first().filter(|_| args.waiting.wait) {
+        waiting::rolled_out(settings, &client, &key, result.generation, &args.waiting).await?;
+    }
+    Ok(DONE)
+}
+
+/// Waits until replicas are ready, and then for the monitor time. Statuses count once `is_new` accepts them.
+async fn until_ready(
+    settings: &Settings,
+    client: &Client,
+    replicas: &[ReplicaKey],
+    is_new: impl Fn(&ReplicaStatus) -> bool,
+    args: &WaitArgs,
+) -> Outcome {
+    let check = |status: &ReplicaStatus| match status {
+        _ if !is_new(status) || status.state == ReplicaState::Stopped => Check::Waiting,
+        _ if is_hopeless(status) => Check::Failed,
+        _ if is_ready(status) => Check::Done,
+        _ => Check::Waiting,
+    };
+    let started = std::time::Instant::now();
+    waiting::each(settings, client, replicas, "ready", check, args.timeout.0).await?;
+    let Some(first) = replicas.first() else { return Ok(DONE) };
+    let object = first.object();
+    let ready =
+        Ready::new([(object.clone(), 0)]).monitoring([&object], args.monitor.map(|it| it.0));
+    let left = args.timeout.0.saturating_sub(started.elapsed());
+    let waited = waiting::ready(settings, client, ready.only(replicas), &[], left).await;
+    waited.map_err(|err| waiting::after_all(err, args.timeout.0))?;
+    Ok(DONE)
+}
+
+fn of_group(group: &str) -> ReplicaQuery {
+    ReplicaQuery { group: Some(group.to_owned()), name: None }
+}

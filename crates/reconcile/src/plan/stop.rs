@@ -1,0 +1,68 @@
+//! A replica that a user has stopped. It keeps its node and its exited container, whose log can still be read.
+
+use smr_model::{Reason, ReplicaState};
+
+use super::{Action, Wanted, steps::Planner};
+
+/// Code of the reason while the container is being stopped for a user.
+const STOPPING: &str = "Stopping";
+
+impl Planner<'_> {
+    /// Ends whatever runs.
+    pub(super) fn stop(&mut self, wanted: &Wanted) {
+        let target = wanted.target.as_ref().ok();
+        let status = &self.replica.status;
+        // A job that has ended stays ended: the start that follows must not run it again.
+        let has_ended = matches!(status.state, ReplicaState::Completed | ReplicaState::Failed)
+            && target.is_none_or(|target| target.main_hash == status.spec_hash);
+        if has_ended && !self.replica.runs() {
+            return;
+        }
+        self.forget_delays_once("stop");
+        let hash = target.map(|target| target.main_hash.clone()).unwrap_or_default();
+        let signal = target.map(|it| it.rendered.main.stop_signal.clone()).unwrap_or_default();
+        let timeout = self.replica.stop_timeout();
+        let main = self.replica.main.as_ref().filter(|main| main.runs());
+        let init = self.replica.init.as_ref().filter(|init| init.runs());
+        let others = init.into_iter().chain(&self.replica.previous);
+        let ids: Vec<String> = others.map(|container| container.id.clone()).collect();
+        let action = match main {
+            Some(main) => Action::Stop { id: main.id.clone(), signal, timeout },
+            None if ids.is_empty() => return self.enter_stopped(wanted),
+            None => Action::Remove { ids, init: init.map(|it| it.id.clone()), signal, timeout },
+        };
+        self.replica.status.ready = false;
+        // The engine may have refused the last attempt.
+        let problem = self.replica.memory.problem.as_ref().map(|it| format!(": {}", it.message));
+        let message = format!("is being stopped{}", problem.unwrap_or_default());
+        self.enter(ReplicaState::Kill, Some(Reason::new(STOPPING, message)));
+        if !self.waits_for_retry() {
+            self.act(action, &hash);
+        }
+    }
+
+    fn enter_stopped(&mut self, wanted: &Wanted) {
+        self.enter(ReplicaState::Stopped, None);
+        let status = &mut self.replica.status;
+        status.generation = wanted.generation;
+        (status.quick_deaths, status.retry_at) = (0, None);
+    }
+
+    /// Removes the container of a replica that is started again, whose exit was no death. Returns whether it does.
+    pub(super) fn clears_stopped_container(&mut self) -> bool {
+        let status = &self.replica.status;
+        let is_stopping = status.reason.as_ref().is_some_and(|reason| reason.code == STOPPING);
+        if status.state != ReplicaState::Stopped && !is_stopping {
+            return false;
+        }
+        self.forget_delays_once("start");
+        self.replica.memory.depends_since = None;
+        if self.replica.main.as_ref().is_some_and(|main| main.ended()) {
+            // The state stays until the container is gone, also across a restart of smr.
+            self.remove_all(false);
+            return true;
+        }
+        self.enter(ReplicaState::Created, None);
+        false
+    }
+}

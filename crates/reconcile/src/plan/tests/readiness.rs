@@ -1,0 +1,67 @@
+//! What a status says about containers that run and are not well, and about exits from outside.
+
+use super::*;
+
+fn exit(story: &mut Story) -> ObservedContainer {
+    let main = story.replica.main.as_mut().unwrap();
+    (main.state, main.exit_code) = (EngineState::Exited, Some(255));
+    main.clone()
+}
+
+#[test]
+fn an_unhealthy_container_is_reported_and_may_recover() {
+    let mut story = Story::new(Rendered { readiness: vec![probe()], ..rendered("a") });
+    let check = loop {
+        let action = story.plan().action.unwrap();
+        if action.kind() == ActionKind::Readiness {
+            break action;
+        }
+        let outcome = story.good_outcome(&action);
+        story.record_outcome(&action, outcome);
+    };
+    let (code, message) = ("Unhealthy".to_owned(), "no table".to_owned());
+    let problem = Problem { kind: ProblemKind::Unhealthy, code, message };
+    story.record_outcome(&check, Outcome::Failed(problem));
+    let plan = story.plan();
+    assert!(plan.action.is_none(), "it is not killed");
+    assert_eq!(story.replica.status.state, ReplicaState::ReadinessFailed);
+    assert_eq!(story.replica.status.reason.as_ref().unwrap().message, "no table");
+    story.now = plan.wake_at.unwrap();
+    story.run();
+    assert_eq!((story.replica.status.ready, story.made), (true, 1));
+}
+
+#[test]
+fn a_crash_loop_lasts_until_a_run_is_long_enough() {
+    let mut story = Story::new(rendered("a"));
+    story.run();
+    exit(&mut story);
+    story.run();
+    assert!(!story.replica.status.is_crash_looping(), "one death is no loop");
+    exit(&mut story);
+    story.now = story.run().wake_at.unwrap();
+    let recovered = story.run().wake_at.unwrap();
+    assert!(story.replica.status.ready && story.replica.status.is_crash_looping());
+    story.now = recovered;
+    story.run();
+    assert_eq!(story.replica.status.reason, None);
+}
+
+#[test]
+fn only_an_exit_from_outside_is_an_interruption() {
+    let interrupted = |cause: fn(&mut Replica, ObservedContainer)| {
+        let mut story = Story::new(rendered("a"));
+        story.run();
+        let main = exit(&mut story);
+        cause(&mut story.replica, main);
+        story.plan();
+        assert_eq!(story.replica.status.state, ReplicaState::Dead);
+        story.replica.status.interrupted
+    };
+    assert!(!interrupted(|_, _| {}));
+    assert!(interrupted(|replica, main| replica.memory.signalled(&main.id)));
+    assert!(interrupted(|replica, main| {
+        replica.memory = Memory::default();
+        replica.listed(Part::Main, Some(main), false);
+    }));
+}
