@@ -1,15 +1,20 @@
 //! `logs` and `trace`.
 
+mod merged;
+
 use futures_util::StreamExt as _;
 use jiff::Timestamp;
 use smr_cli_runtime::{
     args::{LogsArgs, Part, TraceArgs},
     settings::Settings,
 };
-use smr_client::LogSource;
+use smr_client::{Client, LogSource};
 use smr_wire::LogQuery;
 
-use super::{DONE, Outcome, replica::with_replica};
+use super::{
+    DONE, Outcome,
+    replica::{Named, with_replica, with_replicas},
+};
 
 /// Pieces of a log that are written together at most.
 const AT_ONCE: usize = 4096;
@@ -26,11 +31,14 @@ pub(crate) async fn logs(settings: &Settings, args: LogsArgs) -> Outcome {
         find: args.grep,
         timestamps: args.timestamps,
     };
-    let log = with_replica(settings, &args.replica.replica, async |client, group, replica| {
+    let open = async |client: &Client, group: &str, replica: &str| {
         let log = client.logs(group, replica, &query).await;
         log.map_err(|err| err.in_flags(&[("find", "--grep", None)]))
-    })
-    .await?;
+    };
+    let log = match with_replicas(settings, &args.replica.replica, &open).await? {
+        Named::One(log) => log,
+        Named::Object(replicas) => return merged::print(settings, &replicas, &query).await,
+    };
     // What is there already is written in one piece.
     let mut log = log.ready_chunks(AT_ONCE);
     while let Some(chunks) = log.next().await {

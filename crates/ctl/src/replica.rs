@@ -7,6 +7,14 @@ use smr_wire::{Code, ReplicaQuery};
 
 use super::replica_name;
 
+/// What an argument turned out to mean.
+pub(crate) enum Named<T> {
+    /// One replica; this is the answer about it.
+    One(T),
+    /// These replicas of one object, about which nothing was asked yet.
+    Object(Vec<ReplicaKey>),
+}
+
 /// Asks about a replica by group and generated name: as typed and, if there is no such replica,
 /// about the one that must be meant.
 pub(crate) async fn with_replica<T>(
@@ -14,11 +22,23 @@ pub(crate) async fn with_replica<T>(
     resource: &ObjectRef,
     ask: impl AsyncFn(&Client, &str, &str) -> Result<T, smr_client::Error>,
 ) -> Result<T, Error> {
+    match with_replicas(settings, resource, &ask).await? {
+        Named::One(answer) => Ok(answer),
+        Named::Object(replicas) => Err(ambiguous(settings, resource, &replicas)?),
+    }
+}
+
+/// The same for commands that can do something with all replicas of an object.
+pub(crate) async fn with_replicas<T>(
+    settings: &Settings,
+    resource: &ObjectRef,
+    ask: &impl AsyncFn(&Client, &str, &str) -> Result<T, smr_client::Error>,
+) -> Result<Named<T>, Error> {
     let (group, name) = replica_name(settings, resource)?;
     let client = settings.client()?;
     let err = match ask(&client, &group, &name).await {
         Err(err) if err.code() == Some(Code::NotFound) => err,
-        answer => return Ok(answer?),
+        answer => return Ok(Named::One(answer?)),
     };
     let named = resource.group.is_some() || settings.only_group.is_some();
     let query = ReplicaQuery { group: named.then(|| group.clone()), name: None };
@@ -26,12 +46,27 @@ pub(crate) async fn with_replica<T>(
     let keys: Vec<ReplicaKey> = replicas.into_iter().map(|replica| replica.key).collect();
     match meant(&keys, &group, &name).as_slice() {
         [] => Err(err.into()),
-        [only] => Ok(ask(&client, &only.group, &only.generated_name()).await?),
-        several => Err(Error::SeveralReplicas {
-            resource: format!("{}/{group}/{name}", resource.kind),
-            replicas: several.iter().map(ToString::to_string).collect(),
-        }),
+        [only] => Ok(Named::One(ask(&client, &only.group, &only.generated_name()).await?)),
+        several @ [first, ..] => {
+            let replicas: Vec<ReplicaKey> = several.iter().copied().cloned().collect();
+            match replicas.iter().all(|key| key.object() == first.object()) {
+                true => Ok(Named::Object(replicas)),
+                false => Err(ambiguous(settings, resource, &replicas)?),
+            }
+        }
     }
+}
+
+fn ambiguous(
+    settings: &Settings,
+    resource: &ObjectRef,
+    replicas: &[ReplicaKey],
+) -> Result<Error, Error> {
+    let (group, name) = replica_name(settings, resource)?;
+    Ok(Error::SeveralReplicas {
+        resource: format!("{}/{group}/{name}", resource.kind),
+        replicas: replicas.iter().map(ToString::to_string).collect(),
+    })
 }
 
 /// The replicas of the object of that name or with that `NAME-INDEX`; else those with that

@@ -62,7 +62,7 @@ pub enum ClientCommand {
     Restart(RestartArgs),
     /// Change the number of replicas of an object
     Scale(super::ScaleArgs),
-    /// Show the log of a container
+    /// Show the log of a replica, or of all replicas of an object
     Logs(LogsArgs),
     /// Show what the node did about a replica, step by step
     #[command(visible_alias = "debug")]
