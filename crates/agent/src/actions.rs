@@ -7,7 +7,7 @@ use std::{
 
 use smr_control::Control;
 use smr_engine::{Container, ContainerEngine, Ownership, Progress, PullProgress};
-use smr_model::ReplicaKey;
+use smr_model::{EngineSpec, ReplicaKey};
 use smr_reconcile::{Action, ObservedContainer, Outcome, Problem, ProblemKind, Role};
 use tokio::{
     sync::{Semaphore, SemaphorePermit, watch},
@@ -128,6 +128,54 @@ impl Executor {
         removed.map_err(|error| problem(&error))
     }
 
+    /// Creates a container of a replica, with what the node's network adds.
+    pub(crate) async fn create(
+        &self,
+        key: &ReplicaKey,
+        role: smr_engine::Role,
+        mut spec: EngineSpec,
+        hash: String,
+        generation: u64,
+    ) -> Result<ObservedContainer, Problem> {
+        let engine = self.engine.as_ref();
+        let failed = |error| problem(&error);
+        let _turn = turn(&self.work).await?;
+        let owner = engine.owner();
+        let own = Ownership {
+            cluster: owner.cluster.clone(),
+            node: owner.node.clone(),
+            replica: key.clone(),
+            role,
+            spec_hash: hash.clone(),
+            generation,
+        };
+        let mut network = self.network.clone();
+        let known = network.wait_for(|network| network.resolves(&spec));
+        let _ = tokio::time::timeout(RESOLVER_PATIENCE, known).await;
+        network.borrow().configure(key, &mut spec);
+        if spec.image.contains('@')
+            && let Some(name) = local_name(engine, &spec.image).await.map_err(failed)?
+        {
+            spec.image = name;
+        }
+        if role == smr_engine::Role::Main {
+            volumes::mount_declared(engine, &mut spec).await?;
+        }
+        volumes::check_known(engine, key, &spec).await?;
+        self.volume_seeds.sync_before_start(engine, key, &mut spec).await;
+        let id = engine.create(&spec, &own).await.map_err(|it| volumes::missing(key, &spec, it))?;
+        Ok(ObservedContainer {
+            id,
+            state: smr_model::EngineState::Created,
+            exit_code: None,
+            oom_killed: false,
+            started_at: None,
+            finished_at: None,
+            spec_hash: hash,
+            mounts: volumes::with_data(spec.mounts),
+        })
+    }
+
     async fn carry_out(
         &self,
         key: &ReplicaKey,
@@ -151,48 +199,12 @@ impl Executor {
                 self.images.get(&wanted, &now_and_then).await?;
                 Ok(Outcome::Done)
             }
-            Action::Create { role, mut spec, hash, generation } => {
-                let _turn = turn(&self.work).await?;
-                let owner = engine.owner();
-                let own = Ownership {
-                    cluster: owner.cluster.clone(),
-                    node: owner.node.clone(),
-                    replica: key.clone(),
-                    role: match role {
-                        Role::Main => smr_engine::Role::Main,
-                        Role::Init => smr_engine::Role::Init,
-                    },
-                    spec_hash: hash.clone(),
-                    generation,
+            Action::Create { role, spec, hash, generation } => {
+                let role = match role {
+                    Role::Main => smr_engine::Role::Main,
+                    Role::Init => smr_engine::Role::Init,
                 };
-                let mut network = self.network.clone();
-                let known = network.wait_for(|network| network.resolves(&spec));
-                let _ = tokio::time::timeout(RESOLVER_PATIENCE, known).await;
-                network.borrow().configure(key, &mut spec);
-                if spec.image.contains('@')
-                    && let Some(name) = local_name(engine, &spec.image).await.map_err(failed)?
-                {
-                    spec.image = name;
-                }
-                if role == Role::Main {
-                    volumes::mount_declared(engine, &mut spec).await?;
-                }
-                volumes::check_known(engine, key, &spec).await?;
-                self.volume_seeds.sync_before_start(engine, key, &mut spec).await;
-                let id = engine
-                    .create(&spec, &own)
-                    .await
-                    .map_err(|it| volumes::missing(key, &spec, it))?;
-                Ok(Outcome::Created(ObservedContainer {
-                    id,
-                    state: smr_model::EngineState::Created,
-                    exit_code: None,
-                    oom_killed: false,
-                    started_at: None,
-                    finished_at: None,
-                    spec_hash: hash,
-                    mounts: volumes::with_data(spec.mounts),
-                }))
+                self.create(key, role, *spec, hash, generation).await.map(Outcome::Created)
             }
             Action::Start { id, .. } | Action::Revive { id } => {
                 let _turn = turn(&self.work).await?;

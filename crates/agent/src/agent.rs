@@ -25,6 +25,7 @@ use crate::{
     infrastructure::{self, Reconciler},
     monitor,
     network::NodeNetwork,
+    one_offs::OneOffs,
     past_logs::PastLogs,
     records::{Records, read_all},
     reporter::Reporter,
@@ -74,6 +75,7 @@ pub struct Agent {
     tasks: Vec<JoinHandle<()>>,
     reporter: JoinHandle<()>,
     debug: DebugLog,
+    one_offs: OneOffs,
     engine: watch::Receiver<EngineStatus>,
     settled: watch::Receiver<u64>,
     own: watch::Receiver<Arc<LocalEndpoints>>,
@@ -152,6 +154,7 @@ impl Agent {
             volume_seeds,
         };
         let control_loop = ControlLoop::new(controller, parts);
+        let one_offs = OneOffs(messages.clone());
         let tasks = vec![
             tokio::spawn(monitor::run(engine, messages, stop.clone())),
             tokio::spawn(reconciler.run(wanted_infrastructure, stop.clone())),
@@ -163,6 +166,7 @@ impl Agent {
             tasks,
             reporter,
             debug,
+            one_offs,
             engine: engine_status,
             settled,
             own,
@@ -174,6 +178,11 @@ impl Agent {
     /// The reconciler's own log about each replica.
     pub fn debug_log(&self) -> &DebugLog {
         &self.debug
+    }
+
+    /// Starts containers for single commands.
+    pub fn one_offs(&self) -> OneOffs {
+        self.one_offs.clone()
     }
 
     /// Whether the engine answers; changes wake the receiver.

@@ -35,6 +35,7 @@ use crate::{
     images::Images,
     infrastructure::Desired,
     network::NodeNetwork,
+    one_offs,
     past_logs::PastLogs,
     records::{Records, read_all},
     reporter::Item,
@@ -62,6 +63,10 @@ pub(crate) enum Message {
     SeedsSynced { key: ReplicaKey, kept: Option<Vec<String>> },
     /// How far a pull is.
     Pulling { key: ReplicaKey, progress: String },
+    /// A user wants to run a command beside a replica.
+    OneOff(Box<one_offs::Request>),
+    /// The container of such a command has these addresses; `None` when it is gone.
+    OneOffAddresses { key: ReplicaKey, id: String, addresses: Option<BTreeMap<String, String>> },
     /// An action ended.
     Ended { key: ReplicaKey, kind: ActionKind, outcome: Outcome },
 }
@@ -280,6 +285,10 @@ impl ControlLoop {
             }
             Message::SeedsSynced { key, kept } => {
                 self.controller.seeds_synced(Timestamp::now(), &key, kept);
+            }
+            Message::OneOff(request) => self.run_one_off(*request),
+            Message::OneOffAddresses { key, id, addresses } => {
+                self.controller.one_off_addresses(&key, &id, addresses);
             }
             Message::Infrastructure(made) => self.controller.infrastructure_changed(made),
             // What happened before is in the list.

@@ -20,6 +20,7 @@ mod infrastructure;
 mod log_filter;
 mod monitor;
 mod network;
+mod one_offs;
 mod past_logs;
 mod probes;
 mod records;
@@ -40,6 +41,7 @@ pub use image_source::{Holder, OtherNodesImages, image_offers};
 pub use network::{
     CLUSTER, CLUSTER_GROUP, ClusterNetwork, NodeNetwork, Resolver, bridge_address, cluster_network,
 };
+pub use one_offs::OneOffs;
 pub use past_logs::PastLogs;
 pub use replica_streams::LocalReplicas;
 pub use volume_seeds::VolumeSeeds;

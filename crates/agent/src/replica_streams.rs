@@ -14,7 +14,7 @@ use smr_model::{EngineState, ReplicaKey, ReplicaStatus};
 use smr_wire::{ApiError, Code, ExecQuery, LogQuery};
 use tokio::sync::{broadcast, mpsc};
 
-use crate::{DebugLog, PastLogs, log_filter::LogFilter};
+use crate::{DebugLog, OneOffs, PastLogs, log_filter::LogFilter};
 
 /// The replicas of this node.
 pub struct LocalReplicas {
@@ -26,6 +26,8 @@ pub struct LocalReplicas {
     pub debug: DebugLog,
     /// Logs of containers that are gone.
     pub past_logs: PastLogs,
+    /// Starts containers for single commands.
+    pub one_offs: OneOffs,
 }
 
 fn engine_error(error: &smr_engine::Error) -> ApiError {
@@ -172,22 +174,39 @@ impl ReplicaStreams for LocalReplicas {
         query: &ExecQuery,
         _: bool,
     ) -> Result<ExecSession, ApiError> {
-        let command: Vec<String> = serde_json::from_str(&query.command).map_err(|_| {
-            ApiError::new(Code::BadRequest, "`command` is not a JSON array of texts")
-        })?;
+        let request = exec_request(query)?;
         let id = self.container(&replica.generated_name()).await?;
-        let size = query.width.zip(query.height);
-        let request = ExecRequest {
-            command,
-            tty: query.tty,
-            stdin: query.stdin,
-            user: (!query.user.is_empty()).then(|| query.user.clone()),
-            size: size.map(|(columns, rows)| TerminalSize { columns, rows }),
-            ..ExecRequest::default()
-        };
         let session = self.engine.exec(&id, request).await.map_err(|e| engine_error(&e))?;
         Ok(bridge(session))
     }
+
+    async fn run(
+        &self,
+        replica: &ReplicaKey,
+        query: &ExecQuery,
+        _: bool,
+    ) -> Result<ExecSession, ApiError> {
+        let started = self.one_offs.start(replica, exec_request(query)?, query.entrypoint.clone());
+        started.await.map(bridge).map_err(|problem| {
+            let message =
+                format!("no container can be started beside `{replica}`: {}", problem.message);
+            ApiError::new(Code::Conflict, message)
+        })
+    }
+}
+
+fn exec_request(query: &ExecQuery) -> Result<ExecRequest, ApiError> {
+    let command = serde_json::from_str(&query.command)
+        .map_err(|_| ApiError::new(Code::BadRequest, "`command` is not a JSON array of texts"))?;
+    let size = query.width.zip(query.height);
+    Ok(ExecRequest {
+        command,
+        tty: query.tty,
+        stdin: query.stdin,
+        user: (!query.user.is_empty()).then(|| query.user.clone()),
+        size: size.map(|(columns, rows)| TerminalSize { columns, rows }),
+        ..ExecRequest::default()
+    })
 }
 
 /// Joins the engine's session to the channels the API works with.

@@ -59,21 +59,37 @@ impl Client {
     /// # Errors
     /// [`Error::Api`] when the cluster refuses; the rest when it cannot be reached.
     pub async fn exec(&self, group: &str, replica: &str, query: &ExecQuery) -> Result<Exec, Error> {
-        let options = self.options();
-        tokio::time::timeout(options.answer, self.start_exec(group, replica, query))
-            .await
-            .map_err(|_| Error::Timeout { url: self.url().to_owned(), after: options.answer })?
+        self.open_session(routes::EXEC, &replica_path(routes::EXEC, group, replica), query).await
     }
 
-    async fn start_exec(
+    /// Runs a command in a new container beside a replica.
+    ///
+    /// # Errors
+    /// As for [`exec`](Self::exec).
+    pub async fn run(&self, group: &str, replica: &str, query: &ExecQuery) -> Result<Exec, Error> {
+        self.open_session(routes::RUN, &replica_path(routes::RUN, group, replica), query).await
+    }
+
+    async fn open_session(
         &self,
-        group: &str,
-        replica: &str,
+        route: &str,
+        path: &str,
         query: &ExecQuery,
     ) -> Result<Exec, Error> {
-        let path = replica_path(routes::EXEC, group, replica);
+        let after = self.options().answer;
+        tokio::time::timeout(after, self.connect_session(route, path, query))
+            .await
+            .map_err(|_| Error::Timeout { url: self.url().to_owned(), after })?
+    }
+
+    async fn connect_session(
+        &self,
+        route: &str,
+        path: &str,
+        query: &ExecQuery,
+    ) -> Result<Exec, Error> {
         // Only to have the query encoded by the same code as all others.
-        let url = self.request(http::Method::GET, &path).query(query).build();
+        let url = self.request(http::Method::GET, path).query(query).build();
         let url = url.map_err(|err| self.failure(err))?.url().clone();
         let unreachable = |err: Cause| transport(self.url(), err, true);
         let stream: Box<dyn Io> = match self.way() {
@@ -89,7 +105,11 @@ impl Client {
                 let _ = tcp.set_nodelay(true);
                 let name = ServerName::try_from(host).map_err(|err| unreachable(err.into()))?;
                 let connector = TlsConnector::from(Arc::clone(tls));
-                let tls = connector.connect(name, tcp).await;
+                // The kernel of a frozen node still accepts connections.
+                let tls =
+                    tokio::time::timeout(self.options().connect, connector.connect(name, tcp))
+                        .await
+                        .map_err(|err| unreachable(err.into()))?;
                 Box::new(tls.map_err(|err| unreachable(err.into()))?)
             }
         };
@@ -103,7 +123,7 @@ impl Client {
             }
             Err(tungstenite::Error::Http(response)) => {
                 let body = response.body().as_deref().unwrap_or_default();
-                Err(refusal(routes::EXEC, response.status().as_u16(), body))
+                Err(refusal(route, response.status().as_u16(), body))
             }
             Err(err) => Err(transport(self.url(), Box::new(err), false)),
         }

@@ -92,6 +92,15 @@ pub trait ReplicaStreams: Send + Sync {
         query: &ExecQuery,
         handed_on: bool,
     ) -> Result<ExecSession, ApiError>;
+
+    /// Runs a command in a new container beside a replica, which is removed when the session is dropped. Otherwise as
+    /// [`exec`](Self::exec).
+    async fn run(
+        &self,
+        replica: &ReplicaKey,
+        query: &ExecQuery,
+        handed_on: bool,
+    ) -> Result<ExecSession, ApiError>;
 }
 
 /// The network between containers, as this node has it.

@@ -1,37 +1,75 @@
-//! `exec`: a command in a container.
+//! `exec` and `run`: a command in the container of a replica, or in a new one beside it.
 
 use std::io::{self, IsTerminal as _};
 
 use bytes::Bytes;
 use futures_util::StreamExt as _;
-use smr_cli_runtime::{args::ExecArgs, error::Error, settings::Settings};
-use smr_client::{ExecInput, ExecOutput, LogSource};
-use smr_wire::ExecQuery;
+use smr_cli_runtime::{
+    args::{ExecArgs, RunArgs},
+    error::Error,
+    settings::Settings,
+};
+use smr_client::{Client, Exec, ExecInput, ExecOutput, LogSource};
+use smr_wire::{ExecQuery, ReplicaQuery};
 use tokio::{
     io::AsyncReadExt as _,
     signal::unix::{SignalKind, signal},
 };
 
-use super::{Outcome, replica::with_replica};
+use super::{
+    Outcome,
+    replica::{Named, with_replica, with_replicas},
+};
 
-/// Runs a command; its exit code becomes ours.
-pub(crate) async fn run(settings: &Settings, args: ExecArgs) -> Outcome {
-    let command = words(&args)?;
-    let Streams { input: with_input, tty } =
-        streams(&args, io::stdin().is_terminal(), io::stdout().is_terminal())?;
-    let size = tty.then(crossterm::terminal::size).and_then(Result::ok);
-    let query = ExecQuery {
-        command: serde_json::to_string(&command).expect("texts are JSON"),
-        tty,
-        stdin: with_input,
-        user: args.user,
-        width: size.map(|(width, _)| width),
-        height: size.map(|(_, height)| height),
-    };
+/// Runs a command in the container of a replica; its exit code becomes ours.
+pub(crate) async fn exec(settings: &Settings, args: &ExecArgs) -> Outcome {
+    let query = query(args)?;
     let exec = with_replica(settings, &args.replica.replica, async |client, group, replica| {
         client.exec(group, replica, &query).await
+    });
+    converse(settings, exec.await?, &query).await
+}
+
+/// Runs a command in a new container beside a replica; of an object, beside the first one whose node is up.
+pub(crate) async fn run(settings: &Settings, args: RunArgs) -> Outcome {
+    let query = ExecQuery { entrypoint: args.entrypoint, ..query(&args.exec)? };
+    let start = async |client: &Client, group: &str, replica: &str| {
+        client.run(group, replica, &query).await
+    };
+    let exec = match with_replicas(settings, &args.exec.replica.replica, &start).await? {
+        Named::One(exec) => exec,
+        Named::Object(replicas) => {
+            let (client, first) = (settings.client()?, &replicas[0]);
+            let of_object =
+                ReplicaQuery { group: Some(first.group.clone()), name: Some(first.name.clone()) };
+            let statuses = client.replicas(&of_object).await?.items;
+            let reachable = statuses.iter().find(|it| it.node_id != 0 && !it.node_down);
+            let key = reachable.map_or(first, |it| &it.key);
+            start(&client, &key.group, &key.generated_name()).await?
+        }
+    };
+    converse(settings, exec, &query).await
+}
+
+fn query(args: &ExecArgs) -> Result<ExecQuery, Error> {
+    let command = words(args)?;
+    let Streams { input, tty } =
+        streams(args, io::stdin().is_terminal(), io::stdout().is_terminal())?;
+    let size = tty.then(crossterm::terminal::size).and_then(Result::ok);
+    Ok(ExecQuery {
+        command: serde_json::to_string(&command).expect("texts are JSON"),
+        tty,
+        stdin: input,
+        user: args.user.clone(),
+        entrypoint: None,
+        width: size.map(|(width, _)| width),
+        height: size.map(|(_, height)| height),
     })
-    .await?;
+}
+
+/// Passes input and output until the command exits.
+async fn converse(settings: &Settings, exec: Exec, query: &ExecQuery) -> Outcome {
+    let ExecQuery { tty, stdin: with_input, .. } = *query;
     // Without input, keys are for us: an interrupt ends us.
     let raw = if tty && with_input { Some(RawMode::enter()?) } else { None };
     let (input, mut output) = exec.split();

@@ -3,6 +3,7 @@
 //! One file per duty; here are only the state they share and the trait. Nothing is assumed about
 //! the engine between two calls: it may have been restarted, upgraded or replaced.
 
+mod attach;
 mod client;
 mod compose;
 mod containers;
@@ -247,6 +248,10 @@ impl ContainerEngine for DockerEngine {
 
     async fn exec(&self, id: &str, request: ExecRequest) -> Result<ExecSession, Error> {
         self.run_interactively(id, request).await
+    }
+
+    async fn attach(&self, id: &str, stdin: bool) -> Result<ExecSession, Error> {
+        self.attach_container(id, stdin).await
     }
 
     async fn logs(

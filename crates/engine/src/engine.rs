@@ -118,6 +118,11 @@ pub trait ContainerEngine: ImageStore {
     /// Runs a command in a container interactively.
     async fn exec(&self, id: &str, request: ExecRequest) -> Result<ExecSession, Error>;
 
+    /// Connects to the main process of a container. Call it before the start, so that no output is missed.
+    async fn attach(&self, id: &str, _stdin: bool) -> Result<ExecSession, Error> {
+        Err(Error::NotFound { what: format!("streams of container `{id}`"), source: None })
+    }
+
     /// What a container wrote.
     async fn logs(
         &self,

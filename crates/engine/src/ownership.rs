@@ -30,6 +30,8 @@ pub enum Role {
     Main,
     /// Runs once before it.
     Init,
+    /// Runs one command of a user beside it.
+    OneOff,
 }
 
 impl Role {
@@ -38,6 +40,7 @@ impl Role {
         match self {
             Self::Main => "main",
             Self::Init => "init",
+            Self::OneOff => "one-off",
         }
     }
 }
@@ -75,7 +78,7 @@ pub struct Ownership {
     pub node: String,
     /// The replica.
     pub replica: ReplicaKey,
-    /// Main or init container.
+    /// What the container is for.
     pub role: Role,
     /// Keyed digest of the rendered specification.
     pub spec_hash: String,
@@ -120,6 +123,7 @@ impl Ownership {
             role: match text(ROLE)?.as_str() {
                 "main" => Role::Main,
                 "init" => Role::Init,
+                "one-off" => Role::OneOff,
                 _ => return None,
             },
             spec_hash: text(SPEC)?,

@@ -288,6 +288,7 @@ async fn serve(
                 control: control.clone(),
                 engine: Arc::clone(&engine),
                 debug: agent.debug_log().clone(),
+                one_offs: agent.one_offs(),
                 past_logs,
             },
         }),

@@ -23,6 +23,7 @@ mod backoff;
 mod dependencies;
 mod desired;
 mod handover;
+mod one_off;
 mod plan;
 mod render;
 mod rollout;
@@ -38,6 +39,7 @@ pub use desired::{Desired, ReplicaView};
 pub use handover::{
     OtherNode, RemoteStatus, ReplicaRole, handover, handover_order, has_container, replacement_mode,
 };
+pub use one_off::OneOff;
 pub use plan::{
     Action, ActionKind, DATA_ELSEWHERE, HOST_PORT_TAKEN, Memory, NOT_CLAIMED, Outcome, PREVIOUS,
     Part, Plan, Problem, ProblemKind, Replica, Role, Target, Wanted, is_doubtful, is_previous,

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use jiff::Timestamp;
 use smr_model::{EngineState, Reason, ReplicaKey};
-use smr_reconcile::{ActionKind, ObservedContainer, Part};
+use smr_reconcile::{ActionKind, ObservedContainer, OneOff, Part};
 
 use crate::{
     Command, Controller, Records,
@@ -240,6 +240,31 @@ impl<R: Records> Controller<R> {
         let events = warnings.iter().map(|text| event(key, now, "warning", text)).collect();
         slot.replica.status.warnings = warnings;
         self.report(key, events);
+    }
+
+    /// What a container for one command beside a replica is created from.
+    ///
+    /// # Errors
+    ///
+    /// Why there can be none now.
+    pub fn one_off(&self, key: &ReplicaKey) -> Result<OneOff, Reason> {
+        let slot = self.world.slots.get(key);
+        OneOff::new(&slot.ok_or_else(|| Reason::new("NotHere", "no node runs it"))?.replica)
+    }
+
+    /// Sets the addresses of such a container, or forgets them: names are resolved for it as for the replica.
+    pub fn one_off_addresses(
+        &mut self,
+        key: &ReplicaKey,
+        id: &str,
+        addresses: Option<BTreeMap<String, String>>,
+    ) {
+        let Some(slot) = self.world.slots.get_mut(key) else { return };
+        match addresses {
+            Some(addresses) => drop(slot.set_addresses(id, addresses)),
+            None => drop(slot.addresses.remove(id)),
+        }
+        self.dirty.insert(key.clone());
     }
 
     /// The replicas that have a volume of this name on this node.

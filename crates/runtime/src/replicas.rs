@@ -69,8 +69,20 @@ impl ReplicaStreams for AllReplicas {
         handed_on: bool,
     ) -> Result<ExecSession, ApiError> {
         match self.node_of(replica, Need::Container, handed_on)? {
-            Some(node) => exec(&node, replica, query).await,
+            Some(node) => relay(node.exec(&replica.group, &replica.generated_name(), query).await),
             None => self.local.exec(replica, query, true).await,
+        }
+    }
+
+    async fn run(
+        &self,
+        replica: &ReplicaKey,
+        query: &ExecQuery,
+        handed_on: bool,
+    ) -> Result<ExecSession, ApiError> {
+        match self.node_of(replica, Need::Nothing, handed_on)? {
+            Some(node) => relay(node.run(&replica.group, &replica.generated_name(), query).await),
+            None => self.local.run(replica, query, true).await,
         }
     }
 }
@@ -135,12 +147,8 @@ async fn debug_log(
     Ok(text.map_err(passed_on)?.filter_map(|part| std::future::ready(part.ok())).boxed())
 }
 
-async fn exec(
-    client: &Client,
-    replica: &ReplicaKey,
-    query: &ExecQuery,
-) -> Result<ExecSession, ApiError> {
-    let exec = client.exec(&replica.group, &replica.generated_name(), query).await;
+/// A session with another node, as one of this node.
+fn relay(exec: Result<smr_client::Exec, ClientError>) -> Result<ExecSession, ApiError> {
     let (mut remote, output) = exec.map_err(passed_on)?.split();
     let (input, mut inbox) = mpsc::channel(16);
     tokio::spawn(async move {

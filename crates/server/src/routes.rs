@@ -137,6 +137,10 @@ fn replicas() -> Vec<Route> {
             .summary("Run a command in a container, over a websocket (HTTP/1.1)")
             .query::<ExecQuery>()
             .media("application/octet-stream"),
+        Route::new(Run, M::GET, routes::RUN, "run", || get(exec::one_off))
+            .summary("Run a command in a new container beside a replica, over a websocket (HTTP/1.1)")
+            .query::<ExecQuery>()
+            .media("application/octet-stream"),
         Route::new(Read, M::GET, routes::USAGE, "get_usage", || get(replicas::usage))
             .summary("Tell the processors and the memory that nodes and replicas use")
             .query::<UsageQuery>()

@@ -17,7 +17,7 @@ const READ: &str = "viewer operator admin node";
 const CHANGE: &str = "operator admin";
 
 /// Method, path and the roles that may; a row per route of the API.
-const ROUTES: [(&str, &str, &str); 66] = [
+const ROUTES: [(&str, &str, &str); 69] = [
     ("POST", routes::APPLY, CHANGE),
     ("POST", routes::APPLY_PACKS, CHANGE),
     ("POST", routes::REMOVE, CHANGE),
@@ -33,6 +33,7 @@ const ROUTES: [(&str, &str, &str); 66] = [
     ("GET", "/api/v1/replicas/g/g-web-1/logs", READ),
     ("GET", "/api/v1/replicas/g/g-web-1/debug", READ),
     ("GET", "/api/v1/replicas/g/g-web-1/exec", "operator admin node"),
+    ("GET", "/api/v1/replicas/g/g-web-1/run", "operator admin node"),
     ("GET", routes::EVENTS, READ),
     ("GET", routes::WATCH, READ),
     ("GET", routes::CLUSTER, READ),

@@ -20,6 +20,9 @@ pub struct ExecQuery {
     /// User unless empty.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub user: String,
+    /// Only for `run`: replaces the entry point, which gets the command as its arguments; empty for none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub entrypoint: Option<String>,
     /// Columns of the terminal.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub width: Option<u16>,

@@ -32,6 +32,8 @@ pub const LOGS_HEEDED: &str = "smr-log-parameters";
 pub const DEBUG: &str = "/api/v1/replicas/{group}/{replica}/debug";
 /// `GET`, websocket: run a command ([`crate::ExecQuery`]).
 pub const EXEC: &str = "/api/v1/replicas/{group}/{replica}/exec";
+/// `GET`, websocket: run a command in a new container beside a replica ([`crate::ExecQuery`]).
+pub const RUN: &str = "/api/v1/replicas/{group}/{replica}/run";
 /// `GET`: events; newline-delimited JSON when `follow=true` ([`crate::EventQuery`]).
 pub const EVENTS: &str = "/api/v1/events";
 /// `GET`: changes of objects, replica statuses, nodes and rollouts, newline-delimited JSON

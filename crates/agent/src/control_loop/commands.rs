@@ -5,13 +5,13 @@ use std::{panic::AssertUnwindSafe, sync::Arc};
 use futures_util::FutureExt as _;
 use jiff::Timestamp;
 use smr_engine::PullProgress;
-use smr_model::{EngineSpec, ReplicaKey};
+use smr_model::{EngineSpec, Reason, ReplicaKey};
 use smr_reconcile::{Action, Outcome, Problem, ProblemKind};
 use smr_replicas::Command;
 use tokio_util::sync::CancellationToken;
 
 use super::{ControlLoop, Message};
-use crate::{infrastructure::Desired, reporter::Item, seen::chain};
+use crate::{infrastructure::Desired, one_offs, reporter::Item, seen::chain};
 
 impl ControlLoop {
     pub(super) fn carry_out(&mut self, command: Command) {
@@ -125,6 +125,24 @@ impl ControlLoop {
             }
             let _ = messages.send(Message::Ended { key, kind, outcome });
         });
+    }
+
+    /// Runs a command in a container of its own beside a replica, in the background.
+    pub(super) fn run_one_off(&self, request: one_offs::Request) {
+        match self.controller.one_off(&request.key) {
+            Ok(one_off) => {
+                let runner = one_offs::Runner {
+                    executor: Arc::clone(&self.executor),
+                    engine: Arc::clone(&self.parts.engine),
+                    routes: Arc::clone(&self.parts.routes),
+                    messages: self.parts.messages.clone(),
+                };
+                tokio::spawn(runner.run(one_off, request));
+            }
+            Err(Reason { code, message }) => {
+                request.refuse(Problem { kind: ProblemKind::Refused, code, message });
+            }
+        }
     }
 
     /// Brings files in the volumes of a replica up to date, in the background.

@@ -11,6 +11,7 @@ use tokio::time::Instant;
 use super::{ControlLoop, Message, RETRY};
 use crate::{
     agent::EngineStatus,
+    one_offs,
     seen::{chain, seen},
 };
 
@@ -68,6 +69,7 @@ impl ControlLoop {
             containers.iter().filter_map(|it| self.listed_container(it)).collect();
         if self.controller.listed(Timestamp::now(), touched, &ours) {
             tracing::info!(containers = containers.len(), "the container engine answers");
+            one_offs::remove_leftovers(&self.parts.engine, &containers);
             self.parts.status.send_replace(EngineStatus::Ready);
             self.parts.desired.send_modify(|desired| {
                 desired.engine_up = true;
@@ -86,6 +88,7 @@ impl ControlLoop {
         let role = match own.role {
             Role::Main => smr_reconcile::Role::Main,
             Role::Init => smr_reconcile::Role::Init,
+            Role::OneOff => return None,
         };
         let addresses = container.addresses.iter();
         Some(ListedContainer {

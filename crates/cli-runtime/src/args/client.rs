@@ -69,6 +69,12 @@ pub enum ClientCommand {
     Trace(TraceArgs),
     /// Run a command in a container
     Exec(ExecArgs),
+    /// Run one command in a new container beside an object, with its variables, volumes and networks
+    #[command(after_help = "\
+Examples:
+  smrctl run shop/app -- ./manage.py migrate
+  smrctl run -i shop/db -- psql -h db < dump.sql")]
+    Run(RunArgs),
     /// Follow events, or wait for one
     Events(EventsArgs),
     /// Show and manage contexts: clusters and credentials
@@ -442,6 +448,16 @@ pub struct ExecArgs {
     /// Command and arguments; `/bin/sh` when not given (on a terminal as with `-it`)
     #[arg(trailing_var_arg = true, value_name = "COMMAND")]
     pub words: Vec<String>,
+}
+
+/// Arguments of `run`.
+#[derive(Debug, Args)]
+pub struct RunArgs {
+    /// Program that gets the command as its arguments, instead of the entry point; `""` for none
+    #[arg(long, value_name = "PROGRAM")]
+    pub entrypoint: Option<String>,
+    #[command(flatten)]
+    pub exec: ExecArgs,
 }
 
 /// Arguments of `events`.

@@ -13,7 +13,7 @@ use smr_model::{EngineSpec, EngineState, HealthCommand, NetworkAttachment};
 
 use super::{client::ApiVersion, mounts, process::process};
 use crate::{
-    ownership::Ownership,
+    ownership::{Ownership, Role},
     types::{Container, Health},
 };
 
@@ -87,6 +87,7 @@ pub(super) fn create_body(
     mode: Option<String>,
     endpoints: HashMap<String, EndpointSettings>,
 ) -> ContainerCreateBody {
+    let is_one_off = Ownership::from_labels(&labels).is_some_and(|own| own.role == Role::OneOff);
     let mut all_labels: HashMap<String, String> = spec.labels.clone().into_iter().collect();
     all_labels.extend(labels);
     let exposed: Vec<String> =
@@ -105,6 +106,8 @@ pub(super) fn create_body(
         domainname: text(&options.domainname),
         tty: options.tty.then_some(true),
         open_stdin: options.stdin_open.then_some(true),
+        // The end of the user's input is the end of the command's.
+        stdin_once: (is_one_off && options.stdin_open).then_some(true),
         image: Some(spec.image.clone()),
         env: list(&spec.env),
         entrypoint,

@@ -162,7 +162,7 @@ impl DockerEngine {
 }
 
 /// Writes what arrives to the command until there is no more, then closes its input.
-async fn feed(
+pub(super) async fn feed(
     mut receiver: mpsc::Receiver<bytes::Bytes>,
     mut input: std::pin::Pin<Box<dyn tokio::io::AsyncWrite + Send>>,
 ) {

@@ -40,6 +40,33 @@ pub(super) async fn exec(
     Query(query): Query<ExecQuery>,
     request: Request,
 ) -> Result<Response, Failure> {
+    open(api, caller, &path, &query, request, Container::Running).await
+}
+
+pub(super) async fn one_off(
+    State(api): State<Api>,
+    caller: Caller,
+    Path(path): Path<ReplicaPath>,
+    Query(query): Query<ExecQuery>,
+    request: Request,
+) -> Result<Response, Failure> {
+    open(api, caller, &path, &query, request, Container::New).await
+}
+
+/// Where a command runs.
+enum Container {
+    Running,
+    New,
+}
+
+async fn open(
+    api: Api,
+    caller: Caller,
+    path: &ReplicaPath,
+    query: &ExecQuery,
+    request: Request,
+    container: Container,
+) -> Result<Response, Failure> {
     let command: Result<Vec<String>, _> = serde_json::from_str(&query.command);
     if !command.is_ok_and(|command| !command.is_empty()) {
         let message = "parameter `command` is not a JSON array of at least one text";
@@ -52,7 +79,11 @@ pub(super) async fn exec(
             let message = format!("not a websocket request: {}", refused.body_text());
             Failure::new(Code::BadRequest, message).hint("connect with a websocket over HTTP/1.1")
         })?;
-    let session = api.runtime.replicas.exec(&replica, &query, caller.role().is_node()).await?;
+    let (replicas, handed_on) = (&api.runtime.replicas, caller.role().is_node());
+    let session = match container {
+        Container::Running => replicas.exec(&replica, query, handed_on).await?,
+        Container::New => replicas.run(&replica, query, handed_on).await?,
+    };
     let end = api.end(caller);
     let upgrade = upgrade.max_message_size(MAX_MESSAGE).max_frame_size(MAX_MESSAGE);
     Ok(upgrade.on_upgrade(move |socket| run(socket, session, end)))

@@ -236,6 +236,15 @@ impl ReplicaStreams for Pretend {
         Ok(stream::iter([Bytes::from_static(b"started\n")]).boxed())
     }
 
+    async fn run(
+        &self,
+        key: &ReplicaKey,
+        query: &ExecQuery,
+        _: bool,
+    ) -> Result<ExecSession, ApiError> {
+        self.exec(key, query, false).await
+    }
+
     /// Says back what it is told, upper case, until the end of the input; then exits with 3.
     async fn exec(&self, _: &ReplicaKey, _: &ExecQuery, _: bool) -> Result<ExecSession, ApiError> {
         let (input, received) = mpsc::channel(8);

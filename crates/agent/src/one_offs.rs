@@ -1,0 +1,224 @@
+//! Containers for one command beside a replica (`smrctl run`).
+//!
+//! Such a container lives as long as the session of its user. The planner does not know it: it has a role of its own in its
+//! labels, and those that an earlier process of the node has left are removed.
+
+use std::{
+    sync::{
+        Arc, LazyLock,
+        atomic::{AtomicU64, Ordering},
+    },
+    time::Duration,
+};
+
+use futures_util::future::BoxFuture;
+use jiff::Timestamp;
+use smr_engine::{
+    Container, ContainerEngine, ExecControl, ExecRequest, ExecSession, Role, TerminalSize,
+};
+use smr_model::{ReplicaKey, spec::PullPolicy};
+use smr_reconcile::{Action, ObservedContainer, OneOff, Outcome, Problem, ProblemKind};
+use tokio::sync::{mpsc, oneshot};
+use tokio_util::sync::{CancellationToken, DropGuard};
+
+use crate::{
+    actions::Executor,
+    container_routes::ContainerRoutes,
+    control_loop::Message,
+    seen::{chain, problem},
+};
+
+/// Tells the containers of this process from those of an earlier one. It stands in the label of the digest.
+static PROCESS: LazyLock<String> =
+    LazyLock::new(|| format!("{:x}", Timestamp::now().as_millisecond()));
+static COUNT: AtomicU64 = AtomicU64::new(1);
+
+/// Grace time of a container that an earlier process has left.
+const LEFTOVER_STOP: Duration = Duration::from_secs(10);
+
+/// A command that a user wants to run beside a replica.
+pub(crate) struct Request {
+    pub(crate) key: ReplicaKey,
+    command: ExecRequest,
+    entrypoint: Option<String>,
+    reply: oneshot::Sender<Result<ExecSession, Problem>>,
+}
+
+impl Request {
+    pub(crate) fn refuse(self, problem: Problem) {
+        let _ = self.reply.send(Err(problem));
+    }
+}
+
+/// Starts one-off containers on this node.
+#[derive(Clone)]
+pub struct OneOffs(pub(crate) mpsc::UnboundedSender<Message>);
+
+impl OneOffs {
+    /// Starts a container. It is stopped and removed when the session's control is dropped.
+    pub(crate) async fn start(
+        &self,
+        key: &ReplicaKey,
+        command: ExecRequest,
+        entrypoint: Option<String>,
+    ) -> Result<ExecSession, Problem> {
+        let (reply, answer) = oneshot::channel();
+        let request = Request { key: key.clone(), command, entrypoint, reply };
+        let _ = self.0.send(Message::OneOff(Box::new(request)));
+        answer.await.unwrap_or_else(|_| Err(cancelled()))
+    }
+}
+
+/// Takes one container from its creation to its removal.
+pub(crate) struct Runner {
+    pub(crate) executor: Arc<Executor>,
+    pub(crate) engine: Arc<dyn ContainerEngine>,
+    pub(crate) routes: Arc<ContainerRoutes>,
+    pub(crate) messages: mpsc::UnboundedSender<Message>,
+}
+
+impl Runner {
+    pub(crate) async fn run(self, one_off: OneOff, request: Request) {
+        let container = match self.create(&one_off, &request).await {
+            Ok(container) => container,
+            Err(problem) => return request.refuse(problem),
+        };
+        let ended = CancellationToken::new();
+        let guard = ended.clone().drop_guard();
+        let session = self.start(&one_off, &request, &container).await.map(|session| {
+            let control = Box::new(Guarded { control: session.control, _guard: guard });
+            ExecSession { control, ..session }
+        });
+        drop(request.reply.send(session));
+        ended.cancelled().await;
+        let id = container.id;
+        remove(self.engine.as_ref(), &id, one_off.target.rendered.stop_timeout).await;
+        let _ =
+            self.messages.send(Message::OneOffAddresses { key: request.key, id, addresses: None });
+    }
+
+    async fn create(
+        &self,
+        one_off: &OneOff,
+        request: &Request,
+    ) -> Result<ObservedContainer, Problem> {
+        let Request { key, command, entrypoint, .. } = request;
+        let mut spec = one_off.spec.clone();
+        spec.name =
+            format!("{}.run-{}-{}", spec.name, *PROCESS, COUNT.fetch_add(1, Ordering::Relaxed));
+        spec.command.clone_from(&command.command);
+        if let Some(entrypoint) = entrypoint {
+            spec.entrypoint = vec![entrypoint.clone()];
+        }
+        if let Some(user) = &command.user {
+            spec.user.clone_from(user);
+        }
+        (spec.options.tty, spec.options.stdin_open) = (command.tty, command.stdin);
+        let create = || {
+            self.executor.create(
+                key,
+                Role::OneOff,
+                spec.clone(),
+                PROCESS.clone(),
+                one_off.generation,
+            )
+        };
+        match create().await {
+            Err(problem) if problem.kind == ProblemKind::ImageMissing => {
+                let rendered = &one_off.target.rendered;
+                let pull = Action::Pull {
+                    role: smr_reconcile::Role::Main,
+                    image: spec.image.clone(),
+                    auth: rendered.auth.clone(),
+                    from_registry: rendered.pull != PullPolicy::Never,
+                };
+                self.act(key, pull).await?;
+                create().await
+            }
+            created => created,
+        }
+    }
+
+    async fn start(
+        &self,
+        one_off: &OneOff,
+        request: &Request,
+        container: &ObservedContainer,
+    ) -> Result<ExecSession, Problem> {
+        let (key, id) = (&request.key, &container.id);
+        let claims = one_off.claims(Timestamp::now(), container);
+        if !claims.is_empty() {
+            self.act(key, Action::Claim { claims }).await?;
+        }
+        let session =
+            self.engine.attach(id, request.command.stdin).await.map_err(|it| problem(&it))?;
+        // A user who has given up during a long pull believes that the command did not run.
+        if request.reply.is_closed() {
+            return Err(cancelled());
+        }
+        self.engine.start(id).await.map_err(|it| problem(&it))?;
+        if let Some(started) = self.executor.inspect(id).await {
+            let addresses =
+                started.addresses.iter().map(|(network, ip)| (network.clone(), ip.to_string()));
+            let (key, id, addresses) = (key.clone(), id.clone(), Some(addresses.collect()));
+            let _ = self.messages.send(Message::OneOffAddresses { key, id, addresses });
+            self.routes.started(&started).await;
+        }
+        if let Some(size) = request.command.size.filter(|_| request.command.tty) {
+            // The command may have exited already.
+            let _ = session.control.resize(size).await;
+        }
+        Ok(session)
+    }
+
+    async fn act(&self, key: &ReplicaKey, action: Action) -> Result<(), Problem> {
+        match self.executor.run(key, action, &|_| {}).await {
+            Outcome::Failed(problem) => Err(problem),
+            _ => Ok(()),
+        }
+    }
+}
+
+/// Removes one-off containers of earlier processes, in the background: their users are gone.
+pub(crate) fn remove_leftovers(engine: &Arc<dyn ContainerEngine>, containers: &[Container]) {
+    let is_left = |it: &&Container| {
+        it.ownership
+            .as_ref()
+            .is_some_and(|own| own.role == Role::OneOff && own.spec_hash != *PROCESS)
+    };
+    for container in containers.iter().filter(is_left) {
+        let (engine, id) = (Arc::clone(engine), container.id.clone());
+        tokio::spawn(async move { remove(engine.as_ref(), &id, LEFTOVER_STOP).await });
+    }
+}
+
+async fn remove(engine: &dyn ContainerEngine, id: &str, timeout: Duration) {
+    let removed = async {
+        engine.stop(id, None, timeout).await?;
+        engine.remove_with_volumes(id).await
+    };
+    if let Err(error) = removed.await {
+        tracing::warn!(container = id, error = %chain(&error), "a one-off container is left until the next start");
+    }
+}
+
+fn cancelled() -> Problem {
+    let (code, message) = ("Cancelled".to_owned(), "the node is being stopped".to_owned());
+    Problem { kind: ProblemKind::Cancelled, code, message }
+}
+
+/// The control of a session, whose drop ends the container.
+struct Guarded {
+    control: Box<dyn ExecControl>,
+    _guard: DropGuard,
+}
+
+impl ExecControl for Guarded {
+    fn resize(&self, size: TerminalSize) -> BoxFuture<'_, Result<(), smr_engine::Error>> {
+        self.control.resize(size)
+    }
+
+    fn exit_code(&self) -> BoxFuture<'_, Result<i64, smr_engine::Error>> {
+        self.control.exit_code()
+    }
+}

@@ -1,0 +1,94 @@
+//! Input and output of the main process of a container.
+
+use std::{sync::Arc, time::Duration};
+
+use bollard::{
+    errors::Error as ApiError,
+    query_parameters::{AttachContainerOptionsBuilder, ResizeContainerTTYOptionsBuilder},
+};
+use futures_util::{FutureExt, StreamExt, future::BoxFuture};
+use tokio::sync::mpsc;
+
+use super::{
+    DockerEngine,
+    client::{Api, Endpoint},
+    exec::{chunk, feed},
+    failure::{Task, classify},
+};
+use crate::{
+    engine::{ExecControl, ExecSession},
+    error::Error,
+    reference::is_name,
+    types::TerminalSize,
+};
+
+impl DockerEngine {
+    pub(super) async fn attach_container(
+        &self,
+        id: &str,
+        stdin: bool,
+    ) -> Result<ExecSession, Error> {
+        let task = Task::container("attach to", id);
+        if !is_name(id) {
+            return Err(task.refused("not a container name"));
+        }
+        let (api, limit) = (self.connection.api().await?, self.connection.limits.read);
+        let options = AttachContainerOptionsBuilder::new().stream(true).stdout(true).stderr(true);
+        let attach = api.docker.attach_container(id, Some(options.stdin(stdin).build()));
+        let attached =
+            tokio::time::timeout(limit, attach).await.map_err(|_| task.timeout(limit))?;
+        let attached = attached.map_err(|error| self.classify(&task, error))?;
+        let (input, receiver) = mpsc::channel(16);
+        if stdin {
+            tokio::spawn(feed(receiver, attached.input));
+        }
+        let endpoint = self.connection.endpoint.clone();
+        let control = Control {
+            api,
+            id: id.to_owned(),
+            task: task.clone(),
+            endpoint: endpoint.clone(),
+            limit,
+        };
+        let output = attached
+            .output
+            .map(move |item| item.map(chunk).map_err(|e| classify(&endpoint, &task, e)));
+        Ok(ExecSession { input, output: output.boxed(), control: Box::new(control) })
+    }
+}
+
+struct Control {
+    api: Arc<Api>,
+    id: String,
+    task: Task,
+    endpoint: Endpoint,
+    limit: Duration,
+}
+
+impl ExecControl for Control {
+    fn resize(&self, size: TerminalSize) -> BoxFuture<'_, Result<(), Error>> {
+        async move {
+            let options = ResizeContainerTTYOptionsBuilder::new();
+            let options = options.w(size.columns.into()).h(size.rows.into()).build();
+            let resize = self.api.docker.resize_container_tty(&self.id, options);
+            let resized = tokio::time::timeout(self.limit, resize).await;
+            let resized = resized.map_err(|_| self.task.timeout(self.limit))?;
+            resized.map_err(|error| classify(&self.endpoint, &self.task, error))
+        }
+        .boxed()
+    }
+
+    /// Without a limit: a process may close its output long before it exits.
+    fn exit_code(&self) -> BoxFuture<'_, Result<i64, Error>> {
+        async move {
+            let mut answers = Box::pin(self.api.docker.wait_container(&self.id, None));
+            match answers.next().await {
+                Some(Ok(answer)) => Ok(answer.status_code),
+                Some(Err(ApiError::DockerContainerWaitError { code, .. })) => Ok(code),
+                Some(Err(error)) => Err(classify(&self.endpoint, &self.task, error)),
+                None => Err(self.task.other("the engine did not send the exit code")),
+            }
+        }
+        .boxed()
+    }
+}
