@@ -14,6 +14,7 @@ mod failure;
 mod file_volume;
 mod files;
 mod images;
+mod log_limit;
 mod mounts;
 mod neighbours;
 mod networks;
@@ -75,6 +76,8 @@ pub struct DockerEngine {
     warnings: Mutex<HashMap<String, Vec<String>>>,
     /// What images are made of.
     contents: Contents,
+    /// Whether logs grow without a limit by the engine's defaults, once that was asked.
+    has_unlimited_logs: tokio::sync::Mutex<Option<bool>>,
     /// The engine would make two networks of one name when asked twice at once.
     networks: tokio::sync::Mutex<()>,
 }
@@ -91,6 +94,7 @@ impl DockerEngine {
             file_volumes: Mutex::default(),
             warnings: Mutex::default(),
             contents: Contents::default(),
+            has_unlimited_logs: tokio::sync::Mutex::default(),
             networks: tokio::sync::Mutex::default(),
         }
     }
@@ -373,6 +377,8 @@ impl ContainerEngine for DockerEngine {
         &self,
         since: Option<Timestamp>,
     ) -> Result<BoxStream<'static, Result<EngineEvent, Error>>, Error> {
+        // A new stream follows every restart of the engine, which may have other defaults then.
+        *self.has_unlimited_logs.lock().await = None;
         self.open_events(since).await
     }
 }

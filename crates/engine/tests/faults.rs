@@ -49,6 +49,9 @@ fn polite(request: &Request, api: &str) -> Answer {
         "start" => text(204, ""),
         "networks" => text(200, r#"[{"Name":"front","Id":"1"},{"Name":"back","Id":"2"}]"#),
         "connect" => text(200, ""),
+        "json" if path.contains("/containers/0a") => {
+            text(200, r#"{"HostConfig":{"LogConfig":{"Type":"json-file"}}}"#)
+        }
         "json" => text(200, "[]"),
         _ => text(404, r#"{"message":"page not found"}"#),
     }
@@ -59,14 +62,16 @@ async fn a_plain_container_costs_two_calls_on_one_connection() {
     let dir = tempfile::tempdir().unwrap();
     let fake = Fake::start(dir.path().join("s"), |request| polite(request, "1.41"));
     let engine = engine(&fake.path);
+    // The first one also asks for the version and for the engine's log defaults.
+    engine.create(&spec(), &ownership()).await.unwrap();
+    let first = fake.requests().len();
     let id = engine.create(&spec(), &ownership()).await.unwrap();
     engine.start(&id).await.unwrap();
-    let lines: Vec<String> = fake.requests().into_iter().map(|r| r.line).collect();
+    let requests = fake.requests().split_off(first);
+    let lines: Vec<&str> = requests.iter().map(|r| r.line.as_str()).collect();
     let start = format!("POST /v1.41/containers/{id}/start");
-    assert_eq!(
-        lines,
-        ["GET /version", "POST /v1.41/containers/create?name=g-a-1&platform=", start.as_str()]
-    );
+    assert_eq!(lines, ["POST /v1.41/containers/create?name=g-a-1&platform=", start.as_str()]);
+    assert!(requests[0].body.contains(r#""max-size":"10m""#), "{}", requests[0].body);
     assert_eq!(fake.connections(), 1);
 }
 
@@ -85,7 +90,7 @@ async fn old_engines_are_joined_to_networks_one_by_one_and_new_ones_at_once() {
         let requests = fake.requests();
         let connects = requests.iter().filter(|r| r.line.ends_with("/connect")).count();
         assert_eq!(connects, calls, "{api}");
-        let create = requests.iter().find(|r| r.line.contains("/create")).unwrap();
+        let create = requests.iter().find(|r| r.line.contains("/create?name=g-a-1")).unwrap();
         assert!(create.body.contains(r#""front":{"Aliases":["a"]}"#), "{}", create.body);
         assert_eq!(create.body.contains(r#""back":"#), calls == 0, "{}", create.body);
     }

@@ -207,6 +207,10 @@ impl DockerEngine {
     ) -> Result<String, Error> {
         let options = CreateContainerOptionsBuilder::new().name(&spec.name).build();
         let entrypoint = self.missing_entrypoint(task, spec).await?;
+        let default_log = match spec.logging {
+            Some(_) => None,
+            None => self.default_log_config(task, &spec.image).await?,
+        };
         let created = self
             .connection
             .call(task, self.connection.limits.change, |api| {
@@ -214,6 +218,9 @@ impl DockerEngine {
                 let mut body = create_body(spec, labels.clone(), plan.mode, plan.at_creation);
                 if let Some(entrypoint) = &entrypoint {
                     body.entrypoint = Some(entrypoint.clone());
+                }
+                if let (Some(host), Some(log)) = (&mut body.host_config, &default_log) {
+                    host.log_config = Some(log.clone());
                 }
                 of_interface(&mut body, api.version);
                 let options = options.clone();

@@ -193,7 +193,7 @@ impl DockerEngine {
     }
 
     /// Makes a container that only has these mounts, and is never started.
-    async fn lend(
+    pub(super) async fn lend(
         &self,
         task: &Task,
         name: &str,

@@ -1,0 +1,70 @@
+//! A limit for container logs, where neither the definition nor the engine has one.
+//!
+//! Docker's default driver, `json-file`, lets a log grow until the disk is full. The API does not tell the default options of
+//! the daemon, but every new container has them, so one that is never started is asked.
+
+use std::{collections::HashMap, sync::Arc};
+
+use bollard::{models::HostConfigLogConfig, query_parameters::InspectContainerOptions};
+
+use super::{DockerEngine, client::Api, failure::Task, file_volume::new_name};
+use crate::error::Error;
+
+const DRIVER: &str = "json-file";
+const OPTIONS: [(&str, &str); 2] = [("max-size", "10m"), ("max-file", "3")];
+
+impl DockerEngine {
+    /// The log configuration for a container that has none; `None` leaves it to the engine. `image` is any that it has.
+    pub(super) async fn default_log_config(
+        &self,
+        task: &Task,
+        image: &str,
+    ) -> Result<Option<HostConfigLogConfig>, Error> {
+        let mut cached = self.has_unlimited_logs.lock().await;
+        let is_unlimited = match *cached {
+            Some(known) => known,
+            None => *cached.insert(is_unlimited(self.engine_log_config(task, image).await?)),
+        };
+        let options = OPTIONS.map(|(name, value)| (name.to_owned(), value.to_owned()));
+        let limited = HostConfigLogConfig {
+            typ: Some(DRIVER.to_owned()),
+            config: Some(HashMap::from(options)),
+        };
+        Ok(is_unlimited.then_some(limited))
+    }
+
+    async fn engine_log_config(
+        &self,
+        task: &Task,
+        image: &str,
+    ) -> Result<HostConfigLogConfig, Error> {
+        let helper = self.lend(task, &new_name(), image, Vec::new()).await?;
+        let id = helper.as_str();
+        let inspect = |api: Arc<Api>| async move {
+            api.docker.inspect_container(id, None::<InspectContainerOptions>).await
+        };
+        let inspected = self.connection.call(task, self.connection.limits.read, inspect).await;
+        self.dismiss(id).await;
+        Ok(inspected?.host_config.and_then(|host| host.log_config).unwrap_or_default())
+    }
+}
+
+fn is_unlimited(config: HostConfigLogConfig) -> bool {
+    config.typ.as_deref() == Some(DRIVER)
+        && !config.config.unwrap_or_default().contains_key("max-size")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn what_an_administrator_has_configured_stays() {
+        let unlimited = |driver: &str, option: &str| {
+            let config = Some(HashMap::from([(option.to_owned(), "1".to_owned())]));
+            is_unlimited(HostConfigLogConfig { typ: Some(driver.to_owned()), config })
+        };
+        assert!(unlimited("json-file", "tag"));
+        assert!(!unlimited("json-file", "max-size") && !unlimited("journald", "tag"));
+    }
+}
