@@ -27,6 +27,7 @@ use crate::{
     network::NodeNetwork,
     one_offs::OneOffs,
     past_logs::PastLogs,
+    published_ports::{HostPorts, PublishedPorts},
     records::{Records, read_all},
     reporter::Reporter,
     volume_lister::{VolumeLister, VolumeQuestion},
@@ -81,6 +82,7 @@ pub struct Agent {
     own: watch::Receiver<Arc<LocalEndpoints>>,
     networks: watch::Receiver<Networks>,
     needed_networks: watch::Receiver<BTreeSet<String>>,
+    host_ports: watch::Receiver<HostPorts>,
 }
 
 /// The networks of the engine a node works with: its own ones and the engine's `bridge`, by name.
@@ -127,6 +129,8 @@ impl Agent {
         let lister = VolumeLister { engine: Arc::clone(&engine), control: control.clone() };
         let publisher = EndpointPublisher::new(controller.statuses(), drain_barrier, stored);
         let own = publisher.own();
+        let published_ports = PublishedPorts::new(controller.statuses());
+        let host_ports = published_ports.subscribe();
         let reconciler = Reconciler {
             engine: Arc::clone(&engine),
             host,
@@ -150,6 +154,7 @@ impl Agent {
             network: network.clone(),
             routes: Arc::new(ContainerRoutes::new(interior, network)),
             publisher,
+            published_ports,
             past_logs,
             volume_seeds,
         };
@@ -172,6 +177,7 @@ impl Agent {
             own,
             networks,
             needed_networks,
+            host_ports,
         })
     }
 
@@ -210,6 +216,11 @@ impl Agent {
     /// changes wake the receiver.
     pub fn needed_networks(&self) -> watch::Receiver<BTreeSet<String>> {
         self.needed_networks.clone()
+    }
+
+    /// The ports of the host that replicas of this node publish; changes wake the receiver.
+    pub fn published_ports(&self) -> watch::Receiver<HostPorts> {
+        self.host_ports.clone()
     }
 
     /// Resolves when a part of the agent has ended though nobody asked it to: a mistake in the

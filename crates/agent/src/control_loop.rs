@@ -37,6 +37,7 @@ use crate::{
     network::NodeNetwork,
     one_offs,
     past_logs::PastLogs,
+    published_ports::PublishedPorts,
     records::{Records, read_all},
     reporter::Item,
     volume_lister::VolumeQuestion,
@@ -96,6 +97,7 @@ pub(crate) struct Parts {
     pub(crate) network: watch::Receiver<NodeNetwork>,
     pub(crate) routes: Arc<ContainerRoutes>,
     pub(crate) publisher: EndpointPublisher,
+    pub(crate) published_ports: PublishedPorts,
     pub(crate) past_logs: PastLogs,
     pub(crate) volume_seeds: VolumeSeeds,
 }
@@ -316,6 +318,7 @@ impl ControlLoop {
 
     /// Hands a report on.
     fn report(&mut self, report: Report) {
+        self.parts.published_ports.update(&report.key, report.status.as_deref());
         let number = self.parts.publisher.publish(&report.key, report.status.as_deref());
         if self.parts.reports.send(Item::Report { report, number }).is_err() {
             tracing::error!("the reporter is gone; statuses are not stored any more");

@@ -23,6 +23,7 @@ mod network;
 mod one_offs;
 mod past_logs;
 mod probes;
+mod published_ports;
 mod records;
 mod replica_files;
 mod replica_streams;
@@ -43,5 +44,6 @@ pub use network::{
 };
 pub use one_offs::OneOffs;
 pub use past_logs::PastLogs;
+pub use published_ports::HostPorts;
 pub use replica_streams::LocalReplicas;
 pub use volume_seeds::VolumeSeeds;

@@ -241,7 +241,8 @@ pub(crate) const FIELDS: &[Field] = &[
         kind: Kind::Integer { min: 1, max: 65_535 },
         default: Default::Is("51820"),
         doc: "UDP port for the packets of other nodes. It has to be open in firewalls. With \
-              `vxlan` it is 8472 unless set, and the same on every node; `none` has no port.",
+              `vxlan` it is 8472 unless set, and the same on every node; `none` has no port. Unless it is set, \
+              WireGuard moves to the next free port while a replica on this node publishes this one.",
         example: "51820",
     },
     Field {
@@ -298,7 +299,8 @@ pub(crate) const FIELDS: &[Field] = &[
         kind: Kind::Integer { min: 1, max: 65_535 },
         default: Default::Is("10053"),
         doc: "Port on which the resolver listens, on the addresses of Docker's bridges. Containers ask \
-              at 53 and are led there, so that the host's port 53 is free for others.",
+              at 53 and are led there, so that the host's port 53 is free for others. Unless it is set, the \
+              resolver moves to the next free port while a replica on this node publishes this one.",
         example: "10053",
     },
     Field {

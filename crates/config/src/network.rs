@@ -27,6 +27,8 @@ pub struct Overlay {
     pub backend: Backend,
     /// UDP port of the encrypted packets.
     pub port: u16,
+    /// Whether the port was set: it does not make way for a published one then.
+    pub is_port_set: bool,
     /// Name of the host's interface. The bridge is called `br-` and this.
     pub interface: String,
     /// Largest packet of a container, bytes; found out unless set.
@@ -94,6 +96,8 @@ pub struct Dns {
     pub enabled: bool,
     /// Its port, on the addresses of bridges.
     pub port: u16,
+    /// Whether the port was set: it does not make way for a published one then.
+    pub is_port_set: bool,
     /// Where other names are asked for; the host's own resolvers when empty.
     pub upstreams: Vec<SocketAddr>,
     /// Memory for answers, bytes.
@@ -126,6 +130,7 @@ impl Overlay {
             backend: Backend::parse(settings.text("overlay.backend"))
                 .expect("every word that the field takes is one of a backend"),
             port: small("overlay.port") as u16,
+            is_port_set: settings.is_written("overlay.port"),
             interface: settings.text("overlay.interface").to_owned(),
             mtu: settings.integer("overlay.mtu").map(|mtu| mtu.unsigned_abs() as u16),
             public_address: settings
@@ -142,6 +147,7 @@ impl Dns {
         Self {
             enabled: settings.bool("dns.enabled"),
             port: number("dns.port") as u16,
+            is_port_set: settings.is_written("dns.port"),
             upstreams: settings.addresses("dns.upstreams").to_vec(),
             cache_size: settings.size("dns.cache_size"),
             domain: settings.text("dns.domain").to_owned(),

@@ -32,9 +32,9 @@ pub(crate) struct DnsListener {
 
 impl DnsListener {
     /// `interface` is the one of the overlay, which all that is ours on the host is called after.
-    pub(crate) fn new(interface: &str, port: u16) -> Self {
+    pub(crate) fn new(interface: &str) -> Self {
         let redirects = Redirects::new(interface);
-        Self { redirects, port, direct: BTreeSet::new() }
+        Self { redirects, port: DNS, direct: BTreeSet::new() }
     }
 
     /// Listens for containers that ask at these addresses, and no others. What cannot be had is told.
@@ -42,7 +42,9 @@ impl DnsListener {
         &mut self,
         server: &Server,
         bridges: &BTreeSet<Ipv4Addr>,
+        port: u16,
     ) -> (DnsAddresses, Vec<ListenError>) {
+        self.port = port;
         self.direct.retain(|it| bridges.contains(it));
         let mut errors = server.listen(&self.sockets(bridges));
         let redirected = self.redirect(&redirectable(bridges, self.port, &server.listening()));

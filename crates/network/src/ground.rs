@@ -91,12 +91,13 @@ fn ports(config: &Config, resolver: &[SocketAddr]) -> Vec<Listening> {
         .map(|(key, at)| listening(key, Protocol::Tcp, at.port(), Some(at.ip())))
         .collect();
     let overlay = &config.overlay;
-    if overlay.enabled && backend::of(overlay.backend).is_encrypted() {
+    // Ports that were not set make way for published ones.
+    if overlay.enabled && overlay.is_port_set && backend::of(overlay.backend).is_encrypted() {
         ports.push(listening("overlay.port", Protocol::Udp, overlay.port, None));
     }
     for protocol in [Protocol::Tcp, Protocol::Udp] {
         let at = |it: &SocketAddr| listening("dns.port", protocol, it.port(), Some(it.ip()));
-        ports.extend(resolver.iter().map(at));
+        ports.extend(resolver.iter().filter(|_| config.dns.is_port_set).map(at));
     }
     // One that the kernel chooses is never somebody else's.
     ports.retain(|it| it.port != 0);
@@ -232,7 +233,12 @@ mod tests {
             let ports = ports(&config, &["172.17.0.1:10053".parse().unwrap()]).into_iter();
             ports.map(|it| format!("{} {}", it.key, it.port)).collect::<BTreeSet<_>>()
         };
-        let all = ports("");
+        let defaults = ports("");
+        assert!(
+            !defaults.iter().any(|it| it.starts_with("overlay") || it.starts_with("dns")),
+            "{defaults:?}"
+        );
+        let all = ports("[overlay]\nport = 51820\n[dns]\nport = 10053\n");
         for expected in [
             "api.listen 1443",
             "cluster.listen 9212",

@@ -37,6 +37,7 @@ mod network;
 mod networks;
 mod overlay;
 mod own_network;
+mod own_ports;
 mod purge;
 mod range;
 mod rotation;

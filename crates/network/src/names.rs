@@ -42,6 +42,8 @@ pub(crate) struct Names {
     /// Those that the server knows, to tell who asks.
     pub(crate) containers: BTreeMap<ReplicaKey, Vec<BTreeMap<String, String>>>,
     pub(crate) diff: ZoneDiff,
+    /// Ports that the resolver has to leave to replicas.
+    pub(crate) published: watch::Receiver<smr_agent::HostPorts>,
     pub(crate) listener: DnsListener,
 }
 
@@ -95,6 +97,7 @@ impl Names {
                 Ok(()) = self.own.changed() => {}
                 Ok(()) = self.led.changed() => {}
                 Ok(()) = self.networks.changed() => self.listen(server, &host, &addresses),
+                Ok(()) = self.published.changed() => self.listen(server, &host, &addresses),
                 _ = look.tick() => {
                     addresses = own_addresses().await;
                     let now = host_resolver();
@@ -177,7 +180,10 @@ impl Names {
         // elsewhere nothing with such an address gets in.
         members.extend(addresses.iter().copied().map(IpNet::from));
         server.allow(&members);
-        let (addresses, errors) = self.listener.listen(server, &bridges.keys().copied().collect());
+        let port =
+            crate::own_ports::dns_port(&self.part.config.dns, &self.published.borrow_and_update());
+        let (addresses, errors) =
+            self.listener.listen(server, &bridges.keys().copied().collect(), port);
         let failed: Vec<String> = errors.iter().map(ToString::to_string).collect();
         self.part.shared.problems("dns", failed);
         let listens =

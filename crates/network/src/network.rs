@@ -133,7 +133,7 @@ impl Network {
         };
         self.tasks.push(tokio::spawn(services.run()));
         if self.config.overlay.enabled {
-            self.tasks.push(tokio::spawn(overlay::run(parts.clone())));
+            self.tasks.push(tokio::spawn(overlay::run(parts.clone(), agent.published_ports())));
             let closed = networks::Closed {
                 part: parts.clone(),
                 asked: agent.needed_networks(),
@@ -152,10 +152,8 @@ impl Network {
                 led: self.shared.led_addresses(),
                 containers: BTreeMap::new(),
                 diff: ZoneDiff::default(),
-                listener: dns_listener::DnsListener::new(
-                    &self.config.overlay.interface,
-                    self.config.dns.port,
-                ),
+                published: agent.published_ports(),
+                listener: dns_listener::DnsListener::new(&self.config.overlay.interface),
             };
             self.tasks.push(tokio::spawn(names.run()));
         }

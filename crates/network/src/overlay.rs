@@ -7,7 +7,7 @@ use std::{
 };
 
 use futures_util::future::BoxFuture;
-use smr_agent::{CLUSTER, CLUSTER_GROUP, ClusterNetwork};
+use smr_agent::{CLUSTER, CLUSTER_GROUP, ClusterNetwork, HostPorts};
 use smr_control::{Control, NetworkState, Reflector, keyspace};
 use smr_mesh::{LinkReport, Plan, PublicKey, View, plan, rotation::stand_ins};
 use smr_model::Health;
@@ -26,6 +26,7 @@ use crate::{
     keys::Keys,
     lease::{self, Place},
     networks,
+    own_ports::overlay_port,
     rotation::Rotation,
     status::Carrier,
 };
@@ -40,17 +41,21 @@ const LOOK: Duration = Duration::from_secs(5);
 pub(crate) const NETWORK: &str = "/coreos.com/network/";
 
 /// Runs until the node stops.
-pub(crate) async fn run(part: Part) {
+pub(crate) async fn run(part: Part, published: watch::Receiver<HostPorts>) {
     tokio::select! {
-        () = carry(&part) => {}
+        () = carry(&part, published) => {}
         // Also before there is a subnet: containers wait for it then, and do not join what has its name.
         () = keep_object(&part.control) => {}
     }
 }
 
-async fn carry(part: &Part) {
-    let stop = part.stop.clone();
+async fn carry(configured: &Part, mut published: watch::Receiver<HostPorts>) {
+    let stop = configured.stop.clone();
     loop {
+        let port_beside =
+            |published: &HostPorts| overlay_port(&configured.config.overlay, published);
+        let port = port_beside(&published.borrow_and_update());
+        let part = &with_port(configured, port);
         let mut mesh = tokio::select! {
             () = stop.cancelled() => return,
             mesh = begin(part) => mesh,
@@ -63,6 +68,7 @@ async fn carry(part: &Part) {
             () = stop.cancelled() => true,
             () = mesh.follow() => true,
             () = tokio::time::sleep(RETRY * 10), if lacks_device => false,
+            true = async { published.wait_for(|it| port_beside(it) != port).await.is_ok() } => false,
             () = deleted.notified() => {
                 let interface = &part.config.overlay.interface;
                 tracing::warn!("interface `{interface}` was deleted, and is made again");
@@ -74,6 +80,21 @@ async fn carry(part: &Part) {
             return;
         }
     }
+}
+
+/// The overlay's part with the port that it really uses. If that is not the usual one, `net status` says what to open.
+fn with_port(configured: &Part, port: u16) -> Part {
+    let usual = configured.config.overlay.port;
+    let moved = (port != usual).then(|| {
+        format!(
+            "a replica publishes UDP {usual}, so this node uses UDP {port}: open that in firewalls, or set `overlay.port`"
+        )
+    });
+    configured.shared.problems("moved port", moved.into_iter().collect());
+    configured.shared.set_overlay_port(port);
+    let mut part = configured.clone();
+    part.config.overlay.port = port;
+    part
 }
 
 /// Gets the subnet and everything the machine can do for it.

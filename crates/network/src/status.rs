@@ -55,6 +55,8 @@ pub(crate) struct KeyFacts {
 #[derive(Default)]
 struct State {
     place: Option<Place>,
+    /// The port that the overlay uses, once it has started.
+    overlay_port: Option<u16>,
     key: KeyFacts,
     carrier: Option<Arc<Carrier>>,
     /// The one that keeps the host as planned.
@@ -109,6 +111,10 @@ impl Shared {
         self.facts.send_if_modified(|facts| {
             facts.ranges.insert(CLUSTER.to_owned(), range.clone()).as_ref() != Some(&range)
         });
+    }
+
+    pub(crate) fn set_overlay_port(&self, port: u16) {
+        self.state().overlay_port = Some(port);
     }
 
     pub(crate) fn set_key(&self, key: KeyFacts) {
@@ -307,7 +313,7 @@ impl Shared {
             gateway: place.map(|place| place.subnet.gateway().to_string()).unwrap_or_default(),
             public_address: place.map(|place| place.public.to_string()).unwrap_or_default(),
             port: backend::of(overlay.backend)
-                .port(overlay.port, place.map(|place| &place.network)),
+                .port(own.overlay_port.unwrap_or(overlay.port), place.map(|place| &place.network)),
             public_key: device
                 .as_ref()
                 .map(|it| it.public_key.to_string())

@@ -42,6 +42,7 @@ async fn lab(interior: Option<Arc<dyn crate::Interior>>, network: NodeNetwork) -
         network: network.clone(),
         routes: Arc::new(ContainerRoutes::new(interior, network)),
         publisher: EndpointPublisher::new(controller.statuses(), None, watch::channel((0, 0)).0),
+        published_ports: PublishedPorts::default(),
         past_logs: PastLogs::default(),
         volume_seeds: VolumeSeeds::default(),
     };
