@@ -355,6 +355,8 @@ pub enum Error {
     /// The node ended before it was ready.
     #[error("the node ended before it was ready: {status}")]
     StartedAndEnded {
+        /// The last lines of its log.
+        lines: Vec<String>,
         /// How it ended.
         status: String,
         /// Its log.
@@ -519,7 +521,9 @@ impl Error {
             Self::NetworkStays { reasons, .. } => reasons.clone(),
             Self::ReplicasFailed { failed } | Self::NotMade { failed } => failed.clone(),
             Self::ContainerEnded { log, .. } => log.lines().map(str::to_owned).collect(),
-            Self::UpgradeRefused { lines } | Self::NotStopped { replicas: lines } => lines.clone(),
+            Self::UpgradeRefused { lines }
+            | Self::StartedAndEnded { lines, .. }
+            | Self::NotStopped { replicas: lines } => lines.clone(),
             Self::UpgradeStopped { missing, .. } => missing.clone(),
             Self::Edited { source, .. } => source.lines(),
             _ => Vec::new(),

@@ -18,6 +18,9 @@ use super::node;
 /// How often to ask again while the cluster cannot change anything.
 const PAUSE: Duration = Duration::from_millis(500);
 
+/// How often to ask whether a node that was started is ready.
+const READY_PAUSE: Duration = Duration::from_millis(100);
+
 /// What the node keeps of who it is, below its data directory.
 const RECORD: &str = "node.json";
 
@@ -102,6 +105,34 @@ impl Local {
                 }
             }
         }
+    }
+
+    /// Waits until the cluster calls the node ready: what is applied before that goes to the other nodes only.
+    ///
+    /// A node that runs is no failure, so this only warns. Without a majority it does not wait at all, as the next
+    /// node may be started by the same script.
+    pub(crate) async fn wait_until_ready(&self, settings: &Settings, timeout: Duration) {
+        let Some(client) = self.own_client() else { return };
+        let deadline = Instant::now() + timeout;
+        let why = loop {
+            let health = match tokio::time::timeout_at(deadline, client.node(&self.name)).await {
+                Ok(Ok(view)) => view.health,
+                Ok(Err(err)) => break err.to_string(),
+                Err(_) => break "the cluster does not answer".to_owned(),
+            };
+            match health {
+                Some(health) if health.state == Health::Ready => return,
+                Some(health) if health.is_down_by_engine() => break health.message,
+                health if Instant::now() + READY_PAUSE >= deadline => {
+                    break health
+                        .map_or_else(|| "the leader has not heard it".to_owned(), |it| it.message);
+                }
+                _ => tokio::time::sleep(READY_PAUSE).await,
+            }
+        };
+        settings
+            .printer
+            .note(format_args!("warning: the node runs, but gets no replicas yet: {why}"));
     }
 
     /// The parts that do not work now; none if the node does not say.

@@ -104,6 +104,10 @@ fn start(settings: &Settings, args: &ManagerStartArgs) -> Outcome {
     let listen = loaded.api.listen.clone();
     let dir = loaded.data.dir.clone();
     let local = Local::of(loaded);
+    block(async {
+        local.wait_until_ready(settings, ACTIVATE.min(args.timeout.0)).await;
+        Ok(())
+    })?;
     settings.printer.line("Node started successfully!")?;
     settings.printer.line(format_args!("name: {}", local.name))?;
     for address in listen {

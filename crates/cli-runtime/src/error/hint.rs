@@ -116,7 +116,7 @@ impl Error {
             }
             Self::ReplicasFailed { .. } => "`smrctl logs REPLICA` shows its output",
             Self::StartedAndEnded { log, .. } => {
-                return Some(format!("`{}` says why", log.display()));
+                return Some(format!("the whole log is `{}`", log.display()));
             }
             Self::Stale { .. } => "write it again with `smr generate docs`",
             Self::Editor { .. } => "choose one with the environment variable EDITOR",

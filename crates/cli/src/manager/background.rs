@@ -2,7 +2,7 @@
 
 use std::{
     fs::{self, OpenOptions},
-    io,
+    io::{self, Read as _, Seek as _, SeekFrom},
     os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _},
     path::{Path, PathBuf},
     process::Stdio,
@@ -50,6 +50,7 @@ pub(crate) async fn launch(
     fs::DirBuilder::new().recursive(true).mode(0o700).create(dir).map_err(failed)?;
     let out = OpenOptions::new().create(true).append(true).mode(0o600).open(log).map_err(failed)?;
     let err = out.try_clone().map_err(failed)?;
+    let log_start = out.metadata().map_err(failed)?.len();
     // Not in the data directory, which a new node takes only if nothing but its own is in it.
     let private = Private::new()?;
     let socket_path = private.0.join("ready");
@@ -76,6 +77,7 @@ pub(crate) async fn launch(
         status = child.wait() => Err(Error::StartedAndEnded {
             status: status.map_or_else(|err| err.to_string(), |status| status.to_string()),
             log: log.to_owned(),
+            lines: last_lines(log, log_start),
         }),
         () = tokio::time::sleep(timeout) => Err(Error::WaitTimeout {
             what: "ready".to_owned(),
@@ -85,6 +87,21 @@ pub(crate) async fn launch(
     };
     drop(private);
     result
+}
+
+/// The last lines that were written to a log after `start`: they say why the node has exited.
+fn last_lines(log: &Path, start: u64) -> Vec<String> {
+    const LINES: usize = 10;
+    const BYTES: u64 = 16 << 10;
+    let read = || {
+        let mut file = fs::File::open(log)?;
+        file.seek(SeekFrom::Start(start.max(file.metadata()?.len().saturating_sub(BYTES))))?;
+        let mut bytes = Vec::new();
+        file.take(BYTES).read_to_end(&mut bytes).map(|_| bytes)
+    };
+    let bytes = read().unwrap_or_default();
+    let lines: Vec<String> = String::from_utf8_lossy(&bytes).lines().map(str::to_owned).collect();
+    lines[lines.len().saturating_sub(LINES)..].to_vec()
 }
 
 /// A new directory that nobody else can look into; gone with this.
