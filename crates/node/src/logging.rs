@@ -1,7 +1,18 @@
 //! Where log lines go: standard error, for people or as JSON.
 
+use std::{
+    collections::HashMap,
+    sync::{Mutex, PoisonError},
+    time::{Duration, Instant},
+};
+
 use smr_config::{LogFormat, Telemetry};
-use tracing_subscriber::{EnvFilter, layer::SubscriberExt as _, util::SubscriberInitExt as _};
+use tracing::{Event, Level, Subscriber, callsite::Identifier};
+use tracing_subscriber::{
+    EnvFilter, Layer,
+    layer::{Context, SubscriberExt as _},
+    util::SubscriberInitExt as _,
+};
 
 /// Environment variable that overrides the configured level, in `tracing`'s filter syntax.
 const LEVEL_VARIABLE: &str = "SMR_LOG";
@@ -24,7 +35,7 @@ pub(crate) fn start(telemetry: &Telemetry) {
         let floor = format!("{library}=info");
         filter = filter.add_directive(floor.parse().expect("a constant directive is valid"));
     }
-    let registry = tracing_subscriber::registry().with(filter);
+    let registry = tracing_subscriber::registry().with(filter).with(RaftRateLimit::default());
     let writer = std::io::stderr;
     // A second start in one process (tests) keeps the first logger.
     let _ = match telemetry.log_format {
@@ -39,4 +50,56 @@ pub(crate) fn start(telemetry: &Telemetry) {
             registry.with(tracing_subscriber::fmt::layer().json().with_writer(writer)).try_init()
         }
     };
+}
+
+/// Lets each error of openraft through once a minute. While a node is down it logs one for every read of a client.
+#[derive(Default)]
+struct RaftRateLimit(Mutex<HashMap<Identifier, Instant>>);
+
+impl<S: Subscriber> Layer<S> for RaftRateLimit {
+    fn event_enabled(&self, event: &Event<'_>, _: Context<'_, S>) -> bool {
+        let metadata = event.metadata();
+        if *metadata.level() != Level::ERROR || !metadata.target().starts_with("openraft") {
+            return true;
+        }
+        let mut logged = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let is_due = logged
+            .get(&metadata.callsite())
+            .is_none_or(|at| at.elapsed() >= Duration::from_mins(1));
+        if is_due {
+            logged.insert(metadata.callsite(), Instant::now());
+        }
+        is_due
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::{
+        Arc,
+        atomic::{AtomicUsize, Ordering},
+    };
+
+    use super::*;
+
+    struct Count(Arc<AtomicUsize>);
+
+    impl<S: Subscriber> Layer<S> for Count {
+        fn on_event(&self, _: &Event<'_>, _: Context<'_, S>) {
+            self.0.fetch_add(1, Ordering::Relaxed);
+        }
+    }
+
+    #[test]
+    fn only_repeated_errors_of_openraft_are_dropped() {
+        let count = Arc::new(AtomicUsize::new(0));
+        let layers = tracing_subscriber::registry().with(RaftRateLimit::default());
+        tracing::subscriber::with_default(layers.with(Count(Arc::clone(&count))), || {
+            for _ in 0..10 {
+                tracing::error!(target: "openraft::core", "timeout");
+                tracing::error!(target: "smr_node", "ours");
+            }
+        });
+        assert_eq!(count.load(Ordering::Relaxed), 11);
+    }
 }
