@@ -81,7 +81,8 @@ impl Refusal {
 /// What the words need besides the refusal.
 pub(crate) struct Words<'a> {
     pub(crate) rules: &'a Rules,
-    pub(crate) home: u64,
+    /// The node that the object was applied at, as messages name it.
+    pub(crate) origin: String,
     pub(crate) cpu_millis: u64,
     pub(crate) memory: u64,
 }
@@ -140,7 +141,10 @@ impl Words<'_> {
             Refusal::Drained => format!("{is} drained"),
             Refusal::Paused => format!("{is} paused"),
             Refusal::Elsewhere => match &self.rules.mode {
-                crate::rules::Mode::Home => format!("{is} not its home (node {})", self.home),
+                crate::rules::Mode::Home => format!(
+                    "{is} not the node it was applied at ({}; `spread: uniform` uses all)",
+                    self.origin
+                ),
                 crate::rules::Mode::Specific(_) => format!("{is} not in `spread.agents`"),
                 _ => format!("{is} not its node"),
             },

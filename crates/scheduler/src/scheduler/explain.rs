@@ -26,7 +26,7 @@ impl Scheduler {
         if let Some(desired) = view.desired(&there.nodes, rules, item.index) {
             rule.push_str(&format!(": node {}", there.nodes.id(desired)));
         }
-        let words = words(job, Some(item));
+        let words = words(&self.nodes, job, Some(item));
         let mut nodes: Vec<(Option<Score>, NodeVerdict)> = Vec::new();
         for node in there.nodes.members() {
             let Some(info) = there.nodes.info(node) else { continue };

@@ -254,7 +254,7 @@ impl Scheduler {
     }
 
     fn unfit(&self, job: &Job, node: u32, refusal: Refusal) -> Decision {
-        let words = words(job, None);
+        let words = words(&self.nodes, job, None);
         let why = words.refused(refusal).message;
         let text = format!("node {} no longer fits: it {why}; no other node fits", self.name(node));
         let reason = Reason::new(UNSCHEDULABLE, text);
@@ -397,7 +397,7 @@ impl Scheduler {
             .filter_map(|node| view.refusal(&self.nodes, job, item, node, false))
             .collect();
         refusals.sort_unstable();
-        words(job, Some(item)).counted(&refusals)
+        words(&self.nodes, job, Some(item)).counted(&refusals)
     }
 
     /// What was placed may be what others wait for.
@@ -460,11 +460,14 @@ fn name(nodes: &Nodes, node: u32) -> String {
     }
 }
 
-pub(super) fn words<'a>(job: &'a Job, item: Option<&'a Item>) -> Words<'a> {
+pub(super) fn words<'a>(nodes: &Nodes, job: &'a Job, item: Option<&'a Item>) -> Words<'a> {
     let request = item.map_or(&job.workload.rules.request, |item| job.request(item));
     Words {
         rules: &job.workload.rules,
-        home: job.workload.home,
+        origin: match nodes.find(job.workload.home) {
+            Some(node) => name(nodes, node),
+            None => format!("node {}", job.workload.home),
+        },
         cpu_millis: request.cpu_millis,
         memory: request.memory,
     }

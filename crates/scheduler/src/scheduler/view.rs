@@ -360,11 +360,8 @@ impl View {
     /// Whether the definition lets the replica on this node at all.
     fn allowed(&self, job: &Job, item: &Item, node: u32, load: &Load) -> bool {
         match &job.workload.rules.mode {
-            // Where it was applied matters less than where its data are.
-            Mode::Home => match item.data_on {
-                Some(data) => data == load.id,
-                None => self.home.is_none_or(|home| home == node),
-            },
+            // Where it was applied matters less than where its data are, which is a filter of its own.
+            Mode::Home => item.data_on.is_some() || self.home.is_none_or(|home| home == node),
             Mode::Specific(agents) => agents.binary_search(&load.id).is_ok(),
             Mode::Ranked(Strategy::Global) => load.id == u64::from(item.index),
             Mode::Uniform | Mode::Ranked(_) => true,
