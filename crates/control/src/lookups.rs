@@ -218,7 +218,10 @@ impl Control {
 
     /// What becomes of versions when objects are deleted: the last one of what others still look up is
     /// kept for them, also if it comes back as something else. All others go.
-    pub(crate) async fn release(&self, deleted: &[ObjectKey]) -> Result<Vec<Op>, Error> {
+    pub(crate) async fn release(
+        &self,
+        deleted: &[ObjectKey],
+    ) -> Result<BTreeMap<ObjectKey, Op>, Error> {
         let looked_up = deleted.iter().filter(|key| is_looked_up(key.kind)).cloned();
         let mut gone: BTreeSet<ObjectKey> = looked_up.collect();
         if deleted.iter().any(|key| key.kind == Kind::Containers) {
@@ -244,13 +247,16 @@ impl Control {
         }
         let mut concerned = self.concerned(&changed).await?;
         concerned.retain(|key, _| !deleted.contains(key));
-        let mut ops = Vec::new();
+        let mut ops = BTreeMap::new();
         for (key, it) in &changed {
             let path = keyspace::object(key);
             if !concerned.values().any(|concern| concern.until.contains_key(&path)) {
-                ops.push(Op::delete_range(KeyRange::prefix(keyspace::history_of(key))));
+                ops.insert(
+                    key.clone(),
+                    Op::delete_range(KeyRange::prefix(keyspace::history_of(key))),
+                );
             } else if let Some(kv) = self.inner.store.get(&path)? {
-                ops.push(Op::put(keyspace::history(key, it.from), kv.value));
+                ops.insert(key.clone(), Op::put(keyspace::history(key, it.from), kv.value));
             }
         }
         Ok(ops)

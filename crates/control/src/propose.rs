@@ -247,12 +247,15 @@ impl Control {
             let found: Vec<ObjectKey> =
                 steps.iter().flat_map(|step| &step.events).map(|it| it.object.clone()).collect();
             let unused = self.check_unused(&found)?;
-            if let Some(last) = steps.last_mut() {
-                last.ops.extend(self.release(&found).await?);
+            // Each kept version goes with its own object, so that no step grows with the request.
+            let mut versions = self.release(&found).await?;
+            for (step, key) in steps.iter_mut().zip(&found) {
+                step.add(versions.remove(key));
             }
+            steps.extend(versions.into_values().map(Step::unconditional));
             let committed = self.commit(steps, unused.as_ref()).await?;
             result.revision = committed.revision.unwrap_or(result.revision);
-            result.deleted.extend_from_slice(&found[..committed.steps]);
+            result.deleted.extend(found.into_iter().take(committed.steps));
             contended = committed.conflict;
             if contended.is_none() {
                 // Who goes too makes nothing again.
@@ -260,7 +263,8 @@ impl Control {
                     |it: &Owner| !keys.contains(&ObjectKey::new(it.kind, &it.group, &it.name));
                 let again = owned.iter().filter(|(_, it)| owner.is_none() && stays(it));
                 result.warnings = again.map(|(key, it)| made_again(key, it)).collect();
-                let missing = |key: &ObjectKey| !result.deleted.contains(key);
+                let deleted: BTreeSet<&ObjectKey> = result.deleted.iter().collect();
+                let missing = |key: &ObjectKey| !deleted.contains(key);
                 result.missing = keys.into_iter().filter(missing).collect();
                 result.revision = result.revision.max(self.revision());
                 return Ok(result);

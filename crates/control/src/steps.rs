@@ -49,6 +49,18 @@ impl Step {
         }
     }
 
+    /// A step of one operation that depends on nothing.
+    pub(crate) fn unconditional(op: Op) -> Self {
+        Self { compares: Vec::new(), ..Self::new("", 0, vec![op], None) }
+    }
+
+    pub(crate) fn add(&mut self, ops: impl IntoIterator<Item = Op>) {
+        for op in ops {
+            self.bytes += op_bytes(&op);
+            self.ops.push(op);
+        }
+    }
+
     /// Whether it changes that object.
     pub(crate) fn is_about(&self, key: &ObjectKey) -> bool {
         self.events.iter().any(|event| event.object == *key)

@@ -414,3 +414,13 @@ async fn applies_at_the_same_time_all_arrive() {
     assert_eq!(it.get(&key(Kind::Configuration, "a"), false).await.unwrap().generation, 8);
     assert_eq!(it.events(&Default::default()).await.unwrap().items.len(), 8);
 }
+
+#[tokio::test]
+async fn more_objects_are_removed_than_fit_into_a_transaction() {
+    let it = control().await;
+    let documents: Vec<String> = (0..1500).map(|n| configuration(&format!("c{n}"), "v")).collect();
+    let text = documents.join("\n---\n");
+    it.apply(&text, "many.yaml", false, &kim()).await.unwrap();
+    assert_eq!(it.remove(&text, "many.yaml", &kim()).await.unwrap().deleted.len(), 1500);
+    assert!(it.list(&ObjectQuery::default()).await.unwrap().items.is_empty());
+}
