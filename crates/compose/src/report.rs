@@ -14,8 +14,6 @@ use crate::{
 
 /// Most mistakes, warnings and notes that are listed, each kind for itself.
 const MOST: usize = 1_000;
-/// The longest part of one, in characters. Names and values of a file may be of any length.
-const LONGEST: usize = 1_000;
 
 /// Everything that is said, and what is left of the budget of the project.
 #[derive(Default)]
@@ -126,14 +124,7 @@ fn list(issues: &mut Vec<Issue>, count: &mut usize, mut issue: Issue) {
 fn issue(severity: Severity, at: &Place, path: &str, message: &str, hint: &str) -> Issue {
     let source = SourceName::new(&at.source.name);
     let position = Position { line: at.line, column: at.column };
-    tree::issue(severity, &source, position, &short(path), &short(message), &short(hint))
-}
-
-fn short(text: &str) -> String {
-    match text.char_indices().nth(LONGEST) {
-        Some((end, _)) => format!("{}...", &text[..end]),
-        None => text.to_owned(),
-    }
+    tree::issue(severity, &source, position, path, message, hint)
 }
 
 #[cfg(test)]
@@ -158,8 +149,8 @@ mod tests {
         assert!(!report.is_done() && !report.has_errors(), "warnings end nothing");
         assert_eq!((report.issues.len(), report.notes.len()), (MOST + 1, MOST + 1));
         assert!(report.notes[MOST].message.starts_with("there is more"));
-        report.error(&place(1), "", &"\u{e4}".repeat(2 * LONGEST), "");
-        assert_eq!(report.issues[MOST + 1].message.chars().count(), LONGEST + 3);
+        report.error(&place(1), "", &"\u{e4}".repeat(2_000), "");
+        assert!(report.issues[MOST + 1].message.chars().count() < 1_000);
         (0..MOST).for_each(|line| report.error(&place(line), "", "y", ""));
         assert!(report.is_done());
     }

@@ -1,5 +1,7 @@
 //! Collects issues of one source.
 
+use std::borrow::Cow;
+
 use super::node::Position;
 use crate::{
     issue::{Issue, Severity, SourceName},
@@ -41,9 +43,9 @@ impl Reporter {
             document: self.document,
             line: at.line,
             column: at.column,
-            path: visible(path),
-            message: visible(&message),
-            hint: visible(&hint),
+            path: visible(&shortened(path)),
+            message: visible(&shortened(&message)),
+            hint: visible(&shortened(&hint)),
         });
     }
 
@@ -71,5 +73,32 @@ impl Reporter {
     pub(super) fn into_issues(mut self) -> Vec<Issue> {
         self.issues.sort_by_key(|i| (i.document, i.line, i.column));
         self.issues
+    }
+}
+
+/// Cuts the middle out of a long text: a message quotes the value that it is about, which may have megabytes.
+fn shortened(text: &str) -> Cow<'_, str> {
+    const KEPT: usize = 500;
+    if text.len() <= 2 * KEPT + 100 {
+        return Cow::Borrowed(text);
+    }
+    let (start, end) =
+        (text.floor_char_boundary(KEPT), text.floor_char_boundary(text.len() - KEPT));
+    Cow::Owned(format!("{}...({} bytes)...{}", &text[..start], end - start, &text[end..]))
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::{SourceName, parse};
+
+    #[test]
+    fn a_message_does_not_repeat_a_huge_value() {
+        let tag = "\u{e9} ".repeat(100_000);
+        let text = format!(
+            "kind: containers\nmeta: {{group: g, name: n}}\nspec: {{image: i, tag: '{tag}'}}\n"
+        );
+        let parsed = parse(&text, &SourceName::new("test.yaml"));
+        let lengths: Vec<usize> = parsed.errors().map(|issue| issue.to_string().len()).collect();
+        assert!(!lengths.is_empty() && lengths.iter().all(|length| *length < 3000), "{lengths:?}");
     }
 }
