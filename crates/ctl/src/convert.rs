@@ -9,6 +9,7 @@ use std::{
 };
 
 use smr_cli_runtime::{args::ConvertArgs, error::Error, settings::Settings};
+use smr_model::Spec;
 use smr_pack::{Found, Piece};
 
 use super::{DONE, Outcome};
@@ -27,25 +28,35 @@ pub(crate) async fn run(settings: &Settings, args: ConvertArgs) -> Outcome {
     for warning in validate(&found.pieces)? {
         settings.printer.note(format_args!("warning: {warning}"));
     }
-    let objects = found.objects.iter().zip(&found.pieces);
+    let texts: Vec<String> = found.pieces.iter().map(with_endpoint).collect();
     let Some(dir) = args.output else {
-        let texts: Vec<&str> = found.pieces.iter().map(|piece| piece.text.as_str()).collect();
         settings.printer.text(&texts.join("---\n"))?;
         return Ok(DONE);
     };
     let mut files: BTreeMap<String, String> = BTreeMap::new();
-    for ((kind, name), piece) in objects {
+    for ((kind, name), definition) in found.objects.iter().zip(&texts) {
         let text = files.entry(file_name(kind, name)).or_default();
         if !text.is_empty() {
             text.push_str("---\n");
         }
-        text.push_str(&piece.text);
+        text.push_str(definition);
     }
     write(&dir, &files)?;
     for name in files.keys() {
         settings.printer.line(dir.join(name).display())?;
     }
     Ok(DONE)
+}
+
+/// The text of a definition, with the virtual address that the service gets when its Compose file is applied. A plain
+/// definition has none unless it says so.
+fn with_endpoint(piece: &Piece) -> String {
+    let gets_address = piece.parse().documents.iter().any(|document| {
+        matches!(&document.definition.spec, Spec::Containers(spec, _)
+            if spec.endpoint.is_none() && spec.suits_virtual_address())
+    });
+    // `spec` is the last field, written as a block.
+    if gets_address { format!("{}  endpoint: vip\n", piece.text) } else { piece.text.clone() }
 }
 
 /// Refuses definitions that `apply` would refuse as invalid. Returns the warnings.
@@ -103,6 +114,22 @@ mod tests {
             panic!("it is accepted")
         };
         assert!(issues[0].starts_with("compose.yaml:5:"), "{issues:?}");
+    }
+
+    #[test]
+    fn services_keep_the_virtual_address_that_an_apply_would_give_them() {
+        let text = "name: shop\nservices:\n  web: {image: web}\n  probe: {image: web, network_mode: host}\n";
+        let piece = Piece::new("compose.yaml".to_owned(), text.to_owned());
+        let found = smr_pack::read_project_text(piece, &[], &Default::default()).unwrap();
+        let mut with_address = Vec::new();
+        for piece in &found.pieces {
+            let parsed = Piece::new("converted.yaml".to_owned(), with_endpoint(piece)).parse();
+            let definition = &parsed.documents[0].definition;
+            if matches!(&definition.spec, Spec::Containers(spec, _) if spec.endpoint.is_some()) {
+                with_address.push(definition.meta.name.clone());
+            }
+        }
+        assert_eq!(with_address, ["web"]);
     }
 
     #[test]
