@@ -121,6 +121,7 @@ async fn remove_orphans(
 /// Where the published ports of objects are reached: `web: http://node-2:8080`.
 async fn published(client: &Client, applied: &[&ObjectKey]) -> Result<Vec<String>, Error> {
     let replicas = client.replicas(&ReplicaQuery::default()).await?.items;
+    let nodes = client.nodes().await?.items;
     let mut lines = Vec::new();
     for replica in &replicas {
         let key = &replica.key;
@@ -128,7 +129,12 @@ async fn published(client: &Client, applied: &[&ObjectKey]) -> Result<Vec<String
             it.kind == Kind::Containers && it.group == key.group && it.name == key.name
         };
         if applied.iter().any(|it| is_applied(&it)) {
-            lines.extend(addresses(&key.name, &replica.node, &replica.ports));
+            // The name of a node resolves nowhere; the address at which the others reach it does.
+            let node = nodes.iter().find(|node| node.status.id == replica.node_id);
+            let host =
+                node.and_then(|node| node.status.peer.rsplit_once(':')).map(|(host, _)| host);
+            let host = host.filter(|host| !matches!(*host, "0.0.0.0" | "[::]"));
+            lines.extend(addresses(&key.name, host.unwrap_or(&replica.node), &replica.ports));
         }
     }
     lines.sort();

@@ -7,7 +7,7 @@ mod of_nodes;
 use smr_cli_runtime::{
     args::{EventOutput, EventsArgs},
     error::Error,
-    settings::Settings,
+    settings::{Settings, stderr_is_terminal},
 };
 use smr_model::{Event, Kind, ObjectRef, ReplicaKey};
 use smr_wire::EventQuery;
@@ -144,6 +144,10 @@ async fn show(settings: &Settings, args: &EventsArgs, target: Option<&Target>) -
             print(settings, args.output, &event)?;
         }
         return Ok(DONE);
+    }
+    if !settings.printer.is_terminal() && stderr_is_terminal() {
+        // `smrctl events | tail` would seem to hang.
+        settings.printer.note("note: following new events; `--no-follow` shows past ones and ends");
     }
     let mut events = Follow::new(client, settings.printer, query);
     loop {
