@@ -41,14 +41,13 @@ fn url(name: &str, version: &str) -> String {
     format!("pkg:cargo/{name}@{}", version.replace('+', "%2B"))
 }
 
-/// All packages that `smr` is made of, itself first, the others sorted. Asks no registry.
+/// All packages that `smr` is made of, itself first, the others sorted. Cargo downloads those that no build has needed.
 pub(crate) fn of_smr() -> Result<Vec<Package>> {
     let triple = format!("{}-unknown-linux-gnu", std::env::consts::ARCH);
     let text = output(cargo().args([
         "metadata",
         "--format-version",
         "1",
-        "--offline",
         "--locked",
         "--filter-platform",
         &triple,
