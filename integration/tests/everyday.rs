@@ -3,7 +3,7 @@
 
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
-use std::{fs, io::Write as _, process::Stdio, time::Duration};
+use std::{io::Write as _, process::Stdio, time::Duration};
 
 use serde_json::{Value, json};
 use smr_integration::{Cluster, Lab, Node, Rig, wait};
@@ -25,13 +25,6 @@ fn replicas(node: &Node<'_>, name: &str) -> Vec<Value> {
 
 fn states(node: &Node<'_>, name: &str) -> Vec<String> {
     replicas(node, name).iter().map(|it| it["state"].as_str().unwrap().to_owned()).collect()
-}
-
-/// Writes a definition into a file of the node, and returns the path.
-fn file(node: &Node<'_>, text: &str) -> String {
-    let path = node.dir().join("everyday.yaml");
-    fs::write(&path, text).unwrap();
-    path.display().to_string()
 }
 
 #[test]
@@ -133,7 +126,7 @@ fn a_version_that_exits_or_is_unhealthy_fails_the_wait_with_its_reason() {
     let Some(lab) = Lab::require() else { return };
     let node = Node::start(&lab, "").unwrap();
     let apply = |text: &str| {
-        node.smrctl(&["apply", &file(&node, text), "--wait", "--monitor", "20s", "--timeout", "2m"])
+        node.smrctl(&["apply", &node.file("app.yaml", text).unwrap(), "--wait", "--monitor", "20s", "--timeout", "2m"])
             .unwrap()
     };
     node.apply(&service("app", "exec sleep 3600", "")).unwrap();
