@@ -85,13 +85,17 @@ impl Store {
             Ok(Ok(_)) | Err(_) => return Err(Error::NotTransferred),
         }
         let mut server = raft.server_metrics();
-        let followed = server.wait_for(|metrics| metrics.current_leader == Some(to));
+        // The target has won. One whose disk is full transfers leadership again at once, perhaps back to this node, so
+        // this node may never see it as the leader: any leader of a later term will do.
+        let followed = server.wait_for(|metrics| {
+            metrics.current_leader.is_some() && metrics.vote.leader_id().term > term
+        });
         // Without the guard it comes with, which may not be held while waiting.
         let followed = timeout_at(deadline, followed).await.map(|seen| seen.map(drop));
         drop(paused);
         // Whoever asks who leads after this is told so.
         let mut told = cluster.leadership.subscribe();
-        let _ = timeout_at(deadline, told.wait_for(|seen| !seen.is_me)).await;
+        let _ = timeout_at(deadline, told.wait_for(|seen| !seen.is_me || seen.term > term)).await;
         match followed {
             Ok(Ok(())) => Ok(()),
             Ok(Err(_)) => Err(Error::Stopped),
