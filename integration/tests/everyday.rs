@@ -126,8 +126,16 @@ fn a_version_that_exits_or_is_unhealthy_fails_the_wait_with_its_reason() {
     let Some(lab) = Lab::require() else { return };
     let node = Node::start(&lab, "").unwrap();
     let apply = |text: &str| {
-        node.smrctl(&["apply", &node.file("app.yaml", text).unwrap(), "--wait", "--monitor", "20s", "--timeout", "2m"])
-            .unwrap()
+        node.smrctl(&[
+            "apply",
+            &node.file("app.yaml", text).unwrap(),
+            "--wait",
+            "--monitor",
+            "20s",
+            "--timeout",
+            "2m",
+        ])
+        .unwrap()
     };
     node.apply(&service("app", "exec sleep 3600", "")).unwrap();
     let exits = apply(&service("app", "sleep 1; exit 3", ""));
