@@ -29,8 +29,9 @@ fn a_change_among_many_peers_is_in_effect_at_once_and_leaves_the_others_alone() 
     let b = Node::start(&lab.b, 2);
     let mut peers: Vec<_> = (0..PEERS - 1).map(stranger).collect();
     peers.push(b.peer());
+    // Only one side initiates, and the other knows it by then: a second handshake would look like a lost session.
+    b.device.apply(&[PeerConfig { endpoint: None, keepalive: None, ..a.peer() }]);
     a.device.apply(&peers);
-    b.device.apply(&[a.peer()]);
     lab.a.until_ping("10.88.2.1", Duration::from_secs(3));
     let handshake = a.device.status().peers.iter().find(|peer| peer.key == b.key()).cloned();
     let handshake = handshake.unwrap().latest_handshake;
