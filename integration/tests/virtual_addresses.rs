@@ -31,15 +31,16 @@ const LIMIT: Duration = Duration::from_mins(2);
 const PATIENCE: Duration = Duration::from_secs(15);
 const APP: &str = "containers/shop/app";
 
-/// Web servers that are killed, not asked to end: what they still worked on would be lost.
+/// Web servers that close their port on the signal, and finish the requests that they have accepted.
 fn app(say: &str, replicas: u32) -> String {
     format!(
         "prefix: simplecontainer.io/v1\nkind: containers\nmeta: {{group: shop, name: app}}\nspec:\n  \
          image: busybox\n  tag: latest\n  replicas: {replicas}\n  endpoint: vip\n  spread: {{spread: uniform}}\n  \
          networks: [{{group: internal, name: cluster}}]\n  envs: ['SAY={say}']\n  entrypoint: [sh, -c]\n  \
          args: ['mkdir -p /www/cgi-bin && cd /www/cgi-bin && printf \"#!/bin/sh\\nsleep 0.5; echo; echo served $SAY\\n\" > slow \
-         && printf \"#!/bin/sh\\necho; echo served $SAY\\n\" > fast && chmod +x * && exec httpd -f -p 8000 -h /www']\n  \
-         readiness: [{{command: [sh, -c, 'printf \"GET /cgi-bin/fast HTTP/1.0\\r\\n\\r\\n\" | nc -w 2 127.0.0.1 8000 | grep served']}}]\n  stopSignal: SIGKILL\n"
+         && printf \"#!/bin/sh\\necho; echo served $SAY\\n\" > fast && chmod +x * || exit 1; httpd -f -p 8000 -h /www & \
+         trap \"kill $!; while pidof httpd; do sleep 0.1; done; exit\" TERM; wait']\n  \
+         readiness: [{{command: [sh, -c, 'printf \"GET /cgi-bin/fast HTTP/1.0\\r\\n\\r\\n\" | nc -w 2 127.0.0.1 8000 | grep served']}}]\n"
     )
 }
 
