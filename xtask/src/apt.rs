@@ -9,6 +9,10 @@ use crate::run::{output, say, timed};
 /// A program and the package it is in.
 pub(crate) type Tool = (&'static str, &'static str);
 
+/// What building today's program and that of the last release needs.
+pub(crate) const BUILD: &[Tool] =
+    &[("cc", "build-essential"), ("strip", "binutils"), ("git", "git")];
+
 /// What images and an engine need.
 pub(crate) const ENGINE: &[Tool] = &[
     ("dockerd", "docker.io"),

@@ -39,7 +39,9 @@ pub(crate) fn timed<T>(what: &str, work: impl FnOnce() -> Result<T>) -> Result<T
     say(what);
     let start = Instant::now();
     let value = work()?;
-    println!("    {:.1} s", start.elapsed().as_secs_f64());
+    // With the name, because steps may run at the same time.
+    let name = what.split(',').next().unwrap_or(what);
+    println!("    {:.1} s: {name}", start.elapsed().as_secs_f64());
     Ok(value)
 }
 

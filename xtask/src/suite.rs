@@ -3,9 +3,10 @@
 use std::{
     env, fs,
     io::{BufRead, BufReader, Read},
+    panic::resume_unwind,
     path::{Path, PathBuf},
     process::{Command, Stdio},
-    thread,
+    thread::{self, ScopedJoinHandle},
 };
 
 use anyhow::{Context, Error, Result, bail, ensure};
@@ -69,14 +70,15 @@ impl Suite {
 /// Runs all steps, also after a failure.
 pub(crate) fn test() -> Result<()> {
     let mut suite = Suite::default();
-    match apt::ensure(&[apt::ENGINE, apt::OTHER_ENGINES, apt::TESTS]) {
-        Ok(()) => run_all(&mut suite),
+    match apt::ensure(&[apt::BUILD]) {
+        // Downloads mostly wait for the mirror and the disk, so they run beside the compiler.
+        Ok(()) => thread::scope(|scope| run_all(&mut suite, scope.spawn(prepare))),
         Err(error) => suite.fail("packages", &error),
     }
     suite.end()
 }
 
-fn run_all(suite: &mut Suite) {
+fn run_all(suite: &mut Suite, preparing: ScopedJoinHandle<'_, Result<()>>) {
     let target = target_dir();
     if let Some(target) = &target {
         say(&format!("building in {}", target.display()));
@@ -106,6 +108,9 @@ fn run_all(suite: &mut Suite) {
     }
     // With all targets, so that the binary is built with the same features as the tests, once.
     suite.step("build", make(&["build", "--workspace", "--all-targets", "--quiet"]));
+    if let Err(error) = preparing.join().unwrap_or_else(|panic| resume_unwind(panic)) {
+        return suite.fail("packages and images for the tests", &error);
+    }
     let mut tests = if has_nextest() {
         let lanes = lanes().to_string();
         make(&["nextest", "run", "--workspace", "--no-fail-fast", "--test-threads", &lanes])
@@ -171,11 +176,20 @@ fn stripped(built: &Path) -> Result<PathBuf> {
     Ok(dir.join("smr"))
 }
 
-/// An engine for the tests, and the images in the cache: inside a lab there is no network to build them.
+/// An engine for the tests.
 fn lab() -> Result<Option<Lab>> {
     if !apt::is_root() {
         say("not root: tests that need a real engine skip themselves");
         return Ok(None);
+    }
+    timed("starting a Docker engine for the tests", Lab::start).map(Some)
+}
+
+/// Installs packages, and puts images, engines and kernels into the cache: inside a lab there is no network.
+fn prepare() -> Result<()> {
+    apt::ensure(&[apt::ENGINE, apt::OTHER_ENGINES, apt::TESTS])?;
+    if !apt::is_root() {
+        return Ok(());
     }
     for recipe in images::RECIPES {
         images::prepare(recipe.name, &say)?;
@@ -204,7 +218,7 @@ fn lab() -> Result<Option<Lab>> {
             say(&format!("warning: no Debian {} for tests: {error:#}", release.suite()));
         }
     }
-    timed("starting a Docker engine for the tests", Lab::start).map(Some)
+    Ok(())
 }
 
 /// Where to build: as told; in CI, where checkouts come and go, in the user's cache.
