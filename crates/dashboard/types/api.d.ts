@@ -662,7 +662,7 @@ declare namespace Api {
     serviceAddresses?: Record<string, Record<string, string>>;
     stale?: boolean;
   }
-  type ReplicaState = "created" | "restarting" | "clean" | "prepare" | "pending" | "transfering" | "depends_checking" | "depends_solved" | "depends_failed" | "init" | "init_failed" | "start" | "readiness_check" | "readiness_ready" | "readiness_failed" | "running" | "kill" | "dead" | "backoff" | "daemon_failure" | "completed" | "failed" | "delete";
+  type ReplicaState = "created" | "restarting" | "clean" | "prepare" | "pending" | "transfering" | "depends_checking" | "depends_solved" | "depends_failed" | "init" | "init_failed" | "start" | "readiness_check" | "readiness_ready" | "readiness_failed" | "running" | "kill" | "dead" | "backoff" | "daemon_failure" | "completed" | "failed" | "stopped" | "delete";
   interface ReplicaStatus {
     addresses?: Record<string, string>;
     containerId?: string;
@@ -673,8 +673,10 @@ declare namespace Api {
     image?: string;
     imageDigest?: string;
     imageState?: ImageState;
+    interrupted?: boolean;
     key: ReplicaKey;
     node: string;
+    nodeDown?: boolean;
     nodeId: number;
     ports?: Array<PortMapping>;
     quickDeaths?: number;
@@ -758,6 +760,11 @@ declare namespace Api {
   interface SilentNode {
     message: string;
     node: string;
+  }
+  interface StopResponse {
+    changed: boolean;
+    replicas: Array<ReplicaKey>;
+    revision: number;
   }
   interface StoreInfo {
     applied: number;
