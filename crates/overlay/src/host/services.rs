@@ -147,7 +147,8 @@ impl ServiceRules {
             now.get(address).is_some_and(|service| service.replicas.contains(replica))
         };
         let left: Option<BTreeSet<Ipv4Addr>> = before.map(|before| {
-            let pairs = before.iter().flat_map(|(address, service)| {
+            let changed = before.iter().filter(|(address, old)| now.get(address) != Some(old));
+            let pairs = changed.flat_map(|(address, service)| {
                 service.replicas.iter().filter(move |replica| !serves(address, replica))
             });
             pairs.copied().collect()

@@ -81,15 +81,15 @@ impl Frame {
         service.bridge.as_deref().and_then(|bridge| self.via(bridge))
     }
 
-    /// Replicas that a packet of their own may come back to, as pairs of source and destination.
-    fn themselves(&self, services: &BTreeMap<Ipv4Addr, Service>) -> BTreeSet<Vec<u8>> {
+    /// Replicas that a packet of their own may come back to.
+    fn themselves(&self, services: &BTreeMap<Ipv4Addr, Service>) -> BTreeSet<Ipv4Addr> {
         let local = services.values().flat_map(|service| {
             let bridge = service.bridge.as_ref().and_then(|name| self.bridges.get(name));
             let subnets = bridge.map(|bridge| bridge.subnets.as_slice()).unwrap_or_default();
             let is_here = move |it: &&Ipv4Addr| subnets.iter().any(|subnet| subnet.contains(*it));
             service.replicas.iter().filter(is_here)
         });
-        local.map(|replica| [replica.octets(), replica.octets()].concat()).collect()
+        local.copied().collect()
     }
 
     /// The rules that are not a service's: chain, what it does, comment.
@@ -160,6 +160,20 @@ fn octets(address: &Ipv4Addr) -> Vec<u8> {
     address.octets().to_vec()
 }
 
+/// A member of [`THEMSELVES`]: the replica as source and as destination.
+fn pair(replica: &Ipv4Addr) -> Vec<u8> {
+    [replica.octets(), replica.octets()].concat()
+}
+
+/// The services of `one` that `other` lacks or has differently.
+fn differing(
+    one: &BTreeMap<Ipv4Addr, Service>,
+    other: &BTreeMap<Ipv4Addr, Service>,
+) -> BTreeMap<Ipv4Addr, Service> {
+    let services = one.iter().filter(|(address, service)| other.get(address) != Some(service));
+    services.map(|(address, service)| (*address, service.clone())).collect()
+}
+
 fn comment(service: &Service) -> String {
     let replicas: Vec<String> = service.replicas.iter().map(ToString::to_string).collect();
     let mut text = format!("{}: {}", service.name, replicas.join(", "));
@@ -210,6 +224,10 @@ impl Table {
         after: &BTreeMap<Ipv4Addr, Service>,
     ) -> Vec<Change> {
         let table = self.name.as_str();
+        // A replica may belong to several services, so all of them count for this set.
+        let (local_before, local_after) = (frame.themselves(before), frame.themselves(after));
+        // Most changes concern one service among many: names and comments are made for those alone.
+        let (before, after) = (&differing(before, after), &differing(after, before));
         let new: Vec<&Ipv4Addr> = after.keys().filter(|it| !before.contains_key(it)).collect();
         let gone: Vec<&Ipv4Addr> = before.keys().filter(|it| !after.contains_key(it)).collect();
         let mut changes = Vec::new();
@@ -237,10 +255,10 @@ impl Table {
             services.keys().map(|address| (octets(address), None)).collect()
         };
         changes.extend(self.exchange(&ADDRESSES, &plain(before), &plain(after)));
-        let pairs = |services| -> BTreeMap<Vec<u8>, Option<String>> {
-            frame.themselves(services).into_iter().map(|pair| (pair, None)).collect()
-        };
-        changes.extend(self.exchange(&THEMSELVES, &pairs(before), &pairs(after)));
+        let left = local_before.difference(&local_after).map(pair);
+        changes.extend(nft::remove_members(INET, table, &THEMSELVES, left));
+        let joined = local_after.difference(&local_before).map(|replica| (pair(replica), None));
+        changes.extend(nft::add_members(INET, table, &THEMSELVES, joined, None));
         let is_new = |address: &Ipv4Addr| {
             before.get(address).is_none_or(|service| !service.replicas.is_empty())
         };
@@ -322,7 +340,7 @@ impl Table {
         };
         for set in frame.sets().iter().filter(|set| **set != WAITING) {
             let wanted = match set {
-                set if *set == THEMSELVES => frame.themselves(services),
+                set if *set == THEMSELVES => frame.themselves(services).iter().map(pair).collect(),
                 set if set.name.starts_with(VIA) => {
                     addresses(&|service| frame.via_of(service).is_some_and(|via| via == *set))
                 }
