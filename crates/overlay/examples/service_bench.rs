@@ -39,7 +39,8 @@ const SPACES: &str = "set -e; mkdir -p /run/netns; mount -t tmpfs tmpfs /run/net
       ip -n $space addr add 10.10.1.$last/24 dev eth0; ip -n $space link set eth0 up; ip -n $space route add default via 10.10.1.1
       last=3; done
     ip netns add far; ip link add smr0 type veth peer name eth0 netns far; ip addr add 10.10.1.0/32 dev smr0; ip link set smr0 up
-    ip route add 10.10.0.0/16 dev smr0; ip -n far addr add 10.10.2.2/16 dev eth0; ip -n far link set eth0 up";
+    ip route add 10.10.0.0/16 dev smr0; ip -n far addr add 10.10.2.2/32 dev eth0; ip -n far link set eth0 up
+    ip -n far route add default via 10.10.1.0 dev eth0 onlink";
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Result<()> {
