@@ -145,13 +145,14 @@ impl Connections {
         Ok(all.filter(|it| replica.is_none_or(|replica| it.replica == replica)).collect())
     }
 
-    /// Forgets connections to replicas that left: those without an end, and those that were never answered. Only the ones
-    /// of these replicas are looked at, or all.
+    /// Forgets connections to replicas that left: those without an end, and the `overdue` handshakes that still have no
+    /// answer. Returns the other handshakes without an answer. Only the connections of these replicas are looked at, or all.
     pub(super) fn forget(
         &mut self,
         replicas: Option<&BTreeSet<Ipv4Addr>>,
         has_left: impl Fn(&Ipv4Addr, &Ipv4Addr) -> bool,
-    ) -> io::Result<()> {
+        overdue: &Handshakes,
+    ) -> io::Result<Handshakes> {
         let mut found = Vec::new();
         match replicas.filter(|replicas| replicas.len() <= SINGLE) {
             Some(replicas) => {
@@ -161,10 +162,9 @@ impl Connections {
             }
             None => found = self.list(None)?,
         }
-        found.retain(|it| {
-            has_left(&it.address, &it.replica) && (it.protocol != TCP || !it.is_answered)
-        });
-        for connection in found {
+        found.retain(|it| has_left(&it.address, &it.replica));
+        let (stale, pending) = stale_and_pending(found, overdue);
+        for connection in stale {
             let body = [&HEADER[..], connection.name.as_slice()].concat();
             match self.0.send(&[Message { kind: DELETE, flags: REQUEST | ACK, body }]) {
                 // ENOENT: it ended by itself.
@@ -172,8 +172,29 @@ impl Connections {
                 _ => {}
             }
         }
-        Ok(())
+        Ok(pending)
     }
+}
+
+/// TCP connections that had no answer when they were listed.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(super) struct Handshakes(BTreeSet<Vec<u8>>);
+
+impl Handshakes {
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+}
+
+/// Of the connections to replicas that left: those to forget now, and the handshakes to look at again.
+///
+/// Listing and deleting are two steps. An answer that is on its way may arrive between them, and deleting then breaks an
+/// established connection. So a handshake is forgotten only when a second listing finds it unanswered too.
+fn stale_and_pending(left: Vec<Connection>, overdue: &Handshakes) -> (Vec<Connection>, Handshakes) {
+    let open = left.into_iter().filter(|it| it.protocol != TCP || !it.is_answered);
+    let (stale, pending): (Vec<_>, Vec<_>) =
+        open.partition(|it| it.protocol != TCP || overdue.0.contains(it.name.as_slice()));
+    (stale, Handshakes(pending.iter().map(|it| it.name.as_slice().to_vec()).collect()))
 }
 
 /// Whether a connection to one of these containers has carried a packet within the last second.
@@ -220,6 +241,25 @@ mod tests {
         assert!(busy(TCP, 4, 120) && !busy(TCP, 7, 120), "one that waits after its end is over");
         assert!(busy(UDP, 0, 29) && busy(UDP, 0, 120) && !busy(UDP, 0, 100));
         assert!(!busy(1, 0, 30), "a ping is no work");
+    }
+
+    #[test]
+    fn a_handshake_is_forgotten_only_when_it_stays_unanswered() {
+        let connection = |id: u8, protocol, is_answered| Connection {
+            protocol,
+            address: Ipv4Addr::UNSPECIFIED,
+            replica: Ipv4Addr::UNSPECIFIED,
+            is_answered,
+            state: 0,
+            timeout: 0,
+            name: Attributes::new().bytes(ID, &[id]),
+        };
+        let (datagrams, silent) = (connection(1, UDP, true), connection(2, TCP, false));
+        let first = vec![datagrams.clone(), silent.clone(), connection(3, TCP, false)];
+        let (stale, pending) = stale_and_pending(first, &Handshakes::default());
+        assert_eq!(stale, [datagrams]);
+        let second = vec![silent.clone(), connection(3, TCP, true)];
+        assert_eq!(stale_and_pending(second, &pending), (vec![silent], Handshakes::default()));
     }
 
     proptest::proptest! {

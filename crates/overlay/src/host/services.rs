@@ -24,7 +24,7 @@ use tokio::time::Instant;
 use self::table::{Frame, Table};
 use super::{
     HostError,
-    conntrack::Connections,
+    conntrack::{Connections, Handshakes},
     firewall::refused,
     ip::Ip,
     keep::{SETTLE, heard, listen_to_firewall},
@@ -36,6 +36,10 @@ use super::{
 /// How long a connection to a service without a ready replica waits for one. Its packets are dropped, and the client's
 /// kernel repeats them. Later ones are refused.
 pub(super) const PATIENCE: Duration = Duration::from_secs(10);
+
+/// How long a replica that left may take to answer a handshake. Clients repeat theirs after a second, and then reach
+/// another replica.
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_millis(300);
 
 /// The services that this host leads to.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -135,14 +139,23 @@ impl ServiceRules {
             self.ip.ensure_service_routes(plan.services.keys().copied()).await?;
         }
         if before.as_ref() != Some(&plan.services) {
-            Self::forget(before.as_ref(), &plan.services);
+            let pending = Self::forget(before.as_ref(), &plan.services, &Handshakes::default());
+            if !pending.is_empty() {
+                tokio::time::sleep(HANDSHAKE_TIMEOUT).await;
+                Self::forget(before.as_ref(), &plan.services, &pending);
+            }
         }
         self.made = Some((frame, plan.services.clone()));
         Ok(hiding)
     }
 
-    /// Forgets connections to replicas that left, as far as they would lead nowhere.
-    fn forget(before: Option<&BTreeMap<Ipv4Addr, Service>>, now: &BTreeMap<Ipv4Addr, Service>) {
+    /// Forgets connections to replicas that left, as far as they would lead nowhere. Returns the handshakes that may
+    /// still be answered.
+    fn forget(
+        before: Option<&BTreeMap<Ipv4Addr, Service>>,
+        now: &BTreeMap<Ipv4Addr, Service>,
+        overdue: &Handshakes,
+    ) -> Handshakes {
         let serves = |address: &Ipv4Addr, replica: &Ipv4Addr| {
             now.get(address).is_some_and(|service| service.replicas.contains(replica))
         };
@@ -157,13 +170,15 @@ impl ServiceRules {
             now.contains_key(address) || before.is_some_and(|before| before.contains_key(address))
         };
         let forgotten = Connections::open().and_then(|mut connections| {
-            connections.forget(left.as_ref(), |address, replica| {
+            let has_left = |address: &Ipv4Addr, replica: &Ipv4Addr| {
                 is_service(address) && !serves(address, replica)
-            })
+            };
+            connections.forget(left.as_ref(), has_left, overdue)
         });
-        if let Err(error) = forgotten {
+        forgotten.unwrap_or_else(|error| {
             tracing::warn!(%error, "connections to replicas that left are not forgotten");
-        }
+            Handshakes::default()
+        })
     }
 
     /// Lets answers between containers of one bridge pass the host's connection tracking, which has to translate them
