@@ -188,7 +188,7 @@ impl Handshakes {
 
 /// Of the connections to replicas that left: those to forget now, and the handshakes to look at again.
 ///
-/// Listing and deleting are two steps. An answer that is on its way may arrive between them, and deleting then breaks an
+/// Listing and deleting are two steps. A reply in flight may arrive between them, and deleting then breaks an
 /// established connection. So a handshake is forgotten only when a second listing finds it unanswered too.
 fn stale_and_pending(left: Vec<Connection>, overdue: &Handshakes) -> (Vec<Connection>, Handshakes) {
     let open = left.into_iter().filter(|it| it.protocol != TCP || !it.is_answered);
