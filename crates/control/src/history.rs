@@ -1,6 +1,6 @@
 //! Former definitions of objects: written with the object, read by agents, rollouts and people.
 
-use smr_model::{Kind, ObjectKey};
+use smr_model::{Kind, ObjectKey, RolloutState};
 use smr_state::{KeyRange, KeyValue, Op, RangeQuery};
 use smr_wire::HistoryEntry;
 
@@ -81,13 +81,21 @@ impl Control {
             // What replicas still run, as long as a rollout that was paused leaves them there, is needed
             // to run them again.
             let oldest = generation - GENERATIONS + 1;
-            let oldest = self.oldest_assigned(key)?.map_or(oldest, |it| it.min(oldest));
+            let in_use = [self.oldest_assigned(key)?, self.rollback_target(key)];
+            let oldest = in_use.into_iter().flatten().fold(oldest, u64::min);
             ops.push(Op::delete_range(KeyRange::Range {
                 start: keyspace::history_of(key),
                 end: keyspace::history(key, oldest),
             }));
         }
         Ok(ops)
+    }
+
+    /// Returns the generation that an unfinished rollout started from. New replicas get it while the rollout is
+    /// paused, even if no replica is assigned it at the moment.
+    fn rollback_target(&self, key: &ObjectKey) -> Option<u64> {
+        let (rollout, _) = self.stored_rollout(key).ok()??;
+        (rollout.state != RolloutState::Completed).then_some(rollout.from)
     }
 
     /// The oldest generation that a replica of an object is assigned.

@@ -134,6 +134,20 @@ async fn what_replicas_still_run_is_kept() {
 }
 
 #[tokio::test]
+async fn the_generation_that_an_unfinished_rollout_started_from_is_kept() {
+    let it = control().await;
+    apply(&it, &web("1")).await;
+    begin(&it, RolloutState::Paused).await;
+    for tag in 2..=GENERATIONS + 5 {
+        apply(&it, &web(&tag.to_string())).await;
+    }
+    assert!(it.object_at(&web_key(), 1).await.unwrap().is_some());
+    begin(&it, RolloutState::Completed).await;
+    apply(&it, &web("16")).await;
+    assert_eq!(it.object_at(&web_key(), 1).await.unwrap(), None);
+}
+
+#[tokio::test]
 async fn only_containers_have_a_history() {
     let it = control().await;
     apply(&it, &support::configuration("a", "x")).await;

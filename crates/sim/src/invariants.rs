@@ -1,6 +1,6 @@
 //! What must hold at every moment, checked where it could break.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use smr_model::ReplicaKey;
 use smr_state::{Command, KeyRange, MemoryView, Op};
@@ -26,6 +26,8 @@ pub(crate) struct Judge {
     data: BTreeMap<(ReplicaKey, String), u64>,
     /// The node whose volume of a name has a counter in it, and how far that is.
     counters: BTreeMap<String, (u64, u64)>,
+    /// Nodes whose removal is committed, whether or not they know it.
+    pub(crate) removed: BTreeSet<u64>,
     /// What is wrong; the first finding counts.
     failure: Option<Failure>,
     /// The newest revision that a node has applied.
@@ -164,17 +166,14 @@ impl Judge {
     }
 
     /// A container was started on a node and has counted in a volume there. What was on a removed node is gone.
-    pub(crate) fn counts(
-        &mut self,
-        node: u64,
-        replica: &ReplicaKey,
-        volume: &str,
-        count: u64,
-        is_removed: impl Fn(u64) -> bool,
-    ) {
+    pub(crate) fn counts(&mut self, node: u64, replica: &ReplicaKey, volume: &str, count: u64) {
+        // A removed node that has not been notified yet keeps writing to its own copy.
+        if self.removed.contains(&node) {
+            return;
+        }
         if let Some((home, before)) = self.counters.get(volume).copied()
             && count != before + 1
-            && !is_removed(home)
+            && !self.removed.contains(&home)
         {
             let what = format!(
                 "{replica} counts {count} in {volume} on n{node}; on n{home} there is {before}"

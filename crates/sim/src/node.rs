@@ -315,6 +315,7 @@ impl Node {
             cx.judge.applied(self.id, &self.state);
             for commit in &effect.commits {
                 self.mirror.apply(commit);
+                cx.judge.removed.extend(&self.mirror.removed);
                 let events = mistake::events(self.id, &commit.events, cx);
                 self.agent.changed(commit.revision, &events, &self.mirror);
                 let clock = self.clock(cx.now);

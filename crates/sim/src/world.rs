@@ -250,8 +250,7 @@ impl World {
                 for volume in mounts.filter(|mount| mount.kind == MountKind::Volume) {
                     let count =
                         node.engine.volumes.get(&volume.source).copied().unwrap_or_default();
-                    let is_removed = |id| node.mirror.removed.contains(&id);
-                    cx.judge.counts(node.id, key, &volume.source, count, is_removed);
+                    cx.judge.counts(node.id, key, &volume.source, count);
                 }
             }
             if node.up && node.boot == boot {

@@ -314,8 +314,11 @@ fn apply(node: &Node, now: Ms, name: &str, spec: &ContainersSpec, why: Why) -> O
     if generation > GENERATIONS {
         // What replicas are assigned is kept, however old.
         let assigned = node.mirror.assignments.iter().filter(|(it, _)| it.object() == key);
-        let oldest = generation - GENERATIONS + 1;
-        let oldest = assigned.map(|(_, (it, _))| it.generation).min().unwrap_or(oldest).min(oldest);
+        let rollout = node.mirror.rollouts.get(&(key.group.clone(), key.name.clone()));
+        let unfinished = rollout.filter(|(it, _)| it.state != RolloutState::Completed);
+        let in_use = assigned.map(|(_, (it, _))| it.generation);
+        let in_use = in_use.chain(unfinished.map(|(it, _)| it.from));
+        let oldest = in_use.fold(generation - GENERATIONS + 1, u64::min);
         txn = txn.then(Op::delete_range(KeyRange::Range {
             start: keyspace::history_of(&key),
             end: keyspace::history(&key, oldest),
