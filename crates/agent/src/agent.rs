@@ -81,6 +81,7 @@ pub struct Agent {
     settled: watch::Receiver<u64>,
     own: watch::Receiver<Arc<LocalEndpoints>>,
     networks: watch::Receiver<Networks>,
+    network_changes: watch::Receiver<()>,
     needed_networks: watch::Receiver<BTreeSet<String>>,
     host_ports: watch::Receiver<HostPorts>,
 }
@@ -117,6 +118,7 @@ impl Agent {
         let (reporter, reports) = Reporter::start(control.clone(), settle, stored.clone());
         let (desired, wanted_infrastructure) = watch::channel(infrastructure::Desired::default());
         let (networks_there, networks) = watch::channel(Networks::new());
+        let (network_changed, network_changes) = watch::channel(());
         let (revision, kvs) = read_all(&control)?;
         let (id, name) = (control.node_id(), control.node_name().to_owned());
         let records = Records(control.clone());
@@ -148,6 +150,7 @@ impl Agent {
             reports,
             desired,
             status,
+            network_changes: network_changed,
             needed,
             volumes,
             debug: debug.clone(),
@@ -176,6 +179,7 @@ impl Agent {
             settled,
             own,
             networks,
+            network_changes,
             needed_networks,
             host_ports,
         })
@@ -210,6 +214,11 @@ impl Agent {
     /// The networks of the engine, as they were after the last look; changes wake the receiver.
     pub fn networks(&self) -> watch::Receiver<Networks> {
         self.networks.clone()
+    }
+
+    /// Returns a receiver that wakes when any program creates or removes a network of the engine.
+    pub fn network_changes(&self) -> watch::Receiver<()> {
+        self.network_changes.clone()
     }
 
     /// Names of the networks with driver `overlay` that replicas of this node have needed since it started;

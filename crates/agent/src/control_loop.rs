@@ -89,6 +89,8 @@ pub(crate) struct Parts {
     /// The networks and volumes there should be.
     pub(crate) desired: watch::Sender<Desired>,
     pub(crate) status: watch::Sender<EngineStatus>,
+    /// Notified when the engine creates or removes a network.
+    pub(crate) network_changes: watch::Sender<()>,
     /// Names of networks that span nodes and that replicas here have needed.
     pub(crate) needed: watch::Sender<BTreeSet<String>>,
     /// What is asked about the volumes of the engine.

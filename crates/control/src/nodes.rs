@@ -404,6 +404,7 @@ fn silent(member: &Member) -> NodeStatus {
         rolls_restarts: false,
         encrypts_variables: false,
         lists_volumes: false,
+        external_networks: std::collections::BTreeSet::new(),
         definitions: 0,
         pack_keys: Vec::new(),
         dashboard: String::new(),

@@ -318,6 +318,10 @@ impl ContainerEngine for DockerEngine {
         self.our_networks().await
     }
 
+    async fn external_networks(&self) -> Result<Vec<Network>, Error> {
+        self.other_networks().await
+    }
+
     async fn ensure_volume(&self, request: &VolumeRequest) -> Result<VolumeOutcome, Error> {
         self.make_volume(request).await
     }

@@ -154,6 +154,9 @@ pub trait ContainerEngine: ImageStore {
     /// The networks of this cluster and node, by name.
     async fn list_networks(&self) -> Result<Vec<Network>, Error>;
 
+    /// Returns the user-defined networks that do not belong to this cluster and node, sorted by name.
+    async fn external_networks(&self) -> Result<Vec<Network>, Error>;
+
     /// Makes a volume unless there is one of that name. A different one is left alone.
     async fn ensure_volume(&self, request: &VolumeRequest) -> Result<VolumeOutcome, Error>;
 

@@ -429,6 +429,12 @@ impl ContainerEngine for MemoryEngine {
         Ok(ours.cloned().collect())
     }
 
+    async fn external_networks(&self) -> Result<Vec<Network>, Error> {
+        let world = self.world();
+        let others = world.networks.values().filter(|network| !self.owner.owns(&network.labels));
+        Ok(others.cloned().collect())
+    }
+
     async fn ensure_volume(&self, request: &VolumeRequest) -> Result<VolumeOutcome, Error> {
         self.enter(Operation::EnsureVolume, &request.name).await?;
         let mut world = self.world();

@@ -388,6 +388,8 @@ pub enum EngineEventKind {
     Connected(String),
     /// Left this network.
     Disconnected(String),
+    /// A network was created or removed; no container is named.
+    NetworksChanged,
     /// There is a new volume of this name; no container is named.
     VolumeCreated(String),
     /// The volume of this name is gone; no container is named.

@@ -473,6 +473,9 @@ pub struct NodeStatus {
     /// Whether it says which volumes its engine has; older versions do not.
     #[serde(default)]
     pub lists_volumes: bool,
+    /// Networks of its engine that another program created. Replicas that use one prefer the nodes that have it.
+    #[serde(default, skip_serializing_if = "std::collections::BTreeSet::is_empty")]
+    pub external_networks: std::collections::BTreeSet<String>,
     /// Version of the definitions that it knows all fields of; see [`DEFINITIONS`].
     #[serde(default)]
     pub definitions: u32,

@@ -1,6 +1,6 @@
 //! Keeps what the keyspace knows of this node true: version, addresses, engine.
 
-use std::{net::SocketAddr, sync::Arc, time::Duration};
+use std::{collections::BTreeSet, net::SocketAddr, sync::Arc, time::Duration};
 
 use jiff::Timestamp;
 use smr_agent::EngineStatus;
@@ -14,6 +14,9 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 const RETRY: Duration = Duration::from_secs(1);
+
+/// Maximum number of external networks in a node's status.
+const MAX_EXTERNAL_NETWORKS: usize = 256;
 
 /// How often to look whether the certificate of the local context was renewed.
 const LOOK: Duration = Duration::from_mins(1);
@@ -82,12 +85,13 @@ pub(crate) async fn run(
     StartFacts { bound, pack_keys, dashboard, undone }: StartFacts,
     control: Control,
     engine: Arc<dyn ContainerEngine>,
-    mut status: watch::Receiver<EngineStatus>,
+    (mut status, mut network_changes): (watch::Receiver<EngineStatus>, watch::Receiver<()>),
     facts: EngineFacts,
     stop: CancellationToken,
 ) {
     let started_at = Timestamp::now();
     let mut told = false;
+    let mut external_networks = BTreeSet::new();
     loop {
         let now = status.borrow_and_update().clone();
         let is_known = now != EngineStatus::Unknown;
@@ -101,6 +105,13 @@ pub(crate) async fn run(
                 );
             }
             facts.send_replace(info);
+        }
+        network_changes.mark_unchanged();
+        if now == EngineStatus::Ready
+            && let Ok(networks) = engine.external_networks().await
+        {
+            let names = networks.into_iter().map(|network| network.name);
+            external_networks = names.take(MAX_EXTERNAL_NETWORKS).collect();
         }
         let info = facts.borrow().clone();
         let node = NodeStatus {
@@ -129,6 +140,7 @@ pub(crate) async fn run(
             rolls_restarts: true,
             encrypts_variables: true,
             lists_volumes: true,
+            external_networks: external_networks.clone(),
             definitions: smr_model::DEFINITIONS,
             pack_keys: pack_keys.clone(),
             dashboard: dashboard.clone(),
@@ -148,6 +160,7 @@ pub(crate) async fn run(
             () = stop.cancelled() => return,
             () = tokio::time::sleep(LOOK) => {}
             changed = status.changed() => if changed.is_err() { return },
+            Ok(()) = network_changes.changed() => {}
             () = tokio::time::sleep(RETRY), if stored.is_err() => {}
         }
     }

@@ -377,7 +377,7 @@ async fn serve(
             },
             control.clone(),
             engine,
-            agent.engine_status(),
+            (agent.engine_status(), agent.network_changes()),
             engine_info,
             stopped.clone(),
         )),

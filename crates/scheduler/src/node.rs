@@ -1,6 +1,6 @@
 //! A node as the scheduler sees it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use jiff::Timestamp;
 use smr_model::{Availability, Health, Member, NodeHealth, NodeRole, NodeSettings, NodeStatus};
@@ -28,6 +28,8 @@ pub struct Node {
     pub driver: String,
     /// Addresses, with or without port.
     pub addresses: Vec<String>,
+    /// Networks of its engine that another program created.
+    pub external_networks: BTreeSet<String>,
     /// Processors of the machine, in thousandths; 0 when not known yet.
     pub cpu_millis: u64,
     /// Memory of the machine in bytes; 0 when not known yet.
@@ -81,6 +83,7 @@ impl Node {
             node.arch.clone_from(&status.arch);
             node.kernel.clone_from(&status.kernel);
             node.driver.clone_from(&status.driver);
+            node.external_networks.clone_from(&status.external_networks);
             node.engine_version = status.engine.rsplit(' ').next().unwrap_or_default().to_owned();
             node.addresses.extend(status.addresses.iter().cloned());
             node.addresses.push(status.peer.clone());

@@ -91,6 +91,8 @@ pub(crate) struct Rules {
     pub(crate) tests: Vec<NodeTest>,
     pub(crate) tests_key: String,
     pub(crate) platforms: Vec<String>,
+    /// Networks named without a group, which may exist on some engines only.
+    pub(crate) external_networks: Vec<String>,
     pub(crate) affinity: Vec<Target>,
     pub(crate) spread_over: Vec<Attribute>,
     pub(crate) max_per_node: Option<u32>,
@@ -135,12 +137,18 @@ impl Rules {
             Ok(affinity) => Target::new(affinity),
             Err(_) => Target::never(text),
         });
+        let external = spec.networks.iter().filter(|it| it.group.is_empty());
+        let external_networks: Vec<String> = external.map(|it| it.name.clone()).collect();
         Self {
             replicas: spec.replica_count(),
             mode,
             request: Request::of(spec),
             tests: tests.collect(),
-            tests_key: format!("{:?}{:?}", placement.constraints, placement.platforms),
+            tests_key: format!(
+                "{:?}{:?}{external_networks:?}",
+                placement.constraints, placement.platforms
+            ),
+            external_networks,
             platforms: placement.platforms.clone(),
             affinity: affinity.collect(),
             spread_over: placement

@@ -203,6 +203,7 @@ impl Node {
             rolls_restarts: true,
             encrypts_variables: true,
             lists_volumes: true,
+            external_networks: std::collections::BTreeSet::new(),
             definitions: smr_model::DEFINITIONS,
             pack_keys: Vec::new(),
             dashboard: String::new(),

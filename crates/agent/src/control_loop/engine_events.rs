@@ -102,6 +102,7 @@ impl ControlLoop {
 
     pub(super) fn engine_event(&mut self, event: &EngineEvent) {
         let change = match &event.kind {
+            EngineEventKind::NetworksChanged => return self.parts.network_changes.send_replace(()),
             EngineEventKind::VolumeCreated(_) => return self.volumes_changed(),
             EngineEventKind::VolumeRemoved(name) => {
                 self.volumes_changed();

@@ -36,6 +36,7 @@ async fn lab(interior: Option<Arc<dyn crate::Interior>>, network: NodeNetwork) -
         reports,
         desired: watch::channel(Desired::default()).0,
         status: watch::channel(EngineStatus::Unknown).0,
+        network_changes: watch::channel(()).0,
         needed: watch::channel(BTreeSet::new()).0,
         volumes: watch::channel(VolumeQuestion::default()).0,
         debug: DebugLog::default(),

@@ -92,6 +92,7 @@ pub(crate) fn node_status(id: u64) -> NodeStatus {
         rolls_restarts: true,
         encrypts_variables: true,
         lists_volumes: false,
+        external_networks: std::collections::BTreeSet::new(),
         definitions: smr_model::DEFINITIONS,
         pack_keys: Vec::new(),
         dashboard: String::new(),

@@ -137,6 +137,11 @@ impl Filter {
                 };
                 Some(EngineEvent { time, container_id: id, name, ownership, kind })
             }
+            EventMessageTypeEnum::NETWORK if matches!(action.as_str(), "create" | "destroy") => {
+                let (container_id, name) = (String::new(), String::new());
+                let kind = EngineEventKind::NetworksChanged;
+                Some(EngineEvent { time, container_id, name, ownership: None, kind })
+            }
             EventMessageTypeEnum::NETWORK => {
                 let id = text("container");
                 if !self.ours.contains(&id) {

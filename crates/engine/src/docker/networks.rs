@@ -46,6 +46,14 @@ impl DockerEngine {
         self.networks_where(&Task::engine("list networks"), self.owner_filter()).await
     }
 
+    pub(super) async fn other_networks(&self) -> Result<Vec<Network>, Error> {
+        let user_defined = HashMap::from([("type", vec!["custom".to_owned()])]);
+        let mut networks =
+            self.networks_where(&Task::engine("list networks"), user_defined).await?;
+        networks.retain(|network| !self.owner.owns(&network.labels));
+        Ok(networks)
+    }
+
     pub(super) async fn find_network(&self, name: &str) -> Result<Option<Network>, Error> {
         let task = Task::network("look for", name);
         Ok(self.networks_named(&task, &[name.to_owned()]).await?.into_iter().next())

@@ -203,6 +203,7 @@ pub(crate) async fn tell_engine(control: &Control, id: u64, engine_ready: bool) 
         rolls_restarts: true,
         encrypts_variables: true,
         lists_volumes: false,
+        external_networks: std::collections::BTreeSet::new(),
         definitions: smr_model::DEFINITIONS,
         pack_keys: Vec::new(),
         dashboard: String::new(),

@@ -550,11 +550,16 @@ fn closed(nodes: &Nodes, node: u32, staying: bool) -> Option<Refusal> {
 }
 
 fn statics(nodes: &Nodes, rules: &Rules) -> Vec<Static> {
+    // A preference, not a filter: the name may also be that of a `network` object, which every node can create.
+    let infos = || nodes.slots.iter().filter_map(|slot| slot.info.as_ref());
+    let is_on_some_node = |name: &&String| infos().any(|it| it.external_networks.contains(*name));
+    let networks: Vec<&String> = rules.external_networks.iter().filter(is_on_some_node).collect();
     let one = |at: usize| {
         let Some(info) = &nodes.slots[at].info else {
             return Static { refused: Some(Refusal::Removed), broken: 0 };
         };
-        let mut broken = 0;
+        let missing = networks.iter().filter(|name| !info.external_networks.contains(**name));
+        let mut broken = missing.count() as u32;
         let mut refused = None;
         for (position, test) in rules.tests.iter().enumerate() {
             if test.holds(info) {

@@ -571,3 +571,15 @@ fn a_replica_whose_data_are_searched_waits_and_says_so() {
     let lost = shown(&cluster(vec![node(1), down(2)], with(Some(2))));
     assert_eq!(lost, "db-1 (looks for `v`)");
 }
+
+#[test]
+fn new_replicas_prefer_the_nodes_that_have_their_external_network() {
+    let proxy = smr_model::spec::NetworkRef { group: String::new(), name: "proxy".to_owned() };
+    let spec = ContainersSpec { networks: vec![proxy], ..placed(2, |_| {}) };
+    let nodes =
+        || vec![node(1), Node { external_networks: ["proxy".to_owned()].into(), ..node(2) }];
+    assert_eq!(shown(&cluster(nodes(), vec![object("a", &spec)])), "a-1 2, a-2 2");
+    let running = object("a", &spec).with_replicas(vec![on(1, 1), on(2, 2)]);
+    assert_eq!(shown(&cluster(nodes(), vec![running])), "a-1 1, a-2 2");
+    assert_eq!(shown(&cluster(vec![node(1), node(2)], vec![object("a", &spec)])), "a-1 1, a-2 2");
+}
