@@ -17,6 +17,9 @@ use std::{
 use serde_json::Value;
 use smr_integration::{Cluster, Lab, Node, Rig, compose, pace, wait};
 
+#[path = "compose_projects/services.rs"]
+mod services;
+
 /// Those of CI: a database, a cache and workers; jobs; networks.
 const SOME: [&str; 3] = ["shop", "migrate", "networks"];
 

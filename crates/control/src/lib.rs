@@ -54,6 +54,7 @@ mod new_fields;
 mod node_states;
 mod node_volumes;
 mod nodes;
+mod normalize;
 mod objects;
 mod origin;
 mod owners;

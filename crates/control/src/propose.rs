@@ -336,6 +336,7 @@ impl Control {
             wanted = serde_json::from_value(value)
                 .map_err(|source| Error::Damaged { key: path.clone(), source })?;
         }
+        self.normalize(&mut wanted, stored.as_ref().map(|it| &it.definition))?;
         let is_new = stored.is_none() && is_looked_up(key.kind);
         let former = if is_new { self.last_version(&key)? } else { None };
         Ok(Looked { kv, stored, former, wanted })

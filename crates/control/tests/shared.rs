@@ -524,3 +524,13 @@ async fn what_left_a_project_is_named_until_it_is_removed() {
     it.delete_all(vec![db], None, &kim()).await.unwrap();
     assert!(apply(&service("web"), false).await.is_empty());
 }
+
+#[tokio::test]
+async fn only_a_new_object_becomes_a_possible_job() {
+    let it = control().await;
+    let job = |tag| web(tag).replace("replicas: 2", "replicas: 2, completeOnSuccess: true");
+    assert_eq!(apply(&it, &job("1")).await, 1);
+    assert_eq!(apply(&it, &job("1")).await, 1);
+    assert_eq!(apply(&it, &web("1")).await, 2, "`restart: always` was added to the service");
+    assert_eq!(apply(&it, &job("1")).await, 2, "an existing worker keeps being restarted");
+}

@@ -95,6 +95,8 @@ pub struct Rendered {
     pub liveness: Vec<Probe>,
     /// What happens when the main process ends.
     pub restart: RestartPolicy,
+    /// Whether an uninterrupted exit with code 0 completes the replica even under [`RestartPolicy::Always`].
+    pub complete_on_success: bool,
     /// Grace time of a stop.
     pub stop_timeout: Duration,
     /// Ports for tables.
@@ -203,6 +205,7 @@ fn rendered(
         readiness,
         liveness,
         restart: spec.restart,
+        complete_on_success: spec.complete_on_success,
         stop_timeout: spec.stop_timeout.map_or(DEFAULT_STOP, |t| t.0),
         ports: smr_model::port_mappings(spec),
         needs,

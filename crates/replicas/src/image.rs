@@ -110,6 +110,7 @@ mod tests {
             readiness: Vec::new(),
             liveness: Vec::new(),
             restart: smr_model::spec::RestartPolicy::Always,
+            complete_on_success: false,
             stop_timeout: std::time::Duration::ZERO,
             ports: Vec::new(),
             needs: std::collections::BTreeSet::new(),

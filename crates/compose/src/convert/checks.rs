@@ -29,6 +29,13 @@ pub(super) fn may_be_on_one_node(service: &At<Service>) -> bool {
     written_count(service).is_some_and(|it| it.0 > 1) && !is_placed && !publishes
 }
 
+/// Returns whether nothing marks a service as a server: it has no port and no health check.
+fn may_be_one_off(service: &Service) -> bool {
+    service.ports.as_ref().is_none_or(|it| it.0.is_empty())
+        && service.expose.as_ref().is_none_or(|it| it.0.is_empty())
+        && service.healthcheck.is_none()
+}
+
 impl Converter<'_> {
     /// Compose starts nothing again without a word about it. In a cluster a service is there to stay, unless others
     /// wait for its end.
@@ -42,6 +49,8 @@ impl Converter<'_> {
                 spec.put("restart", "never", &mode.place);
             } else if self.waited.completed.contains(name) {
                 spec.put("restart", "never", &service.place);
+            } else if may_be_one_off(service) {
+                spec.put("completeOnSuccess", true, &service.place);
             }
             return;
         };

@@ -136,6 +136,10 @@ pub struct ContainersSpec {
     /// What happens when the main process ends: `always` (default), `on-failure` or `never`.
     #[serde(skip_serializing_if = "is_default")]
     pub restart: RestartPolicy,
+    /// With `restart: always`: a process that exits with code 0 by itself is completed instead of restarted. Set for
+    /// Compose services that may be one-off jobs. Ignored for an existing object that does not have it.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub complete_on_success: bool,
     /// Signal that asks the process to end; the image's or SIGTERM when empty.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub stop_signal: String,

@@ -424,7 +424,9 @@ impl<'a> Planner<'a> {
         let text = format!("the main process {}", exit_text(main));
         let policy = target.rendered.restart;
         let well = main.exit_code == Some(0) && killed.is_none();
-        if policy != RestartPolicy::Always && well {
+        // A daemon also exits with 0 when its host shuts down, and has to come back.
+        let is_one_off = target.rendered.complete_on_success && !self.replica.status.interrupted;
+        if (policy != RestartPolicy::Always || is_one_off) && well {
             return self.enter(ReplicaState::Completed, Some(Reason::new("Completed", text)));
         }
         let reason = match killed {

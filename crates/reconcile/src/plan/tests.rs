@@ -35,6 +35,7 @@ fn rendered(image: &str) -> Rendered {
         readiness: Vec::new(),
         liveness: Vec::new(),
         restart: RestartPolicy::Always,
+        complete_on_success: false,
         stop_timeout: Duration::from_secs(10),
         ports: Vec::new(),
         needs: std::collections::BTreeSet::new(),

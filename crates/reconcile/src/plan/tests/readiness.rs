@@ -65,3 +65,21 @@ fn only_an_exit_from_outside_is_an_interruption() {
         replica.listed(Part::Main, Some(main), false);
     }));
 }
+
+#[test]
+fn a_possible_job_completes_only_when_it_succeeds_by_itself() {
+    let state = |code, is_signalled| {
+        let mut story = Story::new(Rendered { complete_on_success: true, ..rendered("a") });
+        story.run();
+        let main = exit(&mut story);
+        story.replica.main.as_mut().unwrap().exit_code = Some(code);
+        if is_signalled {
+            story.replica.memory.signalled(&main.id);
+        }
+        story.plan();
+        story.replica.status.state
+    };
+    assert_eq!(state(0, false), ReplicaState::Completed);
+    assert_eq!(state(1, false), ReplicaState::Dead);
+    assert_eq!(state(0, true), ReplicaState::Dead, "its host shut down");
+}

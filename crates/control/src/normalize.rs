@@ -1,0 +1,61 @@
+//! Adjusts an applied definition where its meaning depends on the state of the cluster.
+//!
+//! A Compose file is converted without knowledge of the cluster. The adjustments happen before the definition is
+//! compared with the stored one, so applying the same file again changes nothing.
+
+use smr_model::{Definition, NodeStatus, Spec, spec::ContainersSpec};
+use smr_state::RangeQuery;
+
+use crate::{Control, Error, keyspace};
+
+impl Control {
+    pub(crate) fn normalize(
+        &self,
+        wanted: &mut Definition,
+        stored: Option<&Definition>,
+    ) -> Result<(), Error> {
+        let Spec::Containers(spec, _) = &mut wanted.spec else { return Ok(()) };
+        let stored = stored.and_then(|it| match &it.spec {
+            Spec::Containers(spec, _) => Some(&**spec),
+            _ => None,
+        });
+        // An existing worker may rely on being restarted after exit code 0.
+        spec.complete_on_success &= stored.is_none_or(|it| it.complete_on_success);
+        self.resolve_network_case(spec, stored)
+    }
+
+    /// A project that declares the network `Front` gets the object `front`, because object names are lower case.
+    /// Another project that uses `Front` as an external network means that object, unless an engine has a network with
+    /// the exact name.
+    fn resolve_network_case(
+        &self,
+        spec: &mut ContainersSpec,
+        stored: Option<&ContainersSpec>,
+    ) -> Result<(), Error> {
+        for network in &mut spec.networks {
+            let lower = network.name.to_ascii_lowercase();
+            let is_in_use = stored.is_some_and(|it| it.networks.contains(network));
+            if network.group.is_empty()
+                && lower != network.name
+                && !is_in_use
+                && self.has_network_object(&lower)?
+                && !self.has_external_network(&network.name)?
+            {
+                network.name = lower;
+            }
+        }
+        Ok(())
+    }
+
+    fn has_network_object(&self, name: &str) -> Result<bool, Error> {
+        let objects = self.scan(RangeQuery::prefix(crate::network::network_objects()))?;
+        let mut keys = objects.kvs.iter().filter_map(|kv| keyspace::parse_object(&kv.key));
+        Ok(keys.any(|key| key.name == name))
+    }
+
+    fn has_external_network(&self, name: &str) -> Result<bool, Error> {
+        let nodes = self.scan(RangeQuery::prefix(keyspace::NODES))?;
+        let statuses = nodes.kvs.iter().map(|kv| serde_json::from_slice::<NodeStatus>(&kv.value));
+        Ok(statuses.flatten().any(|node| node.external_networks.contains(name)))
+    }
+}

@@ -1,0 +1,55 @@
+//! Compose services whose behaviour depends on the cluster: one-off jobs and external networks.
+
+use std::{fs, time::Duration};
+
+use serde_json::json;
+use smr_integration::{Cluster, Rig, wait};
+
+const LIMIT: Duration = Duration::from_mins(1);
+const SLEEPER: &str = "image: busybox:latest, command: sleep 3600, stop_signal: SIGKILL";
+
+#[test]
+fn jobs_run_once_and_external_networks_are_found() {
+    let Some(rig) = Rig::require(2) else { return };
+    let cluster = Cluster::form(&rig, "").unwrap();
+    let apply = |name: &str, text: &str| {
+        let dir = rig.dir().join(name);
+        fs::create_dir_all(&dir).unwrap();
+        fs::write(dir.join("compose.yaml"), text).unwrap();
+        cluster[1].ok(&["apply", &dir.display().to_string(), "--wait", "--timeout", "60s"]).unwrap()
+    };
+
+    let jobs = format!(
+        "services:\n  migrate: {{image: 'busybox:latest', command: 'sh -c \"echo ran >>/data/log\"', \
+         volumes: ['data:/data']}}\n  web: {{{SLEEPER}, volumes: ['data:/data']}}\nvolumes: {{data: {{}}}}\n"
+    );
+    for _ in 0..2 {
+        apply("jobs", &jobs);
+    }
+    let table = cluster[1].ok(&["ps", "--all-groups"]).unwrap();
+    assert!(table.contains("completed"), "{table}");
+
+    let project = |network: &str| {
+        format!("services:\n  web: {{{SLEEPER}, networks: [net]}}\nnetworks:\n  net: {network}\n")
+    };
+    apply("edge", &project("{name: Front}"));
+    apply("other", &project("{name: Front, external: true}"));
+
+    // Each host once, so that one of them is not the emptier one.
+    for host in [1, 2] {
+        let name = format!("proxy{host}");
+        rig[host].docker().call("POST", "/networks/create", Some(&json!({"Name": name}))).unwrap();
+        wait("the network in the node's status", LIMIT, || {
+            let nodes =
+                cluster[1].ok(&["node", "ls", "-o", "json"]).map_err(|it| it.to_string())?;
+            if nodes.contains(&name) { Ok(()) } else { Err(nodes) }
+        })
+        .unwrap();
+        apply(&name, &project(&format!("{{name: {name}, external: true}}")));
+        assert_eq!(cluster.running(&name).unwrap(), [(format!("{name}-web-1"), host)]);
+    }
+
+    let (_, host) = cluster.running("jobs-web-1").unwrap().remove(0);
+    let log = rig[host].docker().exec("jobs-web-1", &["cat", "/data/log"]).unwrap().output;
+    assert_eq!(log, "ran\n");
+}
