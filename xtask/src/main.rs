@@ -53,7 +53,7 @@ Developer commands; run as `cargo xtask COMMAND`.
                        a release: static program, image, package, SBOM, licences, checksums
   vm-test [NAME]       tests on virtual machines with systemd, the long ones too
   sim [--seeds N] [--steps M] [--seed S] [--trace]
-                       whole clusters on simulated time; docs/simulation.md
+                       whole clusters on simulated time; docs/dev/simulation.md
   projects [NAME...]   projects of Compose files with Compose on one host and with smr on three (all)
   stories [NAME...]    what people do with the dashboard, in a real browser over real nodes (all)
   histories            that data stay where they are: 2,000 seeds, 200 histories on three real hosts,

@@ -35,7 +35,7 @@ pub(super) fn verdict(value: f64, limit: f64) -> String {
     format!("{value:.2} (limit {limit:.2}: {word})")
 }
 
-/// Prints rows as a Markdown table, for `docs/benchmarks.md`.
+/// Prints rows as a Markdown table, for `docs/dev/benchmarks.md`.
 pub(super) fn table(header: &[&str], rows: &[Vec<String>]) {
     let line = |cells: &[String]| println!("| {} |", cells.join(" | "));
     line(&header.iter().map(|cell| (*cell).to_owned()).collect::<Vec<_>>());
