@@ -1,25 +1,26 @@
-//! How much may be made of the files of a project.
+//! Resource limits for loading a project.
 //!
-//! Small parts multiply each other: a variable that holds another one ten times, a file that includes two others, a service
-//! that extends a large one. Each of them is within any limit of its own, so what they become together is counted here, in
-//! bytes and not in seconds: the same files are refused on every machine, or on none.
+//! Small inputs can expand exponentially: a variable that references another ten times, a file that
+//! includes two others, a service that extends a large one. Each stays within any limit of its own,
+//! so the total is counted here. The unit is bytes rather than seconds, so the same files are
+//! rejected on every machine or on none.
 
-/// Deepest nesting of variables, of included files, and of services that extend each other.
+/// Maximum nesting depth of variables, `include` and `extends`.
 pub const DEPTH: usize = 20;
-/// Most services of a project.
+/// Maximum number of services in a project.
 pub const SERVICES: usize = 2_000;
 
-/// Bytes that looking for a file counts as: it takes as long as making so many.
+/// Bytes charged for a file lookup, which takes about as long as producing that many.
 pub(crate) const LOOK: usize = 4 << 10;
 
-/// How much a project may be. What is counted more than once is read more than once.
+/// Size limits of a project. A file is charged each time it is read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Budget {
-    /// Compose files, each time that one is included or extended.
+    /// Number of Compose files, counting every `include` and `extends`.
     pub files: usize,
-    /// Bytes in these files.
+    /// Total size of those files in bytes.
     pub text: usize,
-    /// Bytes that are made of them and of the files that they name, about as memory is used.
+    /// Bytes produced from those files and the files they reference. Approximates memory use.
     pub made: usize,
 }
 
@@ -29,7 +30,7 @@ impl Default for Budget {
     }
 }
 
-/// A limit that was reached: what is said of it, and what to do.
+/// An exceeded limit, with its error message and hint.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Excess {
     pub(crate) message: String,
@@ -42,7 +43,7 @@ impl Excess {
     }
 }
 
-/// What is left of a budget.
+/// The remaining part of a [`Budget`].
 #[derive(Debug, Clone)]
 pub(crate) struct Meter {
     given: Budget,
@@ -61,12 +62,12 @@ impl Meter {
         Self { given, left: given, is_over: false }
     }
 
-    /// Whether a limit was reached, after which nothing more is taken.
+    /// Returns whether a limit was exceeded. All later charges then fail.
     pub(crate) fn is_over(&self) -> bool {
         self.is_over
     }
 
-    /// Counts a Compose file.
+    /// Charges one Compose file of `text` bytes.
     pub(crate) fn read(&mut self, text: usize) -> Result<(), Excess> {
         let hint = "each file counts as often as it is included or extended; split the project";
         match (self.left.files.checked_sub(1), self.left.text.checked_sub(text)) {
@@ -86,7 +87,7 @@ impl Meter {
         }
     }
 
-    /// Counts something that is made.
+    /// Charges `bytes` of produced data.
     pub(crate) fn make(&mut self, bytes: usize) -> Result<(), Excess> {
         match self.left.made.checked_sub(bytes) {
             Some(left) if !self.is_over => {
@@ -100,7 +101,7 @@ impl Meter {
         }
     }
 
-    /// Bytes that were produced so far.
+    /// Returns the number of bytes produced so far.
     pub(crate) fn produced_bytes(&self) -> usize {
         self.given.made - self.left.made
     }

@@ -1,4 +1,4 @@
-//! Whether the parts of a project go together.
+//! Consistency checks across the parts of a project.
 
 use std::collections::BTreeMap;
 
@@ -14,7 +14,7 @@ use crate::{
     service::{Grants, Service},
 };
 
-/// Reports what does not go together.
+/// Runs all checks and reports the inconsistencies.
 pub(crate) fn all(project: &Project, inactive: &Table<Service>, report: &mut Report) {
     if project.services.entries.is_empty() && !report.has_errors() {
         let message = match inactive.names().next() {
@@ -207,7 +207,7 @@ impl One<'_> {
         }
     }
 
-    /// One port of the host leads to one port of the container.
+    /// Checks that host ports are valid and that each maps to only one container port.
     fn ports(&mut self) {
         let mut taken: BTreeMap<(u16, String, String), i64> = BTreeMap::new();
         for port in self.service.ports.iter().flat_map(|it| &it.0) {
@@ -240,7 +240,8 @@ fn undeclared<T>(name: &str, field: &str, declared: &Table<T>) -> String {
     }
 }
 
-/// Two services that want one port of the host go to different nodes, and one of them waits where there is one node.
+/// Warns about services that publish the same host port. They need different nodes, so on a single
+/// node one of them stays pending.
 fn shared_ports(project: &Project, report: &mut Report) {
     let mut taken: BTreeMap<(&str, &str, &str), &str> = BTreeMap::new();
     for (name, service) in &project.services.entries {
@@ -257,13 +258,13 @@ fn shared_ports(project: &Project, report: &mut Report) {
     }
 }
 
-/// Services that wait for each other. Each one is followed once, however many ways lead to it.
+/// Reports dependency cycles. The depth-first search visits each service once.
 fn cycles(project: &Project, report: &mut Report) {
     let services = &project.services.entries;
-    // Whether a service that was seen is on the way to the one that is looked at.
+    // For each visited service, whether it is on the current search path.
     let mut is_on_way: BTreeMap<&str, bool> = BTreeMap::new();
     for start in project.services.names() {
-        // Services, each with the number of the dependency to follow next.
+        // The search path: each service with the index of its next dependency.
         let mut way: Vec<(&str, usize)> = Vec::new();
         if !is_on_way.contains_key(start) {
             is_on_way.insert(start, true);

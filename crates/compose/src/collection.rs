@@ -1,4 +1,4 @@
-//! Lists, tables by name, and lists of `KEY=VALUE`.
+//! Lists, tables keyed by name, and `KEY=VALUE` lists.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,20 +12,20 @@ use crate::{
     reader::{Marks, Read, Reader, is_service, what},
 };
 
-/// An item of a list. Items with the same key are one: the later one replaces the earlier one in its place.
+/// A list item. A later item replaces an earlier one with the same key and takes its position.
 pub(crate) trait Item: Sized {
-    /// Reads what one item of the list stands for, which may be several.
+    /// Parses one list item, which may expand to several values.
     fn read_item(node: &Node, reader: &mut Reader<'_>) -> Vec<Self>;
 
-    /// What makes two items the same.
+    /// Returns the key that identifies duplicates.
     fn key(&self) -> String;
 
-    /// About how many bytes a copy takes besides the value itself.
+    /// Returns the approximate heap size in bytes.
     fn size(&self) -> usize {
         self.key().len()
     }
 
-    /// What to say of two items of one list that are the same, if it is worth a word.
+    /// Returns the warning for a duplicate within one list, if this type has one.
     fn twice(&self) -> Option<String> {
         None
     }
@@ -41,7 +41,7 @@ impl Item for String {
     }
 }
 
-/// A list.
+/// A list of values with their source locations.
 #[derive(Clone)]
 pub struct List<T>(pub Vec<At<T>>);
 
@@ -51,7 +51,7 @@ impl<T> Default for List<T> {
     }
 }
 
-/// Adds items. One with the key of an earlier item replaces that.
+/// A list builder in which an item replaces an earlier one with the same key.
 struct Adding<T> {
     items: Vec<At<T>>,
     places: BTreeMap<String, usize>,
@@ -63,7 +63,7 @@ impl<T: Item> Adding<T> {
         Self { items, places }
     }
 
-    /// Adds an item. Whether there was one with its key.
+    /// Adds an item and returns whether it replaced another.
     fn put(&mut self, item: At<T>) -> bool {
         match self.places.get(&item.key()) {
             Some(index) => {
@@ -142,10 +142,10 @@ impl<T: Serialize> Serialize for List<T> {
     }
 }
 
-/// Longest name of a service, a network, a volume and the like. The engine takes fewer.
+/// Maximum name length of a service, network, volume and so on. The engine's limit is lower.
 pub(crate) const LONGEST: usize = 255;
 
-/// Values by their names, in the order of the file.
+/// Values keyed by name, in file order.
 #[derive(Clone)]
 pub struct Table<T> {
     /// The entries.
@@ -160,12 +160,12 @@ impl<T> Default for Table<T> {
 }
 
 impl<T> Table<T> {
-    /// The value with this name.
+    /// Returns the value with this name.
     pub fn get(&self, name: &str) -> Option<&At<T>> {
         self.entries.get(name)
     }
 
-    /// The names.
+    /// Returns the names in file order.
     pub fn names(&self) -> impl Iterator<Item = &str> {
         self.entries.keys().map(String::as_str)
     }
@@ -227,7 +227,7 @@ impl<T: Read> Read for Table<T> {
         let marks = over.marks;
         self.entries.retain(|name, _| !marks.drops(name));
         for (name, value) in over.entries {
-            // What is merged stays where it was: it is taken out, added at the end, and changes places.
+            // Keep the position of a merged entry: remove it, append it, and swap it back.
             let Some((index, name, base)) = self.entries.swap_remove_full(&name) else {
                 self.entries.insert(name, value);
                 continue;
@@ -256,7 +256,8 @@ impl<T: Serialize> Serialize for Table<T> {
     }
 }
 
-/// `KEY=VALUE`, as a list or as a mapping. A key without a value takes it from the environment.
+/// `KEY=VALUE` pairs, written as a list or a mapping. A key without a value takes its value from
+/// the environment.
 #[derive(Clone, Default)]
 pub struct Pairs(
     pub IndexMap<String, At<Option<String>>>,
@@ -269,7 +270,7 @@ impl Pairs {
         self.0.insert(key, value);
     }
 
-    /// The pairs that have a value.
+    /// Returns the pairs that have a value.
     pub fn given(&self) -> impl Iterator<Item = (&str, At<&str>)> {
         self.0.iter().filter_map(|(key, value)| {
             value.value.as_deref().map(|text| (key.as_str(), value.with(text)))
@@ -372,7 +373,7 @@ impl Serialize for Pairs {
     }
 }
 
-/// `KEY=VALUE`, where a key without a value has an empty one.
+/// `KEY=VALUE` pairs in which a missing value means the empty string.
 #[derive(Clone, Default)]
 pub struct Labels(pub Pairs);
 
@@ -408,7 +409,7 @@ impl Serialize for Labels {
     }
 }
 
-/// Something that is kept as it is written.
+/// An uninterpreted value, kept as written.
 #[derive(Clone)]
 pub struct Other(pub Value);
 

@@ -1,14 +1,14 @@
-//! `command` and `entrypoint`: a list of words, or a text that is split as Compose splits it.
+//! `command` and `entrypoint`: a list of words, or a string split by Compose's rules.
 //!
-//! That is not how a shell does it: `#` begins no comment, a backslash escapes any character in double quotes too, and
-//! everything from the first unquoted operator on is dropped.
+//! These differ from a shell's: `#` does not start a comment, a backslash escapes any character
+//! even inside double quotes, and everything from the first unquoted operator on is dropped.
 
 use serde::Serialize;
 use smr_model::tree::{Content, Node};
 
 use crate::reader::{Read, Reader};
 
-/// A program or its arguments, word by word.
+/// A program or its arguments, as a list of words.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
 pub struct Command(pub Vec<String>);
 
@@ -23,7 +23,7 @@ impl Read for Command {
         }
         let text = reader.text(node)?;
         let Some((words, operator)) = split(text) else {
-            // Compose refuses it, but projects that were written for smr may rely on it.
+            // Compose rejects this input, but projects written for smr may rely on it.
             let words = shell_words::split(text);
             if words.is_err() {
                 let hint = "close it, or write the command as a list of words";
@@ -48,12 +48,12 @@ impl Read for Command {
     }
 }
 
-/// The words of a text, and the shell operator that ended them. `None` if something is not closed, or a parenthesis is
-/// not quoted.
+/// Splits `text` into words and returns them with the shell operator that ended them, if any.
+/// Returns `None` for an unterminated quote, escape or substitution, or an unquoted parenthesis.
 fn split(text: &str) -> Option<(Vec<String>, Option<char>)> {
     let mut words = Vec::new();
     let mut word: Option<String> = None;
-    // The characters that close the open quote, and the open `$(` or backtick.
+    // The closing characters of the current quote and of the current `$(` or backtick.
     let (mut quote, mut substitution) = (None, None);
     let mut chars = text.chars();
     while let Some(mut c) = chars.next() {

@@ -1,4 +1,5 @@
-//! From a project to definitions: a project is a group, a service a `containers` object.
+//! Conversion of a project to definitions: the project becomes a group, and each service a
+//! `containers` object.
 
 mod addresses;
 mod checks;
@@ -28,27 +29,27 @@ use crate::{
     service::Service,
 };
 
-/// What decides besides the project.
+/// Conversion options.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Target {
-    /// Whether the node that gets the definitions is on the machine that the files are on.
+    /// Whether the node that receives the definitions runs on the machine that has the files.
     pub local: bool,
-    /// Whether comments of the Compose files are kept.
+    /// Whether to preserve the comments of the Compose files.
     pub comments: bool,
 }
 
-/// A definition.
+/// A generated definition.
 #[derive(Debug, Clone)]
 pub struct Definition {
-    /// Its kind: `containers`, `volume`, ...
+    /// The object kind, such as `containers` or `volume`.
     pub kind: &'static str,
-    /// Its name.
+    /// The object name.
     pub name: String,
-    /// Its YAML.
+    /// The lines of its YAML document.
     pub lines: Vec<Line>,
 }
 
-/// Makes definitions of a project. What differs from Compose, and what cannot be, is reported.
+/// Converts a project to definitions. Reports unsupported features and differences from Compose.
 pub fn convert(
     project: &Project,
     target: Target,
@@ -83,7 +84,7 @@ pub fn convert(
     converter.all()
 }
 
-/// How services are waited for.
+/// The services that others depend on, by `depends_on` condition.
 #[derive(Default)]
 struct Waited {
     healthy: BTreeSet<String>,
@@ -116,13 +117,13 @@ struct Converter<'a> {
     names: Names,
     directories: Directories,
     report: &'a mut Report,
-    /// Files that travel with the project.
+    /// Project files embedded in the definitions.
     contents: Contents,
-    /// Volumes made of directories: the path to the name.
+    /// Names of the volumes created for directories, by path.
     shared: BTreeMap<String, String>,
 }
 
-/// An object before it is written: kind, name, place and fields.
+/// An object before it is rendered as YAML.
 struct Object {
     kind: &'static str,
     name: String,
@@ -209,29 +210,30 @@ impl Converter<'_> {
     }
 }
 
-/// A name of Compose as that of a `containers` object or a group.
+/// Converts a Compose name to the name of a `containers` object or group.
 pub(crate) fn object_name(name: &str) -> String {
     let name = name.to_lowercase().replace(['_', '.'], "-");
     name.trim_matches('-').to_owned()
 }
 
-/// Longest name of an object, and longest host name.
+/// Maximum length of an object name and of a host name.
 const LONGEST_NAME: usize = 63;
 
-/// The name of a service's object. It is shortened only if `GROUP-NAME-1` is too long for a host name.
+/// Returns the object name of a service, shortened only if `GROUP-NAME-1` is too long for a host
+/// name.
 pub(crate) fn service_object_name(group: &str, service: &str) -> String {
     let name = object_name(service);
     let room = |suffix: &str| LONGEST_NAME.saturating_sub(group.len() + 1 + suffix.len());
     if name.len() <= room("-1") { name } else { shortened(name, room("-999")) }
 }
 
-/// The name of a network, volume or resource, shortened if it is too long for an object.
+/// Shortens the name of a network, volume or resource if it is too long for an object.
 fn fitted(name: String) -> String {
     shortened(name, LONGEST_NAME)
 }
 
-/// A name cut to `room` characters, with a hash (FNV-1a) that keeps it apart from others. Stored objects and volumes are
-/// found by it, so the result must never change.
+/// Truncates a name to `room` characters, including an FNV-1a hash that keeps it distinct. Stored
+/// objects and volumes are looked up by the result, so it must never change.
 fn shortened(name: String, room: usize) -> String {
     if name.len() <= room {
         return name;
@@ -243,19 +245,19 @@ fn shortened(name: String, room: usize) -> String {
     format!("{}-{:06x}", start.trim_end_matches('-'), hash & 0xff_ffff)
 }
 
-/// A name of Compose as that of another object, in which `.` and `_` may be.
+/// Converts a Compose name to the name of an object of a kind that allows `.` and `_`.
 pub(crate) fn loose_name(name: &str) -> String {
     let allowed = |c: char| if c.is_ascii_alphanumeric() || "._-".contains(c) { c } else { '-' };
     let name: String = name.to_lowercase().chars().map(allowed).collect();
     name.trim_matches(['-', '.', '_']).to_owned()
 }
 
-/// A text that nobody renders: `((` begins a template otherwise.
+/// Escapes `((` so that the text is not rendered as a template.
 pub(crate) fn literal(text: &str) -> String {
     let mut literal = String::with_capacity(text.len());
     let mut rest = text;
     while let Some(at) = rest.find("((") {
-        // `$((` has a meaning of its own, so the dollars go with the parentheses.
+        // `$((` has its own meaning, so escape the dollar signs along with the parentheses.
         let start = rest[..at].trim_end_matches('$').len();
         let end = at + rest[at..].len() - rest[at..].trim_start_matches('(').len();
         literal.push_str(&rest[..start]);
@@ -266,7 +268,7 @@ pub(crate) fn literal(text: &str) -> String {
     literal
 }
 
-/// Texts with their places, as a list.
+/// Converts strings to a YAML list, keeping their source locations.
 fn texts(items: &[At<String>]) -> Yaml {
     Yaml::List(items.iter().map(|it| (it.as_str().into(), Some(it.place.clone()))).collect())
 }

@@ -1,4 +1,4 @@
-//! `deploy`: how many, where, with what, and how changes arrive.
+//! The `deploy` section: replicas, placement, resources and update strategy.
 
 use smr_model::tree::{Content, Node};
 
@@ -10,7 +10,7 @@ use crate::{
 };
 
 fields! {
-    /// How a service is deployed.
+    /// The deployment settings of a service.
     Deploy {
         endpoint_mode: String,
         labels: Labels,
@@ -25,7 +25,7 @@ fields! {
 }
 
 fields! {
-    /// How a change reaches the containers.
+    /// The strategy for updates or rollbacks.
     UpdateRules {
         delay: Period,
         failure_action: String,
@@ -37,12 +37,12 @@ fields! {
 }
 
 fields! {
-    /// What a service may use, and what is kept for it.
+    /// Resource limits and reservations.
     Resources { limits: Resource, reservations: Resource, }
 }
 
 fields! {
-    /// Processors, memory and devices.
+    /// CPUs, memory and devices.
     Resource {
         cpus: Number,
         devices: Devices,
@@ -53,12 +53,12 @@ fields! {
 }
 
 fields! {
-    /// When a container is started again.
+    /// The restart policy.
     RestartRules { condition: String, delay: Period, max_attempts: Count, window: Period, }
 }
 
 fields! {
-    /// On which nodes a service runs.
+    /// Placement constraints and preferences.
     PlacementRules {
         constraints: List<String>,
         max_replicas_per_node: Int,
@@ -67,12 +67,12 @@ fields! {
 }
 
 fields! {
-    /// Over what a service is spread.
+    /// The label over which a service is spread.
     Preference { spread: String, }
 }
 
 fields! {
-    /// Devices that a driver hands out.
+    /// A request for devices from a driver.
     DeviceRequest {
         capabilities: List<String>,
         count: DeviceCount,
@@ -106,7 +106,7 @@ impl Item for Preference {
     }
 }
 
-/// How many devices; -1 is all.
+/// A number of devices; -1 means all.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize)]
 pub struct DeviceCount(pub i64);
 
@@ -119,7 +119,7 @@ impl Read for DeviceCount {
     }
 }
 
-/// Requests for devices; `all` is one for all graphics processors.
+/// Device requests; `all` requests all GPUs.
 #[derive(Clone, Default)]
 pub struct Devices(pub Vec<At<DeviceRequest>>);
 

@@ -1,34 +1,34 @@
-//! Definitions as YAML that a person would write, each line with the place that it comes from.
+//! Rendering of definitions as readable YAML, with a source location for each line.
 
 use std::collections::BTreeSet;
 
 use crate::place::Place;
 
-/// Widest mapping or list that is put on one line.
+/// Maximum width of a mapping or list written on one line.
 const WIDTH: usize = 96;
 
-/// A value of YAML.
+/// A YAML value.
 #[derive(Clone)]
 pub(crate) enum Yaml {
-    /// A text, in quotes if it needs them.
+    /// A string, quoted if necessary.
     Text(String),
-    /// A number or truth value.
+    /// A number or boolean.
     Word(String),
     List(Vec<(Yaml, Option<Place>)>),
     Map(Map),
 }
 
-/// A mapping, in the order in which it is written.
+/// A mapping in insertion order.
 #[derive(Clone, Default)]
 pub(crate) struct Map(Vec<(String, Yaml, Option<Place>)>);
 
 impl Map {
-    /// Adds an entry that comes from a place.
+    /// Adds an entry with its source location.
     pub(crate) fn put(&mut self, key: &str, value: impl Into<Yaml>, place: &Place) {
         self.0.push((key.to_owned(), value.into(), Some(place.clone())));
     }
 
-    /// Adds an entry that comes from the same place as what is around it.
+    /// Adds an entry that inherits the source location of its parent.
     pub(crate) fn with(mut self, key: &str, value: impl Into<Yaml>) -> Self {
         self.0.push((key.to_owned(), value.into(), None));
         self
@@ -87,16 +87,16 @@ impl From<&[String]> for Yaml {
     }
 }
 
-/// A line and where it comes from.
+/// An output line and its source location.
 #[derive(Debug, Clone)]
 pub struct Line {
-    /// The line, without its end.
+    /// The text, without the line ending.
     pub text: String,
-    /// Its place in a Compose file.
+    /// The corresponding location in a Compose file.
     pub place: Option<Place>,
 }
 
-/// Writes lines, with the comments of the Compose files if they are wanted. Each comment is written once.
+/// A YAML writer that optionally copies the comments of the Compose files, each at most once.
 pub(crate) struct Writer {
     pub(crate) with_comments: bool,
     seen: BTreeSet<(String, usize)>,
@@ -108,7 +108,7 @@ impl Writer {
         Self { with_comments, seen: BTreeSet::new(), lines: Vec::new() }
     }
 
-    /// The lines of a document. The first one begins with what stands at the top of the Compose file.
+    /// Renders a document. The first document starts with the header comment of the Compose file.
     pub(crate) fn document(&mut self, map: &Map, place: &Place) -> Vec<Line> {
         if self.with_comments && self.seen.is_empty() {
             let file = &place.source;
@@ -133,7 +133,7 @@ impl Writer {
         }
     }
 
-    /// What a line begins with, after the comments that belong above it.
+    /// Writes the comments that belong above a line and returns the line's indentation.
     fn begin(&mut self, indent: usize, place: Option<&Place>) -> String {
         let spaces = " ".repeat(indent);
         if let Some(place) = place.filter(|_| self.with_comments) {
@@ -147,7 +147,7 @@ impl Writer {
         spaces
     }
 
-    /// Writes a value behind its key, or below it.
+    /// Writes a value after its key, or on the following lines.
     fn value(&mut self, start: String, value: &Yaml, indent: usize, place: Option<&Place>) {
         let at = |it: &Yaml| on_one_line(it, place).filter(|it| start.len() + it.len() < WIDTH);
         match value {
@@ -203,12 +203,13 @@ impl Writer {
     }
 }
 
-/// Whether a mapping is one that people write below its key, however short it is.
+/// Returns whether the mapping under this key is always written in block style.
 fn is_long(start: &str) -> bool {
     matches!(start.trim_start(), "spec:" | "data:" | "binaryData:")
 }
 
-/// A list or mapping on one line, if all of it is from one line of the file, short, and not nested twice.
+/// Renders a list or mapping in flow style if it comes from one source line, is short, and has no
+/// mapping inside a list.
 fn on_one_line(value: &Yaml, around: Option<&Place>) -> Option<String> {
     let is_here = |place: &Option<Place>| match (place, around) {
         (Some(place), Some(around)) => place.line == around.line,
@@ -236,7 +237,7 @@ fn on_one_line(value: &Yaml, around: Option<&Place>) -> Option<String> {
     (text.len() < WIDTH || !matches!(value, Yaml::List(_) | Yaml::Map(_))).then_some(text)
 }
 
-/// Whether a text is best written on lines of its own.
+/// Returns whether a string should be written as a block scalar.
 fn is_block(text: &str) -> bool {
     let is_odd = |c: char| (c.is_control() && !matches!(c, '\n' | '\t')) || c == '\u{feff}';
     let first = text.split('\n').find(|line| !line.is_empty());
@@ -245,7 +246,7 @@ fn is_block(text: &str) -> bool {
         && first.is_some_and(|line| !line.trim().is_empty())
 }
 
-/// What says how the lines of a text are indented, and how it ends.
+/// Returns the indentation and chomping indicators of a block scalar.
 fn header(text: &str) -> String {
     let first = text.split('\n').find(|line| !line.is_empty()).unwrap_or_default();
     let indent = if first.starts_with(' ') { "2" } else { "" };
@@ -257,13 +258,13 @@ fn header(text: &str) -> String {
     format!("{indent}{end}")
 }
 
-/// A text on one line: as it is where that means the same, else in quotes.
+/// Renders a single-line string, quoted unless the plain form has the same meaning.
 pub(crate) fn scalar(text: &str, in_braces: bool) -> String {
     if is_plain(text, in_braces) {
         return text.to_owned();
     }
     let quoted = serde_json::to_string(text).expect("a text is valid JSON");
-    // JSON leaves some characters as they are that YAML does not take.
+    // JSON leaves some characters unescaped that YAML does not accept.
     quoted
         .chars()
         .map(|c| match c {
@@ -316,13 +317,13 @@ fn is_plain(text: &str, in_braces: bool) -> bool {
         && !means_something
 }
 
-/// Comments on lines of their own above a place.
+/// Returns the full-line comments directly above a location, with their line numbers.
 fn above(place: &Place) -> Vec<(usize, &str)> {
     let mut comments = Vec::new();
     for number in (1..place.line).rev() {
         let line = place.source.line(number).unwrap_or_default();
         let comment = line.trim_start();
-        // What is indented further may be the end of a text.
+        // A line that is indented further may be the end of a block scalar.
         if !comment.starts_with('#') || line.len() - comment.len() >= place.column {
             break;
         }
@@ -332,7 +333,7 @@ fn above(place: &Place) -> Vec<(usize, &str)> {
     comments
 }
 
-/// The comment at the end of a line.
+/// Returns the trailing comment of a line.
 fn behind(place: &Place) -> Option<&str> {
     let line = place.source.line(place.line)?;
     let mut quote = None;

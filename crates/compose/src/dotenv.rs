@@ -1,4 +1,4 @@
-//! `.env` and the files of `env_file`: lines of `KEY=VALUE` with quotes of their own.
+//! Parser for `.env` and `env_file` files: `KEY=VALUE` lines with their own quoting rules.
 
 use std::collections::BTreeMap;
 
@@ -7,27 +7,27 @@ use crate::{
     variables::{Fault, Lookup, expand},
 };
 
-/// What is wrong with a line.
+/// A parse error.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Mistake {
-    /// The line, from 1.
+    /// The 1-based line number.
     pub(crate) line: usize,
     pub(crate) message: String,
     pub(crate) hint: &'static str,
 }
 
-/// Variables in the order of the file.
+/// Variables in file order.
 pub(crate) type Assignments = Vec<(String, String)>;
 
-/// A value that uses a variable which is not set.
+/// A reference to an unset variable.
 pub(crate) struct Unset {
     pub(crate) line: usize,
-    /// The variable, if it is in braces. What follows a bare `$` may be the rest of a password.
+    /// The variable name, only if it is in braces: text after a bare `$` may be part of a password.
     pub(crate) name: Option<String>,
 }
 
-/// Reads a file. A key without `=` takes its value from `outside`, and so do variables in values that are not defined
-/// further up. With `raw` a value is everything behind the `=`.
+/// Parses a file. A key without `=` takes its value from `outside`. Variables in values are looked
+/// up in `outside` first, then in earlier lines. With `raw`, the value is everything after the `=`.
 pub(crate) fn parse(
     text: &str,
     raw: bool,
@@ -36,7 +36,7 @@ pub(crate) fn parse(
 ) -> Result<(Assignments, Vec<Unset>), Mistake> {
     let (done, last) = (Vec::new(), BTreeMap::new());
     let mut parser = Parser { rest: text, line: 1, done, last, unset: Vec::new(), outside, meter };
-    // A file without a variable takes its time, too, and many services may name it.
+    // Parsing takes time even without variables, and many services may reference the file.
     if let Err(excess) = parser.meter.make(text.len()) {
         return Err(parser.mistake(excess.message, excess.hint));
     }
@@ -50,7 +50,7 @@ struct Parser<'a> {
     rest: &'a str,
     line: usize,
     done: Assignments,
-    /// Where in `done` each variable has its last value.
+    /// The index in `done` of each variable's latest value.
     last: BTreeMap<String, usize>,
     unset: Vec<Unset>,
     outside: &'a dyn Fn(&str) -> Option<String>,
@@ -58,7 +58,7 @@ struct Parser<'a> {
 }
 
 impl Parser<'_> {
-    /// Skips empty lines and comments. Whether there is more.
+    /// Skips blank lines and comments, and returns whether any input remains.
     fn skip_to_key(&mut self) -> bool {
         loop {
             let text = self.rest.trim_start_matches(['\u{feff}', '\u{a0}']).trim_start();
@@ -85,7 +85,7 @@ impl Parser<'_> {
         let key = self.rest[..end].trim_end().to_owned();
         let is_name = |c: char| c.is_alphanumeric() || matches!(c, '_' | '.' | '-' | '[' | ']');
         if key.is_empty() || !key.chars().all(is_name) {
-            // The line may hold a secret.
+            // Do not quote the line: it may contain a secret.
             let message = "does not begin with the name of a variable".to_owned();
             return Err(self.mistake(message, "write `KEY=VALUE`, and `#` before a comment"));
         }
@@ -118,7 +118,7 @@ impl Parser<'_> {
     }
 
     fn add(&mut self, key: String, value: String) -> Result<(), Mistake> {
-        // Its text is in the environment of a service, and with the variables of the files behind it.
+        // Stored twice: in the service's environment, and in the variables for later files.
         let size = 2 * (size_of::<(String, String)>() + key.len() + value.len());
         if let Err(excess) = self.meter.make(size) {
             return Err(self.mistake(excess.message, excess.hint));
@@ -134,7 +134,7 @@ impl Parser<'_> {
         line
     }
 
-    /// What is between two quotes, over several lines if need be. A backslash keeps a quote from being the last one.
+    /// Reads a quoted string, which may span lines. A backslash escapes the quote.
     fn quoted(&mut self, quote: char) -> Result<String, Mistake> {
         let mut text = String::new();
         let mut escaped = false;
@@ -157,7 +157,7 @@ impl Parser<'_> {
         Err(self.mistake("this quote is not closed".to_owned(), "close it"))
     }
 
-    /// With its variables: from outside, else from further up.
+    /// Interpolates variables from `outside`, falling back to earlier lines.
     fn filled(&mut self, text: &str) -> Result<String, Mistake> {
         let (outside, done, last) = (self.outside, &self.done, &self.last);
         let get = |name: &str| {
@@ -179,7 +179,7 @@ impl Parser<'_> {
     }
 }
 
-/// The escapes of double quotes. `\$` is a `$` that begins no variable.
+/// Resolves the escapes of a double-quoted string. `\$` is a literal `$`.
 fn unescape(text: &str) -> String {
     let mut plain = String::with_capacity(text.len());
     let mut chars = text.chars();

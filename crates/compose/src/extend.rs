@@ -1,4 +1,4 @@
-//! `extends`: services that are made of others, of the same file or of another one.
+//! `extends`: services that inherit from a service in the same file or another one.
 
 use std::{
     borrow::Cow,
@@ -31,16 +31,16 @@ impl File<'_> {
     }
 }
 
-/// A service by the number of its file, and its name.
+/// A service, identified by file index and name.
 type Id = (usize, String);
 
-/// A service with everything that it extends, and how many those are.
+/// A service merged with its ancestors, and the number of those ancestors.
 struct Whole {
     service: Service,
     depth: usize,
 }
 
-/// Puts services together. Each one is made once, however many others extend it.
+/// The resolver for `extends`. Each service is resolved once, however many others extend it.
 pub(crate) struct Extending<'l, 'f, 'm> {
     loader: &'l mut Loader<'f>,
     variables: &'l Variables,
@@ -49,7 +49,8 @@ pub(crate) struct Extending<'l, 'f, 'm> {
 }
 
 impl<'l, 'f, 'm> Extending<'l, 'f, 'm> {
-    /// For the services of the file at `path`, which may extend those that it includes.
+    /// Creates a resolver for the services of the file at `path`, which may extend included
+    /// services.
     pub(crate) fn new(
         loader: &'l mut Loader<'f>,
         variables: &'l Variables,
@@ -61,7 +62,7 @@ impl<'l, 'f, 'm> Extending<'l, 'f, 'm> {
         Self { loader, variables, files: vec![file], whole: BTreeMap::new() }
     }
 
-    /// A service of the file with everything that it extends.
+    /// Returns a service of the file merged with its ancestors.
     pub(crate) fn service(&mut self, name: &str) -> Service {
         let (chain, mut base) = self.chain((0, name.to_owned()));
         for id in chain.into_iter().rev() {
@@ -92,7 +93,8 @@ impl<'l, 'f, 'm> Extending<'l, 'f, 'm> {
         self.whole.get(&(0, name.to_owned())).map(|it| it.service.clone()).unwrap_or_default()
     }
 
-    /// The services that have to be put together for one, from that one down, and the one below them that is whole.
+    /// Returns the unresolved services in the `extends` chain that starts at `first`, and the
+    /// resolved service that ends the chain, if any.
     fn chain(&mut self, first: Id) -> (Vec<Id>, Option<Id>) {
         let mut chain: Vec<Id> = Vec::new();
         let mut next = Some(first);
@@ -114,13 +116,13 @@ impl<'l, 'f, 'm> Extending<'l, 'f, 'm> {
                 break;
             }
             chain.push(id.clone());
-            // One more than is allowed is enough to see that they are too many.
+            // Going one past the limit is enough to detect that it is exceeded.
             next = extends.filter(|_| chain.len() <= DEPTH + 1).and_then(|it| self.base(&id, &it));
         }
         (chain, None)
     }
 
-    /// The service that another one extends.
+    /// Returns the service that `extends` refers to, loading its file if necessary.
     fn base(&mut self, (file, name): &Id, extends: &At<Extends>) -> Option<Id> {
         let wanted = extends.service.as_ref()?;
         let at = field_path(&field_path("services", name), "extends");

@@ -1,60 +1,62 @@
-//! What the crate sees of files: whoever calls it hands them in.
+//! The file system abstraction, implemented by the caller.
 
 use std::{
     collections::BTreeMap,
     path::{Component, Path, PathBuf},
 };
 
-/// Files beside a Compose file. Paths are those that the caller named, with what the Compose file says joined to them.
+/// Access to the files of a project. Paths are those given by the caller, joined with paths from
+/// the Compose file.
 pub trait Files {
-    /// What is in a file; `None` if there is none.
+    /// Returns the contents of a file, or `None` if it does not exist.
     ///
     /// # Errors
-    /// Why it cannot be read, in a few words.
+    /// Returns a short reason if the file cannot be read.
     fn read(&self, path: &Path) -> Result<Option<Vec<u8>>, String>;
 
-    /// What is at a path.
+    /// Returns the type and metadata of the entry at `path`.
     fn entry(&self, path: &Path) -> Entry;
 
-    /// The path as messages show it.
+    /// Formats a path for messages.
     fn name(&self, path: &Path) -> String {
         path.display().to_string()
     }
 }
 
-/// What is at a path.
+/// A file system entry.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Entry {
-    /// Nothing.
+    /// The path does not exist.
     Missing,
     /// A file.
     File {
-        /// Bytes in it.
+        /// Size in bytes.
         size: u64,
-        /// Whether its owner may run it.
+        /// Whether its owner may execute it.
         executable: bool,
-        /// Owner and mode, if not everybody on its machine may read it.
+        /// Owner and mode, if the file is not world-readable.
         private: Option<Private>,
     },
-    /// A directory, with the names in it in byte order.
+    /// A directory, with its entry names in byte order.
     Directory(Vec<String>),
-    /// A socket, a device, or something that cannot be looked at.
+    /// A socket, a device, or an inaccessible path.
     Other,
 }
 
-/// Owner and mode of a file that not everybody may read. They go wherever it goes; those of other files depend on who
-/// checked them out, and would make another container of the same project.
+/// Owner and mode of a file that is not world-readable, which are preserved in its copies. For
+/// other files they are ignored: they depend on who checked the project out, so the same project
+/// would yield different containers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Private {
-    /// Id of the user.
+    /// User ID.
     pub owner: u32,
-    /// Id of the group.
+    /// Group ID.
     pub group: u32,
     /// Permission bits.
     pub mode: u32,
 }
 
-/// Files in memory, and no others: what comes from standard input or an address has nothing beside it.
+/// An in-memory file set. Used for input from stdin or a URL, which has no neighboring files.
 #[derive(Debug, Clone, Default)]
 pub struct Memory(pub BTreeMap<PathBuf, Vec<u8>>);
 
@@ -76,7 +78,7 @@ impl Files for Memory {
     }
 }
 
-/// `path` as seen from `dir`, without `.` and `..` where they can be resolved.
+/// Resolves `path` against `dir`, removing `.` and `..` where possible.
 pub fn resolve(dir: &Path, path: &str) -> PathBuf {
     let mut clean = PathBuf::new();
     for part in dir.join(path).components() {

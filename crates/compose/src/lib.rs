@@ -1,13 +1,14 @@
-//! Compose files: read as the Compose Specification says, and turned into definitions.
+//! Parsing of Compose files according to the Compose Specification, and conversion to definitions.
 //!
-//! Start reading at [`load`], which makes a [`Project`] of files, variables and profiles. A project serializes to what
-//! `docker compose config --format json` prints. [`convert`] makes definitions of it.
+//! Start reading at [`load`], which builds a [`Project`] from files, variables and profiles. A
+//! project serializes to the output of `docker compose config --format json`. [`convert`] turns it
+//! into definitions.
 //!
-//! Not here: files and the environment, which are handed in ([`Files`], [`Options`]); YAML itself and what definitions
-//! mean (`smr-model`).
+//! Not here: file and environment access, which the caller provides ([`Files`], [`Options`]); YAML
+//! parsing and the semantics of definitions (`smr-model`).
 //!
-//! Invariants: every value knows its file and line, so every message has a place; nothing is read that the caller did
-//! not hand in; what is made of the files stays within a [`Budget`], whoever wrote them.
+//! Invariants: every value records its file and line, so every message has a location; only input
+//! provided by the caller is read; the output stays within a [`Budget`], even for untrusted files.
 
 mod budget;
 mod check;

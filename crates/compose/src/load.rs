@@ -1,4 +1,4 @@
-//! From files to one model: variables, several files and override files, and `include`.
+//! Loading of files into one model: interpolation, multiple and override files, and `include`.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -26,29 +26,29 @@ use crate::{
     variables::{Fault, Lookup, Variables, fill},
 };
 
-/// Bytes that count for a text that is no YAML: what it was before the mistake may have been large.
+/// Minimum charge in bytes for invalid YAML: the tree built before the error may have been large.
 const BROKEN: usize = 1 << 20;
 
-/// What is said besides the files.
+/// Inputs other than the files.
 #[derive(Debug, Clone, Default)]
 pub struct Options {
-    /// The name of the project, before all others.
+    /// The project name. Overrides all other sources of the name.
     pub project_name: Option<String>,
-    /// The name of the directory, if nothing else gives one.
+    /// The directory name, used as the fallback project name.
     pub directory_name: String,
-    /// Profiles whose services run.
+    /// The active profiles.
     pub profiles: Vec<String>,
-    /// Variables; what comes first counts. `.env` comes after them.
+    /// Layers of variables, highest precedence first. `.env` ranks below all of them.
     pub variables: Vec<BTreeMap<String, String>>,
-    /// How much the project may be. It counts no time, so the same files have the same result everywhere.
+    /// Size limits. They do not measure time, so the same files give the same result everywhere.
     pub budget: Budget,
 }
 
-/// Names under which a Compose file is looked for in a directory, the preferred one first.
+/// Default Compose file names, in order of preference.
 pub const FILES: [&str; 4] =
     ["compose.yaml", "compose.yml", "docker-compose.yml", "docker-compose.yaml"];
 
-/// The files of the project in a directory, by the names in it: the Compose file, and what overrides it.
+/// Selects the Compose file and its override file from the entry names of a directory.
 pub fn project_files(names: &[String]) -> Vec<String> {
     let has = |name: &&str| names.iter().any(|it| it == name);
     let Some(file) = FILES.iter().find(|name| has(name)) else { return Vec::new() };
@@ -62,8 +62,8 @@ pub fn project_files(names: &[String]) -> Vec<String> {
     std::iter::once(*file).chain(of_file.copied()).map(str::to_owned).collect()
 }
 
-/// Reads a project. The first file says where relative paths begin and where `.env` is. What is wrong is in the report;
-/// with a mistake the project is only as good as what could be read.
+/// Loads a project. Relative paths and `.env` are resolved against the first file's directory.
+/// Problems go into the report; if it has errors, the project may be incomplete.
 pub fn load(paths: &[PathBuf], options: &Options, files: &dyn Files) -> (Project, Report) {
     let (mut loader, mut variables) = Loader::new(options, files);
     let directory = directory(paths.first().map_or(Path::new(""), PathBuf::as_path));
@@ -95,10 +95,10 @@ pub fn load(paths: &[PathBuf], options: &Options, files: &dyn Files) -> (Project
     (project, loader.report)
 }
 
-/// The variables of a `.env` file; none if there is no such file.
+/// Loads the variables of a `.env` file. A missing file yields no variables.
 ///
 /// # Errors
-/// It cannot be read, or a line is wrong.
+/// Fails if the file is unreadable or has an invalid line.
 pub fn load_env(
     path: &Path,
     options: &Options,
@@ -109,7 +109,8 @@ pub fn load_env(
     if loader.report.has_errors() { Err(loader.report.issues) } else { Ok(env) }
 }
 
-/// A text as Compose makes a project name of it. The names of volumes begin with that, so it has to be the same.
+/// Normalizes a project name exactly as Compose does. It must match, because it prefixes volume
+/// names.
 fn normalized_name(text: &str) -> String {
     let mut name = text.to_lowercase();
     name.retain(|c| c.is_ascii_alphanumeric() || matches!(c, '-' | '_'));
@@ -121,27 +122,27 @@ fn too_many_services() -> Excess {
     Excess::new(message, "split it into several projects")
 }
 
-/// The directory of a file.
+/// Returns the parent directory of a file.
 pub(crate) fn directory(path: &Path) -> PathBuf {
     path.parent().map(Path::to_owned).unwrap_or_default()
 }
 
-/// Reads files and reports what is wrong with them.
+/// A file loader that collects problems in a report.
 pub(crate) struct Loader<'a> {
     files: &'a dyn Files,
     pub(crate) report: Report,
     home: Option<String>,
-    /// Variables without a value that were named already.
+    /// Unset variables that were already reported.
     missing: BTreeSet<String>,
-    /// What was read: many services may name one file.
+    /// A cache of file contents, since many services may reference one file.
     texts: BTreeMap<PathBuf, Text>,
 }
 
-/// The text of a file, nothing if there is none, or why it cannot be read.
+/// The text of a file, `None` if it does not exist, or the reason it cannot be read.
 type Text = Result<Option<Arc<str>>, String>;
 
 impl<'a> Loader<'a> {
-    /// A loader, and the variables that the options give.
+    /// Creates a loader and returns it with the variables from `options`.
     fn new(options: &Options, files: &'a dyn Files) -> (Self, Variables) {
         let mut variables = Variables::default();
         for layer in &options.variables {
@@ -152,7 +153,7 @@ impl<'a> Loader<'a> {
         (Self { files, report, home, missing: BTreeSet::new(), texts: BTreeMap::new() }, variables)
     }
 
-    /// The text of a file, or why there is none.
+    /// Reads a file as text, through the cache.
     pub(crate) fn text(&mut self, path: &Path) -> Text {
         if let Some(text) = self.texts.get(path) {
             return text.clone();
@@ -165,12 +166,12 @@ impl<'a> Loader<'a> {
         text
     }
 
-    /// A path as messages show it.
+    /// Formats a path for messages.
     pub(crate) fn name_of(&self, path: &Path) -> String {
         self.files.name(path)
     }
 
-    /// The YAML of a file that must be there. `named` is where another file names it.
+    /// Parses the YAML of a required file. `named` is the location of the reference to it, if any.
     pub(crate) fn tree(
         &mut self,
         path: &Path,
@@ -198,7 +199,7 @@ impl<'a> Loader<'a> {
             return None;
         }
         let (documents, issues) = tree::read(&source.text, &SourceName::new(&source.name));
-        // Anchors and aliases are in the tree as often as they are used. Of a text that is no YAML the tree is gone.
+        // The tree holds a copy for each use of an alias. Invalid YAML leaves no tree to measure.
         let is_broken = issues.iter().any(Issue::is_error);
         let size: usize = documents.iter().map(Node::weight).sum();
         let size = if is_broken { size.max(BROKEN) } else { size };
@@ -206,7 +207,8 @@ impl<'a> Loader<'a> {
         self.report.make(&top, size).then_some((source, documents))
     }
 
-    /// The name of the project: given, from the environment, from a file, or from the directory.
+    /// Returns the project name from the options, the environment, a file or the directory, in that
+    /// order.
     fn name(
         &mut self,
         trees: &[(Arc<Source>, Vec<Node>)],
@@ -238,7 +240,7 @@ impl<'a> Loader<'a> {
         });
         if let Some((source, mut node)) = written {
             let get = |name: &str| variables.get(name).map(str::to_owned);
-            // What is wrong is said when the whole file is filled in.
+            // Errors are reported later, when the whole file is interpolated.
             let mut meter = Meter::default();
             fill(&mut node, &mut Lookup::new(&get, &mut meter), &mut |_, _| {});
             if let Content::Scalar { text, .. } = &node.content
@@ -268,7 +270,7 @@ impl<'a> Loader<'a> {
         name
     }
 
-    /// What the documents of a file say together.
+    /// Interpolates, parses and merges the documents of a file.
     pub(crate) fn read(
         &mut self,
         source: &Arc<Source>,
@@ -277,7 +279,7 @@ impl<'a> Loader<'a> {
     ) -> Model {
         let mut model = Model::default();
         for mut document in documents {
-            // A service takes far more room than its name in the file, so they are counted before they are read.
+            // A service takes far more memory than its name in the file, so count before parsing.
             if let Some(position) = one_too_many(&document) {
                 let Position { line, column } = position;
                 let place = Place { source: Arc::clone(source), line, column };
@@ -295,7 +297,7 @@ impl<'a> Loader<'a> {
         model
     }
 
-    /// Fills variables in, and says which have no value.
+    /// Interpolates variables and warns about unset ones.
     fn fill(&mut self, document: &mut Node, source: &Arc<Source>, variables: &Variables) {
         let get = |name: &str| variables.get(name).map(str::to_owned);
         let mut meter = mem::take(&mut self.report.meter);
@@ -325,7 +327,8 @@ impl<'a> Loader<'a> {
         self.report.meter = meter;
     }
 
-    /// What a file says, with what it includes and extends. `chain` is how it was got to.
+    /// Builds the model of a file, resolving `include` and `extends`. `chain` lists the files being
+    /// included, outermost first.
     fn model(
         &mut self,
         path: &Path,
@@ -343,8 +346,8 @@ impl<'a> Loader<'a> {
         included.merge(model)
     }
 
-    /// Puts services together with those that they extend. Apart from [`Self::model`], which calls itself for each file that
-    /// is included and has to leave room on the stack.
+    /// Resolves `extends`. Separate from [`Self::model`], which recurses for each included file and
+    /// must keep its stack frame small.
     fn extend(&mut self, path: &Path, model: &mut Model, included: &Model, variables: &Variables) {
         let Some(services) = &mut model.services else { return };
         let included = included.services.as_ref().map(|it| &it.value);
@@ -413,12 +416,12 @@ impl<'a> Loader<'a> {
                 chain.pop();
             }
         }
-        // The name is that of the project that includes.
+        // The including project determines the name.
         model.name = None;
         model
     }
 
-    /// The variables of files with lines of `KEY=VALUE`. With a place they must be there.
+    /// Loads the variables of `KEY=VALUE` files. If `needed` is set, the files must exist.
     pub(crate) fn env_files(
         &mut self,
         paths: &[PathBuf],
@@ -433,7 +436,7 @@ impl<'a> Loader<'a> {
         all
     }
 
-    /// The variables of one file.
+    /// Loads the variables of one file.
     pub(crate) fn env_file(
         &mut self,
         path: &Path,
@@ -459,8 +462,9 @@ impl<'a> Loader<'a> {
                 if let Some(place) = needed {
                     self.report.error(place, "env_file", &format!("`{name}`: {why}"), "");
                 } else if !matches!(self.files.entry(path), Entry::Directory(_)) {
-                    // Taken as empty, it would start a database without its password. A directory called `.env` is a
-                    // virtual environment of Python.
+                    // Treating an unreadable file as empty could start a database without its
+                    // password. A directory named `.env` is a Python virtual environment and is
+                    // ignored.
                     let (source, at) = (SourceName::new(name), Position::default());
                     self.report.extend(vec![tree::issue(
                         Severity::Error,
@@ -505,7 +509,7 @@ impl<'a> Loader<'a> {
     }
 }
 
-/// Where the first service is that is more than a project may have.
+/// Returns the position of the first service that exceeds the limit.
 fn one_too_many(document: &Node) -> Option<Position> {
     let entries = |node: &Node| match &node.content {
         Content::Map(entries) => entries.get(SERVICES).map(|it| it.position),

@@ -1,4 +1,4 @@
-//! What one file, or several together, say: services, networks, volumes, configs and secrets.
+//! The contents of one or more Compose files: services, networks, volumes, configs and secrets.
 
 use serde::{Serialize, Serializer, ser::SerializeMap};
 use smr_model::tree::{Content, Node};
@@ -12,7 +12,7 @@ use crate::{
 };
 
 fields! {
-    /// What a Compose file says.
+    /// The top level of a Compose file.
     Model {
         version: String,
         name: String,
@@ -55,7 +55,7 @@ fields! {
 }
 
 fields! {
-    /// Addresses of a network.
+    /// IP address management settings of a network.
     Ipam { config: Pools, driver: String, options: Labels, }
 }
 
@@ -91,7 +91,7 @@ fields! {
 }
 
 fields! {
-    /// Another project that belongs to this one.
+    /// An included project.
     Include { path: List<String>, env_file: List<String>, project_directory: String, }
 }
 plain_fields!(Pool);
@@ -125,7 +125,7 @@ impl Serialize for Pools {
     }
 }
 
-/// Reads and merges what may be given by its name alone: `data:`.
+/// Implements `Read` for types that can be declared by name alone, as in `data:`.
 macro_rules! named_fields {
     ($($type:ident),*) => {
         $(impl Read for $type {
@@ -149,17 +149,17 @@ macro_rules! named_fields {
 }
 named_fields!(Network, Ipam, Volume, FileObject);
 
-/// Whether something is made by somebody else; the name belongs to files of version 2.
+/// The `external` field, which marks a resource that is created outside the project.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct External {
-    /// Whether it is.
+    /// Whether the resource is external.
     pub is: bool,
-    /// Its name, in the old form.
+    /// The resource name, in the legacy syntax of version 2 files.
     pub name: Option<String>,
 }
 
 fields! {
-    /// The old form.
+    /// The legacy `external: {name: ...}` syntax.
     ExternalName { name: String, }
 }
 
@@ -183,7 +183,7 @@ impl Serialize for External {
     }
 }
 
-/// Other projects that belong to this one.
+/// The included projects.
 #[derive(Clone, Default)]
 pub(crate) struct Includes(pub Vec<At<Include>>);
 
@@ -225,14 +225,14 @@ impl Serialize for Includes {
     }
 }
 
-/// A project: everything that its files say together, in normal form.
+/// A project: the merged contents of its files, in normal form.
 #[derive(Clone, Default)]
 pub struct Project {
-    /// Its name.
+    /// The project name.
     pub name: String,
-    /// Its services: those without a profile, and those of active ones.
+    /// The services that have no profile or an active one.
     pub services: Table<Service>,
-    /// Names of the objects of services that need a profile which is not active.
+    /// Object names of the services whose profiles are all inactive.
     pub inactive: Vec<String>,
     /// The networks that services use.
     pub networks: Table<Network>,
@@ -242,7 +242,7 @@ pub struct Project {
     pub configs: Table<FileObject>,
     /// The secrets that services use.
     pub secrets: Table<FileObject>,
-    /// Values of the variables that configs and secrets are made of.
+    /// Values of the variables that configs and secrets take their content from.
     pub(crate) variables: std::collections::BTreeMap<String, String>,
 }
 

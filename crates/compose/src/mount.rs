@@ -1,4 +1,4 @@
-//! What is mounted: `data:/data`, `./site.conf:/etc/site.conf:ro`, and mappings.
+//! Mounts, in short syntax (`data:/data`, `./site.conf:/etc/site.conf:ro`) and long syntax.
 
 use serde::{Serialize, Serializer};
 use smr_model::tree::{Content, Node};
@@ -26,7 +26,7 @@ fields! {
 }
 
 fields! {
-    /// Options of a path of the host.
+    /// Options of a bind mount.
     Bind { selinux: String, propagation: String, create_host_path: bool, recursive: String, }
 }
 
@@ -36,22 +36,22 @@ fields! {
 }
 
 fields! {
-    /// Options of a file system in memory.
+    /// Options of a tmpfs mount.
     TmpfsOptions { size: Size, mode: Mode, }
 }
 
 fields! {
-    /// Options of an image that is mounted.
+    /// Options of an image mount.
     ImageOptions { subpath: String, }
 }
 plain_fields!(Bind, VolumeOptions, TmpfsOptions, ImageOptions);
 
-/// What is mounted: a path, or the name of a volume.
+/// The source of a mount.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum MountSource {
-    /// A volume.
+    /// A named volume.
     Name(String),
-    /// A path of the host.
+    /// A host path.
     Path(FilePath),
 }
 
@@ -80,22 +80,22 @@ impl Serialize for MountSource {
 const HINT: &str = "write `NAME:/path`, `./path:/path` or `./path:/path:ro`";
 
 impl Mount {
-    /// `bind`, `volume`, `tmpfs` or another type.
+    /// Returns the mount type, such as `bind`, `volume` or `tmpfs`.
     pub fn kind(&self) -> &str {
         self.kind.as_ref().map_or("volume", |kind| kind.as_str())
     }
 
-    /// Where it is in the container.
+    /// Returns the path in the container.
     pub fn target(&self) -> &str {
         self.target.as_ref().map_or("", |target| target.as_str())
     }
 
-    /// Whether the container cannot write to it.
+    /// Returns whether the mount is read-only.
     pub fn is_read_only(&self) -> bool {
         self.read_only.as_ref().is_some_and(|it| it.value)
     }
 
-    /// The path on this machine.
+    /// Returns the source if it is a host path.
     pub fn path(&self) -> Option<&FilePath> {
         match &self.source.as_ref()?.value {
             MountSource::Path(path) => Some(path),
@@ -103,7 +103,7 @@ impl Mount {
         }
     }
 
-    /// The name of the volume.
+    /// Returns the source if it is a named volume.
     pub fn volume_name(&self) -> Option<&str> {
         match &self.source.as_ref()?.value {
             MountSource::Name(name) if self.kind() == "volume" => Some(name),
@@ -114,7 +114,7 @@ impl Mount {
     fn short(node: &Node, text: &str, reader: &mut Reader<'_>) -> Option<Self> {
         let place = reader.place(node.position);
         let at = |text: &str| At { place: place.clone(), value: text.to_owned() };
-        // A drive of Windows has a colon of its own.
+        // Skip the colon of a Windows drive letter.
         let drive = text.as_bytes();
         let skip =
             usize::from(drive.len() > 2 && drive[0].is_ascii_alphabetic() && drive[1] == b':') * 2;
@@ -231,7 +231,7 @@ impl Item for Mount {
     }
 }
 
-/// A path of the container without doubled and trailing slashes.
+/// Removes repeated slashes, trailing slashes and `.` components from a container path.
 fn clean(path: &str) -> String {
     let parts: Vec<&str> = path.split('/').filter(|part| !matches!(*part, "" | ".")).collect();
     let start = if path.starts_with('/') { "/" } else { "" };

@@ -1,4 +1,4 @@
-//! The normal form: what is implied is written out, what nobody uses is left out.
+//! Normalization: makes implicit values explicit and drops unused resources.
 
 use std::{collections::BTreeSet, path::PathBuf};
 
@@ -19,7 +19,7 @@ use crate::{
     variables::Variables,
 };
 
-/// Makes a project of what all files say together.
+/// Builds a project from the merged model of all files.
 pub(crate) fn project(
     name: String,
     model: Model,
@@ -50,7 +50,7 @@ pub(crate) fn project(
         environment(name, service, variables, loader);
         implied_dependencies(service);
         defaults(service);
-        // What an inactive service would have done is not waited for if it need not be.
+        // Drop optional dependencies on inactive services.
         if let Some(depends_on) = &mut service.depends_on {
             depends_on.value.entries.retain(|other, it| {
                 it.required.as_ref().is_none_or(|it| it.0) || inactive.get(other).is_none()
@@ -75,7 +75,7 @@ pub(crate) fn project(
     project
 }
 
-/// Takes away the services that need a profile which is not active.
+/// Removes and returns the services whose profiles are all inactive.
 fn inactive(services: &mut Table<Service>, active: &[String]) -> Table<Service> {
     let active: BTreeSet<&str> = active.iter().map(String::as_str).collect();
     let mut inactive = Table::default();
@@ -90,7 +90,8 @@ fn inactive(services: &mut Table<Service>, active: &[String]) -> Table<Service> 
     inactive
 }
 
-/// Variables and labels: of files first, then those of the service, which may take theirs from outside.
+/// Resolves the environment and labels. Files are applied first, then the service's own entries,
+/// which may take their values from the project's variables.
 fn environment(
     name: &str,
     service: &mut At<Service>,
@@ -99,7 +100,7 @@ fn environment(
 ) {
     let mut pairs = Pairs::default();
     let mut before = std::collections::BTreeMap::new();
-    // Values in the files may use those of `environment`, after the variables of the project.
+    // Values in the files may reference `environment`; project variables take precedence.
     let own =
         service.environment.iter().filter(|_| service.env_file.is_some()).flat_map(|it| it.given());
     let visible =
@@ -152,7 +153,7 @@ fn environment(
     }
 }
 
-/// Who is linked to, or shared with, has to be there first.
+/// Adds the dependencies implied by `links`, shared namespaces and `volumes_from`.
 fn implied_dependencies(service: &mut At<Service>) {
     let mut others: Vec<(At<String>, bool)> = Vec::new();
     for link in service.links.iter().flat_map(|it| &it.0) {
@@ -189,10 +190,10 @@ fn implied_dependencies(service: &mut At<Service>) {
     }
 }
 
-/// What a service has without a word.
+/// Fills in the default values of a service.
 fn defaults(service: &mut At<Service>) {
     let place = service.place.clone();
-    // Variables that are not set leave empty texts behind.
+    // Unset variables leave empty strings behind.
     service.network_mode.take_if(|mode| mode.is_empty());
     if let Some(servers) = &mut service.dns {
         servers.0.retain(|server| !server.is_empty());
@@ -259,7 +260,7 @@ fn build_defaults(place: &crate::place::Place, build: &mut Build) {
     }
 }
 
-/// Something with a name on the engine.
+/// A resource that has a name on the engine.
 trait Named {
     fn is_external(&self) -> Option<Option<String>>;
     fn name(&mut self) -> &mut Option<At<String>>;
@@ -280,7 +281,7 @@ macro_rules! named {
 }
 named!(Network, Volume, FileObject);
 
-/// Gives everything its name on the engine.
+/// Assigns each resource its name on the engine.
 fn names(project_name: &str, project: &mut Project, report: &mut Report) {
     fn all<T: Named>(project: &str, table: &mut Table<T>, report: &mut Report) {
         for (key, value) in &mut table.entries {
@@ -291,7 +292,7 @@ fn names(project_name: &str, project: &mut Project, report: &mut Report) {
             };
             let place = value.place.clone();
             let name = value.value.name().get_or_insert_with(|| At { place, value: name });
-            // Each service that uses it names it.
+            // Limit the length, because each service that uses the resource repeats the name.
             if name.len() > 2 * LONGEST {
                 let message = format!("the name is longer than {} letters", 2 * LONGEST);
                 report.error(&name.place, key, &message, "give it a shorter one");
@@ -308,7 +309,7 @@ fn names(project_name: &str, project: &mut Project, report: &mut Report) {
     }
 }
 
-/// Takes away what no service uses.
+/// Removes the resources that no service uses.
 fn unused(project: &mut Project) {
     let mut networks = BTreeSet::new();
     let mut volumes = BTreeSet::new();
@@ -334,9 +335,9 @@ fn unused(project: &mut Project) {
     project.secrets.entries.retain(|name, _| secrets.contains(name));
 }
 
-/// "Did you mean", as a hint.
+/// Returns a "did you mean" hint, or a list of the available names.
 pub(crate) fn meant<'a>(word: &str, names: impl Iterator<Item = &'a str>) -> String {
-    /// Most names that are listed.
+    /// Maximum number of names listed.
     const MOST: usize = 20;
     let names: Vec<&str> = names.collect();
     match nearest(word, names.iter().copied()) {

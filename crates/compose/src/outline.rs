@@ -1,4 +1,5 @@
-//! What a Compose file says at first sight, without variables or other files: enough to tell an override from a project.
+//! A shallow parse of a Compose file, without variables or other files. Sufficient to distinguish
+//! an override file from a project.
 
 use std::collections::BTreeMap;
 
@@ -10,14 +11,14 @@ use smr_model::{
 /// The name and the services of one file.
 #[derive(Debug, Default)]
 pub struct Outline {
-    /// `name`, as it is written.
+    /// The `name` field, without interpolation.
     pub name: Option<String>,
-    /// Each service, and whether the file says which image it runs.
+    /// For each service, whether the file specifies its image.
     pub services: BTreeMap<String, bool>,
 }
 
 impl Outline {
-    /// Errors in the text are passed over; [`load`](crate::load) reports them.
+    /// Parses a file, ignoring errors; [`load`](crate::load) reports them.
     pub fn parse(text: &str) -> Self {
         let mut outline = Self::default();
         let (documents, _) = tree::read(text, &SourceName::new(""));

@@ -1,4 +1,4 @@
-//! Where something is written: file, line and column, with the directory that relative paths of the file start from.
+//! Source locations: file, line and column, plus the base directory for relative paths.
 
 use std::{
     fmt,
@@ -9,15 +9,15 @@ use std::{
 
 use serde::{Serialize, Serializer};
 
-/// A file that was read.
+/// A loaded source file.
 pub struct Source {
-    /// Its name in messages.
+    /// The name shown in messages.
     pub name: String,
-    /// Where its relative paths start.
+    /// The base directory for relative paths.
     pub dir: PathBuf,
-    /// What is in it.
+    /// The contents.
     pub text: Arc<str>,
-    /// Where its lines begin, once somebody asked for one.
+    /// Byte offsets of the line starts, computed on first use.
     lines: OnceLock<Vec<usize>>,
 }
 
@@ -26,7 +26,7 @@ impl Source {
         Self { name, dir, text, lines: OnceLock::new() }
     }
 
-    /// A line by its number, from 1, without its end.
+    /// Returns a line by its 1-based number, without the line ending.
     pub(crate) fn line(&self, number: usize) -> Option<&str> {
         let lines = self.lines.get_or_init(|| {
             let ends = self.text.match_indices('\n').map(|(at, _)| at + 1);
@@ -37,14 +37,14 @@ impl Source {
     }
 }
 
-/// A place in a file.
+/// A location in a source file.
 #[derive(Clone)]
 pub struct Place {
     /// The file.
     pub source: Arc<Source>,
-    /// Line, from 1.
+    /// The 1-based line.
     pub line: usize,
-    /// Column, from 1.
+    /// The 1-based column.
     pub column: usize,
 }
 
@@ -54,17 +54,17 @@ impl fmt::Debug for Place {
     }
 }
 
-/// A value and where it is written.
+/// A value with its source location.
 #[derive(Clone)]
 pub struct At<T> {
-    /// The place.
+    /// The source location.
     pub place: Place,
     /// The value.
     pub value: T,
 }
 
 impl<T> At<T> {
-    /// Another value at the same place.
+    /// Wraps another value with the same location.
     pub fn with<U>(&self, value: U) -> At<U> {
         At { place: self.place.clone(), value }
     }

@@ -1,4 +1,4 @@
-//! Ports: `8080:80`, `127.0.0.1:9000-9001:9000-9001/udp`, and mappings.
+//! Ports, in short syntax (`8080:80`, `127.0.0.1:9000-9001:9000-9001/udp`) and long syntax.
 
 use smr_model::tree::{Content, Node};
 
@@ -26,17 +26,17 @@ plain_fields!(Port);
 const HINT: &str = "write for example `\"8080:80\"`, `\"127.0.0.1:8080:80\"` or `\"53:53/udp\"`";
 
 impl Port {
-    /// The text of a field, or nothing.
+    /// Returns the value of a field, or the empty string.
     fn text(field: Option<&At<String>>) -> &str {
         field.map_or("", |field| field.as_str())
     }
 
-    /// Port in the container.
+    /// Returns the container port.
     pub fn container(&self) -> i64 {
         self.target.as_ref().map_or(0, |target| target.0)
     }
 
-    /// `tcp`, `udp` or `sctp`.
+    /// Returns `tcp`, `udp` or `sctp`.
     pub fn transport(&self) -> &str {
         match Self::text(self.protocol.as_ref()) {
             "" => "tcp",
@@ -44,7 +44,7 @@ impl Port {
         }
     }
 
-    /// Port of the host, or several of which one is taken; empty if the engine chooses.
+    /// Returns the host port, or a range to pick one from. Empty if the engine chooses.
     pub fn host(&self) -> &str {
         match Self::text(self.published.as_ref()) {
             "0" => "",
@@ -52,7 +52,7 @@ impl Port {
         }
     }
 
-    /// Address of the host; empty for all.
+    /// Returns the host address. Empty means all addresses.
     pub fn address(&self) -> &str {
         Self::text(self.host_ip.as_ref())
     }
@@ -112,7 +112,7 @@ struct Short {
     protocol: String,
 }
 
-/// `[[ADDRESS:]HOST:]CONTAINER[/PROTOCOL]`, where both ports may be ranges.
+/// Parses `[[ADDRESS:]HOST:]CONTAINER[/PROTOCOL]`, where both ports may be ranges.
 fn short(text: &str) -> Result<Vec<Short>, String> {
     let (ports, protocol) = text.split_once('/').unwrap_or((text, "tcp"));
     let protocol = if protocol.is_empty() { "tcp" } else { protocol }.to_ascii_lowercase();
@@ -122,7 +122,7 @@ fn short(text: &str) -> Result<Vec<Short>, String> {
     let (rest, container) = ports.rsplit_once(':').unwrap_or(("", ports));
     let (address, host) = match rest.rsplit_once(':') {
         Some((address, host)) => (address, host),
-        // `127.0.0.1::80` has an address and no port.
+        // No address. In `127.0.0.1::80`, by contrast, it is the host port that is empty.
         None => ("", rest),
     };
     let address = address.trim_start_matches('[').trim_end_matches(']');
@@ -153,7 +153,7 @@ fn short(text: &str) -> Result<Vec<Short>, String> {
     Ok((0..count).map(one).collect())
 }
 
-/// `80` or `8000-8010`.
+/// Parses `80` or `8000-8010`.
 pub(crate) fn range(text: &str) -> Result<(u16, u16), String> {
     let port = |text: &str| {
         let port = text.trim().parse::<u16>().ok().filter(|port| *port > 0);

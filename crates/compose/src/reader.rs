@@ -1,4 +1,4 @@
-//! From the YAML of one file to typed values, with every mistake placed.
+//! Parsing of one file's YAML into typed values, with a source location for every error.
 
 use std::{
     collections::BTreeSet,
@@ -17,44 +17,44 @@ use crate::{
     report::Report,
 };
 
-/// A type of the specification: how it is read, what an override file does to it, and when the normal form leaves it
-/// out.
+/// A type of the Compose Specification. Defines how it is parsed, how overrides merge into it, and
+/// when the normal form omits it.
 pub(crate) trait Read: Sized {
-    /// Whether an empty value takes away that of an earlier file, as `!reset` does.
+    /// Whether a null value clears the value from an earlier file, as `!reset` does.
     const NULL_RESETS: bool = false;
 
-    /// Reads a value, whichever of its forms it has. What is wrong is reported.
+    /// Parses a value in any of its syntaxes and reports errors.
     fn read(node: &Node, reader: &mut Reader<'_>) -> Option<Self>;
 
-    /// What this value and that of a later file are together.
+    /// Merges in the value from a later file.
     #[must_use]
     fn merge(self, over: Self) -> Self {
         drop(self);
         over
     }
 
-    /// Whether it says no more than its absence.
+    /// Returns whether the value is equivalent to an absent field.
     fn is_default(&self) -> bool {
         false
     }
 
-    /// What an empty value means; mostly that nothing is said.
+    /// Returns the value that null stands for; by default, an absent field.
     fn of_nothing() -> Option<Self> {
         None
     }
 
-    /// What the name alone means where a list of names may stand for a mapping.
+    /// Returns the value that a bare name stands for, if a list of names may replace the mapping.
     fn of_name() -> Option<Self> {
         None
     }
 
-    /// About how many bytes a copy takes besides the value itself.
+    /// Returns the approximate heap size in bytes.
     fn weight(&self) -> usize {
         0
     }
 }
 
-/// What the tags `!reset` and `!override` of a mapping do to the file before.
+/// The fields of a mapping that are tagged `!reset` or `!override`.
 #[derive(Clone, Default)]
 pub struct Marks {
     reset: BTreeSet<String>,
@@ -62,12 +62,12 @@ pub struct Marks {
 }
 
 impl Marks {
-    /// As if these fields had `!reset`.
+    /// Creates marks as if these fields were tagged `!reset`.
     pub(crate) fn resetting(fields: &[&str]) -> Self {
         Self { reset: fields.iter().map(|it| (*it).to_owned()).collect(), ..Self::default() }
     }
 
-    /// The field of a mapping, of which the later file has these marks.
+    /// Merges one field, applying these marks from the later file.
     pub(crate) fn merge<T: Read>(
         &self,
         name: &str,
@@ -83,17 +83,17 @@ impl Marks {
         }
     }
 
-    /// Whether a later file takes the field away.
+    /// Returns whether the later file discards the earlier value of the field.
     pub(crate) fn drops(&self, name: &str) -> bool {
         self.reset.contains(name) || self.replaced.contains(name)
     }
 }
 
-/// Reads the values of one file.
+/// The parser state for one file.
 pub(crate) struct Reader<'a> {
     pub(crate) source: &'a Arc<Source>,
     pub(crate) report: &'a mut Report,
-    /// What `~` stands for.
+    /// The directory that `~` expands to.
     pub(crate) home: Option<&'a str>,
     path: String,
 }
@@ -111,13 +111,14 @@ impl<'a> Reader<'a> {
         Place { source: Arc::clone(self.source), line: at.line, column: at.column }
     }
 
-    /// The value if it is on the line of its key, else the key.
+    /// Returns the location of the value if it is on the same line as its key, otherwise that of
+    /// the key.
     fn place_of(&self, entry: &Entry) -> Place {
         let value = entry.value.position;
         self.place(if value.line == entry.position.line { value } else { entry.position })
     }
 
-    /// Does something with the path of a field, or of an item if the name is in brackets.
+    /// Runs `read` with `name` appended to the field path. A name in brackets is a list index.
     pub(crate) fn within<T>(&mut self, name: &str, read: impl FnOnce(&mut Self) -> T) -> T {
         let outer = self.path.len();
         let part = if name.starts_with('[') { name.to_owned() } else { field_path("", name) };
@@ -140,7 +141,8 @@ impl<'a> Reader<'a> {
         self.report.warning(&place, &self.path, message, hint);
     }
 
-    /// Whether the project may have one more of these. A few letters of a file can stand for a large value.
+    /// Charges one `T` to the budget and returns whether it fits. A few bytes of input can expand
+    /// to a large value.
     pub(crate) fn make<T>(&mut self, node: &Node) -> bool {
         self.make_bytes(node, size_of::<At<T>>())
     }
@@ -154,7 +156,7 @@ impl<'a> Reader<'a> {
         made.is_ok()
     }
 
-    /// The entries of a mapping.
+    /// Returns the entries of a mapping, or reports an error.
     pub(crate) fn entries<'n>(&mut self, node: &'n Node) -> Option<&'n [Entry]> {
         match &node.content {
             Content::Map(entries) => Some(entries),
@@ -170,7 +172,7 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// The text of a scalar, with its digits as they are written.
+    /// Returns the text of a scalar. Numbers keep their original spelling.
     pub(crate) fn text<'n>(&mut self, node: &'n Node) -> Option<&'n str> {
         self.check_tag(node);
         match &node.content {
@@ -182,7 +184,7 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// Says so if a tag, quote or invisible character is probably not meant.
+    /// Reports tags, quotes and invisible characters that are probably unintended.
     fn check_tag(&mut self, node: &Node) {
         if let Some(tag) = node.tag().filter(|tag| !matches!(*tag, "!reset" | "!override")) {
             let message = format!("`{tag}` is a tag that means nothing here");
@@ -196,7 +198,7 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// The value of a field. What its tag says goes into the marks.
+    /// Parses the value of a field and records its tag in `marks`.
     pub(crate) fn field<T: Read>(&mut self, entry: &Entry, marks: &mut Marks) -> Option<At<T>> {
         match entry.value.tag() {
             Some("!reset") => {
@@ -218,7 +220,7 @@ impl<'a> Reader<'a> {
         Some(At { place: self.place_of(entry), value })
     }
 
-    /// A field that the specification does not have.
+    /// Reports a field that is not in the Compose Specification.
     pub(crate) fn unknown(&mut self, entry: &Entry, known: &[&str], elsewhere: &[(&str, &[&str])]) {
         if entry.key.starts_with("x-") || self.report.is_done() {
             return;
@@ -240,7 +242,8 @@ impl<'a> Reader<'a> {
         self.report.error(&place, &path, "unknown field", &hint);
     }
 
-    /// A path of this machine: as seen from the directory of the file, and whether it was written so.
+    /// Resolves a host path against the file's directory or `~`, and returns whether it was
+    /// relative.
     pub(crate) fn file(&self, text: &str) -> (PathBuf, bool) {
         if let Some(rest) = text.strip_prefix('~')
             && let Some(home) = self.home
@@ -252,7 +255,7 @@ impl<'a> Reader<'a> {
     }
 }
 
-/// Whether something looks like a service.
+/// Returns whether a node looks like a service.
 pub(crate) fn is_service(node: &Node) -> bool {
     match &node.content {
         Content::Map(entries) => {
@@ -262,7 +265,7 @@ pub(crate) fn is_service(node: &Node) -> bool {
     }
 }
 
-/// What a value is, in words.
+/// Describes the type of a node for messages.
 pub(crate) fn what(node: &Node) -> &'static str {
     match &node.content {
         _ if node.is_null() => "nothing",
@@ -272,8 +275,8 @@ pub(crate) fn what(node: &Node) -> &'static str {
     }
 }
 
-/// Declares a mapping of the specification: each field with its name there and its type. It is read, merged and written
-/// field by field.
+/// Declares a mapping of the Compose Specification from its field names and types. The mapping is
+/// parsed, merged and serialized field by field.
 macro_rules! fields {
     (@name $field:ident) => { stringify!($field) };
     (@name $field:ident $name:literal) => { $name };
@@ -286,7 +289,7 @@ macro_rules! fields {
                 #[doc = concat!("`", $crate::reader::fields!(@name $field $($name)?), "`.")]
                 pub $field: Option<$crate::place::At<$of>>,
             )*
-            /// What its tags do to the file before.
+            /// The fields tagged `!reset` or `!override`.
             pub marks: $crate::reader::Marks,
         }
 
@@ -295,7 +298,8 @@ macro_rules! fields {
             /// The names of the fields.
             pub const FIELDS: &[&str] = &[$($crate::reader::fields!(@name $field $($name)?),)*];
 
-            /// Reads the fields. Others are mistakes, with what is to be said of names that belong elsewhere.
+            /// Parses the fields. Unknown fields are errors; `elsewhere` has hints for misplaced
+            /// ones.
             pub(crate) fn read_fields(
                 node: &smr_model::tree::Node,
                 reader: &mut $crate::reader::Reader<'_>,
@@ -314,13 +318,13 @@ macro_rules! fields {
                 Some(this)
             }
 
-            /// About how many bytes a copy takes besides the value itself.
+            /// Returns the approximate heap size in bytes.
             #[allow(dead_code, reason = "some types are never copied")]
             pub(crate) fn weight_of_fields(&self) -> usize {
                 0 $(+ self.$field.as_ref().map_or(0, |it| $crate::reader::Read::weight(&it.value)))*
             }
 
-            /// What these fields and those of a later file are together.
+            /// Merges in the fields from a later file.
             #[must_use]
             #[allow(dead_code, reason = "some types are never merged")]
             pub(crate) fn merge_fields(self, over: Self) -> Self {
@@ -356,7 +360,7 @@ macro_rules! fields {
     };
 }
 
-/// The usual way to read and merge what [`fields`] declares.
+/// Implements the default parsing and merging for types declared with [`fields`].
 macro_rules! plain_fields {
     ($($type:ident),* $(,)?) => {
         $(impl $crate::reader::Read for $type {

@@ -1,4 +1,4 @@
-//! What is said about a project: mistakes, warnings and notes, each with its place.
+//! Diagnostics for a project: errors, warnings and notes, each with its location.
 
 use std::collections::BTreeSet;
 
@@ -12,15 +12,15 @@ use crate::{
     place::Place,
 };
 
-/// Most mistakes, warnings and notes that are listed, each kind for itself.
+/// Maximum number of errors, of warnings and of notes that are listed.
 const MOST: usize = 1_000;
 
-/// Everything that is said, and what is left of the budget of the project.
+/// The diagnostics and the remaining budget of a project.
 #[derive(Default)]
 pub struct Report {
-    /// Mistakes and warnings.
+    /// Errors and warnings.
     pub issues: Vec<Issue>,
-    /// What happens differently than with `docker compose`, and is as it should be.
+    /// Intentional differences from the behavior of `docker compose`.
     pub notes: Vec<Issue>,
     said: BTreeSet<String>,
     errors: usize,
@@ -34,35 +34,37 @@ impl Report {
         Self { meter: Meter::new(budget), ..Self::default() }
     }
 
-    /// Whether there is a mistake.
+    /// Returns whether any error was reported.
     pub fn has_errors(&self) -> bool {
         self.errors > 0
     }
 
-    /// Bytes that were produced from the files, as [`Budget::made`] counts them.
+    /// Returns the bytes produced from the files, as counted by [`Budget::made`].
     pub fn produced_bytes(&self) -> usize {
         self.meter.produced_bytes()
     }
 
-    /// Whether nothing more is to be read: a limit was reached, or enough is wrong.
+    /// Returns whether to stop loading, because a limit was exceeded or there are too many errors.
     pub(crate) fn is_done(&self) -> bool {
         self.is_refused || self.meter.is_over() || self.errors > MOST
     }
 
-    /// Counts something that is made at a place. Whether the budget had room for it.
+    /// Charges `bytes` to the budget and returns whether they fit. If not, reports an error at
+    /// `at`.
     pub(crate) fn make(&mut self, at: &Place, bytes: usize) -> bool {
         let made = self.meter.make(bytes);
         made.map_err(|excess| self.refuse(at, "", &excess)).is_ok()
     }
 
-    /// Says that a limit was reached, and ends the reading. What else goes beyond a limit after that is a consequence.
+    /// Reports an exceeded limit and stops loading. Only the first is reported, since later ones
+    /// follow from it.
     pub(crate) fn refuse(&mut self, at: &Place, path: &str, excess: &Excess) {
         if !std::mem::replace(&mut self.is_refused, true) {
             self.error(at, path, &excess.message, excess.hint);
         }
     }
 
-    /// Takes mistakes of YAML itself.
+    /// Adds existing issues, such as those from the YAML parser.
     pub(crate) fn extend(&mut self, issues: Vec<Issue>) {
         for issue in issues {
             let count = if issue.is_error() { &mut self.errors } else { &mut self.warnings };
@@ -108,7 +110,7 @@ impl Report {
     }
 }
 
-/// Adds an issue to a list, or says once that there are more.
+/// Appends an issue or, once the list is full, a single notice that there are more.
 fn list(issues: &mut Vec<Issue>, count: &mut usize, mut issue: Issue) {
     *count += 1;
     if *count == MOST + 1 {

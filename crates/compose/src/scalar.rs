@@ -1,4 +1,4 @@
-//! Texts, numbers, sizes and times.
+//! Scalar types: strings, numbers, sizes and durations.
 
 use std::path::PathBuf;
 
@@ -43,7 +43,7 @@ impl Read for bool {
     }
 }
 
-/// `true` or `false`, of which neither is the same as nothing.
+/// A boolean for which `false` differs from an absent field.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize)]
 pub struct Flag(pub bool);
 
@@ -71,7 +71,7 @@ fn whole(node: &Node, reader: &mut Reader<'_>) -> Option<i64> {
     Some(number as i64)
 }
 
-/// A whole number, where 0 is the same as nothing.
+/// An integer for which 0 is equivalent to an absent field.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 pub struct Int(pub i64);
 
@@ -85,7 +85,7 @@ impl Read for Int {
     }
 }
 
-/// How many: 0 is not the same as nothing.
+/// A count for which 0 differs from an absent field.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 pub struct Count(pub u32);
 
@@ -100,7 +100,7 @@ impl Read for Count {
     }
 }
 
-/// A number.
+/// A floating-point number.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct Number(pub f64);
 
@@ -124,7 +124,7 @@ impl Serialize for Number {
     }
 }
 
-/// Bytes; -1 is without a limit.
+/// A size in bytes; -1 means unlimited.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Size(pub i64);
 
@@ -154,7 +154,7 @@ impl Serialize for Size {
     }
 }
 
-/// A time span.
+/// A duration.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Period(pub GoDuration);
 
@@ -175,7 +175,7 @@ impl Read for Period {
 }
 
 impl Serialize for Period {
-    /// As Go writes it, with every smaller unit: `1h0m0s`, `1.5s`.
+    /// Serializes in Go's format, which includes every smaller unit: `1h0m0s`, `1.5s`.
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let span = self.0.0;
         let (seconds, nanos) = (span.as_secs(), f64::from(span.subsec_nanos()));
@@ -223,12 +223,12 @@ impl Read for Mode {
     }
 }
 
-/// A path of the machine that the file is on.
+/// A path on the machine that has the Compose file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FilePath {
-    /// The path, made absolute.
+    /// The resolved path.
     pub path: PathBuf,
-    /// As it is written.
+    /// The path as written.
     pub written: String,
     /// Whether it was relative to the file or to the user's home.
     pub relative: bool,
@@ -240,7 +240,7 @@ impl FilePath {
         Self { path, written: text.to_owned(), relative }
     }
 
-    /// What is no path of this machine.
+    /// Wraps a value that is not a local path, such as a URL, without resolving it.
     pub(crate) fn verbatim(text: &str) -> Self {
         Self { path: PathBuf::from(text), written: text.to_owned(), relative: false }
     }

@@ -1,4 +1,4 @@
-//! A service and what belongs to it.
+//! Services and the types of their fields.
 
 use std::collections::BTreeSet;
 
@@ -141,7 +141,7 @@ impl Read for Service {
 }
 
 fields! {
-    /// How the image of a service is built.
+    /// The build settings for a service's image.
     Build {
         additional_contexts: Labels,
         args: Pairs,
@@ -198,11 +198,11 @@ impl Read for Build {
     }
 }
 
-/// A config or secret that a service gets.
+/// The configs or secrets granted to a service.
 pub type Grants = List<Grant>;
 
 fields! {
-    /// A config or secret that a service gets, and where.
+    /// A config or secret granted to a service, with its target path.
     Grant { source: String, target: String, uid: String, gid: String, mode: Mode, }
 }
 plain_fields!(Grant);
@@ -232,7 +232,7 @@ impl Item for Grant {
 }
 
 fields! {
-    /// What a service waits for.
+    /// An entry of `depends_on`.
     Dependency { condition: String, restart: bool, required: Flag, }
 }
 
@@ -258,14 +258,14 @@ impl Read for Dependency {
         self.weight_of_fields()
     }
 
-    /// The short form stands for the defaults, so it overrides what an earlier file says.
+    /// The short syntax implies the defaults, so it overrides values from an earlier file.
     fn of_name() -> Option<Self> {
         Some(Self { marks: Marks::resetting(&["condition", "required"]), ..Self::default() })
     }
 }
 
 fields! {
-    /// How a service is on a network.
+    /// The attachment of a service to a network.
     Attachment {
         aliases: List<String>,
         driver_opts: Labels,
@@ -302,7 +302,7 @@ impl Read for Attachment {
 }
 
 fields! {
-    /// A check of the engine.
+    /// A health check run by the engine.
     Healthcheck {
         disable: bool,
         interval: Period,
@@ -315,7 +315,7 @@ fields! {
 }
 plain_fields!(Healthcheck);
 
-/// The command of a check, with the word in front that says how it is run.
+/// A health check command, starting with `CMD`, `CMD-SHELL` or `NONE`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Test(pub Vec<String>);
 
@@ -347,7 +347,7 @@ impl Read for Test {
 }
 
 fields! {
-    /// Where logs go.
+    /// The logging driver and its options.
     Logging { driver: String, options: Labels, }
 }
 
@@ -356,7 +356,7 @@ impl Read for Logging {
         Self::read_fields(node, reader, &[])
     }
 
-    /// Options of another driver mean nothing.
+    /// Discards the earlier options if the driver changes.
     fn merge(self, over: Self) -> Self {
         let differ = match (&self.driver, &over.driver) {
             (Some(one), Some(other)) => one.value != other.value,
@@ -371,7 +371,7 @@ impl Read for Logging {
 }
 
 fields! {
-    /// The service that this one is made of.
+    /// A reference to the service that this one extends.
     Extends { service: String, file: FilePath, }
 }
 
@@ -391,7 +391,7 @@ impl Read for Extends {
 }
 
 fields! {
-    /// A file with variables of a service.
+    /// An entry of `env_file`.
     EnvFile { path: FilePath, required: Flag, format: String, }
 }
 plain_fields!(EnvFile);
@@ -411,7 +411,8 @@ impl Item for EnvFile {
         path.map(|path| Self { path: Some(path), ..Self::default() }).into_iter().collect()
     }
 
-    /// Compose reads a file again that is named again in another spelling, so its values win.
+    /// Includes the spelling: Compose rereads a file that is listed again under a different
+    /// spelling, so its values win.
     fn key(&self) -> String {
         self.path
             .as_ref()
@@ -424,7 +425,7 @@ impl Item for EnvFile {
     }
 }
 
-/// A file with labels of a service.
+/// An entry of `label_file`.
 #[derive(Clone, Serialize)]
 pub struct LabelFile(pub FilePath);
 
@@ -439,7 +440,7 @@ impl Item for LabelFile {
 }
 
 fields! {
-    /// A device of the host.
+    /// A host device.
     Device { source: String, target: String, permissions: String, }
 }
 plain_fields!(Device);
@@ -481,19 +482,19 @@ impl Item for Device {
     }
 }
 
-/// A limit of the engine for processes.
+/// A process resource limit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Ulimit {
-    /// What a process begins with.
+    /// The soft limit.
     pub soft: i64,
-    /// What it can have at most.
+    /// The hard limit.
     pub hard: i64,
     /// Whether one number was given for both.
     pub single: bool,
 }
 
 fields! {
-    /// The long form of a limit.
+    /// The long syntax of a limit.
     SoftAndHard { soft: Int, hard: Int, }
 }
 
@@ -526,7 +527,7 @@ impl Serialize for Ulimit {
 #[derive(Clone, Default)]
 pub struct Hosts(pub Vec<At<(String, String)>>);
 
-/// An address without the brackets that IPv6 may have.
+/// Strips the optional brackets from an IPv6 address.
 fn bare_address(text: &str) -> String {
     text.trim().trim_start_matches('[').trim_end_matches(']').to_owned()
 }

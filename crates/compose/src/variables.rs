@@ -1,4 +1,4 @@
-//! Variables of Compose files: `$NAME`, `${NAME:-default}` and its other forms.
+//! Variable interpolation: `$NAME`, `${NAME:-default}` and the other forms.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -6,17 +6,17 @@ use smr_model::tree::{Content, Node};
 
 use crate::budget::{DEPTH, Excess, Meter};
 
-/// Values by name. Those that were given first are asked first.
+/// Layers of variables. Earlier layers take precedence.
 #[derive(Clone, Default)]
 pub(crate) struct Variables(Vec<Arc<BTreeMap<String, String>>>);
 
 impl Variables {
-    /// The value of a variable.
+    /// Returns the value of a variable.
     pub(crate) fn get(&self, name: &str) -> Option<&str> {
         self.0.iter().find_map(|layer| layer.get(name)).map(String::as_str)
     }
 
-    /// With further values, which are asked last.
+    /// Returns a copy with an additional layer of lowest precedence.
     #[must_use]
     pub(crate) fn with(&self, more: BTreeMap<String, String>) -> Self {
         let mut layers = self.0.clone();
@@ -25,19 +25,19 @@ impl Variables {
     }
 }
 
-/// Why a text cannot be filled in.
+/// An interpolation error.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Fault {
     /// `${NAME:?reason}` without a value.
     Required { name: String, reason: String },
-    /// Something that begins like a variable and is none.
+    /// A malformed variable reference.
     Syntax(String),
-    /// More than there may be.
+    /// An exceeded limit.
     Excess(Excess),
 }
 
 impl Fault {
-    /// What is wrong, and what to do.
+    /// Returns the error message and a hint.
     pub(crate) fn told(&self) -> (String, String) {
         match self {
             Self::Required { name, reason } => {
@@ -56,14 +56,15 @@ impl Fault {
     }
 }
 
-/// Looks values up, and notes what has none.
+/// The interpolation context, which looks up variables and records unset ones.
 pub(crate) struct Lookup<'a> {
     pub(crate) get: &'a dyn Fn(&str) -> Option<String>,
-    /// Variables without a value and without another text for that case.
+    /// Variables that have neither a value nor a default.
     pub(crate) missing: Vec<String>,
-    /// Counts what is filled in: a few lines whose variables hold each other several times become a text without an end.
+    /// The budget for the output: variables that reference each other repeatedly grow
+    /// exponentially.
     meter: &'a mut Meter,
-    /// In how many other variables the text is that is filled in.
+    /// The current nesting depth of variable references.
     depth: usize,
 }
 
@@ -76,7 +77,7 @@ impl<'a> Lookup<'a> {
         self.meter.make(bytes).map_err(Fault::Excess)
     }
 
-    /// Fills in what is inside of a variable.
+    /// Interpolates text nested inside a variable reference.
     fn nested(&mut self, text: &str) -> Result<String, Fault> {
         if self.depth == DEPTH {
             let hint = "set the inner ones in `.env`, and name them here";
@@ -90,7 +91,7 @@ impl<'a> Lookup<'a> {
     }
 }
 
-/// Fills a text in.
+/// Interpolates the variables in `text`.
 pub(crate) fn expand(text: &str, lookup: &mut Lookup<'_>) -> Result<String, Fault> {
     lookup.make(text.len())?;
     let mut filled = String::with_capacity(text.len());
@@ -123,7 +124,7 @@ pub(crate) fn expand(text: &str, lookup: &mut Lookup<'_>) -> Result<String, Faul
     Ok(filled)
 }
 
-/// How many bytes of the beginning are the name of a variable.
+/// Returns the length in bytes of the variable name at the start of `text`.
 fn name_length(text: &str) -> usize {
     if !text.starts_with(|c: char| c.is_ascii_alphabetic() || c == '_') {
         return 0;
@@ -131,7 +132,8 @@ fn name_length(text: &str) -> usize {
     text.find(|c: char| !c.is_ascii_alphanumeric() && c != '_').unwrap_or(text.len())
 }
 
-/// Where the brace that the text begins with is closed. If a default opens more than it closes, the last one counts.
+/// Returns the index of the brace that closes the one at the start of `text`. If a default value
+/// has unbalanced braces, returns the last closing brace.
 fn closing(text: &str) -> Option<usize> {
     let mut depth = 0;
     for (at, c) in text.char_indices() {
@@ -152,7 +154,7 @@ fn value(name: &str, lookup: &mut Lookup<'_>) -> String {
     })
 }
 
-/// What is between the braces: a name, and what to do with or without a value.
+/// Evaluates the text between the braces: a name and an optional operator.
 fn braced(text: &str, lookup: &mut Lookup<'_>) -> Result<String, Fault> {
     let (name, rest) = text.split_at(name_length(text));
     let wrong = || Fault::Syntax(format!("${{{text}}}"));
@@ -180,7 +182,8 @@ fn braced(text: &str, lookup: &mut Lookup<'_>) -> Result<String, Fault> {
     }
 }
 
-/// Fills in all texts of a tree. What cannot be is handed to `failed` and left as it is.
+/// Interpolates all scalars of a tree. Unset variables and errors are passed to `failed`; a scalar
+/// with an error is left unchanged.
 pub(crate) fn fill(
     node: &mut Node,
     lookup: &mut Lookup<'_>,

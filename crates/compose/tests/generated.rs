@@ -1,5 +1,5 @@
-//! Projects that were made to cost much, or to break something: nothing panics, no stack ends, and what is made of them stays
-//! in proportion to what the budget counts.
+//! Generated projects designed to be expensive or malformed. Loading must not panic or overflow the
+//! stack, and allocations must stay proportional to the budget charged.
 
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
@@ -18,23 +18,23 @@ thread_local! {
     static ALLOCATED: Cell<usize> = const { Cell::new(0) };
 }
 
-/// Counts the bytes that a thread asks for: a measure of its work that is the same on every machine.
+/// An allocator that counts bytes per thread, as a machine-independent measure of work.
 struct Counting;
 
 #[expect(
     unsafe_code,
     reason = "an allocator is unsafe by its nature; this one hands everything on"
 )]
-// SAFETY: all requests go to the allocator of the system as they are.
+// SAFETY: all requests are forwarded unchanged to the system allocator.
 unsafe impl GlobalAlloc for Counting {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         let _ = ALLOCATED.try_with(|it| it.set(it.get() + layout.size()));
-        // SAFETY: the caller keeps the contract.
+        // SAFETY: the caller upholds the contract.
         unsafe { System.alloc(layout) }
     }
 
     unsafe fn dealloc(&self, pointer: *mut u8, layout: Layout) {
-        // SAFETY: the caller keeps the contract.
+        // SAFETY: the caller upholds the contract.
         unsafe { System.dealloc(pointer, layout) }
     }
 }
@@ -42,7 +42,7 @@ unsafe impl GlobalAlloc for Counting {
 #[global_allocator]
 static COUNTING: Counting = Counting;
 
-/// Files of the project alone, as a project of somebody else gets them.
+/// File access confined to the project, as for an untrusted project.
 struct Closed {
     files: Memory,
     /// Bytes that were read.

@@ -1,4 +1,4 @@
-//! What small files may become: above the limits there is one mistake with its place, below them everything goes on.
+//! Expansion limits: exceeding one gives a single error with its location; smaller projects load.
 
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
@@ -10,7 +10,8 @@ use std::{
 
 use smr_compose::{Budget, DEPTH, Entry, Files, Memory, Options, SERVICES, Target, convert, load};
 
-/// Mistakes of a project, and how many definitions it becomes. Its thread has half the stack of those of a node.
+/// Returns the errors of a project and its number of definitions. Runs on a thread with half the
+/// stack size of a node's threads.
 fn read(files: BTreeMap<String, String>) -> (Vec<String>, usize) {
     read_within(Budget::default(), files)
 }
@@ -37,7 +38,7 @@ fn files<const N: usize>(files: [(&str, String); N]) -> BTreeMap<String, String>
     files.into_iter().map(|(name, text)| (name.to_owned(), text)).collect()
 }
 
-/// Checks that one mistake is told, at this place.
+/// Asserts that exactly one error is reported and that it starts with `expected`.
 #[track_caller]
 fn refused(project: BTreeMap<String, String>, expected: &str) {
     let (errors, made) = read(project);
@@ -64,7 +65,7 @@ fn services_that_extend_each_other_have_an_end() {
         "compose.yaml:2:3: services.s0.extends: more than 20 services extend each other in a row; ",
     );
     assert_eq!(read(project(DEPTH)), (vec![], DEPTH + 2));
-    // The order of the file does not matter.
+    // The order in the file does not matter.
     let back = |number: usize| {
         format!("  s{number}: {{image: x, extends: s{}}}", number.saturating_sub(1))
     };
@@ -120,11 +121,11 @@ fn texts_that_contain_each_other_have_an_end() {
         "compose.yaml:1:25: variables are nested deeper than 20 levels; ",
     );
     let budget = Budget { made: 32 << 20, ..Budget::default() };
-    // A port is a few letters, a range of them is thousands of values.
+    // A short port range expands to thousands of values.
     let ports = services(|number| format!("  s{number}: {{image: x, ports: ['1-60000']}}"), 500);
     let (errors, _) = read_within(budget, files([("compose.yaml", ports)]));
     assert!(errors.len() == 1 && errors[0].contains("larger than 32 MiB here"), "{errors:?}");
-    // So is one file that many name.
+    // One file with many references also exceeds the budget.
     let configs =
         (0..500).map(|it| format!("  c{it}: {{file: large}}\n")).collect::<Vec<String>>().concat();
     let names = (0..500).map(|it| format!("c{it}, ")).collect::<Vec<String>>().concat();
@@ -171,7 +172,7 @@ fn files_are_looked_at_up_to_a_number() {
 
 #[test]
 fn ways_between_services_are_followed_once() {
-    // There are more ways through this than could ever be looked at.
+    // This graph has far too many paths to enumerate.
     let all =
         |count: usize| (0..count).map(|it| format!("s{it}, ")).collect::<Vec<String>>().concat();
     let line = |number| format!("  s{number}: {{image: x, depends_on: [{}]}}", all(number));

@@ -1,5 +1,5 @@
-//! What people get wrong in Compose files, and what they are told. `mistakes.txt` has the files and the messages;
-//! `SMR_REGENERATE=1` pins what is said now.
+//! Common errors in Compose files and their messages. `mistakes.txt` has the inputs and the
+//! expected messages; `SMR_REGENERATE=1` updates them.
 
 use std::{collections::BTreeMap, fs, path::PathBuf};
 
@@ -7,7 +7,7 @@ use smr_compose::{Memory, Options, Target, convert, load};
 
 const FILE: &str = "tests/mistakes.txt";
 
-/// What is said about a project whose files are parted by lines of `=== NAME`.
+/// Returns the diagnostics for a project whose files are separated by `=== NAME` lines.
 fn said(text: &str) -> String {
     let mut files: BTreeMap<PathBuf, Vec<u8>> = BTreeMap::new();
     let mut name = PathBuf::from("compose.yaml");

@@ -1,4 +1,5 @@
-//! The projects of `integration/compose` as definitions, pinned. Each is read from memory, as from a directory of the disk.
+//! Snapshot tests that convert the projects in `integration/compose`. Each is loaded from an
+//! in-memory copy of its directory.
 
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
@@ -13,7 +14,7 @@ use smr_model::{SourceName, parse};
 
 const PROJECTS: &str = "../../integration/compose";
 
-/// All files below a directory, by their paths in it.
+/// Reads all files under a directory, keyed by relative path.
 fn files(dir: &Path) -> Memory {
     let mut files = BTreeMap::new();
     let mut open = vec![PathBuf::new()];
@@ -30,7 +31,7 @@ fn files(dir: &Path) -> Memory {
     Memory(files)
 }
 
-/// The definitions of a project, and what is said about it.
+/// Returns the definitions and diagnostics of a project.
 fn definitions(name: &str, target: Target) -> (String, String) {
     let files = files(&Path::new(PROJECTS).join(name));
     let names: Vec<String> = files.0.keys().map(|path| path.display().to_string()).collect();
@@ -91,7 +92,7 @@ fn the_node_of_the_project_gets_its_files_themselves_and_others_get_copies() {
     assert!(!elsewhere.contains("hostPath"), "{elsewhere}");
 }
 
-/// Files that only their owner may read, beside public ones.
+/// A file set in which some files are readable only by their owner.
 struct WithPrivate(Memory);
 
 impl Files for WithPrivate {
@@ -110,12 +111,12 @@ impl Files for WithPrivate {
     }
 }
 
-/// Definitions of one service with this mount, and what is said.
+/// Returns the definitions and diagnostics for one service with this mount.
 fn mounted(mount: &str, local: bool) -> (String, String) {
     project(&format!("services:\n  web:\n    image: web\n    volumes: ['{mount}']\n"), local)
 }
 
-/// Definitions of a Compose file with some files beside it, and what is said.
+/// Returns the definitions and diagnostics for a Compose file next to some fixture files.
 fn project(text: &str, local: bool) -> (String, String) {
     let files = [
         ("compose.yaml", text),
@@ -151,7 +152,7 @@ fn what_only_its_owner_may_read_stays_private() {
     assert!(text.contains("mountPoint: /certs/private.key"), "{text}");
     let (_, said) = mounted("./certs:/certs", false);
     assert!(said.contains("`certs/private.key` is private"), "{said}");
-    // On its own machine a program writes to the file itself.
+    // With a local node, the container writes to the original file.
     let (text, _) = mounted("./private.json:/acme.json", true);
     assert!(
         text.contains("{type: bind, hostPath: private.json, mountPoint: /acme.json}"),
@@ -180,7 +181,7 @@ fn who_reads_what_another_service_writes_gets_no_copy() {
     }
     assert!(made.contains("{type: files, name: public,"), "{made}");
     assert_eq!(made.matches("placement:").count(), 1, "both stay, the other one does not: {made}");
-    // Where the directory is not on a node, it is one volume for both.
+    // If the directory is not on a node, both services share one volume.
     let text =
         text.replace(", './private.json:/acme.json'", "").replace(", './private.json:/key:ro'", "");
     let (made, said) = project(&text, false);

@@ -1,4 +1,4 @@
-//! What single fields of a service become, in the definitions as a node reads them.
+//! Conversion of individual service fields, checked on the definitions as a node parses them.
 
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use smr_compose::{Memory, Options, Target, convert, load};
 use smr_model::{SourceName, Spec, parse};
 
-/// The `spec` of each `containers` object by name. All definitions have to be valid.
+/// Returns the `spec` of each `containers` object by name. All definitions must be valid.
 fn specs(text: &str) -> Value {
     let files = [("compose.yaml", text), ("web.env", "URL=postgres://${DB_HOST}/app\n")];
     let files = Memory(files.map(|(name, text)| (name.into(), text.into())).into());
@@ -26,7 +26,7 @@ fn specs(text: &str) -> Value {
     specs
 }
 
-/// The `spec` of one service with these fields.
+/// Returns the `spec` of one service with these fields.
 fn web(fields: &str) -> Value {
     specs(&format!("services: {{web: {{image: web, {fields}}}}}\nvolumes: {{data: }}"))["web"]
         .take()

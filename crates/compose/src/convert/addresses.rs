@@ -1,4 +1,5 @@
-//! Uses of an `ipv4_address`: the cluster assigns addresses itself, so nothing answers at the written one.
+//! Detection of references to an `ipv4_address`. The cluster assigns addresses itself, so the
+//! configured one is unreachable.
 
 use std::collections::BTreeMap;
 
@@ -6,7 +7,8 @@ use super::Converter;
 use crate::place::Place;
 
 impl Converter<'_> {
-    /// An error where name resolution depends on such an address, a warning where a text mentions it.
+    /// Reports an error if name resolution depends on such an address, and a warning if a value
+    /// mentions it.
     pub(super) fn check_fixed_addresses(&mut self) {
         let services = &self.project.services.entries;
         let mut owners: BTreeMap<&str, &str> = BTreeMap::new();

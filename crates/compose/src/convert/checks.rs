@@ -1,4 +1,4 @@
-//! How many, when they are started again, what they wait for, and when they are ready.
+//! Replica counts, restart policies, dependencies and health checks.
 
 use super::{Converter, service_object_name};
 use crate::{
@@ -8,7 +8,7 @@ use crate::{
     service::{Healthcheck, Service},
 };
 
-/// How many containers a service has.
+/// Sets the replica count of a service.
 pub(super) fn replicas(service: &At<Service>, spec: &mut Map) {
     if let Some(count) = written_count(service).filter(|it| it.0 != 1) {
         spec.put("replicas", count.0, &count.place);
@@ -20,8 +20,8 @@ pub(super) fn written_count(service: &At<Service>) -> Option<&At<Count>> {
     replicas.or(service.scale.as_ref())
 }
 
-/// Whether a service has several containers that can share a volume, as they do on a single machine: nothing says that they
-/// are to be on different nodes.
+/// Returns whether a service has several replicas and nothing requires them to run on different
+/// nodes. They can then share a volume, as they do on a single machine.
 pub(super) fn may_be_on_one_node(service: &At<Service>) -> bool {
     let deploy = service.deploy.as_ref();
     let is_placed = deploy.is_some_and(|it| it.placement.is_some() || it.mode.is_some());
@@ -30,8 +30,8 @@ pub(super) fn may_be_on_one_node(service: &At<Service>) -> bool {
 }
 
 impl Converter<'_> {
-    /// Compose starts nothing again without a word about it. In a cluster a service is there to stay, unless others
-    /// wait for its end.
+    /// Converts the restart policy. Compose does not restart containers by default; the cluster
+    /// does, unless the service is a job or others wait for it to complete.
     pub(super) fn restart(&mut self, name: &str, service: &At<Service>, spec: &mut Map) {
         let mode = service.deploy.as_ref().and_then(|it| it.mode.as_ref());
         let policy = service.deploy.as_ref().and_then(|it| it.restart_policy.as_ref());
@@ -83,7 +83,7 @@ impl Converter<'_> {
             if dependency.required.as_ref().is_some_and(|it| !it.0) {
                 map = map.with("required", false);
             }
-            // Those that come from `links` say it without having been written.
+            // Dependencies derived from `links` set `restart` implicitly: do not warn about those.
             let at = |place: &Place| (place.line, place.column);
             let is_written = |it: &&At<bool>| it.value && at(&it.place) != at(&dependency.place);
             if let Some(restart) = dependency.restart.as_ref().filter(is_written) {
@@ -122,11 +122,11 @@ impl Converter<'_> {
                 return;
             }
         }
-        // The image may have a check.
+        // The image may define a health check.
         if checked.is_none() && self.waited.healthy.contains(name) {
             checked = Some(service.place.clone());
         }
-        // Who ends is not ready before.
+        // A service that runs to completion gets no readiness check.
         if let Some(place) = checked.filter(|_| !self.waited.completed.contains(name)) {
             let check = Map::default().with("name", "healthy").with("healthcheck", true);
             spec.put("readiness", vec![(Yaml::Map(check), None)], &place);
@@ -140,7 +140,7 @@ fn healthcheck(check: &At<Healthcheck>, test: &[String]) -> Map {
     let at = place(check.test.as_ref().map(|it| &it.place));
     match test {
         [first, line] if first == "CMD-SHELL" => map.put("command", line.as_str(), &at),
-        // The engine puts the shell before all words: the first is the script, the others are its arguments.
+        // The engine prepends the shell: the first word is the script, the rest its arguments.
         [first, words @ ..] if first == "CMD-SHELL" => {
             let shell = ["/bin/sh".to_owned(), "-c".to_owned()];
             map.put("command", [&shell, words].concat().as_slice(), &at);

@@ -1,4 +1,4 @@
-//! Files that travel with the project, as `resource` and `secret` objects.
+//! Project files embedded in `resource` and `secret` objects.
 
 use std::{
     cell::{Cell, RefCell},
@@ -18,27 +18,27 @@ use crate::{
     place::{At, Place},
 };
 
-/// Largest file that travels.
+/// Maximum size of an embedded file.
 pub(super) const LARGEST_FILE: u64 = 1 << 20;
-/// Largest directory.
+/// Maximum total size of an embedded directory.
 pub(super) const LARGEST_DIRECTORY: u64 = 8 << 20;
-/// Most files in a directory, and deepest nesting.
+/// Maximum number of files in a directory. `DEEPEST` limits its nesting depth.
 const MOST_FILES: usize = 4096;
 const DEEPEST: usize = 24;
 
-/// Objects with files, each made once.
+/// The objects that hold files, one per source.
 #[derive(Default)]
 pub(super) struct Contents {
     pub(super) objects: Vec<Object>,
-    /// What an object was made of, to its name.
+    /// Object names by source.
     names: BTreeMap<String, String>,
     taken: BTreeSet<String>,
-    /// The last number that was put behind a name, for the next one that wants the same.
+    /// The last numeric suffix used for each name, to resolve collisions.
     numbers: BTreeMap<String, usize>,
 }
 
 impl Contents {
-    /// The name of the object that is made of something, and whether it has to be made.
+    /// Returns the object name for a source, and whether the object still has to be created.
     fn name(&mut self, made_of: &str, wanted: &str) -> (String, bool) {
         if let Some(name) = self.names.get(made_of) {
             return (name.clone(), false);
@@ -55,7 +55,7 @@ impl Contents {
         (name, true)
     }
 
-    /// A `resource` object with files.
+    /// Adds a `resource` object that holds `files`.
     fn resource(&mut self, name: &str, files: Vec<(String, Vec<u8>)>, place: &Place) {
         let (mut texts, mut binaries) = (Map::default(), Map::default());
         for (key, bytes) in files {
@@ -72,9 +72,9 @@ impl Contents {
         self.push("resource", name, place, spec);
     }
 
-    /// A `secret` object with a file, and the `resource` object that places it.
+    /// Adds a `secret` object that holds a file, and the `resource` object that mounts it.
     fn secret(&mut self, (group, name): (&str, &str), key: &str, bytes: Vec<u8>, place: &Place) {
-        // A `secret` object has texts only: what is none is base64 there, and bytes again in the file.
+        // Secrets hold only text: binary data is stored as base64 and decoded for the file.
         let (text, is_text) = text_or_base64(bytes);
         let mut spec = Map::default();
         spec.put("data", Map::default().with(key, text), place);
@@ -83,7 +83,7 @@ impl Contents {
         self.placed_secret(name, key, &looked_up, is_text, place);
     }
 
-    /// The `resource` object that places what a `secret` object has.
+    /// Adds the `resource` object that exposes the value of a `secret` object as a file.
     fn placed_secret(&mut self, name: &str, key: &str, secret: &str, is_text: bool, place: &Place) {
         let text = format!("(( lookup \"{secret}\" ))");
         let mut spec = Map::default();
@@ -97,7 +97,7 @@ impl Contents {
     }
 }
 
-/// What objects say of a file, and whether it is the text itself.
+/// Returns the content as text and `true`, or as base64 and `false` if it is binary.
 fn text_or_base64(bytes: Vec<u8>) -> (String, bool) {
     match String::from_utf8(bytes) {
         Ok(text) if !text.contains('\0') => (text, true),
@@ -106,7 +106,7 @@ fn text_or_base64(bytes: Vec<u8>) -> (String, bool) {
     }
 }
 
-/// A file of a directory: path in it, size, and whether it may be run.
+/// A file in a directory, with its relative path, size and permissions.
 pub(super) struct Found {
     pub(super) path: String,
     pub(super) size: u64,
@@ -114,7 +114,7 @@ pub(super) struct Found {
     pub(super) private: Option<Private>,
 }
 
-/// What is below the directories that were looked at: many services may mount the same one.
+/// A cache of directory listings, since many services may mount the same directory.
 #[derive(Default)]
 pub(super) struct Directories {
     /// Files and directories of the project that a service writes to.
@@ -123,34 +123,34 @@ pub(super) struct Directories {
     looks: Cell<usize>,
 }
 
-/// The files below a directory, or why they do not travel.
+/// The files under a directory, or the reason they cannot be embedded.
 pub(super) type Below = Rc<Result<Vec<Found>, String>>;
 
 impl Directories {
-    /// Most paths that are looked at.
+    /// Maximum number of path lookups.
     pub(super) const MOST: usize = 100_000;
 
     pub(super) fn set_written(&mut self, written: BTreeSet<PathBuf>) {
         self.written = written;
     }
 
-    /// Whether a service writes to this file or directory itself.
+    /// Returns whether a service writes to exactly this file or directory.
     pub(super) fn is_written(&self, path: &Path) -> bool {
         self.written.contains(path)
     }
 
-    /// Whether a service writes to this directory, to one in it, or to one that it is in.
+    /// Returns whether a service writes to this directory, a descendant or an ancestor.
     pub(super) fn is_written_within(&self, path: &Path) -> bool {
         self.written.iter().any(|it| it.starts_with(path) || path.starts_with(it))
     }
 
-    /// What is at a path.
+    /// Looks up a path, counting the lookup against the limit.
     pub(super) fn entry(&self, path: &Path, files: &dyn Files) -> Entry {
         self.looks.set(self.looks.get() + 1);
         if self.are_too_many() { Entry::Other } else { files.entry(path) }
     }
 
-    /// Whether there were more paths than are looked at, so that the answers are of no use.
+    /// Returns whether the lookup limit was exceeded, which makes the results invalid.
     pub(super) fn are_too_many(&self) -> bool {
         self.looks.get() > Self::MOST
     }
@@ -162,7 +162,7 @@ impl Directories {
     }
 }
 
-/// All files below a directory, or why they are too many.
+/// Lists the files under a directory recursively, or returns which limit they exceed.
 fn below(dir: &Path, entry: &dyn Fn(&Path) -> Entry) -> Result<Vec<Found>, String> {
     let mut found = Vec::new();
     let mut open = vec![(String::new(), 0)];
@@ -198,7 +198,7 @@ fn below(dir: &Path, entry: &dyn Fn(&Path) -> Entry) -> Result<Vec<Found>, Strin
 }
 
 impl Converter<'_> {
-    /// The `resource` object of a file, and the key in it.
+    /// Embeds a file and returns the name of its `resource` object and its key.
     pub(super) fn file(&mut self, path: &Path, written: &str, place: &Place) -> (String, String) {
         let key =
             path.file_name().map(|it| it.to_string_lossy().replace(':', "-")).unwrap_or_default();
@@ -209,8 +209,8 @@ impl Converter<'_> {
         (name, key)
     }
 
-    /// The `resource` object that places a file which not everybody may read, and the key in it. What it says is in a
-    /// `secret` object only.
+    /// Embeds a file that is not world-readable, and returns the name of its `resource` object and
+    /// its key. The content is stored only in a `secret` object.
     pub(super) fn private_file(
         &mut self,
         path: &Path,
@@ -227,7 +227,8 @@ impl Converter<'_> {
         (name, key)
     }
 
-    /// The `resource` object of a directory, without the files that not everybody may read.
+    /// Embeds the world-readable files of a directory and returns the name of the `resource`
+    /// object.
     pub(super) fn directory(&mut self, path: &Path, written: &str, place: &Place) -> String {
         let (name, is_new) = self.contents.name(&format!("directory {}", path.display()), written);
         if is_new {
@@ -261,7 +262,7 @@ impl Converter<'_> {
                 self.report.error(place, "", &message, hint);
                 None
             }
-            // It is in the definitions, too.
+            // Charged twice, because the definitions hold a copy.
             Ok(Some(bytes)) => self.report.make(place, 2 * bytes.len()).then_some(bytes),
             other => {
                 let why = other.err().unwrap_or_else(|| "does not exist".to_owned());
@@ -272,7 +273,7 @@ impl Converter<'_> {
         }
     }
 
-    /// What a config or secret holds.
+    /// Returns the content of a config or secret.
     fn value(&mut self, path: &str, object: &At<FileObject>) -> Option<Vec<u8>> {
         if let Some(content) = &object.content {
             let is_made = self.report.make(&content.place, 2 * content.len());
@@ -294,7 +295,7 @@ impl Converter<'_> {
         self.bytes(&file.path, &file.place)
     }
 
-    /// The `resource` object of a config, and the key in it.
+    /// Returns the name of the `resource` object of a config, and its key.
     pub(super) fn config(&mut self, name: &str) -> Option<(String, String)> {
         let object = self.project.configs.get(name)?;
         let named = object.name.as_ref().map_or(name, |it| it.as_str());
@@ -309,7 +310,8 @@ impl Converter<'_> {
         Some((resource, name.to_owned()))
     }
 
-    /// The `resource` object that places a secret, and the key in it. What it says is in a `secret` object only.
+    /// Returns the name of the `resource` object that mounts a secret, and its key. The content is
+    /// stored only in a `secret` object.
     pub(super) fn secret(&mut self, name: &str) -> Option<(String, String)> {
         let object = self.project.secrets.get(name)?;
         let is_external = object.external.as_ref().is_some_and(|it| it.is);

@@ -1,4 +1,4 @@
-//! What is mounted: volumes, directories, files, configs and secrets.
+//! Conversion of mounts: volumes, directories, files, configs and secrets.
 
 use std::{
     collections::BTreeSet,
@@ -22,24 +22,25 @@ use crate::{
     service::{Grant, Service},
 };
 
-/// What becomes of a path that is mounted.
+/// The way a mounted path is provided in the cluster.
 pub(super) enum Destination {
-    /// It stays where it is on the host.
+    /// A bind mount of the host path.
     Host {
-        /// Whether it is on one machine only.
+        /// Whether the path exists on only one machine.
         is_data: bool,
     },
-    /// A file, of which other nodes than that of the project get a copy.
+    /// A file. Nodes other than the one that has the project get a copy.
     File { executable: bool, private: Option<Private> },
-    /// A directory that is only read, of which other nodes get a copy.
+    /// A read-only directory. Other nodes get a copy.
     Files { executable: bool, private: Vec<(String, Private)> },
-    /// A directory that is written to: a volume, which begins with what is in it.
+    /// A writable directory, converted to a volume that is seeded with its contents.
     Volume { is_empty: bool, executable: bool },
-    /// It cannot be had in a cluster: why, and what to do.
+    /// A path that cannot be provided in a cluster, with the reason and a hint.
     Refused(String, &'static str),
 }
 
-/// Decides what becomes of a path. `local` is whether the node that gets the definitions is on this machine.
+/// Decides how to provide a mounted path. `local` is whether the node that receives the definitions
+/// runs on this machine.
 pub(super) fn destination(
     mount: &Mount,
     local: bool,
@@ -62,11 +63,11 @@ pub(super) fn destination(
             }
             let ending = path.written.rsplit('.').next().unwrap_or_default();
             let is_data = size == 0 || ["db", "sqlite", "sqlite3", "log"].contains(&ending);
-            // What programs keep for themselves, as `acme.json`. A copy elsewhere would be an older one.
+            // Private application state, such as `acme.json`. A copy elsewhere would be stale.
             if private.is_some() && local && !mount.is_read_only() {
                 return Destination::Host { is_data: true };
             }
-            // Another service writes to it, and this one is to see that.
+            // Another service writes to the file, and this one must see the changes.
             if local && mount.is_read_only() && directories.is_written(&path.path) {
                 return Destination::Host { is_data: true };
             }
@@ -127,7 +128,8 @@ pub(super) fn destination(
     }
 }
 
-/// Files and directories of the project that services write to: who only reads them gets no copy, but the same.
+/// Returns the project files and directories that services write to. Services that only read them
+/// must share the original instead of getting a copy.
 pub(super) fn written(
     project: &Project,
     local: bool,
@@ -144,7 +146,7 @@ pub(super) fn written(
     mounts.filter(|it| is_data(it)).filter_map(|it| Some(it.path()?.path.clone())).collect()
 }
 
-/// A file that is mounted by itself.
+/// An individually mounted file.
 struct ProjectFile<'a> {
     path: &'a Path,
     written: &'a str,
@@ -199,7 +201,7 @@ impl Converter<'_> {
         }
     }
 
-    /// The mounts of another service.
+    /// Adds the mounts of another service, for `volumes_from`.
     fn volumes_of(&mut self, name: &str, from: &At<String>, fields: &mut Fields) {
         let (other, access) = from.split_once(':').unwrap_or((from, ""));
         let Some(service) = self.project.services.get(other) else {
@@ -335,7 +337,7 @@ impl Converter<'_> {
         fields.volumes.push((map.into(), Some(mount.place.clone())));
     }
 
-    /// A file of the project: itself on the node of the project, a copy elsewhere.
+    /// Mounts a project file: the original on the node that has the project, a copy elsewhere.
     fn project_file(
         &mut self,
         file: &ProjectFile<'_>,
@@ -414,7 +416,7 @@ impl Converter<'_> {
         if mount.is_read_only() { map.with("readOnly", true) } else { map }
     }
 
-    /// The volume that a directory becomes.
+    /// Returns the name of the volume for a directory, adding the object on first use.
     fn volume_of(&mut self, name: &str, path: &Path, written: &str, place: &Place) -> String {
         let path = path.display().to_string();
         if let Some(volume) = self.shared.get(&path) {
@@ -438,7 +440,7 @@ impl Converter<'_> {
         if raw { map.with("raw", true) } else { map }
     }
 
-    /// A config or secret where the service wants it.
+    /// Builds the mount entry for a config or secret.
     fn placed(
         &mut self,
         name: &str,
@@ -470,7 +472,7 @@ impl Converter<'_> {
     }
 }
 
-/// Where a config or secret goes: relative names are below `base`.
+/// Returns the target path of a config or secret. Relative paths are resolved against `base`.
 fn absolute(grant: &Grant, base: &str, source: &str) -> String {
     let target = grant.target.as_ref().map_or(source, |it| it.as_str());
     if target.starts_with('/') { target.to_owned() } else { format!("{base}{target}") }

@@ -1,12 +1,12 @@
-//! `network_mode`: a network of the engine, or the network stack of another service.
+//! `network_mode`: an engine network, or the network stack of another service.
 //!
-//! That other service is often a VPN client. So nothing here falls back to the project's network, and no hint suggests
-//! removing the field: the traffic would go around the tunnel.
+//! That other service is often a VPN client. Nothing here falls back to the project's network, and
+//! no hint suggests removing the field, because traffic would then bypass the tunnel.
 
 use super::{Converter, checks::written_count, service_object_name, unsupported::at};
 use crate::{document::Map, place::At, service::Service};
 
-/// The service whose network stack this one uses.
+/// Returns the service whose network stack this one uses.
 pub(super) fn network_owner(service: &Service) -> Option<&str> {
     service.network_mode.as_ref()?.strip_prefix("service:")
 }
@@ -42,7 +42,7 @@ impl Converter<'_> {
             let hint = "give it one replica, and activate its profile if it has one";
             return self.error(name, "network_mode", place, &message, hint);
         }
-        // The engine refuses to create a container with one of these.
+        // The engine refuses to create the container if any of these is set.
         let conflicts = [
             ("ports", at(service.ports.as_ref().filter(|it| !it.0.is_empty()))),
             ("expose", at(service.expose.as_ref().filter(|it| !it.0.is_empty()))),

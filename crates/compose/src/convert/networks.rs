@@ -1,4 +1,4 @@
-//! On which networks a service is, under which names, and what it publishes.
+//! Network attachments, aliases and published ports of a service.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,12 +11,12 @@ use crate::{
     service::Service,
 };
 
-/// The names that the services of a project have and give each other.
+/// The service names and link aliases of a project.
 #[derive(Default)]
 pub(super) struct Names {
-    /// Services, as their objects are called.
+    /// Object names of the services.
     services: BTreeSet<String>,
-    /// What others call a service in their `links`.
+    /// Aliases that other services' `links` give to each service.
     links: BTreeMap<String, Vec<At<String>>>,
 }
 
@@ -84,7 +84,7 @@ impl Converter<'_> {
         }
     }
 
-    /// What the name of the service leads to.
+    /// Converts `deploy.endpoint_mode`, which determines what the service name resolves to.
     fn endpoint(&mut self, name: &str, service: &At<Service>, spec: &mut Map) {
         let Some(mode) = service.deploy.as_ref().and_then(|it| it.endpoint_mode.as_ref()) else {
             return;
@@ -102,7 +102,7 @@ impl Converter<'_> {
         self.warning(name, "deploy.endpoint_mode", &mode.place, message, hint);
     }
 
-    /// The names by which others know a service, besides that of its object.
+    /// Returns the DNS names of a service other than its object name.
     fn aliases(&mut self, name: &str, service: &At<Service>) -> Vec<(String, Place)> {
         let own = service_object_name(&self.group, name);
         let mut seen: BTreeSet<String> = BTreeSet::new();
@@ -195,7 +195,7 @@ impl Converter<'_> {
     }
 }
 
-/// Whether a port is the one `by` ports behind the first one of the same range.
+/// Returns whether `port` is at offset `by` in the range that starts with `first`.
 fn follows(first: &At<Port>, port: &At<Port>, by: i64) -> bool {
     let number = |port: &Port| port.host().parse::<i64>().ok();
     let published = match (number(first), number(port)) {

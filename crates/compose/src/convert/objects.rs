@@ -81,7 +81,7 @@ impl Converter<'_> {
         objects
     }
 
-    /// What a network is called, as object and on the engine.
+    /// Returns the name of a network, used both for the object and on the engine.
     pub(super) fn network_name(&self, key: &str) -> String {
         let network = self.project.networks.get(key);
         let name = network.and_then(|it| it.name.as_ref()).map_or(key, |it| it.as_str());
@@ -112,7 +112,7 @@ impl Converter<'_> {
     }
 }
 
-/// Whether a volume is on one node: `local` without a server behind it.
+/// Returns whether a volume is node-local: it uses the `local` driver and no network file system.
 pub(super) fn is_on_one_node(volume: &At<Volume>) -> bool {
     let driver = volume.driver.as_ref().map_or("local", |it| it.as_str());
     let options = volume.driver_opts.as_ref();
@@ -123,7 +123,7 @@ pub(super) fn is_on_one_node(volume: &At<Volume>) -> bool {
     matches!(driver, "" | "local") && !is_remote
 }
 
-/// Labels or options as a mapping.
+/// Converts labels or options to a mapping, applying `change` to each value.
 pub(super) fn pairs(labels: &Labels, change: impl Fn(&str) -> String) -> Yaml {
     let mut map = Map::default();
     for (key, value) in labels.0.given() {
@@ -132,7 +132,7 @@ pub(super) fn pairs(labels: &Labels, change: impl Fn(&str) -> String) -> Yaml {
     map.into()
 }
 
-/// Labels whose texts are not templates.
+/// Converts labels to a mapping, escaping template syntax.
 pub(super) fn labels(labels: &Labels) -> Yaml {
     pairs(labels, literal)
 }

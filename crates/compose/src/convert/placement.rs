@@ -1,4 +1,4 @@
-//! On which nodes services run, and how changes reach them.
+//! Placement constraints and update strategies of services.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -22,12 +22,13 @@ use crate::{
     service::Service,
 };
 
-/// Services that have to be on one node, since they share something that is there.
+/// Services that must run on the same node because they share something node-local.
 #[derive(Default)]
 pub(super) struct Neighbours {
-    /// A service to the first one that it shares something with.
+    /// Maps a service to the member of its group that determines the node.
     leaders: BTreeMap<String, String>,
-    /// Services with data on the machine that gets the definitions, and those that share something with them.
+    /// Services with data on the machine that receives the definitions, and those grouped with
+    /// them.
     at_home: BTreeSet<String>,
 }
 
@@ -38,7 +39,7 @@ impl Neighbours {
         files: &dyn Files,
         directories: &Directories,
     ) -> Self {
-        // What is shared, to those who do, and whether one of them writes to it.
+        // For each shared resource: the services that use it, and whether any writes to it.
         let mut shared: BTreeMap<String, (Vec<&str>, bool)> = BTreeMap::new();
         let mut at_home: BTreeSet<&str> = BTreeSet::new();
         for (name, service) in &project.services.entries {
@@ -83,7 +84,7 @@ impl Neighbours {
         let stay: BTreeSet<&str> = at_home.iter().map(|name| groups.root(name)).collect();
         let mut leaders = BTreeMap::new();
         let mut first: BTreeMap<&str, &str> = BTreeMap::new();
-        // A service whose network others use has their ports too, so it chooses the node.
+        // A service whose network others share also has their ports, so it determines the node.
         for owner in project.services.entries.values().filter_map(|it| network_owner(it)) {
             first.entry(groups.root(owner)).or_insert(owner);
         }
@@ -101,18 +102,18 @@ impl Neighbours {
 }
 
 impl Neighbours {
-    /// Whether a service stays on the machine that gets the definitions.
+    /// Returns whether a service is pinned to the machine that receives the definitions.
     pub(super) fn is_at_home(&self, name: &str) -> bool {
         self.at_home.contains(name)
     }
 }
 
-/// Services in groups, each known by one of its members.
+/// A union-find structure over service names.
 #[derive(Default)]
 struct Groups<'p>(BTreeMap<&'p str, &'p str>);
 
 impl<'p> Groups<'p> {
-    /// The member that stands for the group of a service.
+    /// Returns the representative of a service's group.
     fn root(&self, name: &'p str) -> &'p str {
         let mut root = name;
         while let Some(next) = self.0.get(root) {
@@ -123,7 +124,7 @@ impl<'p> Groups<'p> {
 
     fn join(&mut self, one: &'p str, other: &'p str) {
         let (root, added) = (self.root(one), self.root(other));
-        // The way from each name to its group stays short.
+        // Path compression.
         for name in [one, other, added] {
             if name != root {
                 self.0.insert(name, root);
@@ -132,7 +133,7 @@ impl<'p> Groups<'p> {
     }
 }
 
-/// Whether a path is on every machine, so that it ties a service to none.
+/// Returns whether a path exists on every machine and therefore does not pin a service.
 pub(super) fn is_of_every_machine(path: &Path) -> bool {
     const EVERYWHERE: [&str; 16] = [
         "/dev",
@@ -239,7 +240,7 @@ impl Converter<'_> {
     }
 }
 
-/// Whether a mount is of the machine itself, not of the project.
+/// Returns whether a mount refers to an absolute host path rather than a project path.
 pub(super) fn is_absolute(mount: &Mount) -> bool {
     mount.path().is_some_and(|path| !path.relative)
 }

@@ -1,4 +1,4 @@
-//! Image, command, variables, and what goes to the engine as it is.
+//! Image, command, environment, and options passed through to the engine.
 
 use smr_model::Bytes;
 
@@ -10,7 +10,7 @@ use crate::{
     service::Service,
 };
 
-/// What runs, with its variables.
+/// Converts the entrypoint, command, working directory, user and environment.
 pub(super) fn process(service: &At<Service>, spec: &mut Map) {
     if let Some(entrypoint) = &service.entrypoint {
         spec.put("entrypoint", entrypoint.0.as_slice(), &entrypoint.place);
@@ -277,7 +277,7 @@ impl Converter<'_> {
     }
 }
 
-/// Repository, and tag or digest.
+/// Splits an image reference into repository and tag or digest.
 fn reference(image: &str) -> (&str, &str) {
     let (name, digest) = match image.split_once('@') {
         Some((name, digest)) => (name, Some(digest)),

@@ -1,4 +1,5 @@
-//! Fields that mean nothing in a cluster. Those without which data or protection would be lost are mistakes.
+//! Fields that have no effect in a cluster. They are errors if ignoring them would lose data or
+//! weaken security.
 
 use super::Converter;
 use crate::{
@@ -6,7 +7,7 @@ use crate::{
     service::Service,
 };
 
-/// A field, where it is, and what is said of it.
+/// A field name with its location, message and hint.
 type Said<'a> = (&'static str, Option<&'a Place>, &'static str, &'static str);
 
 pub(super) fn at<T>(field: Option<&At<T>>) -> Option<&Place> {

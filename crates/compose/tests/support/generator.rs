@@ -1,5 +1,5 @@
-//! Compose projects of several files as nobody writes them: real ones that were cut, mixed and changed, and small ones
-//! whose parts multiply each other. The same seed gives the same project.
+//! A generator of pathological multi-file Compose projects: real ones that are truncated, mixed and
+//! mutated, and small ones that expand exponentially. The same seed gives the same project.
 
 #![allow(
     dead_code,
@@ -10,13 +10,13 @@
 
 use std::{collections::BTreeMap, fmt::Write as _, fs, path::Path};
 
-/// Texts by their paths in the project.
+/// File contents by path in the project.
 pub type Files = BTreeMap<String, String>;
 
-/// What files outside of the project say. It is in no definition.
+/// The marker in files outside the project. It must not appear in any definition.
 pub const OUTSIDE: &str = "outside-of-the-project";
 
-/// Numbers that look random (xorshift).
+/// A pseudorandom number generator (xorshift).
 pub struct Numbers(u64);
 
 impl Numbers {
@@ -35,14 +35,14 @@ impl Numbers {
         from[self.below(from.len())]
     }
 
-    /// Mostly small, sometimes up to some thousands.
+    /// Returns a count that is usually small, but may reach a few thousand.
     fn count(&mut self) -> usize {
         let largest = 1 << self.below(13);
         1 + self.below(largest)
     }
 }
 
-/// The projects in the folders of a folder, as far as their files are texts.
+/// Reads the text files of each project directory in `dir`.
 pub fn corpus(dir: &Path) -> Vec<Files> {
     let mut names: Vec<_> = fs::read_dir(dir).unwrap().map(|it| it.unwrap().path()).collect();
     names.sort();
@@ -62,7 +62,7 @@ fn texts(top: &Path, inner: &Path) -> Files {
     files
 }
 
-/// A project. Its first file is `compose.yaml`.
+/// Generates a project whose first file is `compose.yaml`.
 pub fn project(seed: u64, corpus: &[Files]) -> Files {
     let mut numbers = Numbers::new(seed);
     let mut files = if numbers.below(2) == 0 {
@@ -94,7 +94,7 @@ pub fn project(seed: u64, corpus: &[Files]) -> Files {
     files
 }
 
-/// Values that mean something, or nearly so.
+/// Values with a special meaning, and near misses.
 const VALUES: &[&str] = &[
     "&a [x, x]",
     "*a",
@@ -146,7 +146,7 @@ const VALUES: &[&str] = &[
     "a/../../outside.yaml",
 ];
 
-/// Ways from a project to the files beside its folder.
+/// Paths that lead from a project to files outside its directory.
 const OUTSIDE_PATHS: &[&str] = &[
     "../outside.yaml",
     "../outside.env",
@@ -160,7 +160,7 @@ const OUTSIDE_PATHS: &[&str] = &[
     "./missing/../../outside.yaml",
 ];
 
-/// Keys that change what others mean.
+/// Keys that affect the meaning of other keys.
 const KEYS: &[&str] = &[
     "services",
     "include",
@@ -207,7 +207,7 @@ fn change(numbers: &mut Numbers, text: &str, other: &str, names: &[String]) -> S
     let length = numbers.below(8) + 1;
     let part = |lines: &[String]| lines.iter().skip(at).take(length).cloned().collect::<Vec<_>>();
     match numbers.below(10) {
-        // Cut in the middle of a character sequence.
+        // Truncate at a random character.
         0 => {
             let end =
                 text.char_indices().nth(numbers.below(text.chars().count())).map_or(0, |it| it.0);
@@ -259,7 +259,7 @@ fn change(numbers: &mut Numbers, text: &str, other: &str, names: &[String]) -> S
     lines.join("\n") + "\n"
 }
 
-/// A project of small parts that contain each other.
+/// Generates a project whose small parts reference each other repeatedly.
 fn multiplied(numbers: &mut Numbers) -> Files {
     let mut files = Files::new();
     let mut top = String::new();
@@ -376,7 +376,7 @@ fn multiplied(numbers: &mut Numbers) -> Files {
                 each(&|number| format!("  {number}: {{imag{number}: x}}\n"));
             }
             15 | 16 => {
-                // One long text that many name, in each place where that is possible.
+                // Reference one long string many times, in every position that allows it.
                 let long = "l".repeat(count * times);
                 writeln!(env, "BIG={long}").unwrap();
                 writeln!(top, "name: {}", numbers.pick(&["shop", &long])).unwrap();
@@ -436,8 +436,9 @@ fn multiplied(numbers: &mut Numbers) -> Files {
     files
 }
 
-/// Runs the checks for some seeds: a few hundred, or for as long as `SMR_GENERATED_SECONDS` says, from `SMR_SEED` on. Each
-/// project has a thread whose stack is half of that of a node's threads. The last seed that is printed is the one that failed.
+/// Runs `check` for `few` seeds, or for `SMR_GENERATED_SECONDS`, starting at `SMR_SEED`. Each
+/// project runs on a thread with half the stack size of a node's threads. The last seed printed is
+/// the one that failed.
 pub fn each_seed(few: u64, check: impl Fn(u64) + Sync) {
     let number = |name: &str| std::env::var(name).ok().and_then(|it| it.parse::<u64>().ok());
     let (first, seconds) = (number("SMR_SEED").unwrap_or(1), number("SMR_GENERATED_SECONDS"));
