@@ -1,4 +1,4 @@
-//! Nodes, assignments and rollouts as they are stored in the keyspace and shown.
+//! Stored records of nodes, assignments and rollouts. The API returns the same types.
 
 use std::collections::BTreeMap;
 
@@ -8,49 +8,53 @@ use serde::{Deserialize, Serialize};
 
 use crate::{node_volumes::VolumeSearch, status::Reason};
 
-/// Which node runs a replica, and which definition of it. Written by the leader alone.
+/// The node that runs a replica, and the generation it runs. Only the leader writes assignments.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Assignment {
-    /// Id of the node; `None` while no node is fit.
+    /// Id of the node; `None` while no node is eligible.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub node: Option<u64>,
-    /// Uid of the object it is for.
+    /// Uid of the object that the replica belongs to.
     pub uid: String,
     /// Generation of the definition the replica runs.
     pub generation: u64,
-    /// Why it has no node, or stays on one that is down, drained or does not fit.
+    /// Why the replica has no node, or stays on a node that is down, drained or no longer eligible.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reason: Option<Reason>,
-    /// Volumes that are searched before it gets a node.
+    /// Pending search for existing volumes. It precedes the choice of a node.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub search: Option<VolumeSearch>,
-    /// Volumes that it has not used yet, and that must exist on one node only. It does not start while another node has
-    /// claimed one of them.
+    /// Volumes that the replica has not used yet and that must exist on one node only. The replica
+    /// does not start while another node has claimed one of them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub unused_volumes: Vec<String>,
-    /// When it was decided.
+    /// Time of the decision.
     #[schemars(with = "String")]
     pub since: Timestamp,
 }
 
 impl Assignment {
-    /// Code of the reason of a replica that keeps running on a drained node, because no other node can run it.
+    /// Reason code of a replica that keeps running on a drained node because no other node can run
+    /// it.
     pub const STAYS_ON_DRAINED: &str = "NodeDrained";
-    /// The same for a replica that keeps running although `node drain --stop` asked to stop everything. With the code above, an
-    /// assignment from before that command would look as if it had been obeyed already.
+    /// Reason code of a replica that keeps running despite `node drain --stop`. It is a separate
+    /// code so that an assignment written before that command is not taken for the leader's
+    /// response to it.
     pub const STAYS_ON_STOPPED: &str = "NodeStopped";
 
-    /// Code of the reason of a replica that fits on no node.
+    /// Reason code of a replica that fits on no node.
     pub const UNSCHEDULABLE: &str = "Unschedulable";
 
-    /// Whether the replica runs where its rules do not allow it, because no other node was fit.
+    /// Returns whether the replica runs on a node that violates its placement rules because no
+    /// other node was eligible.
     pub fn is_misplaced(&self) -> bool {
         self.node.is_some()
             && self.reason.as_ref().is_some_and(|reason| reason.code == Self::UNSCHEDULABLE)
     }
 
-    /// Whether the drain of its node, which has these settings, is complete although the replica runs there.
+    /// Returns whether the replica stays on its drained node on purpose, so that the drain need not
+    /// wait for it. `settings` are those of that node.
     pub fn stays_on_drained(&self, settings: &NodeSettings) -> bool {
         let code = if settings.stops_all { Self::STAYS_ON_STOPPED } else { Self::STAYS_ON_DRAINED };
         settings.availability == Availability::Drain
@@ -59,32 +63,32 @@ impl Assignment {
     }
 }
 
-/// Whether a node answers.
+/// Health of a node.
 #[derive(
     Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema,
 )]
 #[serde(rename_all = "lowercase")]
 pub enum Health {
-    /// It answers.
+    /// The node responds.
     #[default]
     Ready,
-    /// It was silent for longer than allowed, and a second node could not reach it either.
+    /// The node has not responded within the timeout, and a second node could not reach it either.
     Down,
 }
 
-/// The leader's verdict on a node.
+/// The health of a node as determined by the leader.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct NodeHealth {
-    /// Whether it answers.
+    /// Whether the node is ready or down.
     pub state: Health,
-    /// Since when.
+    /// Time of the last state change.
     #[schemars(with = "String")]
     pub since: Timestamp,
-    /// What the verdict rests on, for programs. Records of nodes before it was there have none.
+    /// Machine-readable cause. Absent in records written by older versions.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cause: Option<DownCause>,
-    /// What the verdict rests on, in words.
+    /// Human-readable cause.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub message: String,
 }
@@ -93,20 +97,21 @@ pub struct NodeHealth {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum DownCause {
-    /// It does not answer.
+    /// The node does not respond.
     Silence,
-    /// Its container engine does not: it runs no replicas, and still decides with the others.
+    /// Its container engine does not respond. The node runs no replicas but still takes part in
+    /// consensus.
     Engine,
-    /// Its disk does not: it learns of nothing that is to change on it.
+    /// Its disk does not respond, so the node receives no updates.
     Disk,
 }
 
 impl NodeHealth {
-    /// How the message of a verdict begins that rests on the engine. Nodes that know no [`DownCause`] go by it,
-    /// and it is what there is to go by in their records.
+    /// Message prefix for a node whose engine is down. Versions without [`DownCause`] match on it,
+    /// and their records carry no other indication of the cause.
     pub const ENGINE_AWAY: &str = "its container engine has not answered for";
 
-    /// Whether the node is down because its engine does not answer.
+    /// Returns whether the node is down because its engine does not respond.
     pub fn is_down_by_engine(&self) -> bool {
         let is_by_engine = match self.cause {
             Some(cause) => cause == DownCause::Engine,
@@ -116,23 +121,23 @@ impl NodeHealth {
     }
 }
 
-/// What may be placed on a node.
+/// Scheduling availability of a node.
 #[derive(
     Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema,
 )]
 #[serde(rename_all = "lowercase")]
 pub enum Availability {
-    /// New replicas may come.
+    /// The node accepts new replicas.
     #[default]
     Active,
-    /// What is there stays, nothing new comes.
+    /// The node keeps its replicas but accepts no new ones.
     Pause,
-    /// What is there goes elsewhere, nothing new comes.
+    /// The node's replicas move to other nodes, and it accepts no new ones.
     Drain,
 }
 
 impl Availability {
-    /// The text form.
+    /// Returns the serialized name.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Active => "active",
@@ -142,21 +147,21 @@ impl Availability {
     }
 }
 
-/// What a node may become.
+/// Whether a node is eligible to vote.
 #[derive(
     Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema,
 )]
 #[serde(rename_all = "lowercase")]
 pub enum NodeRole {
-    /// It may be given a vote.
+    /// The node may be promoted to a voter.
     #[default]
     Voter,
-    /// It never votes.
+    /// The node never votes.
     Worker,
 }
 
 impl NodeRole {
-    /// The text form.
+    /// Returns the serialized name.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Voter => "voter",
@@ -165,69 +170,70 @@ impl NodeRole {
     }
 }
 
-/// A member of the cluster, from the day it joined to the day it is removed.
+/// A cluster member. The record exists from join until removal.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Member {
-    /// Id, small, stable, never used again.
+    /// Node id: a small, stable number that is never reused.
     pub id: u64,
     /// Name, unique in the cluster.
     pub name: String,
-    /// Where other nodes reach it: `host:9212`.
+    /// Peer address, `host:9212`.
     pub peer: String,
-    /// Where its control API is reached: `https://host:1443`.
+    /// URL of the node's control API, `https://host:1443`.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub api: String,
-    /// What it may become.
+    /// Whether the node is eligible to vote.
     #[serde(default)]
     pub role: NodeRole,
-    /// SHA-256 of its public key, hex: another key is another machine.
+    /// Hex SHA-256 of the node's public key. A different key means a different machine.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub key_id: String,
-    /// How often its data directory was opened. An older count is a copy.
+    /// Number of times the node's data directory was opened. A lower count indicates a stale copy
+    /// of the directory.
     #[serde(default)]
     pub epoch: u64,
-    /// When it joined.
+    /// Time the node joined.
     #[schemars(with = "String")]
     pub joined: Timestamp,
 }
 
-/// What administrators say about a node.
+/// Node settings made by administrators.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct NodeSettings {
-    /// What may be placed on it.
+    /// Scheduling availability.
     pub availability: Availability,
-    /// With `drain`: it is about to be powered off, so what no other node can run is stopped too. Members that do not know this
-    /// field always do that.
+    /// With `drain`: the node is about to be powered off, so replicas that cannot move are stopped
+    /// too. Older versions, which lack this field, always stop them.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub stops_all: bool,
-    /// Labels that are added to, or win over, those of its configuration.
+    /// Labels that extend or override those in the node's configuration.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub labels: BTreeMap<String, String>,
 }
 
-/// How far a rollout is.
+/// State of a rollout.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum RolloutState {
-    /// Replicas are being changed.
+    /// Replicas are being updated.
     #[default]
     Updating,
-    /// The canary replicas are changed; `promote` goes on.
+    /// The canary replicas are updated; `promote` continues the rollout.
     Canary,
-    /// Stopped by a person or by failures; `resume` goes on.
+    /// Paused by a user or after failures; `resume` continues the rollout.
     Paused,
-    /// Changed replicas go back to the definition from before.
+    /// Updated replicas are reverting to the previous definition.
     RollingBack,
     /// Every replica has the new definition.
     Completed,
-    /// Every replica has the definition from before again.
+    /// Every replica runs the previous definition again.
     RolledBack,
 }
 
 impl RolloutState {
-    /// The text form.
+    /// Returns the serialized name.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Updating => "updating",
@@ -239,42 +245,42 @@ impl RolloutState {
         }
     }
 
-    /// Whether nothing more is going to happen by itself or by `resume`.
+    /// Returns whether the state is terminal.
     pub fn is_over(self) -> bool {
         matches!(self, Self::Completed | Self::RolledBack)
     }
 }
 
-/// A change of a definition on its way to the replicas. Written by the leader, paused and resumed by
-/// users.
+/// The rollout of a changed definition to its replicas. Written by the leader; users can pause and
+/// resume it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Rollout {
     /// Uid of the object.
     pub uid: String,
-    /// Generation replicas had before.
+    /// Previous generation.
     pub from: u64,
-    /// Generation replicas get.
+    /// Target generation.
     pub to: u64,
-    /// How far it is.
+    /// Current state.
     pub state: RolloutState,
-    /// What to say about it.
+    /// Human-readable details.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub message: String,
-    /// The canary replicas were found good: go on to all.
+    /// Whether the canary was promoted, so that the rollout continues to all replicas.
     #[serde(default)]
     pub promoted: bool,
-    /// Indexes that were changed by it, with the time of the change.
+    /// Indexes of the replicas updated so far, with the time of each update.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     #[schemars(with = "BTreeMap<u32, String>")]
     pub changed: BTreeMap<u32, Timestamp>,
-    /// Indexes that failed after the change.
+    /// Indexes of the replicas that failed after their update.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub failed: Vec<u32>,
-    /// When it began.
+    /// Start time.
     #[schemars(with = "String")]
     pub started: Timestamp,
-    /// When its state changed last.
+    /// Time of the last state change.
     #[schemars(with = "String")]
     pub since: Timestamp,
 }

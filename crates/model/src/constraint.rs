@@ -1,5 +1,5 @@
-//! The language of `placement`: what a node must be (`node.labels.zone==eu`), and what must or must
-//! not run beside a replica (`!containers/shop/db`). Reading only; the scheduler compares.
+//! Parser for the `placement` rules: node constraints (`node.labels.zone==eu`) and replica
+//! affinities (`!containers/shop/db`). The scheduler evaluates them.
 //!
 //! ```text
 //! constraint = attribute operator [ "~" ] value
@@ -8,9 +8,9 @@
 //! value      = text, `*` standing for anything | "/" regular expression "/"
 //! ```
 //!
-//! Blanks around the operator do not count. Texts are compared without regard to case, regular
-//! expressions are found anywhere in the value unless anchored. A label that is absent is empty.
-//! `~` makes a preference of a rule.
+//! Whitespace around the operator is ignored. Strings compare case-insensitively, and regular
+//! expressions match anywhere in the value unless anchored. A missing label counts as empty. `~`
+//! turns a rule into a preference.
 
 mod affinity;
 mod attribute;
@@ -24,20 +24,20 @@ pub use error::ConstraintError;
 
 use crate::quantity::{Bytes, Cpus};
 
-/// What a node must be, or should be.
+/// A required or preferred property of a node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Constraint {
-    /// What is looked at.
+    /// Left-hand side.
     pub attribute: Attribute,
-    /// How it is compared.
+    /// Comparison operator.
     pub operator: Operator,
-    /// With what.
+    /// Right-hand side.
     pub value: Value,
     /// Whether it is only a preference.
     pub soft: bool,
 }
 
-/// How two values are compared.
+/// A comparison operator.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Operator {
     /// `==`, also written `=`.
@@ -55,7 +55,7 @@ pub enum Operator {
 }
 
 impl Operator {
-    /// The text form.
+    /// Returns the operator's symbol.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Equal => "==",
@@ -67,12 +67,12 @@ impl Operator {
         }
     }
 
-    /// Whether it asks for an order, not only for equality.
+    /// Returns whether this is an ordering comparison rather than an equality test.
     pub fn is_ordered(self) -> bool {
         !matches!(self, Self::Equal | Self::NotEqual)
     }
 
-    /// Whether two values in this order satisfy it.
+    /// Returns whether two values that compare as `order` satisfy the operator.
     pub fn holds(self, order: std::cmp::Ordering) -> bool {
         match self {
             Self::Equal => order.is_eq(),
@@ -88,13 +88,13 @@ impl Operator {
 /// The right-hand side of a constraint.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Value {
-    /// A text; `*` stands for any characters.
+    /// A string in which `*` is a wildcard.
     Text(String),
-    /// A regular expression, without its slashes; known to be well formed.
+    /// A valid regular expression, without its slashes.
     Regex(String),
-    /// A node id, thousandths of a processor, or bytes, by the attribute.
+    /// A node id, millicores or bytes, depending on the attribute.
     Number(u64),
-    /// An address and the number of leading bits that count.
+    /// An IP address and prefix length.
     Network(IpAddr, u8),
 }
 
@@ -151,7 +151,7 @@ impl fmt::Display for Value {
     }
 }
 
-/// Position, text and meaning of the first operator.
+/// Finds the first operator and returns its byte offset, symbol and meaning.
 fn find_operator(text: &str) -> Result<(usize, &'static str, Operator), ConstraintError> {
     const SIGNS: &[(&str, Operator)] = &[
         ("==", Operator::Equal),
@@ -171,7 +171,8 @@ fn find_operator(text: &str) -> Result<(usize, &'static str, Operator), Constrai
             allowed,
         });
     };
-    // All of it: `=>` is not `=` and a value that begins with `>`.
+    // Take the whole run of operator characters, so that `=>` is not read as `=` followed by a
+    // value starting with `>`.
     let found = &text[at..];
     let end = found.find(|c: char| !"=!<>".contains(c)).unwrap_or(found.len());
     let found = &found[..end];
@@ -192,7 +193,7 @@ fn find_operator(text: &str) -> Result<(usize, &'static str, Operator), Constrai
         })
 }
 
-/// Reads `text`, which begins at `column`.
+/// Parses the value `text`, which starts at `column`.
 fn read_value(
     text: &str,
     column: usize,
@@ -242,7 +243,7 @@ fn read_value(
     }
 }
 
-/// A text, or a regular expression between slashes.
+/// Parses a string, or a regular expression between slashes.
 fn text_or_regex(text: &str, column: usize) -> Result<Value, ConstraintError> {
     let Some(rest) = text.strip_prefix('/') else { return Ok(Value::Text(text.to_owned())) };
     let Some(pattern) = rest.strip_suffix('/') else {
@@ -269,7 +270,7 @@ fn network(text: &str) -> Option<Value> {
     (bits <= most).then_some(Value::Network(address, bits))
 }
 
-/// The column, counted in characters from 1, of a byte position.
+/// Converts a byte offset to a 1-based character column.
 fn column(text: &str, position: usize) -> usize {
     text[..position].chars().count() + 1
 }

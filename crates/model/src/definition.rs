@@ -1,4 +1,4 @@
-//! What a user applies: one object of one kind.
+//! Object definitions, as applied by users.
 
 use std::collections::BTreeMap;
 
@@ -27,7 +27,7 @@ pub struct Owner {
     pub name: String,
 }
 
-/// Who an object is.
+/// Identity and labels of an object.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Meta {
@@ -35,7 +35,7 @@ pub struct Meta {
     pub group: String,
     /// Name, unique within kind and group.
     pub name: String,
-    /// Free labels; values may contain templates on `containers`.
+    /// Arbitrary labels. On `containers`, values may contain templates.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub labels: BTreeMap<String, String>,
     /// The object that manages this one; set by the server, never by users.
@@ -44,9 +44,9 @@ pub struct Meta {
     pub owner: Option<Owner>,
 }
 
-/// One object as applied, validated: kind, identity and typed specification.
+/// A validated object definition: kind, identity and typed specification.
 ///
-/// Serialises in the shape of the YAML users write, defaults left out.
+/// Serializes to the same structure as the YAML that users write, with defaults omitted.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Definition {
     /// Prefix and version, for example `simplecontainer.io/v1`.
@@ -72,7 +72,7 @@ pub enum Spec {
     Network(NetworkSpec),
     /// A Docker volume.
     Volume(VolumeSpec),
-    /// Anything.
+    /// Arbitrary data.
     Custom(serde_json::Map<String, serde_json::Value>),
     /// A Git repository.
     Gitops(GitopsSpec),
@@ -87,7 +87,7 @@ pub enum Spec {
 pub type InitContainer = ContainersSpec;
 
 impl Spec {
-    /// The kind this specification belongs to.
+    /// Returns the kind this specification belongs to.
     pub fn kind(&self) -> Kind {
         match self {
             Spec::Containers(..) => Kind::Containers,
@@ -105,12 +105,12 @@ impl Spec {
 }
 
 impl Definition {
-    /// The kind of the object.
+    /// Returns the kind of the object.
     pub fn kind(&self) -> Kind {
         self.spec.kind()
     }
 
-    /// The identity of the object.
+    /// Returns the key of the object.
     pub fn key(&self) -> ObjectKey {
         ObjectKey {
             prefix: self.prefix.clone(),
@@ -170,8 +170,8 @@ impl Serialize for Definition {
 }
 
 impl<'de> Deserialize<'de> for Definition {
-    /// Reads the canonical JSON form (as stored and sent). Users' YAML goes through the
-    /// lenient, explaining parser instead.
+    /// Reads the canonical JSON form used in storage and on the wire. User-written YAML goes
+    /// through the lenient parser instead, which gives better errors.
     fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         use serde::de::Error;
         let document = Document::<serde_json::Value>::deserialize(deserializer)?;

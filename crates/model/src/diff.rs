@@ -1,4 +1,4 @@
-//! What is different between two definitions, for people and for deciding what to do.
+//! Diffs between two definitions, for display and for deciding how to apply a change.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -6,35 +6,35 @@ use serde_json::Value;
 
 use crate::definition::{Definition, Spec};
 
-/// What happened to a field.
+/// The kind of change to a field.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum ChangeOp {
-    /// It was not there before.
+    /// The field was added.
     Add,
-    /// It is gone.
+    /// The field was removed.
     Remove,
-    /// It has another value.
+    /// The field's value changed.
     Replace,
 }
 
-/// One difference, as in RFC 6902, with the value before.
+/// One change, as in RFC 6902, plus the previous value.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct Change {
     /// JSON pointer (RFC 6901) in the canonical form, for example `/spec/ports/0/host`.
     pub path: String,
-    /// What happened.
+    /// The kind of change.
     pub op: ChangeOp,
-    /// The value before; absent for [`ChangeOp::Add`]. Confidential values are masked.
+    /// The previous value; absent for [`ChangeOp::Add`]. Confidential values are masked.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub old: Option<Value>,
-    /// The value after; absent for [`ChangeOp::Remove`]. Confidential values are masked.
+    /// The new value; absent for [`ChangeOp::Remove`]. Confidential values are masked.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub new: Option<Value>,
 }
 
-/// The differences from `old` to `new`, in the order of the canonical form. Empty exactly when
-/// the two are equal.
+/// Returns the changes from `old` to `new`, in canonical field order. The result is empty if and
+/// only if the two are equal.
 pub fn diff(old: &Definition, new: &Definition) -> Vec<Change> {
     let mut changes = Vec::new();
     compare("", &canonical(old), &canonical(new), &mut changes);
@@ -59,8 +59,8 @@ pub fn diff(old: &Definition, new: &Definition) -> Vec<Change> {
     changes
 }
 
-/// Whether the number of replicas, or what their name leads to, is all that differs, so that the replicas that stay
-/// need not be touched.
+/// Returns whether only the replica count or the endpoint mode changed, in which case the remaining
+/// replicas need no update.
 pub fn is_scale_only(old: &Definition, new: &Definition) -> bool {
     let scale = |definition: &Definition| {
         let mut definition = definition.clone();
@@ -127,7 +127,7 @@ fn escape(key: &str) -> String {
     key.replace('~', "~0").replace('/', "~1")
 }
 
-/// Masks all texts, or within an init container only credentials.
+/// Masks every value if `all` is set, otherwise only the registry credentials of an init container.
 fn mask(value: &mut Value, all: bool) {
     match value {
         Value::Object(map) if all => map.values_mut().for_each(|v| mask(v, all)),

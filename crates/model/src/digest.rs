@@ -1,9 +1,9 @@
-//! A canonical byte form of plain data, so that equal data has equal digests.
+//! Canonical serialization, so that equal data has equal digests.
 
 use serde::Serialize;
 
-/// JSON with all object keys sorted and no white space. Equal values give equal texts on every
-/// build, whatever the order of fields or maps.
+/// Serializes to JSON with sorted object keys and no whitespace. Equal values give the same output
+/// on every build, regardless of field or map order.
 pub fn canonical_json<T: Serialize>(value: &T) -> String {
     let value = serde_json::to_value(value).expect("plain data with string keys is valid JSON");
     sorted(value).to_string()

@@ -1,4 +1,4 @@
-//! What a field is for: `smrctl explain containers.readiness.timeout`.
+//! Field documentation for `smrctl explain containers.readiness.timeout`.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -9,46 +9,47 @@ use crate::{
     suggest::nearest,
 };
 
-/// What a field or kind is.
+/// Documentation of a field or kind.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Explanation {
     /// Canonical path, for example `containers.spec.readiness[].timeout`.
     pub path: String,
-    /// Type in words, for example `list of texts`.
+    /// Human-readable type, for example `list of texts`.
     #[serde(rename = "type")]
     pub kind: String,
-    /// What it is for.
+    /// Description of the field or kind.
     pub description: String,
-    /// Default, where the type declares one; other defaults are told in the description.
+    /// Default value, if the type declares one. Other defaults are stated in the description.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub default: Option<String>,
-    /// What is allowed: words with their meaning, or limits; empty when the type says it all.
+    /// Allowed values with their meanings, or the allowed range; empty if only the type restricts
+    /// the value.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub allowed: Vec<String>,
-    /// Whether it must be given.
+    /// Whether the field is required.
     #[serde(default)]
     pub required: bool,
-    /// The fields inside.
+    /// Nested fields.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub fields: Vec<FieldSummary>,
 }
 
-/// A field in a list of fields.
+/// Summary of a nested field.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct FieldSummary {
     /// Name.
     pub name: String,
-    /// Type in words.
+    /// Human-readable type.
     #[serde(rename = "type")]
     pub kind: String,
-    /// What it is for.
+    /// Description of the field.
     pub description: String,
-    /// Whether it must be given.
+    /// Whether the field is required.
     #[serde(default)]
     pub required: bool,
 }
 
-/// A path that leads nowhere.
+/// Error for a path that names no kind or field.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error(
     "there is no {}{}",
@@ -60,18 +61,18 @@ pub struct FieldSummary {
     suggestion.as_ref().map(|s| format!(", did you mean `{s}`?")).unwrap_or_default()
 )]
 pub struct UnknownPath {
-    /// The element that is unknown.
+    /// The unknown path element.
     pub element: String,
-    /// Where it was looked for; empty for the kind.
+    /// Path of its parent; empty if the kind is unknown.
     pub parent: String,
-    /// The closest known path, complete.
+    /// The closest known full path.
     pub suggestion: Option<String>,
-    /// What is known there.
+    /// Valid names at that position.
     pub known: Vec<String>,
 }
 
-/// Explains a path: a kind, then fields, parted by dots. `spec` may be left out
-/// (`containers.ports`); list indexes are ignored (`ports[0].host`).
+/// Returns the documentation for a dot-separated path: a kind followed by fields. `spec` may be
+/// omitted (`containers.ports`), and list indexes are ignored (`ports[0].host`).
 pub fn explain(path: &str) -> Result<Explanation, UnknownPath> {
     let mut elements = path.split('.').map(|e| e.split('[').next().unwrap_or_default().trim());
     let first = elements.next().unwrap_or_default();
@@ -94,7 +95,7 @@ pub fn explain(path: &str) -> Result<Explanation, UnknownPath> {
     let mut path = kind.as_str().to_owned();
     for element in rest {
         if matches!(here.shape, Shape::Map(_)) && here.shape.object().is_none() {
-            // The keys of a free mapping are the user's.
+            // Map keys are user-defined.
             path.push_str(".KEY");
             continue;
         }
@@ -117,7 +118,7 @@ pub fn explain(path: &str) -> Result<Explanation, UnknownPath> {
     Ok(explanation(path.trim_end_matches("[]"), here))
 }
 
-/// Every path `explain` knows below a kind, for completion and reference pages.
+/// Returns every path of a kind that `explain` accepts, for shell completion and reference pages.
 pub fn explainable_paths(kind: Kind) -> Vec<String> {
     fn walk(field: &Field, path: String, paths: &mut Vec<String>) {
         for inner in field.shape.object().map(|o| o.fields.as_slice()).unwrap_or_default() {
@@ -131,7 +132,7 @@ pub fn explainable_paths(kind: Kind) -> Vec<String> {
     paths
 }
 
-/// A whole document of a kind, as if it were a field.
+/// Describes a whole document of the given kind as a [`Field`].
 fn document(kind: Kind) -> Field {
     let field = |name: &str, description: &str, required, shape| Field {
         name: name.to_owned(),

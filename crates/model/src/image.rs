@@ -1,4 +1,4 @@
-//! Names of images, the registries they mean, and what nodes tell each other of images they have.
+//! Image references, their registries, and the messages that nodes exchange to share images.
 
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
@@ -8,18 +8,18 @@ use crate::{Kind, ObjectKey};
 /// Group of the `httpauth` objects that hold the credentials of registries.
 pub const REGISTRIES: &str = "registries";
 
-/// The registry of names without a host.
+/// Default registry for references without a host.
 const HUB: &str = "docker.io";
 
-/// Begins the tag by which an engine keeps what it cannot keep by its digest.
+/// Tag prefix for copied images, which the engine cannot address by digest.
 const COPY: &str = "sha256-";
 
-/// The registry a reference means, `HOST[:PORT]`; Docker Hub is `docker.io` under each of its names.
+/// Returns the registry of a reference as `HOST[:PORT]`. All Docker Hub aliases map to `docker.io`.
 pub fn registry_of(image: &str) -> &str {
     split_host(image).0
 }
 
-/// Registry and rest of a reference.
+/// Splits a reference into its registry and the rest.
 fn split_host(image: &str) -> (&str, &str) {
     match image.split_once('/') {
         Some((host, rest)) if host == "localhost" || host.contains(['.', ':']) => {
@@ -29,7 +29,7 @@ fn split_host(image: &str) -> (&str, &str) {
     }
 }
 
-/// One name for each registry.
+/// Normalizes Docker Hub's aliases to one name.
 fn registry_name(host: &str) -> &str {
     match host {
         "index.docker.io" | "registry-1.docker.io" | "registry.hub.docker.com" => HUB,
@@ -37,10 +37,10 @@ fn registry_name(host: &str) -> &str {
     }
 }
 
-/// The object that holds the credentials of the registry `HOST[:PORT]`; `None` where the host cannot be
-/// part of a name, as a bare IPv6 address.
+/// Returns the key of the object that holds the credentials for registry `HOST[:PORT]`, or `None`
+/// if the host does not make a valid object name (such as an IPv6 literal).
 pub fn registry_login(host: &str) -> Option<ObjectKey> {
-    // No host has an underscore.
+    // Host names contain no underscores, so this is reversible.
     let name = registry_name(host).to_ascii_lowercase().replace(':', "_");
     let inner = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '-' | '_');
     let edge = |c: char| c.is_ascii_alphanumeric();
@@ -51,12 +51,13 @@ pub fn registry_login(host: &str) -> Option<ObjectKey> {
     is_name.then(|| ObjectKey::new(Kind::Httpauth, REGISTRIES, name))
 }
 
-/// The registry whose credentials an object holds, as it is written in references.
+/// Returns the registry, as written in references, for the name of a credentials object.
 pub fn registry_of_login(name: &str) -> String {
     name.replace('_', ":")
 }
 
-/// A reference in full, `docker.io/library/web:dev`, without a digest: equal for everything that means the same.
+/// Returns the fully qualified reference without its digest, such as `docker.io/library/web:dev`.
+/// Equivalent references give the same result.
 pub fn full_image_name(image: &str) -> String {
     let image = image.split_once('@').map_or(image, |(name, _)| name);
     let (host, path) = split_host(image);
@@ -66,8 +67,8 @@ pub fn full_image_name(image: &str) -> String {
     format!("{host}/{library}{path}{tag}")
 }
 
-/// The tag under which an engine has the copy of `repository:tag@sha256:...` that came from another node:
-/// engines keep digests of what they pulled only.
+/// Returns the tag for a copy of `repository:tag@sha256:...` received from another node. Engines
+/// record digests only for images they pulled themselves.
 pub fn copy_name(image: &str) -> Option<String> {
     let (name, digest) = image.split_once('@')?;
     let digest = digest.strip_prefix("sha256:")?;
@@ -78,7 +79,7 @@ pub fn copy_name(image: &str) -> Option<String> {
     Some(format!("{repository}:{COPY}{digest}"))
 }
 
-/// The digest that a name of [`copy_name`] stands for.
+/// Returns the digest encoded in a name made by [`copy_name`].
 pub fn copied_digest(reference: &str) -> Option<String> {
     let (_, tag) = reference.rsplit_once(':')?;
     let digest = tag.strip_prefix(COPY)?;
@@ -86,13 +87,13 @@ pub fn copied_digest(reference: &str) -> Option<String> {
     is_digest.then(|| format!("sha256:{digest}"))
 }
 
-/// A node asks another one for an image.
+/// A query for the images that another node has.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct ImageQuestion {
     /// Reference, `web:dev` or `web:dev@sha256:...`; all images when empty.
     pub image: String,
-    /// Group of the object that needs it.
+    /// Group of the object that needs the image.
     pub group: String,
     /// Name of that object.
     pub name: String,
@@ -104,28 +105,29 @@ pub struct ImageQuestion {
 pub struct ImageOffer {
     /// Id on the engine of the node.
     pub id: String,
-    /// What tells it from others in the whole cluster: the id that it had on the engine it comes from.
+    /// Cluster-wide identity: the image's id on the engine it originally came from.
     pub digest: String,
     /// Its tags.
     pub references: Vec<String>,
-    /// Digests of its layers, unpacked, from the lowest on; only of an image that was asked for.
+    /// Digests of the uncompressed layers, base layer first. Set only when a specific image was
+    /// requested.
     pub layers: Vec<String>,
     /// Size in bytes.
     pub size: u64,
-    /// When it was built.
+    /// Build time.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub created: Option<Timestamp>,
-    /// How many replicas of the object that needs it run it on this node.
+    /// Number of the requesting object's replicas that run this image on the node.
     pub replicas: u32,
 }
 
-/// A node wants an image.
+/// A request to download an image from another node.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct ImageRequest {
-    /// Its id on the engine of the node that has it.
+    /// Image id on the sending node's engine.
     pub id: String,
-    /// So many of its lowest layers are there already.
+    /// Number of base layers to skip because the requester already has them.
     pub without: u32,
 }
 

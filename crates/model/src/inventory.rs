@@ -1,35 +1,35 @@
-//! What became of networks and volumes on a node.
+//! Per-node status of networks and volumes.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::{Kind, ObjectKey};
 
-/// How a `network` or `volume` object does on one node.
+/// State of a `network` or `volume` object on one node.
 #[derive(
     Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema,
 )]
 #[serde(rename_all = "lowercase")]
 pub enum MadeState {
-    /// The engine has it, as it is written.
+    /// It exists in the engine and matches the definition.
     #[default]
     Ready,
     /// No replica on the node needs it yet.
     Unused,
-    /// The engine has it, but not as it is written.
+    /// It exists in the engine but differs from the definition.
     Differs,
-    /// The engine is asked for it.
+    /// It is being created.
     Making,
-    /// Something else has to be there first.
+    /// It is waiting for a prerequisite.
     Waiting,
-    /// The engine does not make it, or the node does not let it.
+    /// The engine failed to create it, or the node rejected it.
     Failed,
-    /// The object is gone; the engine still has what was made for it.
+    /// The object was deleted, but the network or volume still exists in the engine.
     Removing,
 }
 
 impl MadeState {
-    /// The text form.
+    /// Returns the serialized name.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Ready => "ready",
@@ -42,37 +42,38 @@ impl MadeState {
         }
     }
 
-    /// Whether containers can use it, or none there has to.
+    /// Returns whether the network or volume is usable, or not needed on this node.
     pub fn is_done(self) -> bool {
         matches!(self, Self::Ready | Self::Unused | Self::Differs)
     }
 }
 
-/// One object on one node.
+/// Status of one object on one node.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 pub struct Made {
     /// The object.
     pub object: ObjectKey,
-    /// How it does.
+    /// Its state.
     pub state: MadeState,
-    /// Why, and what to do.
+    /// The reason and a suggested fix.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub message: String,
 }
 
-/// What a node says of the networks and volumes of all objects up to a revision. What is not named is ready.
+/// A node's report on all networks and volumes as of a revision. Objects that are not listed are
+/// ready.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Inventory {
-    /// Revision of the keyspace up to which objects were looked at.
+    /// Keyspace revision up to which the node has processed objects.
     pub revision: u64,
-    /// Those that are not simply ready.
+    /// Objects in any state other than ready.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub items: Vec<Made>,
 }
 
 impl Inventory {
-    /// How an object does that was changed last at `revision`.
+    /// Returns the state and message of an object last modified at `revision`.
     pub fn of(&self, object: &ObjectKey, revision: u64) -> (MadeState, &str) {
         let found = self.items.iter().find(|it| it.object == *object);
         match found.filter(|it| it.state != MadeState::Removing) {
@@ -82,7 +83,8 @@ impl Inventory {
         }
     }
 
-    /// What is left of an object that was removed at `revision`: why it is still there, or nothing.
+    /// Returns why an object deleted at `revision` still exists on the node, or `None` if it is
+    /// gone.
     pub fn left_of(&self, object: &ObjectKey, revision: u64) -> Option<&str> {
         if self.revision < revision {
             return Some("");
@@ -96,7 +98,8 @@ impl Inventory {
     }
 }
 
-/// What the engine calls it: a node that was started anew knows what is left over by that alone.
+/// Returns the object's name in the engine. After a restart, a node can identify leftovers only by
+/// this name.
 fn engine_name(object: &ObjectKey) -> String {
     match object.kind {
         Kind::Volume => format!("{}-{}", object.group, object.name),

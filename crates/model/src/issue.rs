@@ -1,21 +1,21 @@
-//! What is wrong with something a user wrote, and where.
+//! Errors and warnings about user input, with their positions.
 
 use std::fmt;
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// Where a text came from, as shown in front of messages: a file name, an address, `<stdin>`.
+/// Name of an input, shown at the start of messages: a file name, a URL or `<stdin>`.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct SourceName(String);
 
 impl SourceName {
-    /// A name for a source.
+    /// Creates a source name.
     pub fn new(name: impl Into<String>) -> Self {
         Self(name.into())
     }
 
-    /// The name.
+    /// Returns the name.
     pub fn as_str(&self) -> &str {
         &self.0
     }
@@ -33,7 +33,7 @@ impl fmt::Display for SourceName {
     }
 }
 
-/// How bad an issue is.
+/// Severity of an issue.
 #[derive(
     Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, JsonSchema,
 )]
@@ -41,7 +41,7 @@ impl fmt::Display for SourceName {
 pub enum Severity {
     /// The object cannot be used.
     Error,
-    /// The object can be used, but something in it has no effect or a surprising one.
+    /// The object is usable, but part of it has no effect or a surprising one.
     Warning,
 }
 
@@ -54,18 +54,18 @@ impl fmt::Display for Severity {
     }
 }
 
-/// One thing that is wrong with an object, without saying where in a file.
+/// An error or warning about an object, without a file position.
 ///
-/// Never carries a value of a confidential kind.
+/// Never contains values of confidential kinds.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Problem {
-    /// How bad it is.
+    /// Error or warning.
     pub severity: Severity,
     /// Field, for example `spec.ports[2].host`.
     pub path: String,
-    /// What is wrong, with the bad value.
+    /// Description of the problem, including the offending value.
     pub message: String,
-    /// What is allowed or what to do; empty when the message says it all.
+    /// Allowed values or a suggested fix; may be empty.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub hint: String,
 }
@@ -76,12 +76,12 @@ impl fmt::Display for Problem {
     }
 }
 
-/// One thing that is wrong with a text, and where.
+/// An error or warning about an input, with its position.
 ///
-/// Displays in one line: `file.yaml:12:5 (document 2): spec.ports[2].host: message; hint`.
+/// Displays as one line: `file.yaml:12:5 (document 2): spec.ports[2].host: message; hint`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Issue {
-    /// How bad it is.
+    /// Error or warning.
     pub severity: Severity,
     /// Name of the source.
     pub file: String,
@@ -93,15 +93,15 @@ pub struct Issue {
     pub column: usize,
     /// Field, for example `spec.ports[2].host`; empty for the document itself.
     pub path: String,
-    /// What is wrong, with the bad value unless it is confidential.
+    /// Description of the problem, including the offending value unless it is confidential.
     pub message: String,
-    /// What is allowed or what to do; empty when the message says it all.
+    /// Allowed values or a suggested fix; may be empty.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub hint: String,
 }
 
 impl Issue {
-    /// Whether the object cannot be used because of it.
+    /// Returns whether this is an error rather than a warning.
     pub fn is_error(&self) -> bool {
         self.severity == Severity::Error
     }

@@ -1,4 +1,4 @@
-//! Object and replica identities (spec 1: canonical key and short formats).
+//! Object and replica keys, in canonical and short form.
 
 use std::{fmt, str::FromStr};
 
@@ -10,7 +10,7 @@ use crate::{
     spelling,
 };
 
-/// The prefix and version of an object that names none.
+/// Default prefix and version of objects.
 pub const DEFAULT_PREFIX: &str = "simplecontainer.io/v1";
 
 /// The identity of an object: `prefix/version/kind/group/name`.
@@ -18,9 +18,9 @@ pub const DEFAULT_PREFIX: &str = "simplecontainer.io/v1";
     Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, JsonSchema,
 )]
 pub struct ObjectKey {
-    /// Prefix and version in one text with exactly one `/`, for example `simplecontainer.io/v1`.
+    /// Prefix and version, separated by exactly one `/`, for example `simplecontainer.io/v1`.
     pub prefix: String,
-    /// What the object is.
+    /// Kind of the object.
     pub kind: Kind,
     /// Namespace of the object.
     pub group: String,
@@ -29,42 +29,42 @@ pub struct ObjectKey {
 }
 
 impl ObjectKey {
-    /// A key under [`DEFAULT_PREFIX`].
+    /// Creates a key under [`DEFAULT_PREFIX`].
     pub fn new(kind: Kind, group: impl Into<String>, name: impl Into<String>) -> Self {
         Self { prefix: DEFAULT_PREFIX.to_owned(), kind, group: group.into(), name: name.into() }
     }
 
-    /// `kind/group/name`, the form people type.
+    /// Returns the short form that users type, `kind/group/name`.
     pub fn short(&self) -> String {
         format!("{}/{}/{}", self.kind, self.group, self.name)
     }
 
-    /// `prefix/version/kind/<kind>/group/name`, the canonical form with its category element.
+    /// Returns the canonical form, `prefix/version/kind/<kind>/group/name`.
     pub fn canonical(&self) -> String {
         format!("{}/kind/{}/{}/{}", self.prefix, self.kind, self.group, self.name)
     }
 }
 
 impl fmt::Display for ObjectKey {
-    /// The short form, preceded by the prefix when it is not the default one.
+    /// Writes the short form, or the canonical form if the prefix is not the default.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if self.prefix == DEFAULT_PREFIX { f.pad(&self.short()) } else { f.pad(&self.canonical()) }
     }
 }
 
-/// Why a text is not an object reference.
+/// An error parsing an object reference.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum KeyError {
-    /// Nothing was given.
+    /// The input is empty.
     #[error("empty input")]
     Empty,
-    /// Two slashes in a row, or one at an end.
+    /// The input has consecutive, leading or trailing slashes.
     #[error("format elements cannot be empty: `{text}`")]
     EmptyElement {
         /// The text as given.
         text: String,
     },
-    /// More or fewer elements than any known form.
+    /// The number of elements matches no known form.
     #[error(
         "`{text}` is not a valid format; valid formats are: prefix/version/kind/KIND/group/name, \
          kind/group/name, kind/name, kind"
@@ -78,7 +78,7 @@ pub enum KeyError {
     Kind(#[from] UnknownKind),
 }
 
-/// A possibly partial reference to objects, as typed on a command line (spec 1.2).
+/// A possibly partial reference to objects, as typed on a command line.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ObjectRef {
     /// Prefix and version; [`DEFAULT_PREFIX`] when not given.
@@ -94,7 +94,8 @@ pub struct ObjectRef {
 }
 
 impl ObjectRef {
-    /// The full key, if group and name are known; a missing group becomes `default_group`.
+    /// Returns the full key, or `None` if the reference has no name. A missing group defaults to
+    /// `default_group`.
     pub fn key(&self, default_group: &str) -> Option<ObjectKey> {
         Some(ObjectKey {
             prefix: self.prefix.clone(),
@@ -144,8 +145,8 @@ impl FromStr for ObjectRef {
     }
 }
 
-/// One replica of a `containers` object. Group, name and index are kept apart, because generated
-/// names cannot be taken apart again when a group or name contains `-`.
+/// One replica of a `containers` object. Group, name and index are separate fields because a
+/// generated name is ambiguous when the group or name contains `-`.
 #[derive(
     Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, JsonSchema,
 )]
@@ -159,29 +160,30 @@ pub struct ReplicaKey {
 }
 
 impl ReplicaKey {
-    /// A key from its parts.
+    /// Creates a replica key.
     pub fn new(group: impl Into<String>, name: impl Into<String>, index: u32) -> Self {
         Self { group: group.into(), name: name.into(), index }
     }
 
-    /// `<group>-<name>-<index>`: container name, host name and DNS host part (spec 1.5).
+    /// Returns `<group>-<name>-<index>`, used as container name, host name and DNS label.
     pub fn generated_name(&self) -> String {
         format!("{}-{}-{}", self.group, self.name, self.index)
     }
 
-    /// Container name of the init container: `<group>-<name>-<index>-init`.
+    /// Returns the name of the init container, `<group>-<name>-<index>-init`.
     pub fn init_name(&self) -> String {
         format!("{}-init", self.generated_name())
     }
 
-    /// The `containers` object this replica belongs to, under the default prefix.
+    /// Returns the key of the `containers` object this replica belongs to, under the default
+    /// prefix.
     pub fn object(&self) -> ObjectKey {
         ObjectKey::new(Kind::Containers, &self.group, &self.name)
     }
 }
 
 impl fmt::Display for ReplicaKey {
-    /// `containers/<group>/<generated name>`, as tables show it.
+    /// Writes `containers/<group>/<generated name>`, as shown in tables.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "containers/{}/{}", self.group, self.generated_name())
     }

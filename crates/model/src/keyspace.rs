@@ -1,143 +1,145 @@
-//! Where things lie in the keyspace: keys built and taken apart in one place.
+//! Layout of the keyspace. All keys are built and parsed here.
 //!
-//! Elements never contain `/` (definitions with such names are refused), except that the prefix of
-//! an object is two elements, prefix and version.
+//! Path elements never contain `/` (validation rejects such names). An object's prefix takes two
+//! elements, prefix and version.
 //!
 //! Values are JSON.
 //!
 //! | key | value | written by |
 //! | --- | --- | --- |
-//! | `/smr/object/<prefix>/<version>/<kind>/<group>/<name>` | definition, uid, generation, home node; confidential values and variables encrypted | who applies |
-//! | `/smr/history/<object>/<generation>` | the same record, last 10 generations and those that replicas still run; of secrets and the like the versions that were in use | who applies |
-//! | `/smr/name/<kind>/<name>` | which object has a name on the engines | who applies |
-//! | `/smr/restart/<group>/<name>/<index>` | token of the last restart that was asked for | users |
-//! | `/smr/replica-stop/<group>/<name>` | `StoppedReplicas`: which replicas `smrctl stop` has stopped | users |
+//! | `/smr/object/<prefix>/<version>/<kind>/<group>/<name>` | definition, uid, generation, the node it was applied at; confidential values and variables are encrypted | apply |
+//! | `/smr/history/<object>/<generation>` | the same record for the last 10 generations and any that replicas still run; for secrets and similar kinds, the versions that were in use | apply |
+//! | `/smr/name/<kind>/<name>` | the object that owns a name on the engines | apply |
+//! | `/smr/restart/<group>/<name>/<index>` | token of the last restart request | users |
+//! | `/smr/replica-stop/<group>/<name>` | `StoppedReplicas`: replicas stopped by `smrctl stop` | users |
 //! | `/smr/replica/<group>/<name>/<index>` | `Assignment`: node or reason, generation | leader |
-//! | `/smr/rollout/<group>/<name>` | `Rollout`: from, to, state, what was changed | leader; users by compare-and-set |
-//! | `/smr/service-address/<group>/<name>` | `ServiceAddresses`: the virtual address of an object in each of its networks; only objects with `endpoint: vip` have one | who applies; leader |
-//! | `/smr/service-address-former/<group>/<name>` | `FormerServiceAddresses`: what an object had until it was removed; kept for a day | who removes; leader |
-//! | `/smr/gitops/<group>/<name>` | `GitopsStatus`: what a repository says beside what is stored; values of variables encrypted | leader |
-//! | `/smr/gitops-request/<group>/<name>/<action>` | that somebody wants a refresh or a sync | who asks; the leader removes it |
-//! | `/smr/alert/<object>`, `/smr/alert-receivers` | something that is wrong, and who was told of it; how receivers do | leader |
-//! | `/smr/location/<group>/<name>/<index>` | `ReplicaVolumes`: which node has which volume of a replica | agent of that node, before anything is written to it |
-//! | `/smr/volume-claim/<slot>` | nothing; its revision orders the first claims of a volume | the agent that claims |
-//! | `/smr/project/<group>` | objects that a Compose project had when it was applied last, and those before that still exist | who applies |
-//! | `/smr/health/<id>` | verdict on a node, only on change | leader |
-//! | `/smr/status/containers/<group>/<name>/<index>/<id>` | status of a replica on a node | agent of that node; of removed nodes, the leader removes it |
+//! | `/smr/rollout/<group>/<name>` | `Rollout`: from, to, state, updated replicas | leader; users by compare-and-set |
+//! | `/smr/service-address/<group>/<name>` | `ServiceAddresses`: the virtual address of an object in each of its networks; only for `endpoint: vip` | apply; leader |
+//! | `/smr/service-address-former/<group>/<name>` | `FormerServiceAddresses`: addresses of a removed object; kept for a day | remove; leader |
+//! | `/smr/gitops/<group>/<name>` | `GitopsStatus`: the repository compared with the stored objects; variable values are encrypted | leader |
+//! | `/smr/gitops-request/<group>/<name>/<action>` | a pending refresh or sync request | users; the leader deletes it |
+//! | `/smr/alert/<object>`, `/smr/alert-receivers` | an alert and the receivers notified of it; status of the receivers | leader |
+//! | `/smr/location/<group>/<name>/<index>` | `ReplicaVolumes`: the node of each volume of a replica | agent of that node, before the first write to the volume |
+//! | `/smr/volume-claim/<slot>` | empty; its revision serializes the first claims of a volume | the claiming agent |
+//! | `/smr/project/<group>` | objects of a Compose project at its last apply, plus earlier ones that still exist | apply |
+//! | `/smr/health/<id>` | health of a node, written only on change | leader |
+//! | `/smr/status/containers/<group>/<name>/<index>/<id>` | status of a replica on a node | agent of that node; the leader deletes those of removed nodes |
 //! | `/smr/node/<id>` | version, addresses, labels, capacity | that node |
-//! | `/smr/member/<id>`, `/smr/instance/<id>`, `/smr/trust/<id>` | name, addresses, key, epoch; run of the process; trusted authorities | join, that node |
-//! | `/smr/removed/<id>` | a removed member; the id is never used again | administrators |
-//! | `/smr/forked/<id>` | when a member was found to be a cluster of its own; nobody believes it that others were removed | who hears it |
-//! | `/smr/ground/<id>` | what a host needs for itself: addresses, routers, name servers, ports, data directory; objects are compared with it | that node |
-//! | `/smr/inventory/<id>` | `Inventory`: networks and volumes that a node has not, or not as written | agent of that node |
-//! | `/smr/volumes/<id>` | `NodeVolumes`: the named volumes of a node's engine, and what was found out for a search | agent of that node; `volume forget` marks what does not count |
-//! | `/smr/image/<name>` | `PushedImage`: which image a tag means that somebody pushed to the cluster | who pushes |
+//! | `/smr/member/<id>`, `/smr/instance/<id>`, `/smr/trust/<id>` | name, addresses, key, epoch; process instance; trusted CAs | join, that node |
+//! | `/smr/removed/<id>` | tombstone of a removed member; the id is never reused | administrators |
+//! | `/smr/forked/<id>` | when a member was found to have formed its own cluster; its claims that other members were removed are ignored | the node that detects it |
+//! | `/smr/ground/<id>` | resources reserved for the host: addresses, routers, name servers, ports, data directory; objects are checked against them | that node |
+//! | `/smr/inventory/<id>` | `Inventory`: networks and volumes that are missing on a node or differ from their definitions | agent of that node |
+//! | `/smr/volumes/<id>` | `NodeVolumes`: the named volumes of a node's engine, and results of volume searches | agent of that node; `volume forget` marks volumes to ignore |
+//! | `/smr/image/<name>` | `PushedImage`: the image behind a tag that was pushed to the cluster | image push |
 //! | `/smr/node-settings/<id>`, `/smr/cluster/settings` | availability, labels; voters, rebalance, down_after | administrators |
 //! | `/smr/token/<id>`, `/smr/certificate/<serial>`, `/smr/revoked/<serial>` | join tokens (without their keys), issued and revoked certificates | administrators, join, nodes |
-//! | `/smr/dashboard-link/<id>` | whom a link signs in at the dashboard, and whether that is done; the id is a keyed digest of its code | who asks for it; the node that is shown it |
-//! | `/coreos.com/network/config`, `/coreos.com/network/subnets/<subnet>` | the overlay's range; who leases which part (`cluster` and networks with driver `overlay`), with its key, flannel's JSON | first node, `net set`; that node |
-//! | `/smr/mesh/<id>` | `smr_mesh::LinkReport`: whom a node does not reach, and where it sees others than their leases say | that node |
-//! | `/smr/mesh-keys/<id>`, `/smr/mesh-rotate/<id>` | how much of a change of keys a node has applied; that it is asked for another key | that node; administrators |
-//! | `/smr/cluster/id`, `/smr/cluster/recovered`, `/smr/cluster/authorities` | id; recovery mark; authorities, keys sealed | founder, administrators |
-//! | `/smr/event/<id>/<slot>` | events of one transaction; 2048 slots per node, the oldest is written over | who does something |
+//! | `/smr/dashboard-link/<id>` | the user that a dashboard link signs in, and whether it was used; the id is a keyed digest of its code | the requesting user; the node that redeems it |
+//! | `/coreos.com/network/config`, `/coreos.com/network/subnets/<subnet>` | the overlay's range; subnet leases (`cluster` and networks with driver `overlay`) with the holder's key, in flannel's JSON | first node, `net set`; that node |
+//! | `/smr/mesh/<id>` | `smr_mesh::LinkReport`: peers that a node cannot reach, and peer endpoints that differ from their leases | that node |
+//! | `/smr/mesh-keys/<id>`, `/smr/mesh-rotate/<id>` | a node's progress in applying a key rotation; a request to rotate its key | that node; administrators |
+//! | `/smr/cluster/id`, `/smr/cluster/recovered`, `/smr/cluster/authorities` | id; recovery marker; CAs with encrypted keys | first node, administrators |
+//! | `/smr/event/<id>/<slot>` | events of one transaction; a ring of 2048 slots per node | the acting node |
 //!
-//! A revision is given to every transaction that changes something. History is kept for `store.keep_revisions` revisions; an older watch or event stream
-//! is told `compacted` and starts over. How the keyspace lies in ordered storage is in `smr-state`'s `layout.rs`; entries, snapshots and backups carry
-//! a format number.
+//! Every transaction that changes something gets a revision. History is kept for
+//! `store.keep_revisions` revisions; a watch or event stream that is further behind receives
+//! `compacted` and starts over. `layout.rs` in `smr-state` describes how the keyspace maps to
+//! ordered storage. Entries, snapshots and backups carry a format number.
 
 use crate::{Kind, ObjectKey, ReplicaKey};
 
-/// Every object.
+/// Prefix of all objects.
 pub const OBJECTS: &str = "/smr/object/";
-/// Status of every replica.
+/// Prefix of replica statuses.
 pub const STATUSES: &str = "/smr/status/containers/";
-/// Every node.
+/// Prefix of node statuses.
 pub const NODES: &str = "/smr/node/";
-/// Every restart token.
+/// Prefix of restart tokens.
 pub const RESTARTS: &str = "/smr/restart/";
-/// The stopped replicas of every object that has some.
+/// Prefix of the per-object sets of stopped replicas.
 pub const STOPS: &str = "/smr/replica-stop/";
-/// Every assignment of a replica to a node.
+/// Prefix of replica assignments.
 pub const ASSIGNMENTS: &str = "/smr/replica/";
-/// Former definitions of objects, by generation.
+/// Prefix of previous object definitions, by generation.
 pub const HISTORY: &str = "/smr/history/";
-/// Where the data of every replica are.
+/// Prefix of the volume locations of replicas.
 pub const LOCATIONS: &str = "/smr/location/";
-/// Every rollout.
+/// Prefix of rollouts.
 pub const ROLLOUTS: &str = "/smr/rollout/";
-/// The virtual addresses of every `containers` object that has some.
+/// Prefix of the virtual addresses of `containers` objects.
 pub const SERVICE_ADDRESSES: &str = "/smr/service-address/";
-/// The virtual addresses that objects had until they were removed.
+/// Prefix of the virtual addresses of removed objects.
 pub const FORMER_SERVICE_ADDRESSES: &str = "/smr/service-address-former/";
-/// What is known of every repository.
+/// Prefix of repository statuses.
 pub const GITOPS: &str = "/smr/gitops/";
-/// What was asked of repositories and is not done yet.
+/// Prefix of pending refresh and sync requests.
 pub const GITOPS_REQUESTS: &str = "/smr/gitops-request/";
-/// Everything that is wrong, or was lately.
+/// Prefix of active and recently resolved alerts.
 pub const ALERTS: &str = "/smr/alert/";
-/// Who is told of alerts.
+/// Key of the status of alert receivers.
 pub const ALERT_RECEIVERS: &str = "/smr/alert-receivers";
-/// The leader's verdict on every node.
+/// Prefix of node health records.
 pub const HEALTH: &str = "/smr/health/";
-/// What administrators say about nodes.
+/// Prefix of node settings.
 pub const NODE_SETTINGS: &str = "/smr/node-settings/";
-/// Every member of the cluster.
+/// Prefix of cluster members.
 pub const MEMBERS: &str = "/smr/member/";
-/// Every member that was removed; the ids are never used again.
+/// Prefix of the tombstones of removed members, whose ids are never reused.
 pub const REMOVED: &str = "/smr/removed/";
-/// Every member that became a cluster of its own.
+/// Prefix of members that formed their own cluster.
 pub const FORKED: &str = "/smr/forked/";
-/// Every join token.
+/// Prefix of join tokens.
 pub const TOKENS: &str = "/smr/token/";
-/// Every certificate that was issued, by serial.
+/// Prefix of issued certificates, by serial.
 pub const CERTIFICATES: &str = "/smr/certificate/";
-/// Serials of revoked certificates.
+/// Prefix of revoked certificates, by serial.
 pub const REVOKED: &str = "/smr/revoked/";
-/// Which authorities nodes say they trust.
+/// Prefix of the CAs that each node reports as trusted.
 pub const TRUST: &str = "/smr/trust/";
-/// Which run of its process registered a member last.
+/// Prefix of the process instance that last registered each member.
 pub const INSTANCES: &str = "/smr/instance/";
-/// The id of the cluster.
+/// Key of the cluster id.
 pub const CLUSTER_ID: &str = "/smr/cluster/id";
-/// When a member went on alone, after a recovery or with a backup: written once, never removed.
+/// Key of the time at which a member formed a new cluster, by recovery or from a backup. Written
+/// once and never deleted.
 pub const CLUSTER_RECOVERED: &str = "/smr/cluster/recovered";
-/// The authorities of the cluster, keys sealed.
+/// Key of the cluster's CAs, with encrypted private keys.
 pub const AUTHORITIES: &str = "/smr/cluster/authorities";
-/// Settings of the cluster.
+/// Key of the cluster settings.
 pub const CLUSTER_SETTINGS: &str = "/smr/cluster/settings";
-/// Every slot of every node's ring of events.
+/// Prefix of all nodes' event rings.
 pub const EVENTS: &str = "/smr/event/";
-/// Names on the engine, each with the key of the object that has it.
+/// Prefix of engine name reservations. Each holds the key of the owning object.
 pub const NAMES: &str = "/smr/name/";
-/// What every node has applied of the WireGuard keys of others.
+/// Prefix of each node's progress in applying its peers' WireGuard keys.
 pub const KEYS_APPLIED: &str = "/smr/mesh-keys/";
-/// Nodes that somebody asked for another WireGuard key.
+/// Prefix of WireGuard key rotation requests.
 pub const KEY_REQUESTS: &str = "/smr/mesh-rotate/";
-/// What every node needs for itself.
+/// Prefix of the resources that each node reserves for its host.
 pub const GROUNDS: &str = "/smr/ground/";
-/// What became of networks and volumes on every node.
+/// Prefix of the per-node status of networks and volumes.
 pub const INVENTORIES: &str = "/smr/inventory/";
-/// The named volumes of every node's engine.
+/// Prefix of the per-node lists of named volumes.
 pub const VOLUMES: &str = "/smr/volumes/";
-/// What tags mean that were pushed to the cluster.
+/// Prefix of image tags pushed to the cluster.
 pub const IMAGES: &str = "/smr/image/";
-/// Every link to the dashboard of a node.
+/// Prefix of dashboard sign-in links.
 pub const DASHBOARD_LINKS: &str = "/smr/dashboard-link/";
-/// Number of slots in a node's ring of events; the oldest slot is written over.
+/// Number of slots in a node's event ring; the oldest slot is overwritten.
 pub const EVENT_SLOTS: u64 = 2048;
 
-/// The key of what a tag means; `name` is the full one, as [`crate::full_image_name`] has it.
+/// Returns the key of a pushed image tag. `name` must come from [`crate::full_image_name`].
 pub fn image(name: &str) -> String {
-    // No name of an image has a `!`, and no element of a key a `/`.
+    // Key elements cannot contain `/`, and image names never contain `!`.
     format!("{IMAGES}{}", name.replace('/', "!"))
 }
 
-/// The key of an object.
+/// Returns the key of an object.
 pub fn object(key: &ObjectKey) -> String {
     format!("{OBJECTS}{}/{}/{}/{}", key.prefix, key.kind, key.group, key.name)
 }
 
-/// The object a key belongs to.
+/// Parses an object key.
 pub fn parse_object(key: &str) -> Option<ObjectKey> {
     let elements: [&str; 5] = elements(key.strip_prefix(OBJECTS)?)?;
     let [prefix, version, kind, group, name] = elements;
@@ -150,7 +152,7 @@ pub fn parse_object(key: &str) -> Option<ObjectKey> {
     })
 }
 
-/// The longest common start of the keys of objects that may match; what is `None` matches all.
+/// Returns the longest key prefix that covers all matching objects. `None` matches anything.
 pub fn objects_prefix(prefix: Option<&str>, kind: Option<Kind>, group: Option<&str>) -> String {
     let mut text = OBJECTS.to_owned();
     let kind = kind.map(Kind::as_str);
@@ -162,268 +164,269 @@ pub fn objects_prefix(prefix: Option<&str>, kind: Option<Kind>, group: Option<&s
     text
 }
 
-/// The key of the status a node has of a replica. A replica that moves has one on each of the two nodes
-/// for a while; the one of the node it is assigned to counts.
+/// Returns the key of a replica's status on a node. While a replica moves, it has a status on both
+/// nodes; the one on the assigned node is authoritative.
 pub fn status(replica: &ReplicaKey, node: u64) -> String {
     format!("{STATUSES}{}/{node}", replica_path(replica))
 }
 
-/// The replica and the node a status key belongs to.
+/// Parses a status key into replica and node id.
 pub fn parse_status(key: &str) -> Option<(ReplicaKey, u64)> {
     let (replica, node) = key.strip_prefix(STATUSES)?.rsplit_once('/')?;
     Some((parse_replica(replica)?, node.parse().ok()?))
 }
 
-/// The start of the keys of the statuses of a replica.
+/// Returns the key prefix of a replica's statuses.
 pub fn statuses_of(replica: &ReplicaKey) -> String {
     format!("{STATUSES}{}/", replica_path(replica))
 }
 
-/// The key of a replica's assignment.
+/// Returns the key of a replica's assignment.
 pub fn assignment(replica: &ReplicaKey) -> String {
     format!("{ASSIGNMENTS}{}", replica_path(replica))
 }
 
-/// The replica an assignment key belongs to.
+/// Parses an assignment key.
 pub fn parse_assignment(key: &str) -> Option<ReplicaKey> {
     parse_replica(key.strip_prefix(ASSIGNMENTS)?)
 }
 
-/// The key that tells where the data of a replica are.
+/// Returns the key of a replica's volume locations.
 pub fn location(replica: &ReplicaKey) -> String {
     format!("{LOCATIONS}{}", replica_path(replica))
 }
 
-/// The replica a key of [`LOCATIONS`] belongs to.
+/// Parses a key under [`LOCATIONS`].
 pub fn parse_location(key: &str) -> Option<ReplicaKey> {
     parse_replica(key.strip_prefix(LOCATIONS)?)
 }
 
-/// The start of the keys of the former definitions of an object.
+/// Returns the key prefix of an object's history.
 pub fn history_of(key: &ObjectKey) -> String {
     format!("{HISTORY}{}/{}/{}/{}/", key.prefix, key.kind, key.group, key.name)
 }
 
-/// The key of the definition an object had at a generation.
+/// Returns the key of an object's definition at a generation.
 pub fn history(key: &ObjectKey, generation: u64) -> String {
     format!("{}{generation:010}", history_of(key))
 }
 
-/// The object and the generation a key of a former definition belongs to.
+/// Parses a history key into object and generation.
 pub fn parse_history(key: &str) -> Option<(ObjectKey, u64)> {
     let (object, generation) = key.strip_prefix(HISTORY)?.rsplit_once('/')?;
     Some((parse_object(&format!("{OBJECTS}{object}"))?, generation.parse().ok()?))
 }
 
-/// The key of the rollout of a `containers` object.
+/// Returns the key of the rollout of a `containers` object.
 pub fn rollout(group: &str, name: &str) -> String {
     format!("{ROLLOUTS}{group}/{name}")
 }
 
-/// Group and name of the `containers` object a rollout key belongs to.
+/// Parses a rollout key into group and name.
 pub fn parse_rollout(key: &str) -> Option<(String, String)> {
     let [group, name] = elements(key.strip_prefix(ROLLOUTS)?)?;
     Some((group.to_owned(), name.to_owned()))
 }
 
-/// The key of the virtual addresses of a `containers` object.
+/// Returns the key of the virtual addresses of a `containers` object.
 pub fn service_addresses(group: &str, name: &str) -> String {
     format!("{SERVICE_ADDRESSES}{group}/{name}")
 }
 
-/// Group and name of the `containers` object whose virtual addresses a key has.
+/// Parses a virtual address key into group and name.
 pub fn parse_service_addresses(key: &str) -> Option<(String, String)> {
     let [group, name] = elements(key.strip_prefix(SERVICE_ADDRESSES)?)?;
     Some((group.to_owned(), name.to_owned()))
 }
 
-/// The key of the virtual addresses that a `containers` object had until it was removed.
+/// Returns the key of the virtual addresses of a removed `containers` object.
 pub fn former_service_addresses(group: &str, name: &str) -> String {
     format!("{FORMER_SERVICE_ADDRESSES}{group}/{name}")
 }
 
-/// Group and name of the `containers` object whose former virtual addresses a key has.
+/// Parses a key under [`FORMER_SERVICE_ADDRESSES`] into group and name.
 pub fn parse_former_service_addresses(key: &str) -> Option<(String, String)> {
     let [group, name] = elements(key.strip_prefix(FORMER_SERVICE_ADDRESSES)?)?;
     Some((group.to_owned(), name.to_owned()))
 }
 
-/// The key of what is known of the repository of a `gitops` object.
+/// Returns the key of a `gitops` object's status.
 pub fn gitops(group: &str, name: &str) -> String {
     format!("{GITOPS}{group}/{name}")
 }
 
-/// Group and name of the `gitops` object a key of [`GITOPS`] belongs to.
+/// Parses a key under [`GITOPS`] into group and name.
 pub fn parse_gitops(key: &str) -> Option<(String, String)> {
     let [group, name] = elements(key.strip_prefix(GITOPS)?)?;
     Some((group.to_owned(), name.to_owned()))
 }
 
-/// The key of an action that was asked of a repository.
+/// Returns the key of a pending request for a `gitops` object.
 pub fn gitops_request(group: &str, name: &str, action: &str) -> String {
     format!("{GITOPS_REQUESTS}{group}/{name}/{action}")
 }
 
-/// Group and name of the `gitops` object, and the action, of a key of [`GITOPS_REQUESTS`].
+/// Parses a key under [`GITOPS_REQUESTS`] into group, name and action.
 pub fn parse_gitops_request(key: &str) -> Option<(String, String, &str)> {
     let [group, name, action] = elements(key.strip_prefix(GITOPS_REQUESTS)?)?;
     Some((group.to_owned(), name.to_owned(), action))
 }
 
-/// The key of the alert about an object.
+/// Returns the key of the alert about an object.
 pub fn alert(object: &str) -> String {
     format!("{ALERTS}{object}")
 }
 
-/// The key of a node's health.
+/// Returns the key of a node's health.
 pub fn health(id: u64) -> String {
     format!("{HEALTH}{id}")
 }
 
-/// The key of a node's settings.
+/// Returns the key of a node's settings.
 pub fn node_settings(id: u64) -> String {
     format!("{NODE_SETTINGS}{id}")
 }
 
-/// The key of a member.
+/// Returns the key of a member.
 pub fn member(id: u64) -> String {
     format!("{MEMBERS}{id}")
 }
 
-/// The key of the list of what a Compose project is made of.
+/// Returns the key of a Compose project's object list.
 pub fn project(group: &str) -> String {
     format!("/smr/project/{group}")
 }
 
-/// The key that tells that a member was removed.
+/// Returns the key of a removed member's tombstone.
 pub fn removed(id: u64) -> String {
     format!("{REMOVED}{id}")
 }
 
-/// The key that tells that a member became a cluster of its own.
+/// Returns the key that marks a member as having formed its own cluster.
 pub fn forked(id: u64) -> String {
     format!("{FORKED}{id}")
 }
 
-/// The node at the end of a key of [`HEALTH`], [`NODE_SETTINGS`], [`MEMBERS`] or [`REMOVED`].
+/// Parses the node id from a key under [`HEALTH`], [`NODE_SETTINGS`], [`MEMBERS`] or [`REMOVED`].
 pub fn parse_id(prefix: &str, key: &str) -> Option<u64> {
     key.strip_prefix(prefix)?.parse().ok()
 }
 
-/// The key that reserves a name on the engine for one object of a kind.
+/// Returns the key that reserves a name on the engine for one object of a kind.
 pub fn engine_name(kind: Kind, name: &str) -> String {
     format!("{NAMES}{kind}/{name}")
 }
 
-/// The key of what a node says it trusts.
+/// Returns the key of the CAs that a node reports as trusted.
 pub fn trust(id: u64) -> String {
     format!("{TRUST}{id}")
 }
 
-/// The key of the run of its process that registered a member last.
+/// Returns the key of the process instance that last registered a member.
 pub fn instance(id: u64) -> String {
     format!("{INSTANCES}{id}")
 }
 
-/// The key of what a node has applied of the WireGuard keys of others.
+/// Returns the key of a node's progress in applying its peers' WireGuard keys.
 pub fn keys_applied(id: u64) -> String {
     format!("{KEYS_APPLIED}{id}")
 }
 
-/// The key that asks a node for another WireGuard key.
+/// Returns the key of a request to rotate a node's WireGuard key.
 pub fn key_request(id: u64) -> String {
     format!("{KEY_REQUESTS}{id}")
 }
 
-/// The key of what a node needs for itself.
+/// Returns the key of the resources that a node reserves for its host.
 pub fn ground(id: u64) -> String {
     format!("{GROUNDS}{id}")
 }
 
-/// The key of what became of networks and volumes on a node.
+/// Returns the key of a node's network and volume status.
 pub fn inventory(id: u64) -> String {
     format!("{INVENTORIES}{id}")
 }
 
-/// The key of the named volumes of a node's engine.
+/// Returns the key of the named volumes of a node's engine.
 pub fn volumes(id: u64) -> String {
     format!("{VOLUMES}{id}")
 }
 
-/// The key that the first claim of a volume writes, so that two nodes cannot both succeed. Volumes share 256 such keys, which
-/// therefore need no garbage collection. All versions must compute the same one.
+/// Returns the key that the first claim of a volume writes, so that two nodes cannot both succeed.
+/// Volumes hash onto 256 such keys, which therefore need no garbage collection. All versions must
+/// compute the same key.
 pub fn volume_claim(volume: &str) -> String {
     let slot = volume.bytes().fold(0_u8, |hash, byte| hash.wrapping_mul(31).wrapping_add(byte));
     format!("/smr/volume-claim/{slot}")
 }
 
-/// The key of a join token.
+/// Returns the key of a join token.
 pub fn token(id: &str) -> String {
     format!("{TOKENS}{id}")
 }
 
-/// The key of a link to the dashboard of a node.
+/// Returns the key of a dashboard sign-in link.
 pub fn dashboard_link(id: &str) -> String {
     format!("{DASHBOARD_LINKS}{id}")
 }
 
-/// The key of an issued certificate; the serial is hexadecimal.
+/// Returns the key of an issued certificate; the serial is hexadecimal.
 pub fn certificate(serial: &str) -> String {
     format!("{CERTIFICATES}{serial}")
 }
 
-/// The key that tells that a certificate is revoked; the serial is hexadecimal.
+/// Returns the key that marks a certificate as revoked; the serial is hexadecimal.
 pub fn revoked(serial: &str) -> String {
     format!("{REVOKED}{serial}")
 }
 
-/// The key of a replica's restart token.
+/// Returns the key of a replica's restart token.
 pub fn restart(replica: &ReplicaKey) -> String {
     format!("{RESTARTS}{}", replica_path(replica))
 }
 
-/// The start of the keys of the restart tokens of an object's replicas.
+/// Returns the key prefix of an object's restart tokens.
 pub fn restarts_of(group: &str, name: &str) -> String {
     format!("{RESTARTS}{group}/{name}/")
 }
 
-/// The replica a restart key belongs to.
+/// Parses a restart token key.
 pub fn parse_restart(key: &str) -> Option<ReplicaKey> {
     parse_replica(key.strip_prefix(RESTARTS)?)
 }
 
-/// The key that says which replicas of a `containers` object are stopped.
+/// Returns the key of a `containers` object's stopped replicas.
 pub fn stop(group: &str, name: &str) -> String {
     format!("{STOPS}{group}/{name}")
 }
 
-/// The `containers` object that a key of [`STOPS`] belongs to.
+/// Parses a key under [`STOPS`].
 pub fn parse_stop(key: &str) -> Option<ObjectKey> {
     let [group, name] = elements(key.strip_prefix(STOPS)?)?;
     Some(ObjectKey::new(Kind::Containers, group, name))
 }
 
-/// The key of a node.
+/// Returns the key of a node.
 pub fn node(id: u64) -> String {
     format!("{NODES}{id}")
 }
 
-/// The node a key belongs to.
+/// Parses a node key.
 pub fn parse_node(key: &str) -> Option<u64> {
     key.strip_prefix(NODES)?.parse().ok()
 }
 
-/// The start of the keys of a node's ring of events.
+/// Returns the key prefix of a node's event ring.
 pub fn events_of(node: u64) -> String {
     format!("{EVENTS}{node}/")
 }
 
-/// The key of a slot in a node's ring of events.
+/// Returns the key of a slot in a node's event ring.
 pub fn event(node: u64, slot: u64) -> String {
     format!("{EVENTS}{node}/{:05}", slot % EVENT_SLOTS)
 }
 
-/// Node and slot of a key in a ring of events.
+/// Parses an event key into node id and slot.
 pub fn parse_event(key: &str) -> Option<(u64, u64)> {
     let [node, slot] = elements(key.strip_prefix(EVENTS)?)?;
     Some((node.parse().ok()?, slot.parse().ok()?))

@@ -5,7 +5,7 @@ use std::{fmt, str::FromStr};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// What an object is. The text form is lower case (`containers`, `httpauth`, ...).
+/// The kind of an object. Written in lower case (`containers`, `httpauth`, ...).
 #[derive(
     Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, JsonSchema,
 )]
@@ -17,7 +17,7 @@ pub enum Kind {
     Configuration,
     /// Text files rendered and placed into containers.
     Resource,
-    /// Confidential values; sealed at rest, masked when shown.
+    /// Confidential values; encrypted at rest, masked when shown.
     Secret,
     /// A Docker network.
     Network,
@@ -34,7 +34,7 @@ pub enum Kind {
 }
 
 impl Kind {
-    /// Every kind, in the order in which dependencies usually point.
+    /// All kinds, with dependencies usually before their dependents.
     pub const ALL: [Kind; 10] = [
         Kind::Network,
         Kind::Volume,
@@ -48,7 +48,7 @@ impl Kind {
         Kind::Gitops,
     ];
 
-    /// The text form used in keys, YAML and on the command line.
+    /// Returns the name used in keys, YAML and on the command line.
     pub fn as_str(self) -> &'static str {
         match self {
             Kind::Containers => "containers",
@@ -64,7 +64,8 @@ impl Kind {
         }
     }
 
-    /// Whether the object's `spec` is confidential: sealed at rest and masked when shown.
+    /// Returns whether the object's `spec` is confidential: encrypted at rest and masked when
+    /// shown.
     pub fn is_confidential(self) -> bool {
         matches!(self, Kind::Secret | Kind::Certkey | Kind::Httpauth)
     }
@@ -76,7 +77,7 @@ impl fmt::Display for Kind {
     }
 }
 
-/// A kind nobody defined.
+/// Error for an unknown kind.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("unknown kind `{kind}`{}", suggestion.map(|k| format!(", did you mean `{k}`?")).unwrap_or_default())]
 pub struct UnknownKind {

@@ -1,9 +1,10 @@
 //! Identities, kinds, definitions and statuses of `smr`, as plain data.
 //!
-//! Start reading at [`Definition`] (what a user applies), [`EngineSpec`] (what one container is
-//! created from) and [`ReplicaStatus`] (what became of it). [`parse`] reads what users write, with
-//! every mistake placed; [`validate()`] is the one check for every way in. This crate never does
-//! I/O, never reads a clock and knows nothing about Docker, HTTP or storage.
+//! Start reading at [`Definition`] (the object a user applies), [`EngineSpec`] (the input for
+//! creating one container) and [`ReplicaStatus`] (the observed state). [`parse`] reads user input
+//! and reports every error with its position; [`validate()`] is the single validation for all entry
+//! points. This crate never does I/O, never reads a clock and knows nothing about Docker, HTTP or
+//! storage.
 
 mod cluster;
 pub mod constraint;

@@ -1,5 +1,5 @@
-//! Where the data of a replica are: what is stored for as long as they are there, whether a container
-//! exists or not.
+//! Locations of a replica's data. The record lives as long as the data, whether or not a container
+//! exists.
 
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct ReplicaVolumes {
-    /// In the order in which they were first used.
+    /// Volumes in order of first use.
     pub volumes: Vec<LocatedVolume>,
 }
 
@@ -16,46 +16,46 @@ pub struct ReplicaVolumes {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct LocatedVolume {
-    /// What it is.
+    /// Origin of the volume.
     #[serde(rename = "type")]
     pub kind: VolumeOrigin,
-    /// Name of the volume on the engine, or path of the host.
+    /// Volume name in the engine, or host path.
     pub source: String,
-    /// Where it is in the container.
+    /// Path in the container.
     pub mount_point: String,
-    /// How the definition names it, when that is not the name on the engine.
+    /// Name in the definition, if it differs from the name in the engine.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub name: String,
-    /// The node that has it.
+    /// Id of the node that holds the volume.
     pub node: u64,
-    /// Since when.
+    /// Time the location was recorded.
     pub since: Timestamp,
 }
 
-/// Who asked for a volume.
+/// Where a volume is declared.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum VolumeOrigin {
-    /// The definition names a directory of the host.
+    /// A bind mount in the definition.
     Bind,
-    /// The definition names a volume.
+    /// A named volume in the definition.
     Volume,
-    /// The image declares it.
+    /// A `VOLUME` of the image.
     Image,
 }
 
-/// A replica is about to write to a volume on a node.
+/// A claim on a volume, made before a replica writes to it on a node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct VolumeClaim {
-    /// The volume there.
+    /// The volume on the claiming node.
     pub volume: LocatedVolume,
-    /// Whether what another node has of it may be left behind.
+    /// Whether data on another node may be abandoned.
     pub movable: bool,
 }
 
 impl LocatedVolume {
-    /// Whether both are the same volume of a replica, wherever it is. What an image declares is known by
-    /// its mount point: its name on the engine differs from node to node.
+    /// Returns whether both refer to the same volume of a replica, regardless of node. Image
+    /// volumes are compared by mount point because their engine names differ between nodes.
     pub fn is_same(&self, other: &Self) -> bool {
         self.kind == other.kind
             && match self.kind {
@@ -66,21 +66,21 @@ impl LocatedVolume {
 }
 
 impl ReplicaVolumes {
-    /// Whether nothing is known of any volume.
+    /// Returns whether no volume is recorded.
     pub fn is_empty(&self) -> bool {
         self.volumes.is_empty()
     }
 
-    /// What is known of the same volume.
+    /// Returns the record for the same volume, if any.
     pub fn find(&self, volume: &LocatedVolume) -> Option<&LocatedVolume> {
         self.volumes.iter().find(|known| known.is_same(volume))
     }
 
-    /// Takes all claims, or none. Whether anything changed.
+    /// Records all claims atomically and returns whether anything changed.
     ///
     /// # Errors
     ///
-    /// The volume that is on another node, and may not be left behind there.
+    /// Returns the conflicting record if a volume is on another node and is not movable.
     pub fn claim(&mut self, claims: &[VolumeClaim]) -> Result<bool, LocatedVolume> {
         let elsewhere = claims.iter().filter(|claim| !claim.movable).find_map(|claim| {
             self.find(&claim.volume).filter(|known| known.node != claim.volume.node)

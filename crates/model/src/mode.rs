@@ -1,15 +1,16 @@
-//! Modes of files, in the ways people write them.
+//! Parsing of file modes.
 //!
-//! `0644` is octal everywhere. `644` is what most people mean by it, and `420` is the same mode as a
-//! decimal number, which is how definitions are stored and shown in JSON. Which of the two a number
-//! without a zero in front is follows from the mode it would give: hardly a file has the mode 01204.
+//! `0644` is always octal. Without the leading zero a number is ambiguous: users usually write
+//! `644` for that mode, while stored definitions and JSON output have the decimal `420`. The parser
+//! picks the reading that gives the more plausible mode; decimal 644 would be 01204, which hardly
+//! any file has.
 
 use schemars::JsonSchema;
 
 /// The largest mode: all permissions, set-user-id, set-group-id and sticky.
 pub(crate) const LARGEST: u32 = 0o7777;
 
-/// The shape of a mode in schemas; the value itself is a number.
+/// Schema type for file modes; the value itself is a number.
 pub(crate) struct FileMode;
 
 impl JsonSchema for FileMode {
@@ -22,16 +23,16 @@ impl JsonSchema for FileMode {
     }
 }
 
-/// Why a text is not a mode.
+/// An error parsing a file mode.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum ModeError {
-    /// It is none in any way of writing.
+    /// The input is not a mode in any notation.
     #[error("`{text}` is not a mode; write it in octal, for example `0644`")]
     None {
         /// The text as given.
         text: String,
     },
-    /// Both ways of reading give a mode that a file may have.
+    /// The octal and decimal readings are equally plausible.
     #[error(
         "`{text}` can mean 0{octal:o} and, as a decimal number, 0{decimal:o}; write the mode with a \
          zero in front"
@@ -46,7 +47,7 @@ pub(crate) enum ModeError {
     },
 }
 
-/// The mode that a user means.
+/// Parses a mode, choosing the more plausible reading if the notation is ambiguous.
 pub(crate) fn parse(text: &str) -> Result<u32, ModeError> {
     let none = || ModeError::None { text: text.to_owned() };
     let in_octal = |digits: &str| u32::from_str_radix(digits, 8).ok().filter(|m| *m <= LARGEST);
@@ -76,15 +77,15 @@ pub(crate) fn parse(text: &str) -> Result<u32, ModeError> {
     }
 }
 
-/// The octal digits of a number that was meant as them, although it stands where decimal numbers
-/// do: 644 instead of 420.
+/// Detects octal digits written where a decimal number is expected (644 instead of 420), and
+/// returns the intended mode.
 pub(crate) fn meant_octal(decimal: u32) -> Option<u32> {
     let octal = u32::from_str_radix(&decimal.to_string(), 8).ok().filter(|m| *m <= LARGEST)?;
     (usual(octal) == 2 && usual(decimal) == 0).then_some(octal)
 }
 
-/// How usual a mode is: 2 for those of nearly all files, 1 where at least nobody may do more than
-/// those before him, 0 for the rest.
+/// Rates the plausibility of a mode: 2 for common modes, 1 if the group has no more permissions
+/// than the owner and others no more than the group, 0 otherwise.
 fn usual(mode: u32) -> u8 {
     let (user, group, others) = (mode >> 6 & 7, mode >> 3 & 7, mode & 7);
     if mode > LARGEST || group & !user != 0 || others & !group != 0 {

@@ -1,9 +1,9 @@
-//! Sorting names as people do: `web-2` before `web-10`.
+//! Natural sort order: `web-2` before `web-10`.
 
 use std::cmp::Ordering;
 
-/// Compares runs of digits by their value and everything else by code point. Texts that differ
-/// only in leading zeros are told apart, so that equal means the same.
+/// Compares runs of digits numerically and everything else by code point. Strings that differ only
+/// in leading zeros are not equal, so the order is consistent with `==`.
 pub fn natural_cmp(one: &str, other: &str) -> Ordering {
     let (mut left, mut right) = (one, other);
     loop {

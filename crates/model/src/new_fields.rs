@@ -1,4 +1,4 @@
-//! Fields that nodes of the first release do not know, and would pass over.
+//! Fields that nodes of the first release do not know and would silently ignore.
 
 use serde_json::Value;
 
@@ -7,19 +7,20 @@ use crate::{
     spec::ContainersSpec,
 };
 
-/// Of a list, or of the type itself when empty: the fields that are new.
+/// New fields of list items in a `containers` spec, by list name.
 const CONTAINERS: &[(&str, &[&str])] = &[
     ("dependencies", &["condition", "required"]),
     ("readiness", &["healthcheck"]),
     ("volumes", &["seed"]),
 ];
 
-/// Fields of `containers` that the first release has, as far as [`EngineOptions`](crate::spec::EngineOptions) do not
-/// say it: all that those have is new.
+/// New top-level fields of a `containers` spec, in addition to those of
+/// [`EngineOptions`](crate::spec::EngineOptions), which are all new.
 const ALSO: [&str; 2] = ["aliases", "dnsSearch"];
 
 impl Definition {
-    /// The fields it has that nodes of the first release do not know: without them data or protection could be lost.
+    /// Returns the paths of the fields in use that the first release does not know. Ignoring them
+    /// could lose data or weaken security.
     pub fn new_fields(&self) -> Vec<String> {
         let mut found = Vec::new();
         match &self.spec {

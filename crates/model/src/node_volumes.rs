@@ -1,4 +1,4 @@
-//! Which named volumes the engine of a node has, and the search for one that no replica has used yet.
+//! The named volumes on a node, and searches for volumes that no replica has used yet.
 
 use std::collections::BTreeMap;
 
@@ -6,53 +6,54 @@ use jiff::Timestamp;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// File systems of the driver `local` that a server keeps: every node sees the same files.
+/// Network file systems of the `local` driver, on which every node sees the same files.
 const REMOTE: [&str; 6] = ["nfs", "nfs4", "cifs", "smb3", "ceph", "glusterfs"];
 
-/// The named volumes of one engine. Not in it: those without a name, those that only an image declares, those with a
-/// server behind them, and directories of the host.
+/// The named volumes of one engine. Excludes anonymous volumes, image-declared volumes, network
+/// volumes and host directories.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct NodeVolumes {
-    /// Revision of the keyspace that the node knew when it looked: searches up to there are answered. 0 when it has never
-    /// looked, and only marks are in here.
+    /// Keyspace revision at which the node listed its volumes; searches up to this revision are
+    /// answered. 0 if the node has never listed them and the record holds only `volume forget`
+    /// marks.
     pub revision: u64,
-    /// By name.
+    /// Volumes by name.
     pub volumes: BTreeMap<String, ListedVolume>,
 }
 
-/// What a node says of a volume.
+/// A volume as reported by its node.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct ListedVolume {
-    /// Whether there is anything in it. The engine is asked only for what somebody searches.
+    /// Whether the volume contains data. Only checked for volumes that are being searched for.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub has_data: Option<bool>,
-    /// A user said that a replica begins without what is there.
+    /// Whether a user chose to let the replica start without this volume's data.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_forgotten: bool,
 }
 
-/// Volumes that every node looks for, because a replica is to run where its data are.
+/// A cluster-wide search for volumes, so that a replica can be placed where its data is.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct VolumeSearch {
-    /// Since when.
+    /// Start time.
     #[schemars(with = "String")]
     pub since: Timestamp,
-    /// Revision of the keyspace before it began: what a node said later is an answer.
+    /// Keyspace revision before the search began. Later node reports count as answers.
     pub revision: u64,
-    /// Their names on the engine.
+    /// Volume names in the engine.
     pub volumes: Vec<String>,
 }
 
-/// Whether the data of a volume are on one node, and not on a server that all reach.
+/// Returns whether a volume's data is local to one node, as opposed to shared storage.
 pub fn is_on_one_node(driver: &str, options: &BTreeMap<String, String>) -> bool {
     let is_remote = options.get("type").is_some_and(|it| REMOTE.contains(&it.as_str()));
     matches!(driver, "" | "local") && !is_remote
 }
 
-/// Whether a volume is a directory of the host under another name.
+/// Returns whether a named volume is a bind mount of a host directory.
 pub fn is_directory(options: &BTreeMap<String, String>) -> bool {
     options.get("o").is_some_and(|it| it.split(',').any(|it| matches!(it, "bind" | "rbind")))
 }

@@ -1,8 +1,8 @@
-//! From what users write to definitions, with every mistake named and placed.
+//! Parses user input into definitions and reports every error with its position.
 //!
-//! Strict about types, lenient about spelling (spec 18.1): fields match whatever their case,
-//! scalars become texts with their digits as written (`tag: 8.0` stays `8.0`), unknown fields are
-//! warnings, server-owned fields are ignored.
+//! The parser is strict about types and lenient about spelling. Field names are case-insensitive,
+//! scalars become strings exactly as written (`tag: 8.0` stays `8.0`), unknown fields are warnings,
+//! and server-owned fields are ignored.
 
 mod canonical;
 mod document;
@@ -34,25 +34,26 @@ use crate::{
     issue::{Issue, SourceName},
 };
 
-/// One definition and where it was.
+/// A parsed definition and its position in the source.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Document {
     /// Number within the source, counted from 1, empty documents included.
     pub number: usize,
-    /// Line on which it begins, counted from 1; 0 when unknown.
+    /// 1-based start line; 0 when unknown.
     pub line: usize,
-    /// What it says. [`Meta::owner`](crate::Meta::owner) is empty.
+    /// The definition. [`Meta::owner`](crate::Meta::owner) is empty.
     pub definition: Definition,
     /// The owner written in `meta.owner` or `meta.runtime.owner`. The server sets owners itself;
     /// this is for callers that are allowed to act for one.
     pub owner: Option<Owner>,
-    /// Canonical path of each field to where its value begins.
+    /// Start position of each field's value, by canonical path.
     positions: BTreeMap<String, Position>,
 }
 
 impl Document {
-    /// Line and column, from 1, of the value of a field, or of the innermost field around it that
-    /// is written: `position("spec.envs[1]")`. [`field_path`] builds paths. 0 when unknown.
+    /// Returns the 1-based line and column of a field's value, as in `position("spec.envs[1]")`, or
+    /// 0 when unknown. Falls back to the innermost enclosing field present in the source. Use
+    /// [`field_path`] to build paths.
     pub fn position(&self, path: &str) -> (usize, usize) {
         let known = |path: &str| self.positions.get(path).copied();
         let at = document::nearest_position(path, known)
@@ -61,32 +62,32 @@ impl Document {
     }
 }
 
-/// What a text says, and what is wrong with it.
+/// The result of parsing: documents and issues.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct Parsed {
-    /// The documents without errors, in the order of the text.
+    /// The documents without errors, in source order.
     pub documents: Vec<Document>,
-    /// All errors and warnings, in the order of the text.
+    /// All errors and warnings, in source order.
     pub issues: Vec<Issue>,
 }
 
 impl Parsed {
-    /// Whether anything must be repaired before use.
+    /// Returns whether any issue is an error.
     pub fn has_errors(&self) -> bool {
         self.issues.iter().any(Issue::is_error)
     }
 
-    /// What must be repaired.
+    /// Returns the errors.
     pub fn errors(&self) -> impl Iterator<Item = &Issue> {
         self.issues.iter().filter(|i| i.is_error())
     }
 
-    /// What has no effect or a surprising one.
+    /// Returns the warnings.
     pub fn warnings(&self) -> impl Iterator<Item = &Issue> {
         self.issues.iter().filter(|i| !i.is_error())
     }
 
-    /// The definitions and the warnings, or all issues if any of them is an error.
+    /// Returns the definitions and warnings, or all issues if any of them is an error.
     pub fn into_result(self) -> Result<(Vec<Definition>, Vec<Issue>), Vec<Issue>> {
         if self.has_errors() {
             return Err(self.issues);
@@ -95,8 +96,8 @@ impl Parsed {
     }
 }
 
-/// Reads YAML (so JSON too), one or several documents: syntax, types and
-/// [validity](crate::validate()). Never fails: what cannot be used is in the issues.
+/// Parses one or more YAML or JSON documents, checking syntax, types and
+/// [validity](crate::validate()). Never fails: errors are returned as issues.
 pub fn parse(text: &str, source: &SourceName) -> Parsed {
     let mut report = Reporter::new(source);
     let loaded = load::load(text, &mut report);
@@ -115,8 +116,8 @@ pub fn parse(text: &str, source: &SourceName) -> Parsed {
     Parsed { documents, issues: report.into_issues() }
 }
 
-/// The definitions of a document: itself, or those of a list such as `smrctl list -o yaml` prints, each
-/// with what the cluster knows of the object beside it.
+/// Returns the definitions in a document: the document itself, or the entries of a list as printed
+/// by `smrctl list -o yaml`, where each definition is wrapped with server-side metadata.
 fn definitions(node: &Node) -> Vec<&Node> {
     let get = |name: &str| match &node.content {
         Content::Map(entries) => entries.iter().find(|e| e.key == name).map(|e| &e.value),
@@ -133,8 +134,8 @@ fn definitions(node: &Node) -> Vec<&Node> {
     }
 }
 
-/// The same for JSON that has been read already: one definition, or a list of them. Issues have
-/// no positions.
+/// Like [`parse`], for an already parsed JSON value holding one definition or a list of them.
+/// Issues have no positions.
 pub fn parse_value(value: &Value, source: &SourceName) -> Parsed {
     let mut report = Reporter::new(source);
     let values = match value {

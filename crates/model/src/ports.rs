@@ -9,7 +9,7 @@ use crate::{
     status::PortMapping,
 };
 
-/// Why a port is not one.
+/// An error parsing a port.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum PortError {
     /// Not a port or range.
@@ -30,7 +30,7 @@ pub enum PortError {
         /// The text as given.
         text: String,
     },
-    /// The last port lies before the first.
+    /// The range ends before it starts.
     #[error("range `{text}` ends before it begins")]
     Reversed {
         /// The text as given.
@@ -46,9 +46,9 @@ pub enum PortError {
     },
 }
 
-/// All ports of a specification, ranges expanded, in the order written.
+/// Returns all port bindings of a specification in source order, with ranges expanded.
 ///
-/// Problems carry the path below the specification, `ports[2].host`.
+/// Problem paths are relative to the specification, such as `ports[2].host`.
 pub fn ports(spec: &ContainersSpec) -> Result<Vec<PortBinding>, Vec<Problem>> {
     let mut bindings = Vec::new();
     let mut problems = Vec::new();
@@ -66,7 +66,7 @@ pub fn ports(spec: &ContainersSpec) -> Result<Vec<PortBinding>, Vec<Problem>> {
     if problems.is_empty() { Ok(bindings) } else { Err(problems) }
 }
 
-/// The ports as tables show them: one entry per line the user wrote.
+/// Returns the ports for display: one per entry in the definition.
 pub fn port_mappings(spec: &ContainersSpec) -> Vec<PortMapping> {
     spec.ports
         .iter()
@@ -74,7 +74,7 @@ pub fn port_mappings(spec: &ContainersSpec) -> Vec<PortMapping> {
         .collect()
 }
 
-/// The bindings of one entry, and on failure the field at fault.
+/// Expands one entry into bindings. Errors include the name of the invalid field.
 fn expand(port: &Port) -> Result<Vec<PortBinding>, (&'static str, PortError)> {
     let (range, protocol) = match port.container.split_once('/') {
         Some((range, protocol)) => (range, self::protocol(protocol).map_err(|e| ("container", e))?),

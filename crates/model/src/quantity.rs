@@ -1,10 +1,10 @@
-//! Unit-typed values: durations, byte sizes, processor shares.
+//! Values with units: durations, byte sizes and CPU amounts.
 
 use std::{fmt, str::FromStr, time::Duration};
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 
-/// Why a text is not a quantity; the message says what is allowed.
+/// An error parsing a quantity. The message shows valid examples.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum QuantityError {
     /// Not a duration.
@@ -19,7 +19,7 @@ pub enum QuantityError {
         /// The text as given.
         text: String,
     },
-    /// Not a processor share.
+    /// Not a CPU amount.
     #[error("`{text}` is not a number of processors; write for example `0.5`, `2` or `500m`")]
     Cpus {
         /// The text as given.
@@ -32,7 +32,7 @@ pub enum QuantityError {
 pub struct GoDuration(pub Duration);
 
 impl GoDuration {
-    /// A whole number of seconds.
+    /// Creates a duration from whole seconds.
     pub const fn from_secs(seconds: u64) -> Self {
         Self(Duration::from_secs(seconds))
     }
@@ -70,7 +70,8 @@ impl FromStr for GoDuration {
             total += number * factor;
             rest = &rest[unit_len..];
         }
-        // Whole nanoseconds: 0.1 s must not become 100.000001 ms. Years are far below the limit.
+        // Round to whole nanoseconds, so that 0.1 s does not become 100.000001 ms. The limit allows
+        // for centuries.
         if !total.is_finite() || total > 1e10 {
             return Err(err());
         }
@@ -125,7 +126,7 @@ impl FromStr for Bytes {
             "t" | "tb" | "ti" | "tib" => 40,
             _ => return Err(err()),
         };
-        // Whole numbers are exact, whatever their size.
+        // Parse integers exactly; `f64` would lose precision on large ones.
         if let Ok(whole) = trimmed[..split].parse::<u64>()
             && let Some(bytes) = whole.checked_mul(1 << shift).filter(|b| i64::try_from(*b).is_ok())
         {
@@ -151,7 +152,7 @@ impl fmt::Display for Bytes {
     }
 }
 
-/// A share of processors, in thousandths: `0.5` and `500m` are both half a processor.
+/// A CPU amount in millicores: `0.5` and `500m` are both half a CPU.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct Cpus(pub u64);
 

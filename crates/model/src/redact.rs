@@ -1,4 +1,4 @@
-//! Which values of a definition are confidential, and definitions without them, for showing.
+//! Identifies the confidential values of a definition and masks them for display.
 
 use serde_json::Value;
 
@@ -7,16 +7,16 @@ use crate::{
     kind::Kind,
 };
 
-/// What is shown in place of a confidential value.
+/// Placeholder shown instead of a confidential value.
 pub const MASK: &str = "******";
 
-/// Confidential values outside the confidential kinds: credentials of registries.
+/// Registry credentials: confidential values in an otherwise non-confidential kind.
 const CREDENTIALS: [&str; 2] = ["/spec/registryAuth", "/initContainer/registryAuth"];
 
-/// The address of a repository, of which a part may be confidential.
+/// The repository URL, which may contain credentials.
 const REPOSITORY: &str = "/spec/repoURL";
 
-/// Where definitions of a kind have confidential values, as JSON pointers.
+/// Returns JSON pointers to the confidential values of a kind.
 pub fn confidential(kind: Kind) -> &'static [&'static str] {
     match kind {
         Kind::Containers => &CREDENTIALS,
@@ -25,8 +25,8 @@ pub fn confidential(kind: Kind) -> &'static [&'static str] {
     }
 }
 
-/// The address of a repository without who it lets in; `None` if it names nobody. For HTTP the name alone is a token for many
-/// servers.
+/// Masks the credentials in a URL; returns `None` if it has none. For HTTP the user name is masked
+/// too, because many servers accept a token there.
 pub fn hide_login(address: &str) -> Option<String> {
     let (scheme, rest) = address.split_once("://")?;
     let (authority, path) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
@@ -39,8 +39,8 @@ pub fn hide_login(address: &str) -> Option<String> {
     Some(format!("{scheme}://{shown}@{host}{path}"))
 }
 
-/// Replaces every confidential value of a definition of this kind by [`MASK`]; keys stay. So do templates: they name a secret,
-/// they are none.
+/// Replaces every confidential value in a definition with [`MASK`]. Keys are kept, and so are
+/// templates, which only refer to a secret.
 pub fn redact(definition: &mut Value, kind: Kind) {
     if kind == Kind::Gitops
         && let Some(Value::String(address)) = definition.pointer_mut(REPOSITORY)
@@ -66,8 +66,8 @@ pub(crate) fn mask(value: &mut Value) {
 }
 
 impl Definition {
-    /// Whether a masked value was written back where a kind is not confidential as a whole, for example after editing what
-    /// was shown. Such a definition must not be stored.
+    /// Returns whether a definition of a non-confidential kind still contains a mask, for example
+    /// after a user edited redacted output. Such a definition must not be stored.
     pub fn is_masked(&self) -> bool {
         match &self.spec {
             Spec::Containers(spec, init) => {

@@ -1,4 +1,4 @@
-//! What one container is created from: rendered, engine-neutral, comparable.
+//! The rendered, engine-neutral specification of one container.
 
 use std::{borrow::Cow, collections::BTreeMap, fmt, time::Duration};
 
@@ -9,10 +9,10 @@ use crate::{
     spec::EngineOptions,
 };
 
-/// Everything that decides how a container is created. Two equal values give containers that need
-/// not be replaced by one another; the digest of the canonical form is the container's spec hash.
+/// Everything that determines how a container is created. Containers with equal specs are
+/// interchangeable; the digest of the canonical form is the container's spec hash.
 ///
-/// Environment and files may carry secrets, so there is no derived `Debug`.
+/// Environment and files may contain secrets, so `Debug` is not derived.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct EngineSpec {
@@ -22,19 +22,19 @@ pub struct EngineSpec {
     pub image: String,
     /// Environment as `KEY=VALUE`.
     pub env: Vec<String>,
-    /// Replaces the image's entry point unless empty; one empty text is nothing instead of that.
+    /// Overrides the image's entrypoint unless empty. A single empty string clears it.
     pub entrypoint: Vec<String>,
-    /// Replaces the image's command unless empty; one empty text is nothing instead of that.
+    /// Overrides the image's command unless empty. A single empty string clears it.
     pub command: Vec<String>,
-    /// Working directory unless empty.
+    /// Working directory; the image's when empty.
     pub working_dir: String,
-    /// User unless empty.
+    /// User; the image's when empty.
     pub user: String,
     /// Supplementary groups.
     pub groups: Vec<String>,
-    /// Labels users asked for; ownership labels are added by the engine driver.
+    /// User-defined labels. The engine driver adds the ownership labels.
     pub labels: BTreeMap<String, String>,
-    /// Ports, exposed and perhaps published.
+    /// Exposed and published ports.
     pub ports: Vec<PortBinding>,
     /// Mounts.
     pub mounts: Vec<Mount>,
@@ -42,33 +42,32 @@ pub struct EngineSpec {
     pub files: Vec<ContainerFile>,
     /// Network mode: empty (engine default), `bridge`, `host`, `none` or a network's name.
     pub network_mode: String,
-    /// Networks joined besides the mode's own, before the start.
+    /// Additional networks, connected before the container starts.
     pub networks: Vec<NetworkAttachment>,
-    /// Network with the default route, where the engine lets one choose; the engine's choice when empty.
-    /// A node says so, no definition does.
+    /// Network that provides the default route, if the engine supports choosing one; the engine
+    /// decides when empty. Set by the node, not by definitions.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub gateway: String,
     /// DNS servers.
     pub dns: Vec<String>,
-    /// Domains that are tried behind short names; those of the host when empty. A node adds them, no
-    /// definition does.
+    /// DNS search domains; the host's when empty. Added by the node.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub dns_search: Vec<String>,
     /// Additional host names, `name:address`.
     pub extra_hosts: Vec<String>,
     /// Capabilities to add.
     pub capabilities: Vec<String>,
-    /// All privileges.
+    /// Whether the container is privileged.
     pub privileged: bool,
-    /// Processor limit.
+    /// CPU limit.
     pub cpus: Option<Cpus>,
     /// Memory limit.
     pub memory: Option<Bytes>,
-    /// Memory promised.
+    /// Memory reservation.
     pub memory_reservation: Option<Bytes>,
-    /// Signal for a graceful stop unless empty.
+    /// Stop signal; the image's when empty.
     pub stop_signal: String,
-    /// Grace time of a stop; it does not make a container different.
+    /// Grace period for stopping. Not part of the spec hash.
     #[serde(skip)]
     pub stop_timeout: Option<Duration>,
     /// Health check of the engine.
@@ -83,22 +82,23 @@ pub struct EngineSpec {
     pub read_only: bool,
     /// In-memory file systems, path to options.
     pub tmpfs: BTreeMap<String, String>,
-    /// A small init as process 1.
+    /// Whether to run a minimal init as PID 1.
     pub init: bool,
     /// Log driver.
     pub logging: Option<LogConfig>,
-    /// Directories that hold these files and nothing else, not to be written to.
+    /// Read-only directories that contain exactly the given files.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub directories: Vec<FileDirectory>,
-    /// What volumes begin with: copied into those that are mounted there, empty and used for the first time. Another text does
-    /// not make a container different.
+    /// Initial volume contents, copied into the volume mounted at the target if it is empty and
+    /// used for the first time. Not part of the spec hash.
     #[serde(skip)]
     pub seeds: Vec<FileDirectory>,
-    /// Files and directories above that are copies of something on this host, by their path in the container: the
-    /// original is mounted there instead, unless it is gone. A node says so for what was applied at it.
+    /// Host paths that entries of `files` and `directories` were copied from, by container path.
+    /// The original is mounted instead of the copy as long as it exists. Set only by the node that
+    /// the definition was applied at.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub originals: BTreeMap<String, Original>,
-    /// What else the engine is asked for.
+    /// Options passed through to the engine.
     #[serde(flatten)]
     pub options: EngineOptions,
 }
@@ -128,7 +128,7 @@ pub enum Protocol {
 }
 
 impl Protocol {
-    /// `tcp`, `udp` or `sctp`.
+    /// Returns `tcp`, `udp` or `sctp`.
     pub fn as_str(self) -> &'static str {
         match self {
             Protocol::Tcp => "tcp",
@@ -138,7 +138,7 @@ impl Protocol {
     }
 }
 
-/// One port of the container; ranges are expanded before.
+/// A single container port, after ranges have been expanded.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PortBinding {
     /// Port in the container.
@@ -147,7 +147,7 @@ pub struct PortBinding {
     pub protocol: Protocol,
     /// Published host port; `Some(0)` lets the engine choose.
     pub host: Option<u16>,
-    /// Address the host listens on; empty for all.
+    /// Host address to bind to; empty for all.
     pub host_ip: String,
 }
 
@@ -160,7 +160,7 @@ pub enum MountKind {
     Bind,
     /// A named volume.
     Volume,
-    /// Memory.
+    /// An in-memory file system.
     Tmpfs,
 }
 
@@ -170,17 +170,17 @@ pub enum MountKind {
 pub struct Mount {
     /// Kind.
     pub kind: MountKind,
-    /// Host path or engine volume name; empty for memory.
+    /// Host path or engine volume name; empty for tmpfs.
     pub source: String,
     /// Absolute path in the container.
     pub target: String,
     /// No write access.
     pub read_only: bool,
-    /// It was used before: when it is missing, it is not to be made anew. A node says so, no definition
-    /// does.
+    /// Whether the source was used before, in which case it must not be recreated if missing. Set
+    /// by the node, not by definitions.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_known: bool,
-    /// `z` or `Z` for a label of SELinux; none when empty.
+    /// SELinux relabeling option, `z` or `Z`; none when empty.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub selinux: String,
 }
@@ -204,7 +204,7 @@ pub struct ContainerFile {
 }
 
 impl ContainerFile {
-    /// What is written; nothing of what is no base64 and should be.
+    /// Returns the file's bytes; empty if the content is invalid base64.
     pub fn bytes(&self) -> Cow<'_, [u8]> {
         use base64::{Engine, engine::general_purpose::STANDARD};
         if self.base64 {
@@ -215,21 +215,22 @@ impl ContainerFile {
     }
 }
 
-/// A file or directory of the host of which a container otherwise gets a copy.
+/// A host file or directory that is mounted in place of its copy.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Original {
     /// Absolute path on the host.
     pub path: String,
     /// No write access.
     pub read_only: bool,
-    /// `z` or `Z` for a label of SELinux; none when empty.
+    /// SELinux relabeling option, `z` or `Z`; none when empty.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub selinux: String,
 }
 
 impl EngineSpec {
-    /// The same container with the originals mounted in place of their copies. They are mounts that have to be
-    /// there: an engine that made an empty directory of a missing file would hide the copy with it.
+    /// Returns this spec with the originals mounted in place of their copies. The mounts are marked
+    /// as required: otherwise the engine would create an empty directory for a missing file, hiding
+    /// the copy.
     #[must_use]
     pub fn with_originals_mounted(&self) -> Self {
         let mut spec = self.clone();
@@ -237,7 +238,8 @@ impl EngineSpec {
         for (target, original) in &originals {
             spec.files.retain(|file| file.path != *target);
             spec.directories.retain(|directory| directory.target != *target);
-            // A private file of a directory is listed beside it, and is in the mounted directory already.
+            // A directory's private files are listed separately, but the directory's mount already
+            // covers them.
             let is_in_mounted = originals.iter().any(|(above, directory)| {
                 let inner = target.strip_prefix(above.as_str()).filter(|it| it.starts_with('/'));
                 inner.is_some_and(|inner| original.path == format!("{}{inner}", directory.path))
@@ -265,7 +267,8 @@ pub struct FileDirectory {
     pub target: String,
     /// Files, with paths relative to it.
     pub files: Vec<ContainerFile>,
-    /// Of a seed: what changes here later reaches the volume, too, but for files that the container has changed.
+    /// For a seed: whether later changes are synced to the volume, except for files that the
+    /// container has modified.
     #[serde(skip)]
     pub is_synced: bool,
 }
@@ -281,14 +284,14 @@ impl fmt::Debug for ContainerFile {
 pub struct NetworkAttachment {
     /// Engine name of the network.
     pub network: String,
-    /// Names under which the container is found on it.
+    /// DNS aliases of the container on this network.
     pub aliases: Vec<String>,
 }
 
 /// Health check of the engine.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HealthCommand {
-    /// Command without shell; no check at all when empty.
+    /// Command, run without a shell. Empty disables the check.
     pub command: Vec<String>,
     /// Time between checks.
     pub interval: Option<Duration>,
@@ -296,7 +299,7 @@ pub struct HealthCommand {
     pub timeout: Option<Duration>,
     /// Grace period after the start.
     pub start_period: Option<Duration>,
-    /// Time between checks within it.
+    /// Time between checks during the start period.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub start_interval: Option<Duration>,
     /// Failures before unhealthy.

@@ -1,4 +1,4 @@
-//! A JSON Schema of everything users write, for editors.
+//! JSON Schema of all definitions, for editors.
 
 use serde_json::{Map, Value, json};
 
@@ -8,9 +8,9 @@ use crate::{
     spelling,
 };
 
-/// One schema (draft 2020-12) for documents of every kind: which `spec` applies follows from
-/// `kind`. It accepts what the parser coerces (numbers for texts), but not its leniency in the
-/// case of field names, so that editors offer one spelling.
+/// Returns one schema (draft 2020-12) for all kinds, in which `kind` selects the `spec`. It accepts
+/// the parser's coercions (numbers for strings) but only the canonical case of field names, so that
+/// editors suggest a single spelling.
 pub fn json_schema() -> Value {
     let conditions: Vec<Value> = Kind::ALL.into_iter().map(condition).collect();
     let kinds: Vec<Value> = Kind::ALL

@@ -5,27 +5,28 @@ use std::{collections::BTreeMap, net::Ipv4Addr};
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
-/// The addresses that a `containers` object keeps as long as it exists, one in each of its networks. Connections to them
-/// reach ready replicas. An object without this record has none: its name leads to the addresses of its replicas.
+/// The virtual addresses of a `containers` object: one per network, stable for the object's
+/// lifetime. Connections to them are routed to ready replicas. Without this record, the object's
+/// name resolves to the addresses of its replicas.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct ServiceAddresses {
-    /// By name of the network. A network without an entry gets its address from the leader.
+    /// Addresses by network name. The leader allocates missing ones.
     #[serde(default)]
     pub addresses: BTreeMap<String, Ipv4Addr>,
-    /// Why a network has none, if the leader could not give it one.
+    /// Why the leader could not allocate an address, if it failed.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub problem: String,
 }
 
-/// The addresses of an object that has no virtual addresses any more. Clients may remember them for long, so another
-/// object does not get them at once, and the same one, created again, gets them back.
+/// Virtual addresses that an object has released. Clients may cache them for a long time, so they
+/// are not reassigned immediately, and a recreated object gets them back.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct FormerServiceAddresses {
-    /// By name of the network.
+    /// Addresses by network name.
     #[serde(default)]
     pub addresses: BTreeMap<String, Ipv4Addr>,
-    /// When the object lost them.
+    /// Time they were released.
     pub since: Timestamp,
 }

@@ -1,5 +1,5 @@
-//! The shape of every kind as data, read once from the JSON Schemas of the types. Parser,
-//! `explain` and editor schemas all work from it.
+//! The structure of every kind, derived once from the JSON Schemas of the Rust types. The parser,
+//! `explain` and the editor schema all use it.
 
 use std::sync::OnceLock;
 
@@ -14,30 +14,30 @@ use crate::{
     },
 };
 
-/// What a value must look like.
+/// The expected type of a value.
 #[derive(Debug, Clone)]
 pub(crate) enum Shape {
-    /// Any scalar, taken as text.
+    /// Any scalar, read as a string.
     Text,
     /// A duration in Go's form.
     Duration,
     /// A size in bytes.
     Size,
-    /// A share of processors.
+    /// A CPU amount.
     Processors,
     /// The mode of a file.
     Mode,
-    /// A whole number within bounds, both included.
+    /// An integer within inclusive bounds.
     Integer { min: u64, max: u64 },
-    /// A number, also with a fraction.
+    /// A floating-point number.
     Number,
     /// `true` or `false`.
     Boolean,
-    /// One of a few words.
+    /// An enumeration.
     Choice(Vec<Choice>),
     /// A list.
     List(Box<Shape>),
-    /// A mapping with free keys.
+    /// A mapping with arbitrary keys.
     Map(Box<Shape>),
     /// A mapping with known keys.
     Object(ObjectShape),
@@ -45,12 +45,12 @@ pub(crate) enum Shape {
     Any,
 }
 
-/// A word of a [`Shape::Choice`].
+/// One value of a [`Shape::Choice`].
 #[derive(Debug, Clone)]
 pub(crate) struct Choice {
-    /// The canonical word.
+    /// Canonical spelling.
     pub(crate) word: String,
-    /// What it means.
+    /// User-facing description.
     pub(crate) description: String,
 }
 
@@ -59,9 +59,9 @@ pub(crate) struct Choice {
 pub(crate) struct ObjectShape {
     /// Name of the type.
     pub(crate) title: String,
-    /// What the object is.
+    /// User-facing description.
     pub(crate) description: String,
-    /// Fields in the order of the type.
+    /// Fields in declaration order.
     pub(crate) fields: Vec<Field>,
 }
 
@@ -70,18 +70,18 @@ pub(crate) struct ObjectShape {
 pub(crate) struct Field {
     /// Canonical spelling.
     pub(crate) name: String,
-    /// What it is for.
+    /// User-facing description.
     pub(crate) description: String,
-    /// Default as the type declares it, where it is worth telling.
+    /// The default declared by the type, if any.
     pub(crate) default: Option<Value>,
-    /// Whether it must be given.
+    /// Whether the field is required.
     pub(crate) required: bool,
-    /// What its value must look like.
+    /// Expected type of the value.
     pub(crate) shape: Shape,
 }
 
 impl ObjectShape {
-    /// The field a user means by `name`: case, `_` and `-` do not count.
+    /// Looks up a field, ignoring case, `_` and `-`.
     pub(crate) fn field(&self, name: &str) -> Option<&Field> {
         self.fields
             .iter()
@@ -91,7 +91,7 @@ impl ObjectShape {
 }
 
 impl Shape {
-    /// The object inside lists and maps, if there is one.
+    /// Returns the object shape, looking through lists and maps.
     pub(crate) fn object(&self) -> Option<&ObjectShape> {
         match self {
             Shape::Object(object) => Some(object),
@@ -101,7 +101,7 @@ impl Shape {
     }
 }
 
-/// Whether two spellings are the same word, letter case, `_` and `-` aside.
+/// Returns whether two names are equal, ignoring case, `_` and `-`.
 pub(crate) fn same_word(a: &str, b: &str) -> bool {
     let letters = |text: &str| -> String {
         text.chars().filter(|c| *c != '_' && *c != '-').flat_map(char::to_lowercase).collect()
@@ -109,7 +109,7 @@ pub(crate) fn same_word(a: &str, b: &str) -> bool {
     letters(a) == letters(b)
 }
 
-/// The shape of `meta`.
+/// Returns the shape of `meta`.
 pub(crate) fn meta() -> &'static ObjectShape {
     static META: OnceLock<ObjectShape> = OnceLock::new();
     META.get_or_init(|| {
@@ -119,7 +119,7 @@ pub(crate) fn meta() -> &'static ObjectShape {
     })
 }
 
-/// The shape of `spec`; for `custom` an object without fields that takes anything.
+/// Returns the shape of `spec`. For `custom` this is a map of arbitrary values.
 pub(crate) fn spec(kind: Kind) -> &'static Shape {
     static SPECS: OnceLock<Vec<(Kind, Shape)>> = OnceLock::new();
     let specs = SPECS.get_or_init(|| {
@@ -143,7 +143,7 @@ pub(crate) fn spec(kind: Kind) -> &'static Shape {
     specs.iter().find(|(k, _)| *k == kind).map_or(&Shape::Any, |(_, shape)| shape)
 }
 
-/// What a kind is, as its documentation says.
+/// Returns the description of a kind, taken from its doc comment.
 pub(crate) fn kind_description(kind: Kind) -> String {
     static WORDS: OnceLock<Vec<Choice>> = OnceLock::new();
     let words = WORDS.get_or_init(|| {
@@ -250,7 +250,8 @@ fn named(shape: Shape, name: &str) -> Shape {
     }
 }
 
-/// Fields that types default, so that stored objects can be read, and users must give.
+/// Fields that users must set, although the Rust types default them so that stored objects always
+/// deserialize.
 const DEMANDED: &[(&str, &[&str])] = &[
     ("ContainersSpec", &["image"]),
     ("Dependency", &["group", "name"]),
@@ -271,7 +272,7 @@ fn demand(object: &mut ObjectShape) {
     }
 }
 
-/// The type of a schema; for `["integer", "null"]` the one that is not `null`.
+/// Returns the type of a schema, skipping `null` in unions such as `["integer", "null"]`.
 fn type_name(schema: &Value) -> &str {
     match schema.get("type") {
         Some(Value::String(name)) => name,

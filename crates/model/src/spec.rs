@@ -1,7 +1,7 @@
-//! The typed specification of every kind (spec section 2, with the additions of this product).
+//! The typed specification of every kind.
 //!
-//! Field names are those of the YAML. Doc comments are shown by `smrctl explain` and in the JSON
-//! Schemas, so they are written for users.
+//! Field names match the YAML. Doc comments are shown by `smrctl explain` and in the JSON Schemas,
+//! so they are written for users.
 
 mod containers;
 mod data;

@@ -1,19 +1,19 @@
-//! Spellings that published material uses and the types do not have.
+//! Alternative field names and spellings from other tools and published examples.
 
 use serde_json::Value;
 
 use crate::shape::same_word;
 
-/// What a field means that Docker, Compose or Kubernetes have under another name.
+/// How to treat a field name from Docker, Compose or Kubernetes.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Foreign {
-    /// It is this field.
+    /// An alias of this field.
     Same(&'static str),
-    /// It is this field where it comes from one of them, and another one where it comes from another;
-    /// the text says so.
+    /// Read as this field, with this hint as a warning, because the name means different things in
+    /// different tools.
     Like(&'static str, &'static str),
-    /// There is no such field, and without it the object would lose data or protection: what to write
-    /// instead.
+    /// Rejected with this hint: there is no equivalent, and ignoring it would lose data or weaken
+    /// security.
     Refused(&'static str),
 }
 
@@ -24,7 +24,7 @@ const SECURITY: &str =
     "write `user`, `readOnly`, `privileged`, `capabilities`, `capDrop` and `securityOpt` in `spec`";
 const VARIABLES: &str = "write the variables into `envs`, or into a `configuration` object";
 
-/// Type, field as written, what it means.
+/// Entries are (type, field as written, treatment).
 const FOREIGN: &[(&str, &str, Foreign)] = &[
     ("ContainersSpec", "command", Like("entrypoint", "for what Docker calls command write `args`")),
     ("ContainersSpec", "cmd", Same("args")),
@@ -92,8 +92,8 @@ const FOREIGN: &[(&str, &str, Foreign)] = &[
     ("GitopsSpec", "path", Same("directoryPath")),
 ];
 
-/// Fields that users write for another one, where ignoring them does little harm, or where the value
-/// has another form: type, written, meant.
+/// Names that only get a "did you mean" hint, because ignoring them is mostly harmless or the value
+/// has a different form. Entries are (type, written, intended).
 const MEANT: &[(&str, &str, &str)] = &[
     ("Meta", "label", "labels"),
     ("ContainersSpec", "depends_on", "dependencies"),
@@ -102,8 +102,8 @@ const MEANT: &[(&str, &str, &str)] = &[
     ("Probe", "http", "url"),
 ];
 
-/// Fields without which an object loses data or protection: what is nearly spelled like one of them is
-/// refused.
+/// Fields whose omission would lose data or weaken security. Misspelling one is an error rather
+/// than a warning.
 const MATTERS: &[(&str, &[&str])] = &[
     (
         "ContainersSpec",
@@ -126,32 +126,33 @@ const MATTERS: &[(&str, &[&str])] = &[
     ("Volume", &["readOnly"]),
 ];
 
-/// Fields the server of older versions added on output; they say nothing to us.
+/// Fields that older servers added to their output. They are ignored.
 const SERVER_OWNED: &[(&str, &str)] =
     &[("GitopsSpec", "API"), ("GitopsSpec", "context"), ("Meta", "runtime"), ("Meta", "owner")];
 
-/// What a field of other tools means in an object of type `title`.
+/// Looks up another tool's field name in an object of type `title`.
 pub(crate) fn foreign(title: &str, written: &str) -> Option<Foreign> {
     let found = FOREIGN.iter().find(|(t, w, _)| *t == title && same_word(w, written));
     found.map(|(_, _, meaning)| *meaning)
 }
 
-/// The field a user probably means who writes `written` in an object of type `title`.
+/// Returns the field that `written` probably refers to in an object of type `title`.
 pub(crate) fn meant(title: &str, written: &str) -> Option<&'static str> {
     MEANT.iter().find(|(t, w, _)| *t == title && same_word(w, written)).map(|(_, _, meant)| *meant)
 }
 
-/// Whether an object of type `title` loses data or protection without this field.
+/// Returns whether omitting this field from an object of type `title` would lose data or weaken
+/// security.
 pub(crate) fn matters(title: &str, field: &str) -> bool {
     MATTERS.iter().any(|(t, fields)| *t == title && fields.contains(&field))
 }
 
-/// Whether the field is one of the server's own, accepted without a word.
+/// Returns whether the field is server-owned and ignored without a warning.
 pub(crate) fn is_silently_ignored(title: &str, written: &str) -> bool {
     SERVER_OWNED.iter().any(|(t, w)| *t == title && w.eq_ignore_ascii_case(written))
 }
 
-/// Whether the field is known but does nothing with this value.
+/// Returns whether the field is known but has no effect with this value.
 pub(crate) fn is_unused(title: &str, field: &str, value: &Value) -> bool {
     match (title, field) {
         ("Volume", "subPath") => !matches!(value.as_str(), Some("" | "/")),
@@ -160,7 +161,7 @@ pub(crate) fn is_unused(title: &str, field: &str, value: &Value) -> bool {
     }
 }
 
-/// Other spellings of a word of a choice.
+/// Returns the aliases of an enumeration value.
 pub(crate) fn choice(word: &str) -> &'static [&'static str] {
     match word {
         "bind" => &["hostPath"],
@@ -170,8 +171,8 @@ pub(crate) fn choice(word: &str) -> &'static [&'static str] {
     }
 }
 
-/// The prefix under which an object is stored that names this one: empty means the default, and so do
-/// the forms that published documentation uses by mistake, a plural and a word without version.
+/// Normalizes an object prefix. An empty prefix means the default, as do two erroneous forms found
+/// in published documentation: the plural and a bare word without a version.
 pub(crate) fn prefix(written: &str) -> String {
     match written.trim() {
         "" | "simplecontainers.io/v1" => crate::key::DEFAULT_PREFIX.to_owned(),
@@ -180,7 +181,7 @@ pub(crate) fn prefix(written: &str) -> String {
     }
 }
 
-/// Whether a prefix is a word such as `dev`, which has neither domain nor version.
+/// Returns whether a prefix is a bare word such as `dev`, with neither domain nor version.
 pub(crate) fn is_word(prefix: &str) -> bool {
     let prefix = prefix.trim();
     !prefix.is_empty() && prefix.chars().all(|c| c.is_ascii_alphanumeric() || c == '-' || c == '_')

@@ -1,4 +1,4 @@
-//! What became of replicas and nodes, as stored and shown. Never carries a secret value.
+//! Statuses of replicas and nodes, as stored and shown. They never contain secret values.
 
 use std::fmt;
 
@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::key::{ObjectKey, ReplicaKey};
 
-/// Lifecycle state of a replica (spec 4.1). The text form is an interface: scripts wait for it.
+/// Lifecycle state of a replica. The names are a stable interface: scripts wait for them.
 #[derive(
     Debug,
     Clone,
@@ -28,56 +28,56 @@ pub enum ReplicaState {
     /// Accepted.
     #[default]
     Created,
-    /// A restart was asked for.
+    /// A restart was requested.
     Restarting,
     /// An old container of that name is being removed.
     Clean,
     /// Templates are being rendered.
     Prepare,
-    /// Waits for something that does not exist yet; goes on by itself.
+    /// Waiting for something that does not exist yet; continues automatically.
     Pending,
-    /// Waits until another node, from which it was moved, no longer runs it.
+    /// Waiting for its previous node to stop running it.
     Transfering,
-    /// Waits for dependencies to be ready.
+    /// Waiting for dependencies to be ready.
     DependsChecking,
     /// Dependencies are ready.
     DependsSolved,
     /// Dependencies were not ready in time; checked again with back-off.
     DependsFailed,
-    /// The init container runs.
+    /// The init container is running.
     Init,
-    /// The init container failed; tried again with back-off.
+    /// The init container failed; retried with back-off.
     InitFailed,
-    /// Image is pulled, container created and started.
+    /// The image is being pulled, and the container created and started.
     Start,
-    /// Readiness checks run.
+    /// Readiness checks are running.
     ReadinessCheck,
     /// Readiness checks succeeded.
     ReadinessReady,
     /// Readiness checks did not succeed in time.
     ReadinessFailed,
-    /// Runs and is ready.
+    /// Running and ready.
     Running,
-    /// Is being stopped.
+    /// Being stopped.
     Kill,
-    /// The main process ended.
+    /// The main process exited.
     Dead,
-    /// Too many deaths in a row; started again after a delay.
+    /// Exited too many times in a row; restarts after a delay.
     Backoff,
-    /// The engine refused or is unreachable; tried again with back-off.
+    /// The engine rejected a request or is unreachable; retried with back-off.
     DaemonFailure,
-    /// Ran to its end and is not to be restarted.
+    /// Ran to completion and will not be restarted.
     Completed,
-    /// Ended with an error and is not to be restarted.
+    /// Exited with an error and will not be restarted.
     Failed,
-    /// A user has stopped it; it stays so until it is started.
+    /// Stopped by a user; stays stopped until it is started.
     Stopped,
-    /// Is being removed.
+    /// Being removed.
     Delete,
 }
 
 impl ReplicaState {
-    /// The text form.
+    /// Returns the serialized name.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Created => "created",
@@ -107,18 +107,18 @@ impl ReplicaState {
         }
     }
 
-    /// Whether waiting for the replica may end here with success: it runs and is ready, has
-    /// run to its end, or was stopped on purpose.
+    /// Returns whether a wait for the replica succeeds in this state: it is running and ready, has
+    /// completed, or was stopped on purpose.
     pub fn is_done(self) -> bool {
         matches!(self, Self::Running | Self::Completed | Self::Stopped)
     }
 
-    /// Whether nothing runs, and nothing will until a user does something.
+    /// Returns whether the replica is not running and will not run until a user acts.
     pub fn is_at_rest(self) -> bool {
         matches!(self, Self::Completed | Self::Failed | Self::Stopped)
     }
 
-    /// Whether the state tells how an attempt to run the replica ended.
+    /// Returns whether the state is the outcome of an attempt to run the replica.
     pub fn is_end(self) -> bool {
         matches!(
             self,
@@ -131,7 +131,7 @@ impl ReplicaState {
         )
     }
 
-    /// Whether the state tells of trouble a person may have to look at.
+    /// Returns whether the state indicates a problem that may need attention.
     pub fn is_trouble(self) -> bool {
         matches!(
             self,
@@ -155,25 +155,25 @@ impl fmt::Display for ReplicaState {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum EngineState {
-    /// Made, never started.
+    /// Created but never started.
     #[default]
     Created,
-    /// The main process runs.
+    /// The main process is running.
     Running,
     /// Frozen.
     Paused,
     /// The engine itself is restarting it.
     Restarting,
-    /// Is being removed.
+    /// Being removed.
     Removing,
-    /// The main process ended.
+    /// The main process exited.
     Exited,
     /// Could not be removed or started by the engine.
     Dead,
 }
 
 impl EngineState {
-    /// The text form, as docker prints it.
+    /// Returns the name as Docker prints it.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Created => "created",
@@ -191,19 +191,19 @@ impl EngineState {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum ImageState {
-    /// Nothing was done about it yet.
+    /// No pull was attempted yet.
     #[default]
     Idle,
-    /// Is being pulled.
+    /// Being pulled.
     Pulling,
-    /// Is there.
+    /// Present on the node.
     Pulled,
-    /// Could not be pulled; tried again with back-off.
+    /// The pull failed; retried with back-off.
     Failed,
 }
 
 impl ImageState {
-    /// The text form.
+    /// Returns the serialized name.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Idle => "idle",
@@ -214,20 +214,21 @@ impl ImageState {
     }
 }
 
-/// Why a replica is in its state: a code for programs and a sentence for people.
+/// Why a replica is in its state: a machine-readable code and a human-readable message.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Reason {
     /// Stable code in CamelCase, for example `MissingObject`, `ImagePullFailed`, `CrashLoop`.
     pub code: String,
-    /// What happened and what is being waited for. Free of secret values.
+    /// Description of what happened and what the replica is waiting for. Contains no secret values.
     pub message: String,
 }
 
 impl Reason {
-    /// Code of a replica that dies again and again: between two runs, and while the latest run is still short.
+    /// Code of a crash-looping replica. It is set between runs and while the latest run is still
+    /// short.
     pub const CRASH_LOOP: &str = "CrashLoop";
 
-    /// A reason from its parts.
+    /// Creates a reason.
     pub fn new(code: impl Into<String>, message: impl Into<String>) -> Self {
         Self { code: code.into(), message: message.into() }
     }
@@ -244,11 +245,11 @@ pub struct PortMapping {
     pub host: String,
 }
 
-/// What became of one replica.
+/// Observed status of one replica.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct ReplicaStatus {
-    /// Which replica.
+    /// Key of the replica.
     pub key: ReplicaKey,
     /// Name of the node it is on.
     pub node: String,
@@ -256,26 +257,26 @@ pub struct ReplicaStatus {
     pub node_id: u64,
     /// Lifecycle state.
     pub state: ReplicaState,
-    /// Since when it is in that state.
+    /// Time it entered that state.
     #[schemars(with = "String")]
     pub since: Timestamp,
-    /// Why, where there is more to say than the state does.
+    /// Reason for the state, if there are further details.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reason: Option<Reason>,
     /// Whether readiness checks succeeded and the main process has run ever since.
     pub ready: bool,
-    /// Whether its node is down: `state` is then the last one that the node has reported. Not stored.
+    /// Whether its node is down, in which case `state` is the last one reported. Not stored.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub node_down: bool,
     /// Generation of the object this status is about.
     pub generation: u64,
-    /// Keyed digest of the rendered specification the container was made from.
+    /// Keyed digest of the rendered specification the container was created from.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub spec_hash: String,
     /// Image reference.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub image: String,
-    /// Digest of the image that the container runs; its id where it came from no registry.
+    /// Digest of the container's image, or the image id if it did not come from a registry.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub image_digest: String,
     /// State of the image.
@@ -290,24 +291,25 @@ pub struct ReplicaStatus {
     /// Exit code of the last run of the main process.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub exit_code: Option<i64>,
-    /// How often the main process was started again after it had ended.
+    /// Number of times the main process was restarted after exiting.
     #[serde(default)]
     pub restarts: u32,
-    /// Deaths in a row, each within ten minutes of its start.
+    /// Number of consecutive exits, each within ten minutes of starting.
     #[serde(default)]
     pub quick_deaths: u32,
-    /// Whether the last exit came from outside: with the host or the engine, or by `docker stop` or `docker kill`.
+    /// Whether the last exit had an external cause: a host or engine shutdown, `docker stop` or
+    /// `docker kill`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub interrupted: bool,
     /// When the container was last started.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Option<String>")]
     pub started_at: Option<Timestamp>,
-    /// When it is tried again, if it is waiting for that.
+    /// Time of the next retry, if one is pending.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Option<String>")]
     pub retry_at: Option<Timestamp>,
-    /// What the engine had to say when it made the container.
+    /// Warnings from the engine when it created the container.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<String>,
     /// Token of the last restart request that was carried out.
@@ -322,24 +324,24 @@ pub struct ReplicaStatus {
     /// Addresses, network name to IP address.
     #[serde(default, skip_serializing_if = "std::collections::BTreeMap::is_empty")]
     pub addresses: std::collections::BTreeMap<String, String>,
-    /// Addresses of the container that answers for the replica now, network name to IP address; empty
-    /// while none does. They are what DNS tells.
+    /// Addresses of the container that currently serves the replica, by network name; empty if none
+    /// does. DNS returns these.
     #[serde(default, skip_serializing_if = "std::collections::BTreeMap::is_empty")]
     pub serving: std::collections::BTreeMap<String, String>,
 }
 
 impl ReplicaStatus {
-    /// The state as commands show it: `node_down` instead of one that may be outdated.
+    /// Returns the state for display: `node_down` replaces a state that may be stale.
     pub fn shown_state(&self) -> &'static str {
         if self.node_down { "node_down" } else { self.state.as_str() }
     }
 
-    /// Whether it dies again and again, even if it runs at the moment.
+    /// Returns whether the replica is crash-looping, even if it is running right now.
     pub fn is_crash_looping(&self) -> bool {
         self.reason.as_ref().is_some_and(|reason| reason.code == Reason::CRASH_LOOP)
     }
 
-    /// Status of a replica nobody has looked at yet.
+    /// Creates the initial status of a replica.
     pub fn new(key: ReplicaKey, node: impl Into<String>, node_id: u64, now: Timestamp) -> Self {
         Self {
             key,
@@ -373,7 +375,7 @@ impl ReplicaStatus {
     }
 }
 
-/// Something that happened, in the shape scripts know (spec 9.4), with time and text added.
+/// A cluster event. The format is stable for use in scripts.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Event {
@@ -385,34 +387,36 @@ pub struct Event {
     pub kind: String,
     /// The object, or for `containers` the replica by its generated name.
     pub object: ObjectKey,
-    /// When.
+    /// Time of the event.
     #[schemars(with = "String")]
     pub time: Timestamp,
-    /// Name of the node that says so.
+    /// Name of the node that emitted it.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub node: String,
-    /// More to say, for people.
+    /// Human-readable details.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub message: String,
 }
 
-/// Version of the definitions that this program knows all fields of. Older nodes pass over fields they do not know,
-/// so [`Definition::new_fields`](crate::Definition::new_fields) are refused while one is a member.
+/// The definition format version that this binary fully supports. Older nodes ignore unknown
+/// fields, so [`Definition::new_fields`](crate::Definition::new_fields) are rejected while such a
+/// node is a member.
 pub const DEFINITIONS: u32 = 4;
 
-/// The version that [`Definition::new_fields`](crate::Definition::new_fields) came with.
+/// The version that introduced [`Definition::new_fields`](crate::Definition::new_fields).
 pub const NEW_FIELDS: u32 = 1;
 
-/// The version since which a leader leaves an application running whose `gitops` object is released.
+/// The first version in which the leader keeps an application running when its `gitops` object is
+/// released.
 pub const RELEASED_APPLICATIONS: u32 = 2;
 
-/// The version since which members know virtual addresses of services.
+/// The version that introduced virtual service addresses.
 pub const SERVICE_ADDRESSES: u32 = 3;
 
-/// The version since which members know that replicas can be stopped.
+/// The version that introduced stopped replicas.
 pub const STOPPED_REPLICAS: u32 = 4;
 
-/// What is known of a node.
+/// Status that a node reports about itself.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct NodeStatus {
@@ -426,9 +430,9 @@ pub struct NodeStatus {
     pub version: String,
     /// Engine name and version, for example `docker 20.10.24`; empty when not reached yet.
     pub engine: String,
-    /// Whether the engine answers.
+    /// Whether the engine responds.
     pub engine_ready: bool,
-    /// Trouble with the engine, if any.
+    /// Error from the engine, if any.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub engine_message: String,
     /// Operating system, as the engine reports it.
@@ -440,22 +444,22 @@ pub struct NodeStatus {
     /// Processor architecture.
     #[serde(default)]
     pub arch: String,
-    /// Number of processors.
+    /// Number of CPUs.
     #[serde(default)]
     pub cpus: u64,
     /// Memory in bytes.
     #[serde(default)]
     pub memory: u64,
-    /// Processors kept for the machine itself, in thousandths.
+    /// CPU reserved for the host, in millicores.
     #[serde(default)]
     pub reserved_cpu_millis: u64,
-    /// Bytes of memory kept for the machine itself.
+    /// Memory reserved for the host, in bytes.
     #[serde(default)]
     pub reserved_memory: u64,
     /// Storage driver of the engine.
     #[serde(default)]
     pub driver: String,
-    /// Where other nodes reach it, `host:9212`; empty when it does not listen for them.
+    /// Peer address, `host:9212`; empty if the node does not listen for peers.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub peer: String,
     /// Labels from the configuration.
@@ -464,24 +468,25 @@ pub struct NodeStatus {
     /// When the process started.
     #[schemars(with = "String")]
     pub started_at: Timestamp,
-    /// Whether it restarts replicas for a generation that asks for nothing else; older versions do not.
+    /// Whether the node restarts replicas for a generation that only requests a restart. Older
+    /// versions do not.
     #[serde(default)]
     pub rolls_restarts: bool,
-    /// Whether it encrypts variables of containers in what it stores; older versions do not.
+    /// Whether the node encrypts container variables at rest. Older versions do not.
     #[serde(default)]
     pub encrypts_variables: bool,
-    /// Whether it says which volumes its engine has; older versions do not.
+    /// Whether the node reports its engine's volumes. Older versions do not.
     #[serde(default)]
     pub lists_volumes: bool,
-    /// Version of the definitions that it knows all fields of; see [`DEFINITIONS`].
+    /// The definition format version that the node fully supports; see [`DEFINITIONS`].
     #[serde(default)]
     pub definitions: u32,
-    /// Public keys, one of which has to have signed a pack of a registry, as this node's `[packs]` says; none when it
-    /// asks for no signature.
+    /// Public keys from this node's `[packs]` settings, one of which must have signed a pack from a
+    /// registry. Empty if no signature is required.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub pack_keys: Vec<String>,
-    /// Where browsers reach its dashboard, `https://host:8443`; empty when it serves none. The host is `0.0.0.0` or `[::]`
-    /// when it knows no name or address of its own.
+    /// URL of the node's dashboard, `https://host:8443`; empty if it serves none. The host is
+    /// `0.0.0.0` or `[::]` if the node knows no name or address of its own.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub dashboard: String,
 }

@@ -1,16 +1,17 @@
-//! Which replicas of an object a user has stopped.
+//! The replicas of an object that a user has stopped.
 
 use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
-/// The stopped replicas of one object, by index. It is stored beside the definition, so no apply and no sync undoes it.
+/// The stopped replicas of one object, by index. Stored separately from the definition, so that
+/// neither an apply nor a sync restarts them.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub enum StoppedReplicas {
-    /// These.
+    /// Only these replicas are stopped.
     Only(BTreeSet<u32>),
-    /// All others, including those that are added later.
+    /// All replicas except these are stopped, including ones added later.
     AllExcept(BTreeSet<u32>),
 }
 
@@ -21,7 +22,7 @@ impl Default for StoppedReplicas {
 }
 
 impl StoppedReplicas {
-    /// Whether the replica with this index is stopped.
+    /// Returns whether the replica with this index is stopped.
     pub fn contains(&self, index: u32) -> bool {
         match self {
             Self::Only(stopped) => stopped.contains(&index),

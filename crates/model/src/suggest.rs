@@ -1,11 +1,11 @@
-//! "Did you mean": the known word closest to an unknown one.
+//! "Did you mean" suggestions.
 
-/// The candidate closest to `word`, if one is close enough to be meant. Case does not count.
+/// Returns the candidate closest to `word`, ignoring case, if one is close enough.
 pub(crate) fn nearest<'a>(
     word: &str,
     candidates: impl IntoIterator<Item = &'a str>,
 ) -> Option<&'a str> {
-    /// Longest word that somebody mistypes. What is longer would take long to compare.
+    /// Maximum length of a word to match. Longer input is not a typo and is slow to compare.
     const LONGEST: usize = 100;
     if word.len() > LONGEST {
         return None;

@@ -1,26 +1,26 @@
-//! From the bytes of a file, or of a text that somebody pasted, to text: encodings, line ends, and
-//! what is no text at all.
+//! Decodes files and pasted input to text: handles encodings and line endings, and detects binary
+//! data.
 
 use std::char::{REPLACEMENT_CHARACTER, decode_utf16};
 
-/// Why bytes are not a text, and what to do about it. Shows nothing of them.
+/// An error decoding bytes as text. Messages suggest a fix and never quote the input.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum NotText {
-    /// Zip, tar and their like, and documents of office programs, which are zip files.
+    /// An archive such as zip or tar. Office documents are zip files too.
     #[error("this is an archive, not a text; unpack it and name the directory that was in it")]
     Archive,
-    /// Programs, images and their like.
+    /// Other binary data, such as an executable or image.
     #[error("this is not a text")]
     Binary,
-    /// One of the encodings with a byte per character, which do not say which they are.
+    /// A legacy single-byte encoding, which cannot be identified.
     #[error("line {line}, column {column} is not UTF-8; save the file as UTF-8")]
     OtherEncoding {
-        /// Line of the first character in question, from 1.
+        /// 1-based line of the first invalid character.
         line: usize,
         /// Its column in characters, from 1.
         column: usize,
     },
-    /// It begins as this encoding and does not go on as such.
+    /// The input starts in this encoding but is invalid later.
     #[error("this begins as {encoding} and is damaged; save the file as UTF-8")]
     Damaged {
         /// Name of the encoding.
@@ -28,7 +28,7 @@ pub enum NotText {
     },
 }
 
-/// How the bytes of a text become characters.
+/// A Unicode encoding.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Encoding {
     Utf8,
@@ -36,11 +36,11 @@ enum Encoding {
     Utf32 { big: bool },
 }
 
-/// The text of a file as YAML reads it: in UTF-8, UTF-16 or UTF-32, as its first bytes say, without
-/// the byte-order mark, and with `\n` at the end of each line.
+/// Decodes a file as YAML does: detects UTF-8, UTF-16 or UTF-32 from the first bytes, strips the
+/// byte-order mark and normalizes line endings to `\n`.
 ///
 /// # Errors
-/// [`NotText`]. An encoding that the bytes do not name is not guessed.
+/// Returns [`NotText`] for any other input. Legacy encodings are not guessed.
 pub fn decode_text(bytes: Vec<u8>) -> Result<String, NotText> {
     let (encoding, mark) = encoding(&bytes);
     let text = match encoding {
@@ -54,8 +54,8 @@ pub fn decode_text(bytes: Vec<u8>) -> Result<String, NotText> {
 
 const BOM: char = '\u{feff}';
 
-/// As YAML 1.2 finds it out (5.2): by the mark, else by the zeros beside a first character of ASCII.
-/// Whether there is a mark.
+/// Detects the encoding as in YAML 1.2, section 5.2: by the byte-order mark, or else by the zero
+/// bytes around a leading ASCII character. Also returns whether there is a mark.
 fn encoding(bytes: &[u8]) -> (Encoding, bool) {
     match bytes {
         [0xef, 0xbb, 0xbf, ..] => (Encoding::Utf8, true),
@@ -93,7 +93,7 @@ fn utf8(bytes: Vec<u8>) -> Result<String, NotText> {
     Err(NotText::OtherEncoding { line, column })
 }
 
-/// By the first bytes of the usual formats; in a tar file the word comes later.
+/// Detects common archive formats by their magic bytes. For tar these are at offset 257.
 fn is_archive(bytes: &[u8]) -> bool {
     const FIRST: [&[u8]; 6] = [
         b"PK\x03\x04",
@@ -121,23 +121,23 @@ fn utf32(bytes: &[u8], big: bool) -> Result<String, NotText> {
     text.filter(|_| rest.is_empty()).ok_or(NotText::Damaged { encoding: "UTF-32" })
 }
 
-/// What the name of a file says about what is in it.
+/// Classification of a file by its name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum FileName {
     /// Definitions.
     Definitions,
-    /// Perhaps definitions, under a name that does not end as such: `web.yaml.txt`.
+    /// Possibly definitions, with an extra extension: `web.yaml.txt`.
     Disguised,
     /// Something else, or hidden.
     Other,
 }
 
 impl FileName {
-    /// By the ending, in whatever letters. Hidden files are never meant: file managers and editors
-    /// keep theirs beside the others.
+    /// Classifies a file by its extension, ignoring case. Hidden files are always skipped, because
+    /// file managers and editors create them.
     pub fn of(name: &str) -> Self {
         const ENDINGS: [&str; 3] = [".yaml", ".yml", ".json"];
-        /// Of copies that editors and people leave on purpose.
+        /// Suffixes of backups and deliberately disabled files.
         const COPIES: [&str; 6] = ["~", ".bak", ".orig", ".old", ".disabled", ".off"];
         let name = name.to_lowercase();
         if name.starts_with(['.', '#']) {
@@ -152,9 +152,9 @@ impl FileName {
     }
 }
 
-/// Whether a character is invisible or belongs to what chats, mails and terminals put around a text
-/// that is pasted: white space, marks of no width, quotes, backquotes and the `>` of a reply. For
-/// texts that never hold one of them, such as tokens.
+/// Returns whether a character is invisible or is commonly added around pasted text by chats, mail
+/// clients and terminals: whitespace, zero-width marks, quotes, backticks and the `>` of a reply.
+/// For cleaning up input that never contains these, such as tokens.
 pub fn is_wrapping(character: char) -> bool {
     character.is_whitespace()
         || character.is_control()

@@ -23,7 +23,7 @@ const NAMES: [&str; 15] = [
     "stack",
 ];
 
-/// Why a limit is not one.
+/// An error parsing a ulimit.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum UlimitError {
     /// The engine does not know the name.
@@ -32,7 +32,7 @@ pub enum UlimitError {
         /// The name as given.
         name: String,
     },
-    /// Not numbers.
+    /// The value is not numeric.
     #[error("`{text}` is not a limit; write `SOFT` or `SOFT:HARD`, -1 for unlimited")]
     Value {
         /// The text as given.
@@ -49,7 +49,7 @@ pub enum UlimitError {
 }
 
 impl Ulimit {
-    /// Reads `soft` or `soft:hard`; `-1` and `unlimited` lift a limit.
+    /// Parses `soft` or `soft:hard`. `-1` and `unlimited` mean no limit.
     pub fn parse(name: &str, text: &str) -> Result<Self, UlimitError> {
         if !NAMES.contains(&name) {
             return Err(UlimitError::Name { name: name.to_owned() });
@@ -74,7 +74,7 @@ impl Ulimit {
     }
 }
 
-/// All limits of a specification, sorted by name.
+/// Parses all limits of a specification, sorted by name.
 pub fn ulimits(limits: &BTreeMap<String, String>) -> Result<Vec<Ulimit>, UlimitError> {
     limits.iter().map(|(name, text)| Ulimit::parse(name, text)).collect()
 }

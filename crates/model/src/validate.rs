@@ -1,5 +1,4 @@
-//! What a definition must satisfy beyond its types. One function for every way in: files, API
-//! requests, Git.
+//! Semantic validation of definitions. Files, API requests and Git all use the same function.
 
 mod containers;
 mod image;
@@ -16,8 +15,8 @@ use crate::{
     visible::visible,
 };
 
-/// Everything that is wrong with a definition, errors and warnings, in the order of its fields.
-/// A definition may be stored if no problem is an [error](Severity::Error).
+/// Returns all errors and warnings for a definition, in field order. The definition may be stored
+/// if no problem is an [error](Severity::Error).
 pub fn validate(definition: &Definition) -> Vec<Problem> {
     let mut problems = Problems::default();
     names::identity(definition, &mut problems);
@@ -60,7 +59,7 @@ impl Problems {
     }
 }
 
-/// Whether the text is filled in later, so that its form cannot be judged yet.
+/// Returns whether the string contains a template, so that it cannot be validated until rendered.
 fn is_template(text: &str) -> bool {
     text.contains("((") && text.contains("))")
 }

@@ -1,7 +1,7 @@
-//! What containers are started with: variables, arguments, and what their checks run and send.
+//! Masking of container inputs: variables, arguments, and the commands and requests of probes.
 //!
-//! Passwords end up there, for example from `.env` by `${DB_PASSWORD}`. So viewers see only the names, and the values
-//! are encrypted at rest.
+//! These often contain passwords, for example `${DB_PASSWORD}` from `.env`. Viewers therefore see
+//! only the names, and the values are encrypted at rest.
 
 use serde_json::{Map, Value, json};
 
@@ -11,12 +11,13 @@ use crate::{
     spec::{ContainersSpec, Probe},
 };
 
-/// The specifications of a `containers` definition, with their fields that [`mask_variables`] may change.
+/// The specifications in a `containers` definition and, below, their fields that [`mask_variables`]
+/// may change.
 const SPECS: [&str; 2] = ["spec", "initContainer"];
 const FIELDS: [&str; 7] =
     ["envs", "configuration", "entrypoint", "args", "healthcheck", "readiness", "liveness"];
 
-/// Replaces what the containers of a definition are started with by [`MASK`]. Names of variables stay.
+/// Replaces the container inputs in a definition with [`MASK`]. Variable names are kept.
 pub fn mask_variables(definition: &mut Value) {
     for spec in SPECS {
         if let Some(spec) = definition.get_mut(spec).filter(|spec| !spec.is_null()) {
@@ -25,14 +26,14 @@ pub fn mask_variables(definition: &mut Value) {
     }
 }
 
-/// Where [`mask_variables`] may change something: JSON pointers to whole fields.
+/// Returns JSON pointers to the fields that [`mask_variables`] may change.
 pub fn variable_fields() -> impl Iterator<Item = String> {
     SPECS.iter().flat_map(|spec| FIELDS.iter().map(move |field| format!("/{spec}/{field}")))
 }
 
-/// The same for one value of a difference between definitions: `path` is where it stands, as `spec.envs[2]`.
+/// Like [`mask_variables`], for a single value of a diff at `path`, such as `spec.envs[2]`.
 pub fn mask_changed_variable(path: &str, value: &mut Value) {
-    // Deeper steps decide nothing, and a name may have any number of dots.
+    // Deeper path segments do not affect masking, and a name may contain any number of dots.
     let path = path.replace('[', ".[");
     let steps: Vec<&str> = path.splitn(5, '.').collect();
     if !SPECS.contains(&steps[0]) {
@@ -95,8 +96,9 @@ fn mask_check(check: &mut Value) {
     }
 }
 
-/// Puts stored values back where `new`, a definition in canonical form, has masks, as one that a viewer was shown does.
-/// Returns the field that has no stored value.
+/// Replaces masks in `new` with the stored values from `old`, so that a viewer's masked copy can be
+/// applied again. `new` must be in canonical form. Returns the path of the first masked field
+/// without a stored value.
 pub fn restore_variables(new: &mut Value, old: Option<&Value>) -> Option<String> {
     SPECS.iter().find_map(|root| {
         let old = old.and_then(|old| old.get(root));
@@ -133,7 +135,7 @@ fn restore_field(field: &str, new: &mut Value, old: Option<&Value>, path: &str) 
     }
 }
 
-/// A variable may be there twice: then the one in the same place counts.
+/// Restores a variable by name. If the name occurs twice, the entry at the same index wins.
 fn restore_variable(index: usize, variable: &mut Value, stored: &[Value]) -> bool {
     let Some((name, MASK)) = variable.as_str().and_then(|text| text.split_once('=')) else {
         return true;
@@ -146,13 +148,14 @@ fn restore_variable(index: usize, variable: &mut Value, stored: &[Value]) -> boo
     replace(variable, found)
 }
 
-/// Arguments are masked all together. A list with some `******` and other texts is what the user wrote.
+/// Restores an argument list. Lists are masked as a whole, so one that is only partly `******` is
+/// user input and is kept.
 fn restore_list(list: &mut Value, stored: Option<&Value>) -> bool {
     let length = |list: &Value| list.as_array().map(Vec::len);
     !is_masked(list) || replace(list, stored.filter(|stored| length(stored) == length(list)))
 }
 
-/// A check that was masked stands for the stored one that looks the same without its values.
+/// Restores a masked probe from the stored probe that looks the same when masked.
 fn restore_check(index: usize, check: &mut Value, stored: &[Value]) -> bool {
     if serde_json::from_value::<Probe>(check.clone()).is_ok_and(|probe| !probe.is_masked()) {
         return true;
@@ -186,7 +189,7 @@ impl Probe {
 }
 
 impl ContainersSpec {
-    /// Whether something of what [`mask_variables`] masks is a mask.
+    /// Returns whether any field covered by [`mask_variables`] contains a mask.
     pub(crate) fn has_masked_variables(&self) -> bool {
         let all = |list: &[String]| !list.is_empty() && list.iter().all(|text| text == MASK);
         let variable = |text: &String| text.split_once('=').is_some_and(|(_, value)| value == MASK);
@@ -254,7 +257,7 @@ mod tests {
     #[test]
     fn what_a_viewer_was_shown_stands_for_what_is_stored() {
         let mut new = masked();
-        // Moved, and with another one beside it.
+        // Reordered, and with a new variable added.
         new["spec"]["envs"] = json!(["NEW=1", "PASSWORD=******", "USER=******"]);
         new["spec"]["readiness"].as_array_mut().unwrap().swap(0, 1);
         assert_eq!(restore_variables(&mut new, Some(&definition())), None);

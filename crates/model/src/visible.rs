@@ -1,6 +1,6 @@
-//! Characters that nobody sees, and texts as messages show them.
+//! Detection and escaping of invisible characters in messages.
 
-/// What a character is called that looks like nothing, or like an ordinary space.
+/// Returns the name of a character that is invisible or looks like a regular space.
 pub(crate) fn unseen(c: char) -> Option<&'static str> {
     Some(match c {
         '\u{a0}' | '\u{2007}' | '\u{202f}' => "no-break space",
@@ -15,7 +15,7 @@ pub(crate) fn unseen(c: char) -> Option<&'static str> {
     })
 }
 
-/// The text on one line, with escapes for what a terminal would act on and for what nobody sees.
+/// Returns the text on one line, with control and invisible characters escaped.
 pub(crate) fn visible(text: &str) -> String {
     let hidden = |c: char| c.is_control() || unseen(c).is_some();
     if !text.contains(hidden) {

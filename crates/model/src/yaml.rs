@@ -1,16 +1,16 @@
-//! Definitions as YAML, as users would write them.
+//! YAML output of definitions.
 
 use serde_json::Value;
 
 use crate::{definition::Definition, digest::canonical_json, kind::Kind};
 
-/// The definition as one YAML document: keys sorted, defaults left out, newline at the end.
-/// Reading it again gives an equal definition.
+/// Serializes a definition as one YAML document with sorted keys, no defaults and a trailing
+/// newline. Parsing the result gives an equal definition.
 pub fn to_yaml(definition: &Definition) -> String {
     value_to_yaml(definition)
 }
 
-/// Any plain data as YAML with sorted keys. Modes in definitions are octal, as people write them.
+/// Serializes any value as YAML with sorted keys. File modes in definitions are written in octal.
 pub fn value_to_yaml<T: serde::Serialize>(value: &T) -> String {
     let mut sorted: Value =
         serde_json::from_str(&canonical_json(value)).expect("canonical JSON is valid JSON");

@@ -1,11 +1,12 @@
-//! What users get wrong, and the message they get for it: every error and warning, pinned in
-//! `bad_input.txt`. `SMR_REGENERATE=1` pins what is said now.
+//! Snapshots of every error and warning for invalid input, stored in `bad_input.txt`.
+//! `SMR_REGENERATE=1` updates them.
 
 use smr_model::{SourceName, parse};
 
 const CASES: &str = include_str!("bad_input.txt");
 
-/// All issues of a text. One with errors gives no definition for them, and no secret is shown.
+/// Returns all issues for `text`. Asserts that documents with errors yield no definition and that
+/// no secret is shown.
 fn issues(text: &str) -> String {
     let parsed = parse(text, &SourceName::new("f.yaml"));
     let issues: Vec<String> =

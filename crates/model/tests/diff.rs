@@ -1,4 +1,4 @@
-//! Differences between definitions, and what is hidden in them.
+//! Diffs between definitions, and the masking of confidential values in them.
 
 use serde_json::json;
 use smr_model::{

@@ -1,4 +1,4 @@
-//! What `explain` and the editor schema say.
+//! Output of `explain` and the editor schema.
 
 use smr_model::{Kind, explain, explainable_paths, json_schema};
 

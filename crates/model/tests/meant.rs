@@ -1,5 +1,5 @@
-//! What is written in another way than the fields have it, and can only mean one thing, is taken for
-//! that: definitions in the manner of Compose, Kubernetes and simplecontainer's documentation.
+//! Unambiguous alternative syntax is accepted: definitions in the style of Compose, Kubernetes and
+//! simplecontainer's documentation.
 
 use smr_model::{Definition, Parsed, SourceName, canonical_json, parse, parse_value, to_yaml};
 
@@ -7,7 +7,7 @@ fn read(text: &str) -> Parsed {
     parse(text, &SourceName::new("f.yaml"))
 }
 
-/// The definitions and the warnings.
+/// Parses `text` and returns the definitions and warnings.
 #[track_caller]
 fn taken(text: &str) -> (Vec<Definition>, Vec<String>) {
     match read(text).into_result() {
@@ -22,7 +22,7 @@ fn containers(spec: &str) -> String {
     format!("kind: containers\nmeta: {{group: shop, name: web}}\nspec:\n  image: nginx\n{spec}")
 }
 
-/// Both specifications mean the same, and nothing is said about the first.
+/// Asserts that both specifications are equivalent and that the first causes no warning.
 #[track_caller]
 fn same(written: &str, meant: &str) {
     let (written, warnings) = taken(&containers(written));
@@ -197,7 +197,7 @@ fn what_nobody_sees_is_named() {
         let said = said(data);
         assert!(said.contains(expected), "{data:?}: {said}");
     }
-    // What is written so that one sees it, and what is in files, is meant.
+    // No warning for explicit escapes, multi-line file contents or characters inside a value.
     for data in ["    a: \"x\\u00a0\"", "    a: |\n      x\u{a0}\n      y", "    a: 10\u{a0}000 #5"]
     {
         assert_eq!(said(data), "", "{data:?}");

@@ -11,7 +11,7 @@ use smr_model::{
     to_yaml, validate,
 };
 
-/// Texts that YAML could take for something else.
+/// Generates strings that YAML could misread as another type.
 fn text() -> impl Strategy<Value = String> {
     prop_oneof![
         "[a-z]{0,8}",
@@ -139,7 +139,7 @@ fn containers() -> impl Strategy<Value = ContainersSpec> {
         )
 }
 
-/// Like [`containers`], but valid: free texts only where any text is allowed.
+/// Like [`containers`], but valid: arbitrary strings appear only where they are allowed.
 fn valid_containers() -> impl Strategy<Value = ContainersSpec> {
     containers().prop_map(|spec| ContainersSpec {
         image: "nginx".to_owned(),
@@ -194,7 +194,7 @@ fn source() -> SourceName {
     SourceName::new("any")
 }
 
-/// Text made of the pieces that matter to YAML, so that deep code is reached.
+/// Generates input from YAML-significant fragments, to reach deep code paths.
 fn yamlish() -> impl Strategy<Value = String> {
     let piece = prop::sample::select(vec![
         "kind: ",
@@ -271,7 +271,7 @@ proptest! {
         prop_assert_eq!(canonical_json(&again), json);
     }
 
-    /// Whatever is valid survives being written as YAML, and as JSON.
+    /// Every valid definition round-trips through YAML and JSON.
     #[test]
     fn written_definitions_are_read_again(definition in definition()) {
         let valid = validate(&definition).iter().all(|p| p.severity != smr_model::Severity::Error);

@@ -1,4 +1,4 @@
-//! Files in the shapes users have from upstream parse without errors, and mean what they should.
+//! Files in upstream's style parse without errors and have the expected meaning.
 
 use smr_model::{
     Bytes, Definition, Document, GoDuration, Kind, Parsed, SourceName, Spec, json_schema, parse,
@@ -173,7 +173,7 @@ fn yaml_is_sorted_and_leaves_defaults_out() {
     );
 }
 
-/// The canonical form of every sample fits the schema that editors get.
+/// The canonical form of every sample conforms to the editor schema.
 #[test]
 fn samples_fit_the_json_schema() {
     let schema = json_schema();
@@ -185,7 +185,7 @@ fn samples_fit_the_json_schema() {
     }
 }
 
-/// As much of JSON Schema as `json_schema` uses.
+/// Validates against the subset of JSON Schema that `json_schema` uses.
 fn fits(schema: &serde_json::Value, value: &serde_json::Value, at: &str) {
     use serde_json::Value;
     assert_ne!(schema, &Value::Bool(false), "{at}: not allowed");

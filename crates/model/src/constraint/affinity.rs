@@ -1,35 +1,35 @@
-//! What must, or must not, run on the same node.
+//! Affinity and anti-affinity rules.
 
 use std::{fmt, str::FromStr};
 
 use super::{ConstraintError, Value, column, text_or_regex};
 
-/// What must, or must not, run on the same node as a replica.
+/// A rule about which replicas must, or must not, share a node with a replica.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Affinity {
-    /// To what.
+    /// The replicas that the rule refers to.
     pub target: AffinityTarget,
-    /// Whether it must not be there, instead of must.
+    /// Whether this is an anti-affinity.
     pub anti: bool,
     /// Whether it is only a preference.
     pub soft: bool,
 }
 
-/// What an affinity looks for on a node.
+/// The replicas that an affinity selects.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum AffinityTarget {
-    /// Replicas of objects; `*` in group or name stands for anything.
+    /// Replicas of the named objects. `*` in the group or name is a wildcard.
     Object {
         /// Group of the objects.
         group: String,
         /// Name of the objects.
         name: String,
     },
-    /// Replicas of objects with a label (of `meta.labels` or `labels`) of this value.
+    /// Replicas of objects with a matching label in `meta.labels` or `labels`.
     Label {
         /// Name of the label.
         key: String,
-        /// Text or regular expression; never another value.
+        /// Always a string or a regular expression.
         value: Value,
     },
 }

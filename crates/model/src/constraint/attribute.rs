@@ -1,11 +1,11 @@
-//! What a constraint can look at.
+//! Node attributes that constraints can test.
 
 use std::fmt;
 
 use super::{ConstraintError, column};
 use crate::suggest::nearest;
 
-/// What a constraint looks at.
+/// The node attribute that a constraint tests.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Attribute {
     /// `node`: id or name.
@@ -18,7 +18,7 @@ pub enum Attribute {
     Ip,
     /// `node.role`: `voter` (also `manager`) or `worker`.
     Role,
-    /// `node.platform.os`: kind of system images are made for, `linux`.
+    /// `node.platform.os`: the OS of the image platform, such as `linux`.
     PlatformOs,
     /// `node.platform.arch`: `amd64`, `arm64`.
     PlatformArch,
@@ -28,7 +28,7 @@ pub enum Attribute {
     EngineLabel(String),
     /// `engine.version`.
     EngineVersion,
-    /// `node.cpus`: processors of the machine.
+    /// `node.cpus`: number of CPUs.
     Cpus,
     /// `node.memory`: memory of the machine.
     Memory,
@@ -40,7 +40,7 @@ pub enum Attribute {
     OperatingSystem,
 }
 
-/// Names, canonical ones first, with those of the older schedulers behind.
+/// Attribute names: canonical ones first, then aliases from older schedulers.
 const NAMES: &[(&str, Attribute)] = &[
     ("node.id", Attribute::Id),
     ("node.name", Attribute::Name),
@@ -63,17 +63,17 @@ const NAMES: &[(&str, Attribute)] = &[
     ("ostype", Attribute::PlatformOs),
 ];
 
-/// How many of [`NAMES`] are advertised.
+/// Number of leading [`NAMES`] that appear in hints.
 const CANONICAL: usize = 13;
 const LABELS: &[&str] = &["node.labels", "engine.labels"];
 
 impl Attribute {
-    /// Reads an attribute alone, as in `spreadOver`.
+    /// Parses a standalone attribute, as used in `spreadOver`.
     pub fn parse(text: &str) -> Result<Self, ConstraintError> {
         Self::read(text, text.len())
     }
 
-    /// Reads what stands before the operator at byte `end`.
+    /// Parses the attribute that precedes the operator at byte offset `end`.
     pub(super) fn read(text: &str, end: usize) -> Result<Self, ConstraintError> {
         let start = end - text[..end].trim_start().len();
         let name = text[..end].trim();
@@ -86,7 +86,7 @@ impl Attribute {
             ("engine.labels.", Self::EngineLabel),
         ] {
             if lower.starts_with(prefix) {
-                // Names of labels keep their case.
+                // Label names keep their case.
                 return match &name[prefix.len()..] {
                     "" => {
                         Err(ConstraintError::NoLabel { column: column(text, start + name.len()) })
@@ -103,7 +103,7 @@ impl Attribute {
         })
     }
 
-    /// Whether `<` and `>` apply.
+    /// Returns whether the attribute supports `<` and `>`.
     pub fn is_ordered(&self) -> bool {
         matches!(
             self,
@@ -117,17 +117,17 @@ impl Attribute {
         )
     }
 
-    /// Whether it is a label, which may be absent.
+    /// Returns whether the attribute is a label, which may be absent.
     pub fn is_label(&self) -> bool {
         matches!(self, Self::NodeLabel(_) | Self::EngineLabel(_))
     }
 }
 
-/// What was probably meant, or everything that is allowed.
+/// Returns a "did you mean" suggestion, or else the list of valid attributes.
 fn hint(name: &str) -> String {
     let canonical = || NAMES[..CANONICAL].iter().map(|(name, _)| *name);
     let nearest_to = |name: &str| {
-        // The first part is the same for many, so it must not make them near.
+        // Leave out the first segment: many names share it, so it would make them all look similar.
         let (first, rest) = name.split_once('.')?;
         let rests = canonical().filter_map(|it| it.split_once('.')).filter(|it| it.0 == first);
         nearest(rest, rests.map(|it| it.1)).map(|rest| format!("{first}.{rest}"))

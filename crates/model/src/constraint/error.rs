@@ -1,67 +1,67 @@
-//! What is wrong with a rule of `placement`.
+//! Parse errors of `placement` rules.
 
-/// Why a text is not a constraint or an affinity. Columns count characters from 1.
+/// An error in a constraint or affinity. Columns are 1-based and count characters.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ConstraintError {
-    /// Nothing was given.
+    /// The rule is empty.
     #[error("is empty; write for example `node.labels.zone==eu`")]
     Empty,
-    /// No operator, or one that is not possible.
+    /// The operator is missing or invalid.
     #[error("column {column}: {}; {allowed}", operator(found, allowed))]
     Operator {
-        /// Where it is, or should be.
+        /// Column where the operator is, or was expected.
         column: usize,
         /// The operator as given; empty when there is none.
         found: String,
-        /// What is allowed.
+        /// Hint listing the valid operators.
         allowed: String,
     },
-    /// Nothing before the operator.
+    /// The attribute is missing.
     #[error("column {column}: an attribute is missing; write for example `node.labels.zone==eu`")]
     NoAttribute {
-        /// Where it should be.
+        /// Column where it was expected.
         column: usize,
     },
     /// Unknown attribute.
     #[error("column {column}: `{name}` is not an attribute; {hint}")]
     Attribute {
-        /// Where it begins.
+        /// Start column.
         column: usize,
         /// The attribute as given.
         name: String,
-        /// What was probably meant, or what is allowed.
+        /// A suggestion, or the list of valid attributes.
         hint: String,
     },
     /// `node.labels.` without a name.
     #[error("column {column}: the name of the label is missing")]
     NoLabel {
-        /// Where it should be.
+        /// Column where the name was expected.
         column: usize,
     },
-    /// Nothing after the operator.
+    /// The value is missing.
     #[error("column {column}: a value is missing")]
     NoValue {
-        /// Where it should be.
+        /// Column where it was expected.
         column: usize,
     },
-    /// A value the attribute cannot have.
+    /// The value is invalid for the attribute.
     #[error("column {column}: `{value}`: {allowed}")]
     Value {
-        /// Where it begins.
+        /// Start column.
         column: usize,
         /// The value as given.
         value: String,
-        /// What is allowed.
+        /// Hint describing valid values.
         allowed: String,
     },
-    /// An affinity to something that is neither an object nor a label.
+    /// The affinity target is neither an object nor a label.
     #[error("column {column}: {}; {hint}", target_text(target))]
     Target {
-        /// Where it begins.
+        /// Start column.
         column: usize,
         /// The target as given.
         target: String,
-        /// What is allowed.
+        /// Hint describing valid targets.
         hint: String,
     },
 }

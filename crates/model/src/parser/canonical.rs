@@ -1,5 +1,5 @@
-//! Values that fit their field and mean something else than they say: brought into the one form that
-//! the rest of the program knows. What has a usual slip in it is told.
+//! Normalizes well-typed values to the single form that the rest of the program expects, and
+//! reports common errors in them.
 
 use std::collections::BTreeMap;
 
@@ -8,10 +8,10 @@ use serde_json::Value;
 use super::walk::{Walk, field_path};
 use crate::{issue::Severity, kind::Kind, spelling};
 
-/// Dashes that text processors make of `-` and `--`.
+/// Typographic dashes that word processors substitute for `-` and `--`.
 const DASHES: [char; 4] = ['–', '—', '−', '‐'];
 
-/// Corrects a specification in place; `root` is where it stands.
+/// Normalizes a specification in place. `root` is its field path.
 pub(super) fn specification(kind: Kind, spec: &mut Value, root: &str, walk: &mut Walk<'_>) {
     if kind == Kind::Custom {
         return;
@@ -24,7 +24,7 @@ pub(super) fn specification(kind: Kind, spec: &mut Value, root: &str, walk: &mut
     }
 }
 
-/// References carry prefixes as well (`dependencies`, `certKeyRef`, `httpAuthRef`).
+/// Normalizes the prefixes in references (`dependencies`, `certKeyRef`, `httpAuthRef`).
 fn prefixes(spec: &mut Value) {
     let mut fix = |reference: &mut Value| {
         if let Some(Value::String(prefix)) = reference.get_mut("prefix")
@@ -42,7 +42,7 @@ fn prefixes(spec: &mut Value) {
 }
 
 fn containers(spec: &mut Value, root: &str, walk: &mut Walk<'_>) {
-    // `base64` breaks its lines.
+    // The `base64` tool wraps its output.
     if let Some(Value::String(auth)) = spec.get_mut("registryAuth")
         && !auth.contains("((")
     {
@@ -63,7 +63,8 @@ fn containers(spec: &mut Value, root: &str, walk: &mut Walk<'_>) {
     variables(spec, root, walk);
 }
 
-/// The command of a check without the word that images and Compose files have in front of it.
+/// Removes the leading `CMD` or `CMD-SHELL` that images and Compose files put before a check's
+/// command; the latter becomes `/bin/sh -c`.
 fn check_command(check: &mut Value, path: &str, walk: &mut Walk<'_>) {
     if let Some(Value::Array(command)) = check.get_mut("command") {
         match command.first().and_then(Value::as_str) {
@@ -85,7 +86,7 @@ fn check_command(check: &mut Value, path: &str, walk: &mut Walk<'_>) {
     dashes(check, path, "command", walk);
 }
 
-/// Options whose `-` became a dash of typography on the way through a text processor.
+/// Warns about options that start with a typographic dash instead of `-`.
 fn dashes(object: &Value, path: &str, field: &str, walk: &mut Walk<'_>) {
     let Some(Value::Array(words)) = object.get(field) else { return };
     for (index, text) in words.iter().enumerate() {
@@ -109,7 +110,7 @@ fn dash(text: &str) -> Option<char> {
     text.split_whitespace().find(|word| is_option(word)).and_then(|word| word.chars().next())
 }
 
-/// What is set twice has one value, and it is the engine that chooses which.
+/// Reports duplicate environment variables, for which the engine would choose one value.
 fn variables(spec: &Value, root: &str, walk: &mut Walk<'_>) {
     let Some(Value::Array(envs)) = spec.get("envs") else { return };
     let mut seen: BTreeMap<&str, (usize, &str)> = BTreeMap::new();
@@ -127,7 +128,8 @@ fn variables(spec: &Value, root: &str, walk: &mut Walk<'_>) {
                 seen.insert(name, (index, value));
             }
             Some((first, before)) => {
-                // Definitions that are stored like this can still be changed.
+                // Only warn for structured input, so that definitions already stored with a
+                // duplicate can still be updated.
                 let is_harmless = *before == value || walk.is_data();
                 let severity = if is_harmless { Severity::Warning } else { Severity::Error };
                 let message = format!("`{name}` is set twice, first in `envs[{first}]`");
@@ -137,7 +139,7 @@ fn variables(spec: &Value, root: &str, walk: &mut Walk<'_>) {
     }
 }
 
-/// `git@host/path`, which is `git@host:path`.
+/// Corrects `git@host/path` to `git@host:path`.
 fn repository(spec: &mut Value, root: &str, walk: &mut Walk<'_>) {
     let Some(Value::String(url)) = spec.get_mut("repoURL") else { return };
     let Some((user, rest)) = url.split_once('@') else { return };

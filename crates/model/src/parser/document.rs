@@ -20,7 +20,7 @@ use crate::{
 
 const FIELDS: [&str; 6] = ["kind", "prefix", "meta", "spec", "initContainer", "state"];
 
-/// Reads one document; `None` when it has errors, which have been reported.
+/// Parses one document. Returns `None` after reporting errors.
 pub(super) fn read(node: &Node, number: usize, report: &mut Reporter) -> Option<Document> {
     let mut walk = Walk::new(report, node);
     let Content::Map(entries) = &node.content else {
@@ -29,7 +29,7 @@ pub(super) fn read(node: &Node, number: usize, report: &mut Reporter) -> Option<
     };
     let envelope = Envelope::new(entries, &mut walk);
     let kind = envelope.kind(node, &mut walk);
-    // Nothing is known of a document without a kind, so nothing of it is shown.
+    // A document without a kind might be a secret, so its values are never shown.
     walk.confidential = kind.is_none_or(Kind::is_confidential);
     for (name, entry) in &envelope.entries {
         walk.look(&entry.value, name);
@@ -57,8 +57,9 @@ pub(super) fn read(node: &Node, number: usize, report: &mut Reporter) -> Option<
     let definition = match typed {
         Ok(definition) => definition,
         Err(error) => {
-            // The fields at fault have been reported; anything else is a gap between the shapes
-            // and the types. The message of a confidential kind may carry a value.
+            // Invalid fields were already reported; any other failure is a mismatch between the
+            // shapes and the Rust types. For a confidential kind, serde's message could leak a
+            // value.
             if !report.failed() {
                 let path = error.path().to_string();
                 let message = if kind.is_confidential() {
@@ -83,7 +84,7 @@ pub(super) fn read(node: &Node, number: usize, report: &mut Reporter) -> Option<
     (!report.failed()).then_some(Document { number, line, definition, owner, positions })
 }
 
-/// The position of the field or of the innermost one around it.
+/// Returns the position of the field, or of the innermost enclosing field.
 pub(super) fn nearest_position(
     path: &str,
     get: impl Fn(&str) -> Option<Position>,
@@ -125,7 +126,7 @@ impl<'a> Envelope<'a> {
         Self { entries: known }
     }
 
-    /// The value of a field, unless absent or null.
+    /// Returns the value of a field, unless absent or null.
     fn get(&self, name: &str) -> Option<&'a Node> {
         let (_, entry) = self.entries.iter().find(|(n, _)| *n == name)?;
         (!entry.value.is_null()).then_some(&entry.value)
@@ -178,7 +179,7 @@ impl<'a> Envelope<'a> {
             return None;
         };
         walk.positions.insert("meta".to_owned(), meta.position);
-        // Group and name are no secrets, and messages without them help nobody.
+        // Group and name are not confidential, and messages are useless without them.
         let confidential = std::mem::replace(&mut walk.confidential, false);
         let meta = walk.object(meta, "meta", shape::meta());
         walk.confidential = confidential;
@@ -215,8 +216,7 @@ impl<'a> Envelope<'a> {
         Some(value)
     }
 
-    /// The owner, in the spelling of this product (`meta.owner`) or upstream's
-    /// (`meta.runtime.owner`).
+    /// Returns the owner from `meta.owner`, or from upstream's `meta.runtime.owner`.
     fn owner(&self) -> Option<Owner> {
         let meta = self.get("meta")?;
         let owner = field(meta, "owner").or_else(|| field(field(meta, "runtime")?, "owner"))?;

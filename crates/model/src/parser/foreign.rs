@@ -1,19 +1,19 @@
-//! Values in the forms of Docker, Compose and Kubernetes, rewritten into those of the fields.
+//! Rewrites values written in Docker, Compose or Kubernetes syntax to the native syntax.
 
 use super::node::{Content, Entry, Node};
 use crate::shape::same_word;
 
-/// What becomes of a value.
+/// The result of rewriting a value.
 pub(super) enum Rewritten {
-    /// It has no other form.
+    /// The value needs no rewriting.
     No,
-    /// It is this one.
+    /// The rewritten value.
     To(Node),
-    /// Its form is known, and has no counterpart: what it says, and what to do.
+    /// The syntax is recognized but has no equivalent. Holds the error message and hint.
     Refused(String, &'static str),
 }
 
-/// The value of a field of an object of type `title`.
+/// Rewrites the value of `field` in an object of type `title`.
 pub(super) fn rewrite(title: &str, field: &str, node: &Node) -> Rewritten {
     match (title, field, &node.content) {
         ("ContainersSpec", "envs", Content::Map(entries)) => {
@@ -35,7 +35,7 @@ pub(super) fn rewrite(title: &str, field: &str, node: &Node) -> Rewritten {
             let entry = Entry { value: node.clone(), ..entry(node, "permissions", "") };
             Rewritten::To(with(node, Content::Map(vec![entry])))
         }
-        // A check that is one text is a line for the shell, as in a Compose file.
+        // As in Compose, a single string is a shell command.
         ("Healthcheck", "command", Content::Scalar { text, .. }) => {
             let items = ["CMD-SHELL", text].map(|text| Node::text(node.position, text));
             Rewritten::To(with(node, Content::List(items.to_vec())))
@@ -48,7 +48,7 @@ fn with(node: &Node, content: Content) -> Node {
     Node { content, ..Node::new(node.position, Content::List(Vec::new())) }
 }
 
-/// A list with those items changed that have another form.
+/// Rewrites the list items for which `change` returns a replacement.
 fn each(node: &Node, items: &[Node], change: fn(&Node) -> Option<Node>) -> Rewritten {
     let changed: Vec<Option<Node>> = items.iter().map(change).collect();
     if changed.iter().all(Option::is_none) {
@@ -76,20 +76,20 @@ fn get<'a>(entries: &'a [Entry], names: &[&str]) -> Option<&'a Node> {
     entries.iter().find(is).map(|entry| &entry.value)
 }
 
-/// `LEVEL: debug` of a mapping. One without a value stays nothing, which is refused: Compose takes it
-/// from its own environment.
+/// Converts the mapping entry `LEVEL: debug` to `LEVEL=debug`. An entry without a value stays null
+/// and is rejected later, because Compose would take the value from its own environment.
 fn assignment(entry: &Entry) -> Node {
     let Some(text) = scalar(&entry.value) else { return entry.value.clone() };
     let text = format!("{}={text}", entry.key);
     Node { oddity: entry.value.oddity.clone(), ..Node::text(entry.position, text) }
 }
 
-/// `{name: LEVEL, valueFrom: ...}`.
+/// Returns whether the item has the form `{name: LEVEL, valueFrom: ...}`.
 fn is_taken(item: &Node) -> bool {
     matches!(&item.content, Content::Map(entries) if get(entries, &["valueFrom"]).is_some())
 }
 
-/// `{name: LEVEL, value: debug}`.
+/// Converts `{name: LEVEL, value: debug}` to `LEVEL=debug`.
 fn named_variable(item: &Node) -> Option<Node> {
     let Content::Map(entries) = &item.content else { return None };
     let value = get(entries, &["value"])?;
@@ -100,7 +100,7 @@ fn named_variable(item: &Node) -> Option<Node> {
     Some(Node { oddity: value.oddity.clone(), ..Node::text(item.position, text) })
 }
 
-/// `8080:80`, `127.0.0.1:8080:80/udp`, and mappings with an address or protocol of their own.
+/// Rewrites `8080:80`, `127.0.0.1:8080:80/udp`, and mappings with a separate address or protocol.
 fn port(item: &Node) -> Option<Node> {
     match &item.content {
         Content::Scalar { text, .. } => {
@@ -131,12 +131,12 @@ fn port(item: &Node) -> Option<Node> {
     }
 }
 
-/// What the port in the container is called, and that of the host.
+/// Accepted field names for the container port and, below, the host port.
 const CONTAINER: [&str; 3] = ["container", "containerPort", "target"];
 const HOST: [&str; 3] = ["host", "hostPort", "published"];
 
-/// Puts what one entry says into another one, where the two go together. An entry that stays is
-/// unknown, and refused.
+/// Merges the entry `from` into the entry `into` if `join` accepts the pair. An entry that is not
+/// merged is rejected later as an unknown field.
 fn fold(
     entries: &mut Vec<Entry>,
     from: &[&str],
@@ -157,7 +157,7 @@ fn fold(
     true
 }
 
-/// `/srv/www:/www:ro`, `data:/var/lib`, and mappings whose `source` is a path or a name.
+/// Rewrites `/srv/www:/www:ro`, `data:/var/lib`, and mappings whose `source` is a path or a name.
 fn volume(item: &Node) -> Option<Node> {
     match &item.content {
         Content::Scalar { text, .. } => {
@@ -188,7 +188,7 @@ fn volume(item: &Node) -> Option<Node> {
     }
 }
 
-/// `{add: [NET_ADMIN]}`.
+/// Rewrites `{add: [NET_ADMIN]}` to a plain list.
 fn capabilities(entries: &[Entry]) -> Rewritten {
     if let [Entry { key, value, .. }] = entries
         && same_word(key, "add")

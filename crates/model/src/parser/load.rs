@@ -1,4 +1,4 @@
-//! From text to nodes: multi-document YAML with anchors, aliases and merge keys.
+//! Loads multi-document YAML into nodes, resolving anchors, aliases and merge keys.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,13 +12,13 @@ use super::{
 };
 use crate::visible::unseen;
 
-/// Deepest nesting of a document, aliases included. Far above what any kind needs, and low enough
-/// for recursion.
+/// Maximum nesting depth, including aliases. Far above what any kind needs, and low enough for
+/// recursion.
 const MAX_DEPTH: usize = 64;
-/// How much anchors and aliases may add, in bytes of memory, besides four times the text.
+/// Memory budget for expanding anchors and aliases, in bytes, on top of four times the input size.
 const ALIAS_BUDGET: usize = 4 << 20;
 
-/// A document that says something.
+/// A non-empty document.
 pub(super) struct Loaded {
     /// Number within the text, counted from 1, empty documents included.
     pub(super) number: usize,
@@ -26,8 +26,8 @@ pub(super) struct Loaded {
     pub(super) node: Node,
 }
 
-/// Reads all documents. Mistakes of YAML itself end the reading, as nothing after them can be
-/// trusted; they are reported.
+/// Loads all documents. A YAML syntax error is reported and stops loading, since nothing after it
+/// can be trusted.
 pub(super) fn load(text: &str, report: &mut Reporter) -> Vec<Loaded> {
     let text = text.strip_prefix('\u{feff}').unwrap_or(text);
     let mut loader = Loader {
@@ -84,7 +84,7 @@ enum Inner {
 
 #[derive(Default)]
 struct Mapping {
-    /// Whether it is in braces.
+    /// Whether the mapping uses flow style (braces).
     flow: bool,
     entries: Vec<Entry>,
     seen: BTreeMap<String, Position>,
@@ -212,7 +212,7 @@ impl Loader<'_> {
         Ok(())
     }
 
-    /// Puts a complete node where it belongs.
+    /// Attaches a completed node to its parent.
     fn complete(&mut self, node: Node, anchor: usize) -> Result<(), Mistake> {
         if anchor != 0 {
             self.spend(&node)?;
@@ -284,7 +284,8 @@ impl Key {
         self.plain && self.text == "<<"
     }
 
-    /// Why it is not the key that it looks like. It is not shown, for it may hold its value.
+    /// Returns a message and hint if the key is malformed. The key itself is not shown because it
+    /// may contain the value.
     fn fault(&self, flow: bool, value: &Node) -> Option<(String, &'static str)> {
         if !self.plain {
             return None;

@@ -1,5 +1,4 @@
-//! What a document says before anything is known of its meaning: texts, lists and mappings, each
-//! with its position.
+//! The untyped YAML tree: scalars, lists and mappings, each with its position.
 
 use serde_json::{Map, Number, Value};
 
@@ -15,30 +14,30 @@ pub struct Position {
     pub column: usize,
 }
 
-/// A value and where it begins.
+/// A value and its position.
 #[derive(Debug, Clone)]
 pub struct Node {
-    /// Where it begins.
+    /// Start position.
     pub position: Position,
-    /// What it is.
+    /// The value.
     pub content: Content,
-    /// What its writer probably does not know about it.
+    /// A likely unintended YAML feature or character in the value.
     pub(crate) oddity: Option<Oddity>,
 }
 
 /// A value.
 #[derive(Debug, Clone)]
 pub enum Content {
-    /// A scalar with its text as written. Plain ones may mean a number, a boolean or nothing.
+    /// A scalar as written. Plain scalars may denote a number, a boolean or null.
     Scalar {
         /// The text.
         text: String,
-        /// Whether it is without quotes.
+        /// Whether the scalar is unquoted.
         plain: bool,
     },
     /// A list.
     List(Vec<Node>),
-    /// A mapping, in the order of the text, keys unique.
+    /// A mapping with unique keys, in source order.
     Map(Vec<Entry>),
 }
 
@@ -47,24 +46,24 @@ pub enum Content {
 pub struct Entry {
     /// Key as written.
     pub key: String,
-    /// Where the key begins.
+    /// Start position of the key.
     pub position: Position,
     /// Value.
     pub value: Node,
 }
 
 impl Node {
-    /// A value without oddities.
+    /// Creates a node without oddities.
     pub fn new(position: Position, content: Content) -> Self {
         Self { position, content, oddity: None }
     }
 
-    /// A text, as if it were in quotes.
+    /// Creates a quoted string node.
     pub fn text(position: Position, text: impl Into<String>) -> Self {
         Self::new(position, Content::Scalar { text: text.into(), plain: false })
     }
 
-    /// A tag that is none of YAML's own, as it is written: `!reset`.
+    /// Returns the node's non-standard YAML tag as written, such as `!reset`.
     pub fn tag(&self) -> Option<&str> {
         match &self.oddity {
             Some(Oddity::Tag { name, .. }) => Some(name),
@@ -72,8 +71,8 @@ impl Node {
         }
     }
 
-    /// What its writer probably does not see: how bad it is, what it is and what to do. Tags and words for nothing are
-    /// not among it.
+    /// Returns the severity, message and hint for the node's oddity. Tags and null keywords are not
+    /// reported.
     pub fn unseen(&self) -> Option<(Severity, String, String)> {
         match &self.oddity {
             Some(Oddity::Tag { .. } | Oddity::Nothing) | None => None,
@@ -81,7 +80,7 @@ impl Node {
         }
     }
 
-    /// Whether nothing was given: an empty value, `~` or `null`.
+    /// Returns whether the value is null: empty, `~` or `null`.
     pub fn is_null(&self) -> bool {
         match &self.content {
             Content::Scalar { text, plain } => {
@@ -91,7 +90,7 @@ impl Node {
         }
     }
 
-    /// Depth of nesting, 1 for a scalar.
+    /// Returns the nesting depth; 1 for a scalar.
     pub(crate) fn height(&self) -> usize {
         match &self.content {
             Content::Scalar { .. } => 1,
@@ -102,7 +101,7 @@ impl Node {
         }
     }
 
-    /// About how much memory it takes, in bytes.
+    /// Returns the approximate memory use in bytes.
     pub fn weight(&self) -> usize {
         32 + match &self.content {
             Content::Scalar { text, .. } => text.len(),
@@ -111,7 +110,7 @@ impl Node {
         }
     }
 
-    /// A node without positions.
+    /// Converts JSON to a node without positions.
     pub(crate) fn from_json(value: &Value) -> Self {
         let scalar = |text: String, plain| Content::Scalar { text, plain };
         let content = match value {
@@ -133,8 +132,9 @@ impl Node {
         Self::new(Position::default(), content)
     }
 
-    /// The value as untyped data: numbers and booleans as YAML 1.2 has them. What would lose digits
-    /// as a number (`1.10`, `01234`, `1234e5`) stays a text, and so do `yes`, `no`, `on` and `off`.
+    /// Converts to JSON, resolving numbers and booleans as in YAML 1.2. Scalars that would lose
+    /// digits as numbers (`1.10`, `01234`, `1234e5`) stay strings, as do `yes`, `no`, `on` and
+    /// `off`.
     pub fn to_json(&self) -> Value {
         match &self.content {
             Content::Scalar { .. } if self.is_null() => Value::Null,
@@ -155,7 +155,7 @@ fn plain(text: &str) -> Value {
     let as_written = || Value::String(text.to_owned());
     let digits = text.trim_start_matches(['-', '+']);
     let zero_in_front = digits.strip_prefix('0').is_some_and(|rest| {
-        rest.starts_with(|c: char| c.is_ascii_digit()) // 0x1f and 0o17 say what they are
+        rest.starts_with(|c: char| c.is_ascii_digit()) // 0x1f and 0o17 are unambiguous
     });
     if zero_in_front {
         return as_written();
@@ -180,8 +180,8 @@ fn plain(text: &str) -> Value {
     as_written()
 }
 
-/// Whether a number with a fraction or exponent is more than its value: a version that ends with
-/// zeros (`1.10`), an identifier that happens to have an `e` (`1234e5`).
+/// Returns whether converting to a float would lose information, as for a version with trailing
+/// zeros (`1.10`) or an identifier that contains an `e` (`1234e5`).
 fn loses_digits(digits: &str) -> bool {
     let (mantissa, exponent) = digits.split_once(['e', 'E']).unwrap_or((digits, ""));
     match mantissa.split_once('.') {
@@ -190,7 +190,7 @@ fn loses_digits(digits: &str) -> bool {
     }
 }
 
-/// `true` or `false` in the spellings of YAML 1.2.
+/// Parses a YAML 1.2 boolean.
 fn boolean(text: &str) -> Option<bool> {
     match text {
         "true" | "True" | "TRUE" => Some(true),
@@ -199,7 +199,7 @@ fn boolean(text: &str) -> Option<bool> {
     }
 }
 
-/// A whole number: decimal, whatever zeros are in front, or `0x1f` or `0o17`.
+/// Parses an unsigned integer: decimal (even with leading zeros), `0x1f` or `0o17`.
 pub(crate) fn whole(text: &str) -> Option<u64> {
     let (digits, radix) = if let Some(rest) = text.strip_prefix("0x") {
         (rest, 16)
@@ -208,7 +208,7 @@ pub(crate) fn whole(text: &str) -> Option<u64> {
     } else {
         (text, 10)
     };
-    // `from_str_radix` takes a sign, which belongs in front of the prefix.
+    // `from_str_radix` would accept a sign after the radix prefix.
     if digits.starts_with(['+', '-']) {
         return None;
     }

@@ -1,32 +1,32 @@
-//! What YAML or an editor made of a value without its writer noticing: tags and anchors that were
-//! meant as text, characters that nobody sees, quotes that do not quote.
+//! Detects likely accidents in YAML values: text that is parsed as a tag or anchor, invisible
+//! characters, and typographic quotes.
 
 use serde_saphyr::granit_parser::{ScalarStyle, Tag};
 
 use crate::{issue::Severity, visible::unseen};
 
-/// Something odd about a value.
+/// A likely unintended feature of a value.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Oddity {
-    /// A tag that nobody knows: `!name`.
+    /// An unknown tag: `!name`.
     Tag {
         /// As written.
         name: String,
-        /// Whether the tag, and what follows it on the line, may be the text that was meant.
+        /// Whether the tag and the rest of its line may have been meant as a string.
         is_text: bool,
     },
-    /// An anchor with nothing behind it: `&name`.
+    /// An anchor without a value: `&name`.
     Anchor,
-    /// A word that stands for nothing: `~`, `null`.
+    /// A null keyword: `~`, `null`.
     Nothing,
-    /// A character that nobody sees, at the beginning or the end.
+    /// An invisible character at the start or end.
     Edge {
         /// Its name.
         unseen: &'static str,
-        /// Whether it is the last one, not the first one.
+        /// Whether it is at the end rather than the start.
         is_last: bool,
     },
-    /// A character that nobody sees in front of `#`, where a space would begin a comment.
+    /// An invisible character before `#`, where a space would have started a comment.
     Comment {
         /// Its name.
         unseen: &'static str,
@@ -35,7 +35,7 @@ pub(crate) enum Oddity {
     Quotes(char),
 }
 
-/// How Ansible, CloudFormation and their like write data is not for us; these are YAML's own.
+/// Standard YAML tags. Tool-specific tags, as in Ansible or CloudFormation, are not supported.
 const TAGS: [&str; 12] = [
     "bool",
     "float",
@@ -52,20 +52,21 @@ const TAGS: [&str; 12] = [
 ];
 
 impl Oddity {
-    /// What is odd about a tag in front of a value.
+    /// Returns an oddity if the tag is not a standard one.
     pub(super) fn of_tag(tag: &Tag, is_text: bool) -> Option<Self> {
         let known = tag
             .suffix_in_namespace("tag:yaml.org,2002:")
             .is_some_and(|name| TAGS.contains(&name.as_ref()));
-        // `!` alone says that the value is no number, which is nothing new of one in quotes.
+        // A bare `!` only forces a string, which is redundant on a quoted scalar.
         let says_nothing = !is_text && tag.original() == "!";
         (!known && !says_nothing).then(|| Self::Tag { name: tag.original(), is_text })
     }
 
-    /// What is odd about a text; `raw` is how it is written, quotes included.
+    /// Returns the oddity of a scalar, if any. `raw` is its source text, including quotes.
     pub(super) fn of_text(text: &str, style: ScalarStyle, raw: &str) -> Option<Self> {
         let line = text.trim_end_matches(['\n', ' ']);
-        // Files keep what is in them, and who writes an escape sees the character.
+        // Multi-line values are file contents and stay as they are; an escape sequence shows that
+        // the character is intended.
         if line.contains('\n') || (style == ScalarStyle::DoubleQuoted && raw.contains('\\')) {
             return None;
         }
@@ -90,8 +91,8 @@ impl Oddity {
         quotes(line)
     }
 
-    /// How bad it is, what it is and what to do. Values are not shown, they may be secrets; nor is a
-    /// tag that may be one, unless the kind is known to have none.
+    /// Returns the severity, message and hint. Values are never shown because they may be secrets;
+    /// with `confidential`, neither is a tag that may have been meant as a value.
     pub(super) fn told(&self, confidential: bool) -> (Severity, String, String) {
         let (severity, message, hint) = match self {
             Self::Tag { is_text: true, .. } if confidential => (
@@ -135,8 +136,8 @@ impl Oddity {
     }
 }
 
-/// Whether a text is in quotes as text processors set them. Such quotes inside a text are nothing
-/// odd, and neither is a text that begins with a quotation.
+/// Detects a value enclosed in typographic quotes. Such quotes inside a value are fine, as is a
+/// value that merely starts with a quotation.
 fn quotes(line: &str) -> Option<Oddity> {
     let double = |c: char| matches!(c, '“' | '”' | '„' | '‟' | '«' | '»' | '″');
     let single = |c: char| matches!(c, '‘' | '’' | '‚' | '‛' | '‹' | '›');
@@ -151,7 +152,7 @@ fn quotes(line: &str) -> Option<Oddity> {
     let around = |kind: &dyn Fn(char) -> bool| {
         kind(first) && last.is_some_and(kind) && !inner.clone().any(kind)
     };
-    // `“a, b”` in a list comes in two parts.
+    // In a flow list, `“a, b”` is split into two items.
     let half = double(first) && !value.chars().skip(1).any(double);
     (around(&double) || around(&single) || half).then_some(Oddity::Quotes(first))
 }

@@ -8,7 +8,7 @@ use crate::{
     visible::visible,
 };
 
-/// Collects issues; knows the source and the document being read.
+/// Collects issues and tags them with the current source and document.
 pub(super) struct Reporter {
     source: SourceName,
     /// The document being read, counted from 1.
@@ -49,12 +49,12 @@ impl Reporter {
         });
     }
 
-    /// Whether an error was reported for the document being read.
+    /// Returns whether an error was reported for the current document.
     pub(super) fn failed(&self) -> bool {
         self.issues.iter().any(|i| i.document == self.document && i.is_error())
     }
 
-    /// Whether an error was reported at this field, one inside it or one around it.
+    /// Returns whether an error was reported for this field, an ancestor or a descendant.
     pub(super) fn failed_at(&self, path: &str) -> bool {
         let inside = |outer: &str, inner: &str| {
             inner
@@ -69,14 +69,15 @@ impl Reporter {
         })
     }
 
-    /// All issues, in the order of the text.
+    /// Returns all issues in source order.
     pub(super) fn into_issues(mut self) -> Vec<Issue> {
         self.issues.sort_by_key(|i| (i.document, i.line, i.column));
         self.issues
     }
 }
 
-/// Cuts the middle out of a long text: a message quotes the value that it is about, which may have megabytes.
+/// Elides the middle of a long string. Messages quote the offending value, which can be megabytes
+/// long.
 fn shortened(text: &str) -> Cow<'_, str> {
     const KEPT: usize = 500;
     if text.len() <= 2 * KEPT + 100 {

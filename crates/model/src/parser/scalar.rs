@@ -1,4 +1,4 @@
-//! Single values: each is held against what its field must look like.
+//! Checks scalars against the shapes of their fields.
 
 use serde_json::{Number, Value};
 
@@ -57,7 +57,7 @@ impl Walk<'_> {
         None
     }
 
-    /// The mode of a file, as a number. One that comes as data is decimal already.
+    /// Parses a file mode. A number in structured input is already decimal.
     pub(super) fn mode(&mut self, node: &Node, path: &str) -> Option<Value> {
         let Content::Scalar { text, plain } = &node.content else {
             self.wrong(node, path, "a mode", "write it in octal, for example `0644`");

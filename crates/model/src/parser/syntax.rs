@@ -1,5 +1,6 @@
-//! What is wrong with a text that is not YAML: where the mistake is, which is often some lines before
-//! the place where reading ended, and what to do. Nothing of the text is shown, it may hold secrets.
+//! Explains YAML syntax errors. The real error is often several lines before the point where
+//! parsing stopped, so this module locates it and suggests a fix. Messages never quote the input,
+//! which may contain secrets.
 
 use std::ops::Range;
 
@@ -8,27 +9,27 @@ use serde_saphyr::granit_parser::{ErrorKind, ScanError};
 use super::node::Position;
 use crate::visible::unseen;
 
-/// What was read before the mistake, in bytes of the text.
+/// The last token parsed before the error.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Before {
-    /// The last thing that was read.
+    /// Its byte range.
     pub(super) last: Range<usize>,
-    /// Whether it was a text.
+    /// Whether it was a scalar.
     pub(super) is_text: bool,
 }
 
-/// A mistake of YAML itself.
+/// A YAML syntax error.
 pub(super) struct Mistake {
     pub(super) position: Position,
     pub(super) message: String,
     pub(super) hint: String,
 }
 
-/// For `{{ }}`, which is valid YAML now and then and never what was meant.
+/// Hint for `{{ }}`, which is sometimes valid YAML but never what the user meant.
 pub(super) const TEMPLATE: &str = "`{{ }}` is a template in packs only: apply the directory with \
                                    `Pack.yaml`, or put the value in quotes if it is text";
 
-/// Where and what the mistake is.
+/// Locates and describes a syntax error.
 pub(super) fn explain(error: &ScanError, text: &str, before: &Before) -> Mistake {
     let marker = error.marker();
     let position = Position { line: marker.line(), column: marker.col() + 1 };
@@ -44,13 +45,13 @@ pub(super) fn explain(error: &ScanError, text: &str, before: &Before) -> Mistake
 
 struct Found<'a> {
     text: &'a str,
-    /// Where reading ended.
+    /// Byte offset where parsing stopped.
     at: usize,
     before: &'a Before,
 }
 
-/// Where the mistake is if not where reading ended, what it is if the parser does not say it well,
-/// and what to do.
+/// A diagnosis: the corrected offset if it differs from where parsing stopped, a replacement for
+/// the parser's message if needed, and a hint.
 type Told = (Option<usize>, Option<String>, String);
 
 impl Found<'_> {
@@ -129,8 +130,8 @@ impl Found<'_> {
         }
     }
 
-    /// A `: ` where none can be. Either the text before it needs quotes, or it goes on from a line
-    /// that has no `: ` of its own.
+    /// Diagnoses a misplaced `: `. Either the preceding string needs quotes, or it continues from
+    /// an earlier line that lacks its own `: `.
     fn second_colon(&self) -> Told {
         let begin = self.before.last.start;
         let continued = self.before.is_text
@@ -157,7 +158,7 @@ impl Found<'_> {
         (Some(begin), Some(message), hint.to_owned())
     }
 
-    /// The colon of a line that begins like `KEY: VALUE` and has another character, or no space.
+    /// Finds a malformed `: ` separator in the line at `offset`.
     fn missing_colon(&self, offset: usize) -> Option<(usize, String)> {
         let range = self.line_range(offset);
         let line = &self.text[range.clone()];
@@ -177,7 +178,8 @@ impl Found<'_> {
     }
 }
 
-/// Offset and fault of what should be `: ` behind the first word of a line.
+/// Returns the offset and a message if the first word of `line` is followed by a colon look-alike,
+/// or by a colon without a regular space.
 pub(super) fn missing_colon(line: &str) -> Option<(usize, String)> {
     let body = line.trim_start_matches([' ', '-']);
     let is_key = |c: char| c.is_alphanumeric() || matches!(c, '_' | '-' | '.' | '"' | '\'');
@@ -191,7 +193,7 @@ pub(super) fn missing_colon(line: &str) -> Option<(usize, String)> {
         (':', Some(c)) if unseen(c).is_some() => {
             format!("a {} follows `:`; write an ordinary space", unseen(c).unwrap_or_default())
         }
-        // Addresses have their colon right so.
+        // `:/` is part of a URL.
         (':', Some(c)) if !c.is_whitespace() && c != '/' => {
             "a space is missing after `:`".to_owned()
         }
@@ -200,7 +202,7 @@ pub(super) fn missing_colon(line: &str) -> Option<(usize, String)> {
     Some((offset, message))
 }
 
-/// Line and column, from 1, of an offset in bytes.
+/// Converts a byte offset to a 1-based line and column.
 fn position_of(text: &str, offset: usize) -> Position {
     let before = &text[..offset];
     let ends = before.replace("\r\n", "\n");

@@ -1,18 +1,18 @@
-//! YAML as a tree with positions, for readers of other formats than definitions: anchors, merge keys and explained
-//! mistakes are the same.
+//! The YAML tree with positions, for parsers of other formats. They get the same anchors, merge
+//! keys and syntax diagnostics as definitions.
 
 pub use super::node::{Content, Entry, Node, Position};
 use super::{load, report::Reporter};
 use crate::issue::{Issue, Severity, SourceName};
 
-/// The documents of a text that say something, and what is wrong with it as YAML.
+/// Returns the non-empty documents of `text` and any YAML errors.
 pub fn read(text: &str, source: &SourceName) -> (Vec<Node>, Vec<Issue>) {
     let mut report = Reporter::new(source);
     let documents = load::load(text, &mut report).into_iter().map(|document| document.node);
     (documents.collect(), report.into_issues())
 }
 
-/// Something that is wrong at a place of a text. What nobody sees, or a terminal would act on, is escaped.
+/// Creates an issue at a position. Invisible and control characters are escaped.
 pub fn issue(
     severity: Severity,
     source: &SourceName,
@@ -26,7 +26,7 @@ pub fn issue(
     report.into_issues().remove(0)
 }
 
-/// "Did you mean": the candidate closest to `word`, if one is close enough.
+/// Returns the candidate closest to `word` for a "did you mean" hint, if one is close enough.
 pub fn nearest<'a>(word: &str, candidates: impl IntoIterator<Item = &'a str>) -> Option<&'a str> {
     crate::suggest::nearest(word, candidates)
 }

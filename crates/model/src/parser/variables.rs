@@ -1,4 +1,4 @@
-//! The variables of a pack: as they are written, beside what YAML takes them for.
+//! Pack variables, keeping both the source text and its YAML interpretation.
 
 use std::{collections::BTreeMap, fmt};
 
@@ -18,13 +18,13 @@ pub type Variables = BTreeMap<String, Variable>;
 /// A variable, or a part of one. `Debug` shows no values, which are often passwords.
 #[derive(Clone, PartialEq)]
 pub enum Variable {
-    /// A text: in quotes, or given on a command line.
+    /// A string: quoted, or given on the command line.
     Text(String),
     /// A scalar without quotes.
     Plain {
-        /// As it is written.
+        /// The source text.
         text: String,
-        /// The number, boolean, text or nothing it stands for in YAML.
+        /// Its YAML value: a number, boolean, string or null.
         value: Value,
     },
     /// A list.
@@ -44,10 +44,10 @@ impl fmt::Debug for Variable {
     }
 }
 
-/// Reads the variables of a pack. Issues name fields, never values.
+/// Parses the variables of a pack. Issues name fields, never values.
 ///
 /// # Errors
-/// Everything that is wrong, each with its place.
+/// Returns all issues with their positions.
 pub fn parse_variables(text: &str, source: &SourceName) -> Result<Variables, Vec<Issue>> {
     let mut report = Reporter::new(source);
     let mut documents = load(text, &mut report).into_iter().map(|document| document.node);
@@ -92,7 +92,8 @@ fn variable(node: &Node, path: &str, report: &mut Reporter) -> Variable {
     match &node.content {
         Content::Scalar { text, plain: false, .. } => Variable::Text(text.clone()),
         Content::Scalar { text, .. } => {
-            // What templates calculate with and decide by: booleans of YAML 1.1 too.
+            // The value that templates use in arithmetic and conditions. YAML 1.1 booleans are
+            // accepted too.
             let value = serde_saphyr::from_str(text).ok().filter(is_scalar);
             let value = value.unwrap_or_else(|| Value::String(text.clone()));
             Variable::Plain { text: text.clone(), value }

@@ -1,4 +1,4 @@
-//! From nodes to canonical data: each value is held against the shape of its field.
+//! Converts nodes to canonical data, checking each value against the shape of its field.
 
 use std::collections::BTreeMap;
 
@@ -21,33 +21,34 @@ use crate::{
     visible::visible,
 };
 
-/// Longest bad value shown in a message, in characters.
+/// Maximum length of a value quoted in a message, in characters.
 const SHOWN: usize = 40;
 
-/// Holds nodes against shapes, reports what does not fit and notes where each field is.
+/// Checks nodes against shapes, reports mismatches and records the position of each field.
 pub(super) struct Walk<'a> {
     pub(super) report: &'a mut Reporter,
     /// Canonical path to position, for messages about fields that parsed.
     pub(super) positions: BTreeMap<String, Position>,
     /// Whether values must not be shown.
     pub(super) confidential: bool,
-    /// Whether it is data that has no text, so that it may be what was stored and is at its word.
+    /// Whether the input is structured data rather than source text. It may be a stored definition,
+    /// so it is taken literally.
     is_data: bool,
 }
 
 impl<'a> Walk<'a> {
-    /// To hold `document` against shapes.
+    /// Creates a walker for `document`.
     pub(super) fn new(report: &'a mut Reporter, document: &Node) -> Self {
         let is_data = document.position == Position::default();
         Self { report, positions: BTreeMap::new(), confidential: false, is_data }
     }
 
-    /// Whether it is data that has no text, so that it may be what was stored and is at its word.
+    /// Returns whether the input is structured data rather than source text.
     pub(super) fn is_data(&self) -> bool {
         self.is_data
     }
 
-    /// The canonical form of a value; `None` when it does not fit, which has been reported.
+    /// Returns the canonical form of a value, or `None` after reporting a mismatch.
     pub(super) fn value(&mut self, node: &Node, shape: &Shape, path: &str) -> Option<Value> {
         self.positions.insert(path.to_owned(), node.position);
         match shape {
@@ -76,8 +77,8 @@ impl<'a> Walk<'a> {
         }
     }
 
-    /// The canonical form of a mapping with known fields. Fields that do not fit are reported
-    /// and left out.
+    /// Returns the canonical form of a mapping with known fields. Invalid fields are reported and
+    /// omitted.
     pub(super) fn object(
         &mut self,
         node: &Node,
@@ -136,7 +137,7 @@ impl<'a> Walk<'a> {
         Some(out)
     }
 
-    /// The field that an entry is for; `None` if there is none, which has been reported.
+    /// Returns the field that an entry sets, or `None` after reporting it as unknown.
     fn field<'s>(
         &mut self,
         entry: &Entry,
@@ -175,7 +176,7 @@ impl<'a> Walk<'a> {
             }
             None => fields(object),
         };
-        // What is beside `data` is lost, and so is all of an object without it.
+        // In a data object, entries outside `data` would be lost, so that is an error.
         let matters = match meant {
             Some(name) => spelling::matters(&object.title, name),
             None => object.title == "DataSpec",
@@ -188,16 +189,16 @@ impl<'a> Walk<'a> {
         }
     }
 
-    /// Says something about a field that has been read.
+    /// Reports an issue for a field that was already parsed.
     pub(super) fn say(&mut self, severity: Severity, path: &str, message: String, hint: &str) {
         let at = nearest_position(path, |path| self.positions.get(path).copied());
         self.report.add(severity, at.unwrap_or_default(), path, message, hint.to_owned());
     }
 
-    /// Tells what is odd about a value; `false` if it cannot be used.
+    /// Reports the value's oddity, if any. Returns `false` if the value is unusable.
     pub(super) fn look(&mut self, node: &Node, path: &str) -> bool {
         match &node.oddity {
-            // Where it stands for a field, nothing is what it says.
+            // For a field, a null keyword just means "not set".
             None | Some(Oddity::Nothing) => true,
             Some(oddity) => self.tell(oddity, node, path),
         }
@@ -209,7 +210,7 @@ impl<'a> Walk<'a> {
         severity != Severity::Error
     }
 
-    /// The same for all that is inside of untyped data.
+    /// Reports oddities recursively in untyped data.
     fn look_inside(&mut self, node: &Node, path: &str) {
         match &node.content {
             Content::Scalar { .. } => {}
@@ -332,7 +333,7 @@ impl<'a> Walk<'a> {
     }
 }
 
-/// Why a text is where a list or mapping was meant.
+/// Returns a hint on why an intended list or mapping was parsed as a string.
 fn cause(node: &Node) -> Option<String> {
     let Content::Scalar { text, plain: true } = &node.content else { return None };
     match text.strip_prefix(['–', '—', '−', '•', '·']) {
@@ -343,7 +344,7 @@ fn cause(node: &Node) -> Option<String> {
     }
 }
 
-/// Which fields there are, unless they are too many for one line.
+/// Returns a hint that lists the valid fields, unless there are too many for one line.
 fn fields(object: &ObjectShape) -> String {
     if object.title == "ContainersSpec" {
         return "see `smrctl explain containers`".to_owned();
@@ -369,7 +370,7 @@ fn expected(shape: &Shape) -> &'static str {
     }
 }
 
-/// A value as messages show it: one line, not too long.
+/// Formats a value for a message: one line, truncated.
 pub(super) fn shown(text: &str) -> String {
     let line: String = text.chars().take(SHOWN).collect();
     let more = if text.chars().nth(SHOWN).is_some() { "..." } else { "" };

@@ -14,7 +14,7 @@ use crate::{
     quantity::{Bytes, Cpus, GoDuration},
 };
 
-/// What the replicas of a `containers` object are made of, and when they count as ready.
+/// The replicas of a `containers` object: their container settings, and when they count as ready.
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct ContainersSpec {
@@ -36,11 +36,11 @@ pub struct ContainersSpec {
     /// Environment, each `KEY=VALUE`; templates are rendered.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub envs: Vec<String>,
-    /// Replaces the image's entry point; `[]` by nothing.
+    /// Overrides the image's entrypoint. `[]` clears it.
     #[serde(skip_serializing_if = "Vec::is_empty", with = "super::emptied")]
     #[schemars(with = "Vec<String>")]
     pub entrypoint: Vec<String>,
-    /// Replaces the image's command; `[]` by nothing.
+    /// Overrides the image's command. `[]` clears it.
     #[serde(skip_serializing_if = "Vec::is_empty", with = "super::emptied")]
     #[schemars(with = "Vec<String>")]
     pub args: Vec<String>,
@@ -53,7 +53,7 @@ pub struct ContainersSpec {
     /// Checks that must succeed once before the replica counts as ready.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub readiness: Vec<Probe>,
-    /// Checks repeated while the replica runs; failing ones restart it.
+    /// Checks repeated while the replica runs. The replica is restarted if they fail.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub liveness: Vec<Probe>,
     /// Networks to join besides the engine's `bridge`.
@@ -62,12 +62,13 @@ pub struct ContainersSpec {
     /// Network mode of the engine: empty, `bridge`, `host` or `none`.
     #[serde(rename = "network_mode", skip_serializing_if = "String::is_empty")]
     pub network_mode: String,
-    /// Further names by which containers of the group find the replicas on the networks they share.
+    /// Additional DNS names of the replicas, visible to containers of the same group on shared
+    /// networks.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub aliases: Vec<String>,
-    /// What the name leads to: `vip`, one address in each network that stays as long as the object, whose connections
-    /// reach ready replicas; or `dns`, the addresses of all ready replicas. When absent, a new object has `dns`, and one
-    /// that exists keeps what it has.
+    /// How the object's name resolves. `vip`: to one stable virtual address per network, which
+    /// routes connections to ready replicas. `dns`: to the addresses of all ready replicas. When
+    /// absent, a new object uses `dns` and an existing one keeps its mode.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub endpoint: Option<EndpointMode>,
     /// Ports, published where `host` is given.
@@ -94,22 +95,22 @@ pub struct ContainersSpec {
     /// Supplementary groups.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub group_add: Vec<String>,
-    /// All capabilities and devices of the host.
+    /// Grants all capabilities and access to all host devices.
     #[serde(skip_serializing_if = "is_default")]
     pub privileged: bool,
-    /// On which nodes replicas go.
+    /// Nodes on which replicas are placed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub spread: Option<Spread>,
-    /// Rules for the choice of nodes beyond `spread`.
+    /// Placement rules beyond `spread`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub placement: Option<Placement>,
-    /// When a replica may leave its node: `on-node-failure` (default), `always` or `never`.
+    /// When a replica may move to another node: `on-node-failure` (default), `always` or `never`.
     #[serde(skip_serializing_if = "is_default")]
     pub reschedule: Reschedule,
-    /// How long its node may be down before the replica is moved; not at all when absent.
+    /// How long a node may be down before its replica is moved; no delay when absent.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub reschedule_grace: Option<GoDuration>,
-    /// How a change of this definition reaches the replicas.
+    /// How changes to this definition are rolled out.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub update: Option<UpdatePolicy>,
     /// Names of nodes; accepted for compatibility.
@@ -118,31 +119,31 @@ pub struct ContainersSpec {
     /// Additional DNS servers.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub dns: Vec<String>,
-    /// Domains that short names are looked up in, before those of the cluster.
+    /// DNS search domains, tried before those of the cluster.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub dns_search: Vec<String>,
-    /// Processor limit, for example `0.5` or `500m`.
+    /// CPU limit, for example `0.5` or `500m`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub cpus: Option<Cpus>,
-    /// Processors the replica is promised; used for placement.
+    /// CPUs reserved for the replica; used for placement.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub cpu_reservation: Option<Cpus>,
     /// Memory limit, for example `256MiB`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub memory: Option<Bytes>,
-    /// Memory the replica is promised; used for placement.
+    /// Memory reserved for the replica; used for placement.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub memory_reservation: Option<Bytes>,
-    /// What happens when the main process ends: `always` (default), `on-failure` or `never`.
+    /// Restart policy for the main process: `always` (default), `on-failure` or `never`.
     #[serde(skip_serializing_if = "is_default")]
     pub restart: RestartPolicy,
-    /// Signal that asks the process to end; the image's or SIGTERM when empty.
+    /// Signal that stops the process; the image's or SIGTERM when empty.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub stop_signal: String,
-    /// How long the process may take to end before it is killed; 10 s when absent.
+    /// Time the process has to exit before it is killed; 10 s when absent.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub stop_timeout: Option<GoDuration>,
-    /// Health check run by the engine itself, shown in `inspect`; `{}` turns that of the image off.
+    /// Health check run by the engine, shown in `inspect`. `{}` disables the image's check.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub healthcheck: Option<Healthcheck>,
     /// Kernel parameters of the container's namespaces.
@@ -161,7 +162,7 @@ pub struct ContainersSpec {
     /// In-memory file systems: path to mount options, for example `/run: size=16m`.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub tmpfs: BTreeMap<String, String>,
-    /// Runs a small init as process 1 that reaps children and forwards signals.
+    /// Runs a minimal init as PID 1 that reaps child processes and forwards signals.
     #[serde(skip_serializing_if = "is_default")]
     pub init: bool,
     /// Additional lines of `/etc/hosts`, host name to address.
@@ -173,38 +174,40 @@ pub struct ContainersSpec {
     /// Labels of the container only; `meta.labels` are added as well.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub labels: BTreeMap<String, String>,
-    /// Options that go to the engine as they are.
+    /// Options passed to the engine unchanged.
     #[serde(flatten)]
     pub engine: EngineOptions,
 }
 
 impl ContainersSpec {
-    /// The number of replicas, 1 when not given.
+    /// Returns the number of replicas, 1 by default.
     pub fn replica_count(&self) -> u32 {
         self.replicas.unwrap_or(1)
     }
 
-    /// Whether its containers have addresses of their own, not those of the host or of another container.
+    /// Returns whether the containers have their own IP addresses, rather than no network or that
+    /// of the host or another container.
     pub fn has_addresses(&self) -> bool {
         !self.network_mode.starts_with("container:")
             && !matches!(self.network_mode.as_str(), "host" | "none")
     }
 
-    /// Whether a new service of a Compose file gets a virtual address. Several replicas that write to volumes are usually
-    /// members of a database cluster, whose clients need the address of each.
+    /// Returns whether a new Compose service should get a virtual address. Multiple replicas that
+    /// write to volumes are usually members of a database cluster, whose clients need each member's
+    /// address.
     pub fn suits_virtual_address(&self) -> bool {
         let is_written = |volume: &Volume| volume.kind == VolumeType::Volume && !volume.read_only;
         let has_several = self.is_global() || self.replica_count() > 1;
         self.has_addresses() && !(has_several && self.volumes.iter().any(is_written))
     }
 
-    /// Whether each node that fits has one replica, instead of a number of them anywhere.
+    /// Returns whether the object runs one replica per eligible node instead of a fixed number.
     pub fn is_global(&self) -> bool {
         let strategy = self.placement.as_ref().and_then(|it| it.strategy);
         self.spread.is_none() && strategy == Some(Strategy::Global)
     }
 
-    /// `image:tag` or `image@sha256:...`.
+    /// Returns `image:tag` or `image@sha256:...`.
     pub fn image_reference(&self) -> String {
         match self.tag.as_str() {
             "" => format!("{}:latest", self.image),
@@ -215,8 +218,7 @@ impl ContainersSpec {
 }
 
 impl fmt::Debug for ContainersSpec {
-    /// Environment, variables and registry credentials may be written out in a definition, so
-    /// only their names are shown.
+    /// Masks environment values, variables and registry credentials, which may be inline secrets.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let hide = |value: &mut String| crate::redact::MASK.clone_into(value);
         let mut shown = self.clone();
@@ -237,13 +239,13 @@ fn is_default<T: Default + PartialEq>(value: &T) -> bool {
     *value == T::default()
 }
 
-/// What the name of an object leads to.
+/// How the name of an object resolves.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum EndpointMode {
-    /// One virtual address in each network, which stays as long as the object.
+    /// To one virtual address per network, stable for the object's lifetime.
     Vip,
-    /// The addresses of all ready replicas.
+    /// To the addresses of all ready replicas.
     Dns,
 }
 
@@ -253,20 +255,21 @@ pub enum PullPolicy {
     /// Only when the engine does not have it.
     #[default]
     IfNotPresent,
-    /// Before every creation of a container.
+    /// Every time a container is created.
     Always,
-    /// From no registry: what the engine lacks is copied from another node, and is an error if none has it.
+    /// Never from a registry. A missing image is copied from another node; it is an error if no
+    /// node has it.
     Never,
 }
 
-/// What happens when the main process ends.
+/// Restart policy for the main process.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum RestartPolicy {
-    /// The replica is started again, whatever the exit code.
+    /// The replica is restarted regardless of the exit code.
     #[default]
     Always,
-    /// The replica is started again unless the exit code is 0.
+    /// The replica is restarted unless the exit code is 0.
     OnFailure,
     /// The replica runs once.
     Never,
@@ -283,28 +286,28 @@ pub struct Dependency {
     pub group: String,
     /// A replica (`shop-db-1`), an object (`db`: all its replicas) or `*` (all of the group).
     pub name: String,
-    /// What is waited for: `ready` (default), `started` or `completed`.
+    /// Condition to wait for: `ready` (default), `started` or `completed`.
     #[serde(skip_serializing_if = "is_default")]
     pub condition: Condition,
-    /// `false`: is not waited for as long as it does not exist.
+    /// If `false`, the dependency is skipped while it does not exist.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub required: Option<bool>,
-    /// How long to wait before the state becomes `depends_failed`; waiting then goes on with
-    /// back-off. 30 s when absent; a job may take as long as it needs then.
+    /// How long to wait before the state becomes `depends_failed`; waiting then continues with
+    /// back-off. When absent: 30 s, or no limit for a job.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub timeout: Option<GoDuration>,
 }
 
-/// How far another replica has to be.
+/// The state that a dependency must reach.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum Condition {
-    /// It is ready; a job has completed well.
+    /// It is ready, or is a job that completed successfully.
     #[default]
     Ready,
-    /// Its process runs, ready or not, or has ended well.
+    /// Its process is running, ready or not, or has exited successfully.
     Started,
-    /// It has ended well.
+    /// It has exited successfully.
     Completed,
 }
 
@@ -312,13 +315,13 @@ pub enum Condition {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Probe {
-    /// A name for messages.
+    /// Name shown in messages.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub name: String,
-    /// Accepted for compatibility; the kind of check follows from the other fields.
+    /// Accepted for compatibility; the other fields determine the kind of check.
     #[serde(rename = "type", skip_serializing_if = "String::is_empty")]
     pub kind: String,
-    /// Address asked from the node; `localhost` means the container. Success is status 200-299.
+    /// URL requested from the node; `localhost` means the container. Success is status 200-299.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub url: String,
     /// HTTP method for `url`; GET when absent.
@@ -333,17 +336,18 @@ pub struct Probe {
     /// Port of the container that must accept a TCP connection.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub tcp: String,
-    /// Readiness: waits until the engine's own check, that of `healthcheck` or of the image, says healthy.
+    /// Readiness: waits until the engine's health check, from `healthcheck` or the image, reports
+    /// healthy.
     #[serde(skip_serializing_if = "is_default")]
     pub healthcheck: bool,
-    /// Readiness: how long attempts are repeated. Liveness: how long one attempt may take.
-    /// 30 s when absent; with `healthcheck` as long as it takes.
+    /// Readiness: how long attempts are repeated. Liveness: how long one attempt may take. When
+    /// absent: 30 s, or no limit with `healthcheck`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub timeout: Option<GoDuration>,
     /// Liveness: time between two checks; 10 s when absent.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub interval: Option<GoDuration>,
-    /// Liveness: failures in a row before the replica is restarted; 3 when absent.
+    /// Liveness: consecutive failures before the replica is restarted; 3 when absent.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub failures: Option<u32>,
 }
@@ -376,7 +380,7 @@ pub struct NetworkRef {
 pub struct Port {
     /// Port in the container, `80` or `53/udp`.
     pub container: String,
-    /// Where the host listens: `8080`, `127.0.0.1:8080`, or empty for not published.
+    /// Host port to publish on, `8080` or `127.0.0.1:8080`; not published when empty.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub host: String,
 }
@@ -386,16 +390,16 @@ pub struct Port {
 #[serde(rename_all = "camelCase", default)]
 pub struct Volume {
     /// `volume`: the name of a `volume` object of the same group, or of an engine volume. Templates
-    /// are rendered: `data-(( .index ))` is a volume for each replica. `files`: the name of a `resource` object
-    /// of the same group.
+    /// are rendered, so `data-(( .index ))` gives each replica its own volume. `files`: the name of
+    /// a `resource` object of the same group.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub name: String,
     /// `bind` (also `hostPath`), `volume`, `tmpfs` or `files`.
     #[serde(rename = "type")]
     pub kind: VolumeType,
-    /// `bind`: absolute path on the host; made at the first start of a replica if it is missing. `files`: the
-    /// directory that the files are a copy of; the node that the definition was applied at mounts it instead, as
-    /// long as it is there. Templates are rendered.
+    /// `bind`: absolute path on the host, created at the replica's first start if missing. `files`:
+    /// the directory that the files were copied from; the node that the definition was applied at
+    /// mounts it instead while it exists. Templates are rendered.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub host_path: String,
     /// Absolute path in the container.
@@ -406,31 +410,32 @@ pub struct Volume {
     /// Mount without write access.
     #[serde(skip_serializing_if = "is_default")]
     pub read_only: bool,
-    /// Label that the engine gives the files where SELinux is on: `z` for files that containers share, `Z`
-    /// for files of this container alone.
+    /// SELinux relabeling: `z` for files shared between containers, `Z` for files private to this
+    /// container.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub selinux: String,
-    /// Whether the data may be left behind: the replica can be placed on another node although the
-    /// volume is on this one. When absent, a replica runs where its data are, or waits.
+    /// Whether the data may be abandoned, so that the replica can move to another node without this
+    /// volume. When absent, a replica runs on the node that has its data, or waits.
     #[serde(skip_serializing_if = "is_default")]
     pub movable: bool,
-    /// `volume`: it exists already, made by another tool: a replica runs on the node that has it, or waits until there is
-    /// one.
+    /// `volume`: the volume was created by another tool. The replica runs on the node that has it,
+    /// or waits until one does.
     #[serde(skip_serializing_if = "is_default")]
     pub external: bool,
-    /// `volume`: all replicas use the same one, so they run on the node that has it. When absent, replicas on other nodes
-    /// have volumes of their own there.
+    /// `volume`: all replicas share one volume and therefore run on the node that has it. When
+    /// absent, each node has its own volume.
     #[serde(skip_serializing_if = "is_default")]
     pub shared: bool,
-    /// `volume`: a `resource` object of the same group whose files are copied into the volume when it is used for
-    /// the first time and empty, and never again unless `syncSeed` is set.
+    /// `volume`: a `resource` object of the same group whose files are copied into the volume on
+    /// first use, if it is empty. They are not copied again unless `syncSeed` is set.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub seed: String,
-    /// With `seed`: later changes of the `resource` reach the volume without a restart. Files that the container has changed
-    /// or removed stay as they are.
+    /// With `seed`: syncs later changes of the `resource` to the volume without a restart. Files
+    /// that the container has modified or deleted are left alone.
     #[serde(skip_serializing_if = "is_default")]
     pub sync_seed: bool,
-    /// `files`, and with `seed`: owner and mode of the files; root and 0644 when absent. Not used on other mounts.
+    /// With `files` or `seed`: owner and mode of the files; root and 0644 when absent. Ignored for
+    /// other mounts.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub file_info: Option<FileInfo>,
 }
@@ -448,7 +453,7 @@ pub enum VolumeType {
     /// An in-memory file system.
     #[serde(rename = "tmpfs")]
     Tmpfs,
-    /// A directory with the files of a `resource` object, placed as they are and not written to.
+    /// A read-only directory with the files of a `resource` object, not rendered.
     #[serde(rename = "files")]
     Files,
 }
@@ -491,17 +496,18 @@ pub struct ResourceMount {
     /// Owner and mode of the file; root and 0644 when absent.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub permissions: Option<Permissions>,
-    /// Places the text as it is, without rendering templates.
+    /// Writes the content unchanged, without rendering templates.
     #[serde(skip_serializing_if = "is_default")]
     pub raw: bool,
-    /// The file that this is a copy of, by its absolute path on the node that the definition was applied at. That
-    /// node mounts it instead, as long as it is there: changes are seen on both sides.
+    /// Absolute path of the file that this was copied from, on the node that the definition was
+    /// applied at. That node mounts the file instead while it exists, so changes are visible on
+    /// both sides.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub host_path: String,
     /// With `hostPath`: the container cannot write to the file.
     #[serde(skip_serializing_if = "is_default")]
     pub read_only: bool,
-    /// With `hostPath`: the label that the engine gives the file where SELinux is on, as for `volumes`.
+    /// With `hostPath`: SELinux relabeling, as for `volumes`.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub selinux: String,
 }
@@ -548,7 +554,7 @@ pub enum SpreadKind {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Healthcheck {
-    /// Command; success is exit code 0. Without one there is no check, not even that of the image.
+    /// Command; success is exit code 0. Omitting it disables the check, including the image's.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub command: Vec<String>,
     /// Time between checks.
@@ -560,10 +566,10 @@ pub struct Healthcheck {
     /// Time after the start in which failures do not count.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub start_period: Option<GoDuration>,
-    /// Time between checks within `startPeriod`, where the engine knows it (Docker 25).
+    /// Time between checks during `startPeriod`. Requires Docker 25 or later.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub start_interval: Option<GoDuration>,
-    /// Failures in a row before the container counts as unhealthy.
+    /// Consecutive failures before the container counts as unhealthy.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub retries: Option<u32>,
 }

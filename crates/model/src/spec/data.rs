@@ -1,25 +1,25 @@
-//! Kinds that are a map of texts: configuration, resource, secret.
+//! Kinds that hold a map of strings: configuration, resource, secret.
 
 use std::{collections::BTreeMap, fmt};
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// A map of texts. Keys may contain dots, but no `:`.
+/// A map of strings. Keys may contain dots, but no `:`.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct DataSpec {
     /// The entries. In `configuration` and `resource`, values may contain templates; in `secret`
-    /// they are taken as they are.
+    /// they are literal.
     #[serde(default)]
     pub data: BTreeMap<String, String>,
-    /// `resource`: files that are no text, in base64. They are never rendered.
+    /// `resource`: binary files, in base64. They are never rendered.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub binary_data: BTreeMap<String, String>,
 }
 
 impl fmt::Debug for DataSpec {
-    /// Keys only: the same type carries secrets.
+    /// Shows only the keys, because this type also holds secrets.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let keys: Vec<_> = self.data.keys().chain(self.binary_data.keys()).collect();
         f.debug_struct("DataSpec").field("keys", &keys).finish()

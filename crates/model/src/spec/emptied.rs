@@ -1,11 +1,11 @@
-//! Lists that replace what an image has, also by nothing.
+//! Serde support for lists that override, or clear, an image default.
 //!
-//! `[]` in a definition means nothing instead of the image's own, no word about the field keeps that.
-//! In memory the former is one empty text, as in Docker's API, so that both stay apart in a `Vec`.
+//! In a definition, `[]` clears the image's value, while omitting the field keeps it. In memory,
+//! "cleared" is a single empty string, as in Docker's API, so that a `Vec` can represent both.
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-/// Whether a list says that there is to be nothing.
+/// Returns whether the list clears the image's default.
 pub fn is_emptied(list: &[String]) -> bool {
     matches!(list, [only] if only.is_empty())
 }

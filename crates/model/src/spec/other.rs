@@ -14,41 +14,42 @@ pub struct NetworkSpec {
     /// Network driver, `bridge` when empty; `overlay` for an isolated network that spans nodes.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub driver: String,
-    /// Address range in CIDR form; the engine chooses when empty. With driver `overlay` a part of
-    /// `overlay.cidr`, of which each node gets a subnet.
+    /// Address range in CIDR form; the engine chooses when empty. With driver `overlay` it must be
+    /// part of `overlay.cidr`, and each node gets a subnet of it.
     #[serde(rename = "ipv4AddressPool", skip_serializing_if = "String::is_empty")]
     pub ipv4_address_pool: String,
     /// Driver options.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub options: BTreeMap<String, String>,
-    /// No way out of the network.
+    /// Blocks traffic from leaving the network.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub internal: bool,
 }
 
-/// Driver of networks of their own that span nodes.
+/// Driver name of isolated networks that span nodes.
 pub const OVERLAY: &str = "overlay";
 
-/// Option of bridges with the largest packet, bytes.
+/// Bridge option that sets the MTU in bytes.
 pub const MTU_OPTION: &str = "com.docker.network.driver.mtu";
 
 impl NetworkSpec {
-    /// Whether it is a network of its own that spans nodes.
+    /// Returns whether this is an isolated network that spans nodes.
     pub fn is_overlay(&self) -> bool {
         self.driver == OVERLAY
     }
 
-    /// Largest packet, bytes, if the definition says so.
+    /// Returns the MTU in bytes, if the definition sets one.
     pub fn mtu(&self) -> Option<u16> {
         self.options.get(MTU_OPTION)?.parse().ok()
     }
 }
 
-/// A volume of the container engine. Its engine name is `<group>-<name>`, unless `engineName` says otherwise.
+/// A volume of the container engine. Its engine name is `<group>-<name>`, unless `engineName` is
+/// set.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct VolumeSpec {
-    /// Name of the volume on the engine. One that is there already is used, with what is in it.
+    /// Name of the volume in the engine. An existing volume of that name is reused with its data.
     #[serde(rename = "engineName", skip_serializing_if = "String::is_empty")]
     pub engine_name: String,
     /// Volume driver, `local` when empty.
@@ -60,7 +61,7 @@ pub struct VolumeSpec {
 }
 
 impl VolumeSpec {
-    /// What the engine calls the volume of this object.
+    /// Returns the name of this object's volume in the engine.
     pub fn name_on_engine(&self, group: &str, name: &str) -> String {
         if self.engine_name.is_empty() {
             format!("{group}-{name}")
@@ -91,14 +92,14 @@ fn is_default_prefix(prefix: &String) -> bool {
     prefix == DEFAULT_PREFIX
 }
 
-/// A Git repository whose pack is applied and kept applied.
+/// A Git repository whose pack is applied and kept in sync.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct GitopsSpec {
-    /// Address of a repository (`https://`, `ssh://` or `git@host:path`) or of a pack (`oci://`).
+    /// URL of a repository (`https://`, `ssh://` or `git@host:path`) or of a pack (`oci://`).
     #[serde(rename = "repoURL")]
     pub repo_url: String,
-    /// Branch, tag or commit; of a pack its version, or a digest.
+    /// Branch, tag or commit; for a pack, its version or digest.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub revision: String,
     /// Directory of the pack inside the repository.
@@ -107,25 +108,26 @@ pub struct GitopsSpec {
     /// Variables of the pack, as `--set` takes them: `KEY=VALUE`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub set: Vec<String>,
-    /// How often the repository is asked for changes; 360 s when absent.
+    /// How often the repository is polled; 360 s when absent.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pooling_interval: Option<GoDuration>,
-    /// Apply changes without being asked.
+    /// Applies changes automatically.
     #[serde(default)]
     pub automatic_sync: bool,
-    /// Key for access by SSH.
+    /// Key for SSH access.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cert_key_ref: Option<CredentialRef>,
-    /// User name and password for access by HTTPS, to a registry too.
+    /// User name and password for HTTPS access to the repository or registry.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub http_auth_ref: Option<CredentialRef>,
-    /// Public key of the SSH server, as in `known_hosts`; the first one it shows when empty.
+    /// Public key of the SSH server, as in `known_hosts`. When empty, the first key seen is
+    /// trusted.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub host_key: String,
-    /// Public SSH keys, one of which has to have signed a commit; any commit is taken when empty.
+    /// Public SSH keys. Commits must be signed by one of them; any commit is accepted when empty.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub signed_by: Vec<String>,
-    /// `certkey` whose `privateKey` is the age key that files encrypted with SOPS are read with.
+    /// `certkey` whose `privateKey` is the age key that decrypts SOPS files.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub age_key_ref: Option<CredentialRef>,
 }

@@ -1,32 +1,32 @@
-//! Where replicas go, when they move, and how a change reaches them.
+//! Placement, rescheduling and update policies.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::quantity::GoDuration;
 
-/// Rules for the choice of nodes. Without it, and without `spread`, replicas go to the node that
+/// Rules for choosing nodes. Without these and without `spread`, replicas run on the node that
 /// received the apply.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Placement {
-    /// How nodes that are fit are ranked; `binpack` when absent.
+    /// How eligible nodes are ranked; `binpack` when absent.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub strategy: Option<Strategy>,
-    /// What a node must be, for example `node.labels.zone==eu`, `node.platform.arch!=arm64`,
-    /// `node.cpus>4`, `node.hostname==web*`, `node.labels.disk==/ssd|nvme/`. A `~` after the operator
-    /// (`==~ssd`) makes it a preference.
+    /// Node constraints, for example `node.labels.zone==eu`, `node.platform.arch!=arm64`,
+    /// `node.cpus>4`, `node.hostname==web*`, `node.labels.disk==/ssd|nvme/`. A `~` after the
+    /// operator (`==~ssd`) makes it a preference.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub constraints: Vec<String>,
-    /// What must, or must not, run on the same node: `containers/shop/db`, `label.tier==cache`,
-    /// `!containers/shop/web`. A `~` in front makes it a preference.
+    /// Replicas that must, or must not, run on the same node: `containers/shop/db`,
+    /// `label.tier==cache`, `!containers/shop/web`. A leading `~` makes it a preference.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub affinity: Vec<String>,
     /// Node attributes over whose values replicas are spread evenly, for example `node.labels.zone`;
     /// at most 4, from the widest to the narrowest.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub spread_over: Vec<String>,
-    /// Most replicas of the object on one node.
+    /// Maximum number of the object's replicas per node.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub max_per_node: Option<u32>,
     /// Platforms the image runs on, for example `linux/amd64`; any when empty.
@@ -34,7 +34,7 @@ pub struct Placement {
     pub platforms: Vec<String>,
 }
 
-/// How nodes that are fit are ranked.
+/// How eligible nodes are ranked.
 #[derive(
     Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema,
 )]
@@ -45,14 +45,14 @@ pub enum Strategy {
     Binpack,
     /// Take the emptiest node first.
     Spread,
-    /// One replica on every node that satisfies constraints and platforms; `replicas` does not
-    /// count, and the index of a replica is the id of its node.
+    /// One replica on every node that satisfies the constraints and platforms. `replicas` is
+    /// ignored, and a replica's index is its node's id.
     Global,
-    /// Any fit node, the same one for the same object and index.
+    /// Any eligible node, chosen deterministically from the object and index.
     Random,
 }
 
-/// When a replica may leave the node it was placed on.
+/// When a replica may move to another node.
 #[derive(
     Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema,
 )]
@@ -61,42 +61,42 @@ pub enum Reschedule {
     /// When the node is lost or drained.
     #[default]
     OnNodeFailure,
-    /// Also when the node no longer fits, or to even out the load.
+    /// Also when the node is no longer eligible, or to rebalance load.
     Always,
     /// Only when the definition changes.
     Never,
 }
 
-/// How a change reaches the replicas.
+/// How changes are rolled out to the replicas.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct UpdatePolicy {
-    /// Replicas changed at the same time; 0 is all of them. 1 when absent.
+    /// Number of replicas updated at once; 0 means all. 1 when absent.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub parallelism: Option<u32>,
     /// Pause between two steps; none when absent.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub delay: Option<GoDuration>,
-    /// Whether the new container starts before the old one stops. `start-first` where the replica
-    /// publishes no host port and writes to no volume, `stop-first` otherwise, when absent.
+    /// Whether the new container starts before the old one stops. When absent: `start-first` if the
+    /// replica publishes no host port and writes to no volume, otherwise `stop-first`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub order: Option<UpdateOrder>,
-    /// How long a changed replica must stay ready before the next one is changed. When absent, the next
-    /// one follows at once, and all are watched for 5 s.
+    /// How long an updated replica must stay ready before the next one is updated. When absent, the
+    /// next one follows immediately, and each is monitored for 5 s.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub monitor: Option<GoDuration>,
-    /// Share of changed replicas that may fail, 0 to 1; 0 when absent.
+    /// Fraction of updated replicas that may fail, 0 to 1; 0 when absent.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub max_failure_ratio: Option<f64>,
-    /// What happens when more fail; `pause` when absent.
+    /// Action when `maxFailureRatio` is exceeded; `pause` when absent.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub on_failure: Option<FailureAction>,
-    /// Change only so many replicas, then wait for `rollout promote`.
+    /// Updates only this many replicas, then waits for `rollout promote`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub canary: Option<u32>,
 }
 
-/// Which of two containers of a replica runs first.
+/// Order in which a replica's container is replaced.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum UpdateOrder {
@@ -106,21 +106,21 @@ pub enum UpdateOrder {
     StartFirst,
 }
 
-/// What happens when a rollout fails.
+/// Action when a rollout fails.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum FailureAction {
-    /// It stops and waits for a person.
+    /// The rollout pauses until a user intervenes.
     Pause,
-    /// Changed replicas go back to the definition from before. Where that fails too, those that are ready stay, and it
-    /// stops and waits for a person.
+    /// Updated replicas revert to the previous definition. If that fails too, ready replicas are
+    /// kept and the rollout pauses until a user intervenes.
     Rollback,
-    /// It goes on.
+    /// The rollout continues.
     Continue,
 }
 
 impl UpdatePolicy {
-    /// How long a changed replica is watched after it became ready.
+    /// Returns how long an updated replica is monitored after it becomes ready.
     pub fn monitor_time(&self) -> std::time::Duration {
         self.monitor.map_or(std::time::Duration::from_secs(5), |monitor| monitor.0)
     }

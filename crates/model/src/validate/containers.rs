@@ -1,4 +1,4 @@
-//! `containers` and their init containers.
+//! Validation of `containers` and their init containers.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -15,7 +15,7 @@ use crate::{
     spec::{ContainersSpec, Dependency, Reschedule, RestartPolicy},
 };
 
-/// Most replicas of one object.
+/// Maximum number of replicas per object.
 const MOST_REPLICAS: u32 = 1000;
 
 pub(super) fn spec(meta: &Meta, spec: &ContainersSpec, root: &str, problems: &mut Problems) {
@@ -37,7 +37,7 @@ pub(super) fn spec(meta: &Meta, spec: &ContainersSpec, root: &str, problems: &mu
     names::labels(&spec.labels, &format!("{root}.labels"), problems);
 }
 
-/// An init container runs once, so fields about replication and checks do nothing.
+/// Validates an init container. It runs once, so replication and probe fields have no effect.
 pub(super) fn init(meta: &Meta, init: &ContainersSpec, problems: &mut Problems) {
     let unused = [
         ("replicas", init.replicas.is_some()),
@@ -173,7 +173,8 @@ fn networks(spec: &ContainersSpec, root: &str, problems: &mut Problems) {
     }
 }
 
-/// Whether a resolver takes it as a name. Underscores are none of host names, but common in Compose files.
+/// Returns whether resolvers accept the name. Underscores are invalid in host names but allowed
+/// here, because they are common in Compose files.
 fn is_host_name(text: &str) -> bool {
     let is_label = |label: &str| {
         (1..=63).contains(&label.len())
@@ -188,7 +189,8 @@ fn published_ports(spec: &ContainersSpec, root: &str, problems: &mut Problems) {
             problems.error(format!("{root}.{}", problem.path), problem.message, &problem.hint);
         }
     }
-    // Each entry alone, so that a mistake in one does not hide collisions among the others.
+    // Parse each entry separately, so that an error in one does not hide collisions among the
+    // others.
     let mut taken: BTreeMap<(Protocol, u16), Vec<(String, usize)>> = BTreeMap::new();
     let mut fixed = None;
     for (index, port) in spec.ports.iter().enumerate() {

@@ -1,10 +1,10 @@
-//! Image references.
+//! Validation of image references.
 
-/// Why an image and its tag do not make a reference.
+/// An error in an image reference.
 pub(super) enum Fault {
-    /// The image field is at fault.
+    /// The `image` field is invalid.
     Image(String),
-    /// The tag field is at fault.
+    /// The `tag` field is invalid.
     Tag(String),
 }
 
@@ -54,7 +54,8 @@ fn host(text: &str) -> bool {
     port_ok && (bracketed || plain)
 }
 
-/// A path component: lower-case letters and digits, parted by `.`, `_`, `__` or dashes.
+/// Returns whether `text` is a valid path component: lower-case letters and digits, separated by
+/// `.`, `_`, `__` or dashes.
 fn component(text: &str) -> bool {
     let alphanumeric = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit();
     text.starts_with(alphanumeric)

@@ -1,4 +1,4 @@
-//! What is mounted into a container, and devices.
+//! Validation of mounts and devices.
 
 use std::collections::BTreeSet;
 
@@ -102,7 +102,7 @@ fn selinux_label(label: &str, path: &str, problems: &mut Problems) {
     }
 }
 
-/// What says where the files of a mount come from, and what they are like.
+/// Validates `seed`, `syncSeed` and `fileInfo`.
 fn files(volume: &Volume, path: &str, problems: &mut Problems) {
     if !volume.seed.is_empty() {
         let path = format!("{path}.seed");
@@ -123,7 +123,7 @@ fn files(volume: &Volume, path: &str, problems: &mut Problems) {
     }
 }
 
-/// Replicas that meet on a node have one volume of a name between them, which few programs bear.
+/// Warns if replicas on the same node would write to the same volume, which few programs tolerate.
 fn shared(spec: &ContainersSpec, volume: &Volume, path: &str, problems: &mut Problems) {
     let placement = spec.placement.as_ref();
     let apart = placement
@@ -141,13 +141,13 @@ fn shared(spec: &ContainersSpec, volume: &Volume, path: &str, problems: &mut Pro
     }
 }
 
-/// Whether the engine takes it as the name of a network or volume.
+/// Returns whether the engine accepts this network or volume name.
 pub(super) fn engine_name(name: &str) -> bool {
     name.starts_with(|c: char| c.is_ascii_alphanumeric())
         && name.chars().all(|c| c.is_ascii_alphanumeric() || matches!(c, '_' | '.' | '-'))
 }
 
-/// Whether the path can be mounted on.
+/// Validates a mount point and returns whether it is valid.
 fn mount_point(point: &str, path: &str, problems: &mut Problems) -> bool {
     if point.is_empty() {
         problems.error(path, "is missing", "name an absolute path in the container");
@@ -174,7 +174,7 @@ pub(super) fn absolute(text: &str, path: String, problems: &mut Problems) -> boo
     valid
 }
 
-/// A path without doubled and trailing slashes, for comparing.
+/// Normalizes a path for comparison by removing `.` and repeated or trailing slashes.
 fn clean(path: &str) -> String {
     let parts: Vec<&str> = path.split('/').filter(|p| !p.is_empty() && *p != ".").collect();
     format!("/{}", parts.join("/"))

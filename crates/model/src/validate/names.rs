@@ -1,4 +1,4 @@
-//! Identity: prefix, group, name, labels.
+//! Validation of prefix, group, name and labels.
 
 use super::Problems;
 use crate::{
@@ -8,11 +8,11 @@ use crate::{
     parser::field_path,
 };
 
-/// Longest group or name.
+/// Maximum length of a group or name.
 const LONGEST: usize = 63;
-/// Longest host name label (RFC 1035).
+/// Maximum length of a host name label (RFC 1035).
 const LONGEST_HOST: usize = 63;
-/// Names under which engines refuse to make a network.
+/// Network names that engines reserve.
 const PREDEFINED: [&str; 4] = ["bridge", "default", "host", "none"];
 
 pub(super) fn identity(definition: &Definition, problems: &mut Problems) {
@@ -46,7 +46,7 @@ pub(super) fn identity(definition: &Definition, problems: &mut Problems) {
     labels(&meta.labels, "meta.labels", problems);
 }
 
-/// A prefix and version with one `/`.
+/// Validates a `prefix/version` pair.
 pub(super) fn prefix(text: &str, path: &str, problems: &mut Problems) {
     let element = |e: &str| {
         !e.is_empty()
@@ -64,7 +64,8 @@ pub(super) fn prefix(text: &str, path: &str, problems: &mut Problems) {
     }
 }
 
-/// A group or name. Strict ones become part of host names, so they have no `.` and no `_`.
+/// Validates a group or name. `strict` names become part of host names, so they cannot contain `.`
+/// or `_`.
 pub(super) fn name(text: &str, path: &str, strict: bool, problems: &mut Problems) {
     if text.is_empty() {
         problems.error(path, "is empty", "");
@@ -85,7 +86,7 @@ pub(super) fn name(text: &str, path: &str, strict: bool, problems: &mut Problems
     if valid {
         return;
     }
-    // Lower case, and a dash for each run of what is not allowed.
+    // Suggest a valid name: lower case, with a dash for each run of invalid characters.
     let allowed = |c: char| if inner(c) { c } else { ' ' };
     let words: String = text.to_ascii_lowercase().chars().map(allowed).collect();
     let name = words.split(' ').filter(|word| !word.is_empty()).collect::<Vec<_>>().join("-");
@@ -103,7 +104,7 @@ pub(super) fn name(text: &str, path: &str, strict: bool, problems: &mut Problems
     problems.error(path, format!("`{text}` is not a valid name"), &hint);
 }
 
-/// Labels: any key but those that mark ownership.
+/// Validates labels. The keys that mark ownership are reserved.
 pub(super) fn labels(
     labels: &std::collections::BTreeMap<String, String>,
     path: &str,

@@ -1,4 +1,4 @@
-//! Every kind but `containers`.
+//! Validation of all kinds except `containers`.
 
 use std::net::IpAddr;
 
@@ -12,10 +12,10 @@ use crate::{
     },
 };
 
-/// Every host takes packets of this size.
+/// The packet size that every IPv4 host must accept.
 const SMALLEST_MTU: u16 = 576;
 
-/// Largest value of a data key: what Docker and the store handle with ease.
+/// Maximum size of a data value, chosen so that Docker and the store handle it comfortably.
 const LARGEST_VALUE: usize = 1 << 20;
 
 pub(super) fn data(kind: Kind, spec: &DataSpec, problems: &mut Problems) {
@@ -39,7 +39,7 @@ pub(super) fn data(kind: Kind, spec: &DataSpec, problems: &mut Problems) {
     }
 }
 
-/// Largest text of base64 for the largest value.
+/// Length of a maximum-size value in base64.
 const LARGEST_BASE64: usize = LARGEST_VALUE.div_ceil(3) * 4;
 
 fn binary_data(kind: Kind, spec: &DataSpec, problems: &mut Problems) {
@@ -84,7 +84,8 @@ pub(super) fn network(spec: &NetworkSpec, problems: &mut Problems) {
     }
 }
 
-/// The node makes the bridge of such a network itself, and passes on nothing it does not know.
+/// Validates the options of an overlay network. The node sets up the bridge itself and does not
+/// pass unknown options through.
 fn overlay_options(spec: &NetworkSpec, problems: &mut Problems) {
     for (option, value) in &spec.options {
         let path = field_path("spec.options", option);
@@ -111,7 +112,7 @@ fn overlay_options(spec: &NetworkSpec, problems: &mut Problems) {
     }
 }
 
-/// An IPv4 network with its length; bits beyond the length are 0.
+/// Validates an IPv4 CIDR range. Host bits must be zero.
 fn cidr(text: &str) -> Result<(), String> {
     let wrong = || format!("`{text}` is not an IPv4 address range");
     let (address, length) = text.split_once('/').ok_or_else(wrong)?;
@@ -169,7 +170,7 @@ pub(super) fn gitops(spec: &GitopsSpec, problems: &mut Problems) {
     }
 }
 
-/// A pack in a registry; `place` is the address without `oci://`.
+/// Validates a reference to a pack in a registry. `place` is the URL without `oci://`.
 fn pack(place: &str, spec: &GitopsSpec, problems: &mut Problems) {
     let url = spec.repo_url.as_str();
     let (host, repository) = place.split_once('/').unwrap_or((place, ""));
@@ -201,12 +202,12 @@ fn pack(place: &str, spec: &GitopsSpec, problems: &mut Problems) {
     }
 }
 
-/// A Git repository.
+/// Validates a reference to a Git repository.
 fn repository(spec: &GitopsSpec, problems: &mut Problems) {
     let url = spec.repo_url.as_str();
     let known = ["https://", "http://", "ssh://", "git://", "file://"];
     let has_scheme = known.iter().any(|s| url.strip_prefix(s).is_some_and(|rest| !rest.is_empty()));
-    // `user@host:path`, as `git clone` takes it.
+    // The scp-like syntax `user@host:path` of `git clone`.
     let is_scp = !url.contains("://")
         && url.split_once('@').and_then(|(_, rest)| rest.split_once(':')).is_some_and(
             |(host, path)| !host.is_empty() && !path.is_empty() && !host.contains('/'),
@@ -255,7 +256,7 @@ fn carries_password(url: &str) -> bool {
     authority.rsplit_once('@').is_some_and(|(user, _)| user.contains(':'))
 }
 
-/// An address without what is before `@`, which may be a password.
+/// Returns the URL without the part before `@`, which may be a password.
 fn masked(url: &str) -> String {
     match url.rsplit_once('@') {
         Some((_, rest)) => format!("...@{rest}"),
@@ -280,7 +281,7 @@ pub(super) fn certkey(spec: &CertkeySpec, problems: &mut Problems) {
     }
 }
 
-/// What is said about a key or certificate whose lines became one.
+/// Message and hint for a PEM value that was folded into one line.
 const FOLDED: (&str, &str) =
     ("is PEM on one line, which no program reads", "write `|` behind the field, not `>`");
 

@@ -1,4 +1,4 @@
-//! Where replicas may go, when they may leave, and how a change reaches them.
+//! Validation of placement, rescheduling and update policies.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,10 +8,10 @@ use crate::{
     spec::{ContainersSpec, Placement, Reschedule, SpreadKind, Strategy, UpdatePolicy},
 };
 
-/// Most levels of `spreadOver`.
+/// Maximum number of `spreadOver` levels.
 const MOST_LEVELS: usize = 4;
-/// Most entries of each of the other lists: every one is compared with every other here, and made
-/// ready anew whenever places are looked for.
+/// Maximum length of the other rule lists. Validation compares entries pairwise, and every
+/// scheduling pass recompiles them.
 const MOST_RULES: usize = 64;
 
 pub(super) fn all(spec: &ContainersSpec, root: &str, problems: &mut Problems) {
@@ -89,7 +89,7 @@ fn constraints(placement: &Placement, root: &str, problems: &mut Problems) {
     }
 }
 
-/// Whether no node can satisfy both. Only what is certain.
+/// Returns whether the two constraints certainly contradict each other.
 fn excludes(one: &Constraint, other: &Constraint) -> bool {
     if one.soft || other.soft || one.attribute != other.attribute {
         return false;
@@ -99,7 +99,7 @@ fn excludes(one: &Constraint, other: &Constraint) -> bool {
         _ => None,
     };
     if let (Some((one, x)), Some((other, y))) = (numbers(one), numbers(other)) {
-        // If two bounds leave a number, then one at, beside, or far from the bounds.
+        // If any number satisfies both, then zero, one of the bounds or a neighbor of a bound does.
         let candidates = [
             0,
             x,

@@ -1,4 +1,4 @@
-//! Readiness, liveness and engine health checks.
+//! Validation of readiness, liveness and engine health checks.
 
 use super::{Problems, is_template};
 use crate::spec::{ContainersSpec, Healthcheck, Probe};
@@ -57,7 +57,7 @@ fn one(probe: &Probe, path: &str, problems: &mut Problems) {
     match given.as_slice() {
         [_] => {}
         [] => problems.error(path, "checks nothing", "give one of `command`, `url` and `tcp`"),
-        // Upstream lets `command` win over `url`.
+        // Upstream gives `command` precedence over `url`.
         ["command", "url"] => {
             problems.warning(path, "`url` has no effect beside `command`", "give one of them");
         }
@@ -82,7 +82,7 @@ fn one(probe: &Probe, path: &str, problems: &mut Problems) {
     if probe.url.is_empty() {
         for (name, given) in [("method", probe.method.is_some()), ("body", !probe.body.is_empty())]
         {
-            // Published examples carry `method` beside `command`.
+            // Only a warning, because published examples set `method` together with `command`.
             if given {
                 let message = "has no effect without `url`";
                 problems.warning(format!("{path}.{name}"), message, "");

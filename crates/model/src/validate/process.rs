@@ -1,4 +1,4 @@
-//! How the main process of a container is started, and what it may use.
+//! Validation of a container's process settings and resource limits.
 
 use super::{Problems, is_template, mounts::absolute};
 use crate::{
@@ -7,14 +7,14 @@ use crate::{
     spec::{ContainersSpec, EngineOptions},
 };
 
-/// Least memory the engine accepts as a limit.
+/// Minimum memory limit that the engine accepts.
 const LEAST_MEMORY: u64 = 6 << 20;
 
 pub(super) fn all(spec: &ContainersSpec, root: &str, problems: &mut Problems) {
     for (index, env) in spec.envs.iter().enumerate() {
         let key = env.split('=').next().unwrap_or_default();
         if !env.contains('=') || key.is_empty() || key.contains(char::is_whitespace) {
-            // What follows `=` may be a secret.
+            // Show only the key: the value may be a secret.
             let path = format!("{root}.envs[{index}]");
             problems.error(path, format!("`{key}` is not `KEY=VALUE`"), "");
         }
@@ -43,7 +43,7 @@ pub(super) fn all(spec: &ContainersSpec, root: &str, problems: &mut Problems) {
     }
 }
 
-/// Words that the engine would refuse at the start only.
+/// Validates values that the engine would otherwise reject only at container start.
 fn modes(options: &EngineOptions, root: &str, problems: &mut Problems) {
     let modes = [
         ("pidMode", &options.pid_mode, &["host"][..]),
