@@ -1,16 +1,15 @@
-//! What readers of the keyspace keep in memory.
+//! In-memory caches of the keyspace.
 
 use crate::{Event, KeyValue, Revision};
 
-/// A part of the keyspace in the form that its reader needs, kept up to date by whoever follows the
-/// changes.
+/// A part of the keyspace in the form that its reader needs, kept up to date from a watch.
 pub trait Cache {
-    /// Prefixes of the keys it is made of, in their order.
+    /// The key prefixes that the cache covers, in sorted order.
     const PREFIXES: &'static [&'static str];
 
-    /// Everything there is, as it was at `revision`, in place of what was known.
+    /// Replaces the contents with the full listing `kvs`, read at `revision`.
     fn replace(&mut self, revision: Revision, kvs: &[KeyValue]);
 
-    /// What one revision changed. It may be older than what was known already.
+    /// Applies the events of one revision, which may be older than the cached state.
     fn apply(&mut self, revision: Revision, events: &[Event]);
 }

@@ -5,7 +5,7 @@ use crate::Command;
 /// Version written by [`encode_commands`]; [`decode_commands`] reads it and every older one.
 pub const COMMAND_VERSION: u8 = 1;
 
-/// Bytes that are not commands this build understands.
+/// An error decoding commands.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum CodecError {
@@ -17,7 +17,7 @@ pub enum CodecError {
         /// Newest version this build reads.
         supported: u8,
     },
-    /// Not decodable.
+    /// The bytes are corrupt.
     #[error("commands are damaged")]
     Damaged,
 }
@@ -28,7 +28,7 @@ pub fn encode_commands(commands: &[Command]) -> Vec<u8> {
         .expect("encoding into memory fails for no command")
 }
 
-/// Decodes what [`encode_commands`] made.
+/// Decodes the output of [`encode_commands`].
 pub fn decode_commands(bytes: &[u8]) -> Result<Vec<Command>, CodecError> {
     match bytes.split_first() {
         Some((&COMMAND_VERSION, rest)) => {

@@ -1,36 +1,36 @@
-//! What the log carries: every change of the keyspace is one of these.
+//! The commands stored in the Raft log. Every change to the keyspace is one of them.
 
 use serde::{Deserialize, Serialize};
 
 use crate::{Lease, LeaseId, Refusal, Revision, Txn, TxnOutcome};
 
-/// A change of the keyspace. New variants go to the end: the encoding numbers them.
+/// A change to the keyspace. Add new variants at the end: the encoding uses the variant index.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Command {
     /// Runs a transaction.
     Txn(Txn),
     /// Creates a lease.
     GrantLease {
-        /// Wanted identity; 0 lets the keyspace choose.
+        /// Requested lease ID; 0 assigns one automatically.
         id: LeaseId,
-        /// Life in seconds.
+        /// TTL in seconds.
         ttl_seconds: u64,
     },
-    /// Renews a lease; it lives its full time again.
+    /// Renews a lease, resetting its TTL.
     KeepAlive {
         /// The lease.
         id: LeaseId,
     },
-    /// Ends a lease and removes its keys.
+    /// Revokes a lease and deletes its keys.
     RevokeLease {
         /// The lease.
         id: LeaseId,
     },
-    /// Ends a lease whose time is over, unless it was renewed or is gone already.
+    /// Revokes an expired lease, unless it has since been renewed or removed.
     ExpireLease {
         /// The lease.
         id: LeaseId,
-        /// [`Lease::renewals`] when the time was found over.
+        /// The value of [`Lease::renewals`] when the expiry was detected.
         renewals: u64,
     },
     /// Drops history up to and including a revision.
@@ -40,19 +40,19 @@ pub enum Command {
     },
 }
 
-/// Answer to an accepted command.
+/// The response to an accepted command.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Response {
-    /// Answer to [`Command::Txn`].
+    /// Response to [`Command::Txn`].
     Txn(TxnOutcome),
-    /// Answer to a grant or a renewal: the lease as it is afterwards.
+    /// Response to a grant or renewal: the updated lease.
     Lease(Lease),
-    /// Answer to everything else.
+    /// Response to any other command.
     Done {
-        /// Revision of the keyspace afterwards.
+        /// Revision of the keyspace after the command.
         revision: Revision,
     },
 }
 
-/// A command either took effect or was refused and changed nothing.
+/// The result of a command. A rejected command changes nothing.
 pub type CommandResult = Result<Response, Refusal>;

@@ -1,25 +1,25 @@
-//! Why a command or a read was refused, and how a read can fail otherwise.
+//! Errors of commands and reads.
 
 use serde::{Deserialize, Serialize};
 
 use crate::{LeaseId, Revision};
 
-/// A command or read that cannot be met. Nothing was changed.
+/// The reason a command or read was rejected. The keyspace is unchanged.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum Refusal {
-    /// The revision is older than the history kept.
+    /// The requested revision has been compacted.
     #[error("revision `{requested}` is compacted, history starts at revision `{compacted}`")]
     Compacted {
-        /// Revision asked for.
+        /// Requested revision.
         requested: Revision,
         /// Newest revision that was compacted away; reads at it still work.
         compacted: Revision,
     },
-    /// The revision has not happened yet.
+    /// The requested revision is newer than the current one.
     #[error("revision `{requested}` is in the future, current revision is `{current}`")]
     FutureRevision {
-        /// Revision asked for.
+        /// Requested revision.
         requested: Revision,
         /// Current revision.
         current: Revision,
@@ -32,23 +32,23 @@ pub enum Refusal {
     KeyTooLong {
         /// Length in bytes.
         bytes: usize,
-        /// Longest allowed.
+        /// Maximum length in bytes.
         limit: usize,
     },
     /// The transaction is too large.
     #[error("transaction has `{bytes}` bytes, at most `{limit}` are allowed")]
     TooLarge {
-        /// Keys and values together, in bytes.
+        /// Total size of keys and values in bytes.
         bytes: usize,
-        /// Most allowed.
+        /// Maximum size in bytes.
         limit: usize,
     },
-    /// The transaction has too many parts.
+    /// The transaction has too many operations or compares.
     #[error("transaction has `{count}` operations or compares, at most `{limit}` are allowed")]
     TooManyOps {
-        /// How many it has.
+        /// Number of operations or compares.
         count: usize,
-        /// Most allowed.
+        /// Maximum number.
         limit: usize,
     },
     /// A transaction writes a key twice, or writes and deletes it.
@@ -57,7 +57,7 @@ pub enum Refusal {
         /// The key.
         key: String,
     },
-    /// A write that keeps value or lease needs the key to exist.
+    /// A put that keeps the value or lease refers to a missing key.
     #[error("key `{key}` does not exist")]
     KeyNotFound {
         /// The key.
@@ -69,30 +69,30 @@ pub enum Refusal {
         /// The lease.
         lease: LeaseId,
     },
-    /// A lease of this identity exists already.
+    /// A lease with this ID already exists.
     #[error("lease `{lease}` exists already")]
     LeaseExists {
         /// The lease.
         lease: LeaseId,
     },
-    /// The life of a lease must be at least one second.
+    /// The lease TTL is zero or above the limit.
     #[error("time to live of a lease must be between 1 and `{limit}` seconds")]
     LeaseTtl {
-        /// Longest life allowed, in seconds.
+        /// Maximum TTL in seconds.
         limit: u64,
     },
 }
 
-/// A failed read or apply: refused, or the view under it failed.
+/// An error from a read or command: a rejection or a storage failure.
 #[derive(Debug, thiserror::Error)]
 pub enum Error<E: std::error::Error + 'static> {
-    /// The request cannot be met; see the refusal.
+    /// The request was rejected.
     #[error(transparent)]
     Refused(#[from] Refusal),
-    /// The storage under the keyspace failed.
+    /// The underlying storage failed.
     #[error("cannot read the stored keyspace")]
     View {
-        /// What the storage said.
+        /// The storage error.
         source: E,
     },
     /// A stored record cannot be decoded.

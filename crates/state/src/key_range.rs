@@ -1,4 +1,4 @@
-//! Which keys an operation or a watch concerns.
+//! Key ranges for operations and watches.
 
 use serde::{Deserialize, Serialize};
 
@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 pub enum KeyRange {
     /// Exactly this key.
     Key(String),
-    /// Every key that starts with this text; the empty text means every key.
+    /// Every key with this prefix; an empty prefix matches all keys.
     Prefix(String),
     /// Keys from `start` (included) to `end` (excluded).
     Range {
@@ -23,17 +23,17 @@ pub enum KeyRange {
 }
 
 impl KeyRange {
-    /// Exactly `key`.
+    /// Creates a range that contains only `key`.
     pub fn key(key: impl Into<String>) -> Self {
         Self::Key(key.into())
     }
 
-    /// Every key starting with `prefix`.
+    /// Creates a range of all keys that start with `prefix`.
     pub fn prefix(prefix: impl Into<String>) -> Self {
         Self::Prefix(prefix.into())
     }
 
-    /// Whether `key` lies in this range.
+    /// Returns whether `key` is in this range.
     pub fn contains(&self, key: &str) -> bool {
         match self {
             Self::Key(only) => only == key,
@@ -44,12 +44,12 @@ impl KeyRange {
         }
     }
 
-    /// Whether the range can hold no key at all.
+    /// Returns whether the range cannot contain any key.
     pub fn is_empty(&self) -> bool {
         matches!(self, Self::Range { start, end } if start >= end)
     }
 
-    /// First key (included) and first key after the range (excluded; `None` is the end of all keys).
+    /// Returns the inclusive start and the exclusive end of the range (`None` if unbounded).
     pub fn bounds(&self) -> (Vec<u8>, Option<Vec<u8>>) {
         match self {
             Self::Key(key) => {
@@ -66,7 +66,7 @@ impl KeyRange {
         }
     }
 
-    /// Whether the two ranges share at least one possible key.
+    /// Returns whether the two ranges have at least one possible key in common.
     pub fn overlaps(&self, other: &Self) -> bool {
         let (a_start, a_end) = self.bounds();
         let (b_start, b_end) = other.bounds();
@@ -77,7 +77,7 @@ impl KeyRange {
     }
 }
 
-/// The smallest byte string greater than every string that starts with `prefix`.
+/// Returns the smallest byte string greater than every string that starts with `prefix`.
 fn successor(prefix: &[u8]) -> Option<Vec<u8>> {
     let mut end = prefix.to_vec();
     while let Some(last) = end.pop() {

@@ -1,13 +1,13 @@
-//! What the keyspace holds and reports: keys with their values, events and leases.
+//! The data model of the keyspace: key-value pairs, events and leases.
 
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-/// Global, gapless number of a change of the keyspace. An empty keyspace is at revision 1.
+/// A global, gapless sequence number of keyspace changes. An empty keyspace is at revision 1.
 pub type Revision = u64;
 
-/// Identity of a lease; 0 stands for "no lease".
+/// A lease ID; 0 means no lease.
 pub type LeaseId = u64;
 
 /// One key with its value at some revision.
@@ -18,17 +18,17 @@ pub struct KeyValue {
     /// The value, opaque to the keyspace.
     #[serde(with = "serde_bytes")]
     pub value: Vec<u8>,
-    /// Revision at which the key came into being (last creation after a delete).
+    /// Revision at which the key was most recently created.
     pub create_revision: Revision,
     /// Revision of the last change of the key.
     pub mod_revision: Revision,
     /// Number of writes since creation; 1 on creation, 0 in delete events.
     pub version: u64,
-    /// Lease the key is bound to, 0 when none.
+    /// The lease the key is attached to, or 0.
     pub lease: LeaseId,
 }
 
-/// Values may be secrets or sealed secrets, so only their length is shown.
+/// Prints only the length of the value, which may be a plaintext or encrypted secret.
 impl fmt::Debug for KeyValue {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("KeyValue")
@@ -47,14 +47,14 @@ impl fmt::Debug for KeyValue {
 pub enum EventKind {
     /// The key was created or its value replaced.
     Put,
-    /// The key was removed, by a delete or by the end of its lease.
+    /// The key was deleted, explicitly or because its lease ended.
     Delete,
 }
 
 /// One change of one key.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Event {
-    /// What happened.
+    /// The type of change.
     pub kind: EventKind,
     /// The key after the change. In a delete only `key` and `mod_revision` are set.
     pub kv: KeyValue,
@@ -62,13 +62,14 @@ pub struct Event {
     pub prev: Option<KeyValue>,
 }
 
-/// A lease: keys bound to it vanish when it is revoked or expires.
+/// A lease. Keys attached to it are deleted when it is revoked or expires.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Lease {
-    /// Identity, never 0.
+    /// Lease ID, never 0.
     pub id: LeaseId,
-    /// Life in seconds from the grant or the latest renewal.
+    /// TTL in seconds, counted from the grant or the latest renewal.
     pub ttl_seconds: u64,
-    /// How often it was renewed. An expiry names the count it saw, so a renewal that came first wins.
+    /// Number of renewals. An expiry command carries the count it observed, so a renewal that is
+    /// committed first cancels it.
     pub renewals: u64,
 }

@@ -1,15 +1,16 @@
-//! How the keyspace lies in ordered storage.
+//! The layout of the keyspace in ordered storage.
 //!
 //! | storage key | value |
 //! |---|---|
-//! | `a` lease (8 bytes) key | empty: the key is bound to the lease |
-//! | `h` revision (8 bytes) position (4 bytes) | event: history for watches and older reads |
-//! | `k` key | the key as it is at the current revision |
+//! | `a` lease (8 bytes) key | empty: the key is attached to the lease |
+//! | `h` revision (8 bytes) position (4 bytes) | event: history for watches and historical reads |
+//! | `k` key | the key at the current revision |
 //! | `l` lease (8 bytes) | the lease |
-//! | `m` | revision, compacted revision, next lease identity |
+//! | `m` | revision, compacted revision, next lease ID |
 //!
-//! Numbers in storage keys are big-endian, so byte order is number order. Current keys lie together,
-//! so a read at the current revision never touches history; an older read undoes history.
+//! Numbers in storage keys are big-endian, so byte order equals numeric order. Current keys are
+//! contiguous, so a read at the current revision never touches history. A read at an older revision
+//! undoes the later events.
 
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
@@ -17,23 +18,23 @@ use crate::{Error, Event, KeyRange, KeyValue, Lease, LeaseId, Revision, View};
 
 /// Version of this layout, kept in [`Meta::format`].
 pub const STORAGE_FORMAT: u32 = 1;
-/// Storage keys of the keyspace start here (included); lower and higher ones are free for the store.
+/// Inclusive start of the keyspace's storage keys. The store may use keys outside this range.
 pub const DATA_START: &[u8] = b"a";
-/// Storage keys of the keyspace end here (excluded).
+/// Exclusive end of the keyspace's storage keys.
 pub const DATA_END: &[u8] = b"n";
 
 pub(crate) const META: &[u8] = b"m";
 
-/// The numbers that belong to the keyspace as a whole.
+/// Metadata of the keyspace.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Meta {
     /// [`STORAGE_FORMAT`] of the build that wrote the storage.
     pub format: u32,
     /// Current revision.
     pub revision: Revision,
-    /// Newest revision dropped from history; 0 when none was.
+    /// Newest compacted revision; 0 if there has been no compaction.
     pub compacted: Revision,
-    /// Next lease identity to try when the caller leaves the choice.
+    /// Next lease ID to try when the caller does not specify one.
     pub next_lease: LeaseId,
 }
 
@@ -43,7 +44,7 @@ impl Default for Meta {
     }
 }
 
-/// A current key without its name, which is in the storage key.
+/// The stored form of a current key. The key itself is part of the storage key.
 #[derive(Serialize, Deserialize)]
 struct Record<'a> {
     create_revision: Revision,
@@ -58,7 +59,7 @@ pub(crate) fn current_key(key: &str) -> Vec<u8> {
     [b"k", key.as_bytes()].concat()
 }
 
-/// Storage bounds of the current keys of `range`.
+/// Returns the storage bounds of the current keys in `range`.
 pub(crate) fn current_bounds(range: &KeyRange) -> (Vec<u8>, Vec<u8>) {
     let (start, end) = range.bounds();
     let end = end.map_or_else(|| b"l".to_vec(), |end| [b"k", end.as_slice()].concat());
@@ -69,9 +70,9 @@ pub(crate) fn history_key(revision: Revision, position: u32) -> Vec<u8> {
     [&b"h"[..], &revision.to_be_bytes(), &position.to_be_bytes()].concat()
 }
 
-/// Storage keys of history start here (included); nothing else lies between them.
+/// Inclusive start of the history's storage keys. The range contains nothing but history.
 pub const HISTORY_START: &[u8] = b"h";
-/// Storage keys of history end here (excluded).
+/// Exclusive end of the history's storage keys.
 pub const HISTORY_END: &[u8] = b"i";
 
 pub(crate) fn history_revision(storage_key: &[u8]) -> Option<Revision> {
@@ -90,7 +91,7 @@ pub(crate) fn attachment_key(lease: LeaseId, key: &str) -> Vec<u8> {
     [&b"a"[..], &lease.to_be_bytes(), key.as_bytes()].concat()
 }
 
-/// Storage bounds of the attachments of `lease`.
+/// Returns the storage bounds of the attachments of `lease`.
 pub(crate) fn attachment_bounds(lease: LeaseId) -> (Vec<u8>, Vec<u8>) {
     let end = match lease.checked_add(1) {
         Some(next) => attachment_key(next, ""),

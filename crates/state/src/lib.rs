@@ -1,14 +1,15 @@
-//! The replicated keyspace as a pure state machine: command in, revision, changes and events out.
+//! The replicated keyspace as a pure state machine: it turns commands into revisions, storage
+//! changes and events.
 //!
-//! Start reading at [`Machine`], which applies one [`Command`] after the other to an abstract ordered
-//! [`View`] and hands back the storage [`Changes`] and the [`Commit`]s watchers see. Reads
-//! ([`range`], [`get`], [`history`]) work on the same view, so a disk store, a plain map and a
-//! simulator share one implementation of the semantics.
+//! Start reading at [`Machine`], which applies each [`Command`] in turn to an abstract ordered
+//! [`View`] and returns the storage [`Changes`] and the [`Commit`]s for watchers. Reads ([`range`],
+//! [`get`], [`history`]) work on the same view, so a disk store, a plain map and a simulator share
+//! one implementation of the semantics.
 //!
-//! Not here: storage, clocks (an expired lease arrives as a command), consensus, waiting.
+//! Out of scope: storage, clocks (lease expiry arrives as a command), consensus and blocking.
 //!
-//! Invariants: nothing here fails except with a typed [`Refusal`] or because the view itself failed;
-//! the same commands give byte-equal storage everywhere; a refused command changes nothing.
+//! Invariants: the only failures are a typed [`Refusal`] and a failure of the view; the same
+//! commands produce byte-identical storage everywhere; a rejected command changes nothing.
 
 mod cache;
 mod codec;

@@ -1,4 +1,4 @@
-//! Applies commands: the one implementation of what they mean.
+//! The state machine: the single implementation of command semantics.
 
 mod lease;
 mod txn;
@@ -22,18 +22,18 @@ use crate::{
 pub struct Commit {
     /// The revision.
     pub revision: Revision,
-    /// What changed, in the order of the operations.
+    /// The events, in the order of the operations.
     pub events: Vec<Event>,
 }
 
-/// What a run of commands did, to be written to storage in one piece.
+/// The result of applying a batch of commands, to be written to storage atomically.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Applied {
     /// Storage changes.
     pub changes: Changes,
-    /// What watchers see, oldest first.
+    /// Commits for watchers, oldest first.
     pub commits: Vec<Commit>,
-    /// The keyspace afterwards.
+    /// Keyspace metadata after the batch.
     pub meta: Meta,
 }
 
@@ -44,12 +44,12 @@ pub struct Machine<'v, V> {
     meta: Meta,
     stored_meta: Meta,
     commits: Vec<Commit>,
-    /// Events of the command at hand.
+    /// Events of the command being applied.
     events: Vec<Event>,
 }
 
 impl<'v, V: View> Machine<'v, V> {
-    /// Starts at what `view` holds.
+    /// Creates a machine on top of `view`.
     pub fn new(view: &'v V) -> Result<Self, Error<V::Error>> {
         let meta = read_meta(view)?;
         Ok(Self {
@@ -61,8 +61,8 @@ impl<'v, V: View> Machine<'v, V> {
         })
     }
 
-    /// Applies one command. A refusal is a normal result and changes nothing; an error means that the
-    /// view failed and that this machine must be dropped.
+    /// Applies one command. A rejection is a normal result and changes nothing. An error means that
+    /// the view failed and this machine must be dropped.
     pub fn apply(&mut self, command: &Command) -> Result<CommandResult, Error<V::Error>> {
         let before = self.meta;
         self.overlay.mark();
@@ -93,12 +93,12 @@ impl<'v, V: View> Machine<'v, V> {
         }
     }
 
-    /// The keyspace as of the last applied command.
+    /// Returns the metadata as of the last applied command.
     pub fn meta(&self) -> Meta {
         self.meta
     }
 
-    /// Ends the run.
+    /// Ends the batch and returns its changes.
     pub fn finish(mut self) -> Applied {
         if self.meta != self.stored_meta {
             self.overlay.put(META.to_vec(), encode(&self.meta));
@@ -106,12 +106,12 @@ impl<'v, V: View> Machine<'v, V> {
         Applied { changes: self.overlay.into_changes(), commits: self.commits, meta: self.meta }
     }
 
-    /// Revision the changes of the command at hand get.
+    /// Returns the revision assigned to the current command's changes.
     fn writing_revision(&self) -> Revision {
         self.meta.revision + 1
     }
 
-    /// Revision of the keyspace as the command at hand leaves it.
+    /// Returns the revision of the keyspace after the current command.
     fn outcome_revision(&self) -> Revision {
         if self.events.is_empty() { self.meta.revision } else { self.writing_revision() }
     }
@@ -161,7 +161,7 @@ impl<'v, V: View> Machine<'v, V> {
         self.events.push(event);
     }
 
-    /// Removes a key that exists.
+    /// Deletes an existing key.
     fn remove(&mut self, prev: KeyValue) {
         let kv = KeyValue {
             key: prev.key.clone(),

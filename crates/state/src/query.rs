@@ -1,4 +1,4 @@
-//! Reads: what is asked and what comes back.
+//! Range queries and their results.
 
 use serde::{Deserialize, Serialize};
 
@@ -11,21 +11,21 @@ pub struct RangeQuery {
     pub range: KeyRange,
     /// Revision to read at; `None` is the current one.
     pub revision: Option<Revision>,
-    /// Most keys to return; 0 is no limit.
+    /// Maximum number of keys to return; 0 means no limit.
     pub limit: usize,
-    /// Leaves the values empty.
+    /// Whether to omit the values.
     pub keys_only: bool,
-    /// Returns only the count.
+    /// Whether to return only the count.
     pub count_only: bool,
     /// Order of the result; keys ascending by default.
     pub sort: Sort,
-    /// Leaves out keys last changed before this revision; 0 is no filter.
+    /// Minimum modification revision of returned keys; 0 disables the filter.
     pub min_mod_revision: Revision,
-    /// Leaves out keys last changed after this revision; 0 is no filter.
+    /// Maximum modification revision of returned keys; 0 disables the filter.
     pub max_mod_revision: Revision,
-    /// Leaves out keys created before this revision; 0 is no filter.
+    /// Minimum creation revision of returned keys; 0 disables the filter.
     pub min_create_revision: Revision,
-    /// Leaves out keys created after this revision; 0 is no filter.
+    /// Maximum creation revision of returned keys; 0 disables the filter.
     pub max_create_revision: Revision,
 }
 
@@ -54,7 +54,7 @@ pub enum SortTarget {
     Value,
 }
 
-/// Direction of an order.
+/// Sort direction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub enum SortOrder {
     /// Smallest first.
@@ -98,14 +98,14 @@ impl RangeQuery {
         self
     }
 
-    /// Returns at most `limit` keys; 0 is no limit.
+    /// Returns at most `limit` keys; 0 means no limit.
     #[must_use]
     pub fn limit(mut self, limit: usize) -> Self {
         self.limit = limit;
         self
     }
 
-    /// Leaves the values empty.
+    /// Omits the values.
     #[must_use]
     pub fn keys_only(mut self) -> Self {
         self.keys_only = true;
@@ -126,7 +126,7 @@ impl RangeQuery {
         self
     }
 
-    /// Whether a key passes the revision filters.
+    /// Returns whether a key passes the revision filters.
     pub(crate) fn admits(&self, kv: &KeyValue) -> bool {
         let at_least = |value: Revision, bound: Revision| bound == 0 || value >= bound;
         let at_most = |value: Revision, bound: Revision| bound == 0 || value <= bound;
@@ -136,20 +136,20 @@ impl RangeQuery {
             && at_most(kv.create_revision, self.max_create_revision)
     }
 
-    /// Whether keys come back in the order they are stored in.
+    /// Returns whether the requested order is the storage order.
     pub(crate) fn in_key_order(&self) -> bool {
         self.sort == Sort::default()
     }
 }
 
-/// What a read found.
+/// The result of a range query.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct RangeOutcome {
-    /// Current revision of the keyspace when the read ran (not the revision asked for).
+    /// Current revision of the keyspace when the read ran (not the requested revision).
     pub revision: Revision,
-    /// The keys, in the order asked for.
+    /// The keys, in the requested order.
     pub kvs: Vec<KeyValue>,
-    /// Whether the limit left keys out.
+    /// Whether the result was truncated by the limit.
     pub more: bool,
     /// Number of keys in the range (before filters and limit).
     pub count: usize,

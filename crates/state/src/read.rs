@@ -1,4 +1,4 @@
-//! Reads of the keyspace: current, older, history, leases.
+//! Reads of current and historical keys, events and leases.
 
 use std::{collections::BTreeMap, ops::ControlFlow};
 
@@ -11,24 +11,24 @@ use crate::{
     },
 };
 
-/// The numbers of the keyspace as a whole.
+/// Returns the keyspace metadata.
 pub fn meta<V: View>(view: &V) -> Result<Meta, Error<V::Error>> {
     read_meta(view)
 }
 
-/// One key at the current revision.
+/// Returns a key at the current revision.
 pub fn get<V: View>(view: &V, key: &str) -> Result<Option<KeyValue>, Error<V::Error>> {
     let storage_key = current_key(key);
     let bytes = view.get(&storage_key).map_err(|source| Error::View { source })?;
     bytes.map(|bytes| decode_current(&storage_key, &bytes, false)).transpose()
 }
 
-/// One lease, if it is alive.
+/// Returns a lease, if it exists.
 pub fn lease<V: View>(view: &V, id: LeaseId) -> Result<Option<Lease>, Error<V::Error>> {
     read_lease(view, id)
 }
 
-/// The keys bound to a lease, in order.
+/// Returns the keys attached to a lease, sorted.
 pub fn lease_keys<V: View>(view: &V, id: LeaseId) -> Result<Vec<String>, Error<V::Error>> {
     let (start, end) = attachment_bounds(id);
     let mut keys = Vec::new();
@@ -40,7 +40,7 @@ pub fn lease_keys<V: View>(view: &V, id: LeaseId) -> Result<Vec<String>, Error<V
     Ok(keys)
 }
 
-/// Every living lease, by identity.
+/// Returns all leases, sorted by ID.
 pub fn leases<V: View>(view: &V) -> Result<Vec<Lease>, Error<V::Error>> {
     let mut found = Vec::new();
     scan(view, LEASES.0, LEASES.1, |key, value| {
@@ -55,8 +55,8 @@ pub fn range<V: View>(view: &V, query: &RangeQuery) -> Result<RangeOutcome, Erro
     range_before(view, query, false)
 }
 
-/// Like [`range`]; with `pending`, the view already holds changes of the next revision, so that the
-/// current revision is an older one too.
+/// Like [`range`]. If `pending` is set, the view already contains changes of the next revision, so
+/// a read that names the current revision is a historical read too.
 pub(crate) fn range_before<V: View>(
     view: &V,
     query: &RangeQuery,
@@ -88,7 +88,7 @@ pub(crate) fn range_before<V: View>(
     Ok(collector.finish())
 }
 
-/// Refuses revisions that are gone or have not happened.
+/// Rejects compacted and future revisions.
 pub(crate) fn check_revision(revision: Option<Revision>, meta: &Meta) -> Result<(), Refusal> {
     match revision {
         Some(requested) if requested > meta.revision => {
@@ -101,12 +101,12 @@ pub(crate) fn check_revision(revision: Option<Revision>, meta: &Meta) -> Result<
     }
 }
 
-/// A piece of history: what happened from a revision on, as far as one read goes.
+/// One page of history.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct History {
     /// Commits that touched the range, oldest first.
     pub commits: Vec<Commit>,
-    /// First revision not covered yet; past the current one when history is exhausted.
+    /// First revision of the next page; greater than the current revision after the last page.
     pub next: Revision,
 }
 
@@ -147,7 +147,7 @@ pub fn history<V: View>(
     Ok(History { commits, next })
 }
 
-/// The keys of `range` as they were at an older revision: the current ones with history undone.
+/// Returns the keys in `range` at an older revision, by undoing later events on the current keys.
 fn range_at<V: View>(
     view: &V,
     range: &KeyRange,
@@ -157,7 +157,7 @@ fn range_at<V: View>(
     scan(view, &history_key(revision + 1, 0), HISTORY_END, |key, value| {
         let event = decode_event(key, value)?;
         if range.contains(&event.kv.key) {
-            // The first change after the revision knows what was there at the revision.
+            // The first later event holds the key's value at `revision` in `prev`.
             keys.entry(event.kv.key).or_insert(event.prev);
         }
         Ok(ControlFlow::Continue(()))
@@ -190,7 +190,7 @@ pub(crate) fn scan<V: View>(
     failure.map_or(Ok(()), Err)
 }
 
-/// Gathers the keys of a read: filter, count, limit, order.
+/// Accumulates the result of a read: filters, counts, limits and sorts.
 struct Collector<'q> {
     query: &'q RangeQuery,
     outcome: RangeOutcome,
@@ -201,7 +201,7 @@ impl<'q> Collector<'q> {
         Self { query, outcome: RangeOutcome { revision, ..RangeOutcome::default() } }
     }
 
-    /// Whether further keys need not even be decoded.
+    /// Returns whether further keys only need to be counted, not decoded.
     fn counts_only(&self) -> bool {
         self.query.count_only || (self.outcome.more && self.query.in_key_order())
     }

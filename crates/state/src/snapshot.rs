@@ -12,21 +12,21 @@ pub const SNAPSHOT_VERSION: u32 = 1;
 
 const MAGIC: &[u8; 8] = b"smrsnap\n";
 const BLOCK_BYTES: usize = 64 * 1024;
-/// Largest header or block a reader accepts: no allocation from a damaged length goes beyond it.
+/// Maximum size of a header or block. Bounds the allocation that a corrupt length can cause.
 const MAX_BLOCK_BYTES: usize = 64 * 1024 * 1024;
 
-/// Why a snapshot cannot be read or written.
+/// An error reading or writing a snapshot.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum SnapshotError {
-    /// The stream under the snapshot failed.
+    /// The underlying stream failed.
     #[error("cannot read or write the snapshot")]
     Io {
-        /// What the stream said.
+        /// The I/O error.
         #[from]
         source: io::Error,
     },
-    /// Does not begin like a snapshot.
+    /// The magic number is missing.
     #[error("this is not a snapshot")]
     NotASnapshot,
     /// Written by a newer build.
@@ -54,7 +54,7 @@ pub struct SnapshotWriter<W> {
 }
 
 impl<W: Write> SnapshotWriter<W> {
-    /// Begins a snapshot with a header of the caller's.
+    /// Starts a snapshot with a caller-defined header.
     pub fn new(mut sink: W, header: &[u8]) -> io::Result<Self> {
         sink.write_all(MAGIC)?;
         sink.write_all(&SNAPSHOT_VERSION.to_le_bytes())?;
@@ -64,7 +64,7 @@ impl<W: Write> SnapshotWriter<W> {
         Ok(Self { sink, block: Vec::with_capacity(BLOCK_BYTES), entries: 0 })
     }
 
-    /// Adds one storage entry. Entries come in ascending order of their keys.
+    /// Adds one storage entry. Entries must be added in ascending key order.
     pub fn entry(&mut self, key: &[u8], value: &[u8]) -> io::Result<()> {
         self.block.extend_from_slice(&length(key.len())?);
         self.block.extend_from_slice(&length(value.len())?);
@@ -77,7 +77,7 @@ impl<W: Write> SnapshotWriter<W> {
         Ok(())
     }
 
-    /// Ends the snapshot and hands the stream back.
+    /// Finishes the snapshot and returns the stream.
     pub fn finish(mut self) -> io::Result<W> {
         if !self.block.is_empty() {
             self.flush_block()?;
@@ -140,12 +140,12 @@ impl<R: Read> SnapshotReader<R> {
         Ok(reader)
     }
 
-    /// The header given to [`SnapshotWriter::new`].
+    /// Returns the header given to [`SnapshotWriter::new`].
     pub fn header(&self) -> &[u8] {
         &self.header
     }
 
-    /// The next storage entry, or `None` at the verified end of the snapshot.
+    /// Returns the next storage entry, or `None` once the trailer has been verified.
     #[expect(clippy::type_complexity, reason = "a key and a value, nothing to name")]
     pub fn next_entry(&mut self) -> Result<Option<(&[u8], &[u8])>, SnapshotError> {
         if self.at == self.block.len() && !self.next_block()? {
@@ -168,7 +168,7 @@ impl<R: Read> SnapshotReader<R> {
         Ok(Some((&self.block[start..start + key], &self.block[start + key..end])))
     }
 
-    /// Loads the next block; `false` at the verified end.
+    /// Loads the next block. Returns `false` once the trailer has been verified.
     fn next_block(&mut self) -> Result<bool, SnapshotError> {
         if self.ended {
             return Ok(false);

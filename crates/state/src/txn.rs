@@ -6,20 +6,20 @@ use serde::{Deserialize, Serialize};
 
 use crate::{KeyRange, KeyValue, LeaseId, RangeOutcome, RangeQuery, Refusal, Revision};
 
-/// Longest key, in bytes.
+/// Maximum key length in bytes.
 pub const MAX_KEY_BYTES: usize = 4096;
-/// Largest transaction: keys and values of all its operations together, in bytes.
+/// Maximum total size of the keys and values in a transaction, in bytes.
 pub const MAX_TXN_BYTES: usize = 2 * 1024 * 1024;
-/// Most compares, then-operations or else-operations of one transaction; with transactions inside it,
-/// also the most of them all together.
+/// Maximum number of compares, then-operations or else-operations in a transaction. If it has
+/// nested transactions, this also limits the total across all levels.
 pub const MAX_TXN_OPS: usize = 1024;
-/// How deep transactions may lie in each other.
+/// Maximum nesting depth of transactions.
 pub const MAX_TXN_DEPTH: usize = 64;
 
-/// If every compare holds, run `then`, otherwise `otherwise`; all at one revision or not at all.
+/// A transaction: runs `then` if every compare holds, else `otherwise`, atomically at one revision.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Txn {
-    /// Conditions; none means "always".
+    /// Conditions; an empty list always holds.
     pub compares: Vec<Compare>,
     /// Operations run when every compare holds.
     pub then: Vec<Op>,
@@ -28,7 +28,7 @@ pub struct Txn {
 }
 
 impl Txn {
-    /// An empty transaction, which does nothing.
+    /// Creates an empty transaction.
     pub fn new() -> Self {
         Self::default()
     }
@@ -40,14 +40,14 @@ impl Txn {
         self
     }
 
-    /// Adds an operation for the case that all conditions hold.
+    /// Adds an operation to run if all conditions hold.
     #[must_use]
     pub fn then(mut self, op: Op) -> Self {
         self.then.push(op);
         self
     }
 
-    /// Adds an operation for the case that a condition does not hold.
+    /// Adds an operation to run if any condition fails.
     #[must_use]
     pub fn or_else(mut self, op: Op) -> Self {
         self.otherwise.push(op);
@@ -72,15 +72,15 @@ impl Txn {
         Ok(())
     }
 
-    /// Keys and values of all parts together, in bytes.
+    /// Returns the total size of all keys and values in bytes.
     pub fn size_bytes(&self) -> usize {
         let compares = self.compares.iter().map(Compare::size_bytes);
         let ops = self.then.iter().chain(&self.otherwise).map(Op::size_bytes);
         compares.chain(ops).sum()
     }
 
-    /// Compares and operations with those of the transactions inside; more than allowed when they lie
-    /// deeper than `depth`.
+    /// Counts compares and operations, including nested ones. Returns a number above the limit if
+    /// the nesting is deeper than `depth`.
     fn count(&self, depth: usize) -> usize {
         let Some(depth) = depth.checked_sub(1) else { return MAX_TXN_OPS + 1 };
         let ops = self.then.iter().chain(&self.otherwise).map(|op| match op {
@@ -98,16 +98,16 @@ fn check_count(count: usize) -> Result<(), Refusal> {
     Ok(())
 }
 
-/// What a branch may change. Both branches of a transaction inside count, as it is not known which
-/// one will run.
+/// The keys that a branch may change. Both branches of a nested transaction count, because either
+/// may run.
 struct Writes<'a> {
     puts: BTreeSet<&'a str>,
     deletes: Vec<&'a KeyRange>,
 }
 
 impl<'a> Writes<'a> {
-    /// Refuses a branch that changes a key twice. As in etcd, a transaction inside may delete what an
-    /// earlier one beside it has written.
+    /// Collects the writes of a branch and rejects it if it changes a key twice. As in etcd, a
+    /// nested transaction may delete a key that an earlier sibling wrote.
     fn of(ops: &'a [Op]) -> Result<Self, Refusal> {
         let mut all = Self { puts: BTreeSet::new(), deletes: Vec::new() };
         all.deletes.extend(ops.iter().filter_map(|op| match op {
@@ -148,16 +148,16 @@ impl<'a> Writes<'a> {
     }
 }
 
-/// How a compare relates the two sides.
+/// A comparison operator.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum CmpOp {
-    /// Both sides are the same.
+    /// The stored value equals the operand.
     Equal,
-    /// The sides differ.
+    /// The stored value differs from the operand.
     NotEqual,
-    /// The stored side is smaller.
+    /// The stored value is less than the operand.
     Less,
-    /// The stored side is greater.
+    /// The stored value is greater than the operand.
     Greater,
 }
 
@@ -172,7 +172,7 @@ impl CmpOp {
     }
 }
 
-/// What a compare looks at.
+/// The field to compare, with the operand.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Target {
     /// [`KeyValue::version`]; 0 for a key that does not exist.
@@ -202,12 +202,12 @@ impl fmt::Debug for Target {
 /// A condition on one key or on every key of a range.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Compare {
-    /// Key or range looked at. A range holds when it holds for each existing key; one without keys is
-    /// compared like a key that does not exist.
+    /// The key or range to compare. For a range, the condition must hold for every existing key; a
+    /// range without keys is compared like a missing key.
     pub range: KeyRange,
-    /// Relation of stored to wanted.
+    /// The comparison operator.
     pub op: CmpOp,
-    /// The wanted side.
+    /// The field and the operand.
     pub target: Target,
 }
 
@@ -237,12 +237,12 @@ impl Compare {
         Self { range: KeyRange::key(key), op, target: Target::Lease(lease) }
     }
 
-    /// Holds when the key does not exist.
+    /// Creates a condition that the key does not exist.
     pub fn absent(key: impl Into<String>) -> Self {
         Self::create_revision(key, CmpOp::Equal, 0)
     }
 
-    /// Holds when the key exists.
+    /// Creates a condition that the key exists.
     pub fn exists(key: impl Into<String>) -> Self {
         Self::create_revision(key, CmpOp::Greater, 0)
     }
@@ -254,7 +254,7 @@ impl Compare {
         self
     }
 
-    /// Whether the condition holds for the stored key, `None` being a key that does not exist.
+    /// Returns whether the condition holds for the stored key (`None` if it does not exist).
     pub fn holds(&self, stored: Option<&KeyValue>) -> bool {
         let number = |field: fn(&KeyValue) -> u64| stored.map_or(0, field);
         match &self.target {
@@ -288,9 +288,10 @@ pub enum Op {
         /// Whether the removed keys are returned.
         prev_kv: bool,
     },
-    /// Reads; sees the operations before it in the same transaction.
+    /// Reads a range. Sees earlier operations of the same transaction.
     Range(RangeQuery),
-    /// A transaction inside: its compares see the keyspace as it was before the outermost one began.
+    /// A nested transaction. Its compares see the keyspace as it was before the outermost
+    /// transaction.
     Txn(Box<Txn>),
 }
 
@@ -302,9 +303,9 @@ pub struct Put {
     /// New value.
     #[serde(with = "serde_bytes")]
     pub value: Vec<u8>,
-    /// Lease to bind the key to, 0 for none.
+    /// Lease to attach the key to, or 0 for none.
     pub lease: LeaseId,
-    /// Whether the previous key is returned.
+    /// Whether to return the previous key-value pair.
     pub prev_kv: bool,
     /// Keeps the stored value and ignores `value`; the key must exist.
     pub keep_value: bool,
@@ -323,12 +324,12 @@ impl fmt::Debug for Put {
 }
 
 impl Op {
-    /// Writes `value` to `key`, bound to no lease.
+    /// Writes `value` to `key` without a lease.
     pub fn put(key: impl Into<String>, value: impl Into<Vec<u8>>) -> Self {
         Self::put_leased(key, value, 0)
     }
 
-    /// Writes `value` to `key`, bound to `lease`.
+    /// Writes `value` to `key` and attaches it to `lease`.
     pub fn put_leased(key: impl Into<String>, value: impl Into<Vec<u8>>, lease: LeaseId) -> Self {
         Self::Put(Put {
             key: key.into(),
@@ -360,12 +361,12 @@ impl Op {
         Self::Range(query)
     }
 
-    /// Runs `txn` inside.
+    /// Runs `txn` as a nested transaction.
     pub fn txn(txn: Txn) -> Self {
         Self::Txn(Box::new(txn))
     }
 
-    /// Asks a put or delete to return what was there before; no effect on others.
+    /// Makes a put or delete return the previous values. Has no effect on other operations.
     #[must_use]
     pub fn with_prev(mut self) -> Self {
         match &mut self {
@@ -394,34 +395,34 @@ fn range_bytes(range: &KeyRange) -> usize {
     }
 }
 
-/// What one operation returned.
+/// The response to one operation.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum OpResponse {
-    /// Answer to [`Op::Put`].
+    /// Response to [`Op::Put`].
     Put {
-        /// The key before, when asked for and it existed.
+        /// The previous key-value pair, if it was requested and existed.
         prev: Option<KeyValue>,
     },
-    /// Answer to [`Op::DeleteRange`].
+    /// Response to [`Op::DeleteRange`].
     DeleteRange {
         /// Number of removed keys.
         deleted: u64,
-        /// The removed keys, when asked for.
+        /// The deleted key-value pairs, if requested.
         prev: Vec<KeyValue>,
     },
-    /// Answer to [`Op::Range`].
+    /// Response to [`Op::Range`].
     Range(RangeOutcome),
-    /// Answer to [`Op::Txn`].
+    /// Response to [`Op::Txn`].
     Txn(TxnOutcome),
 }
 
-/// What a transaction did.
+/// The result of a transaction.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TxnOutcome {
     /// Revision of the keyspace after the transaction; its own revision if it changed anything.
     pub revision: Revision,
     /// Whether every compare held.
     pub succeeded: bool,
-    /// Answers to the operations of the branch that ran, in order.
+    /// Responses to the operations of the executed branch, in order.
     pub responses: Vec<OpResponse>,
 }

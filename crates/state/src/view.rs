@@ -1,4 +1,4 @@
-//! The ordered storage the keyspace computes on, and a layer of pending changes over it.
+//! The ordered storage interface of the keyspace, and an overlay of pending changes.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -15,12 +15,12 @@ type Change = Option<Vec<u8>>;
 /// A plain map as storage, for tests and simulation.
 pub type MemoryView = BTreeMap<Vec<u8>, Vec<u8>>;
 
-/// Sees the entries of a scan one by one and may end it.
+/// A callback that receives each entry of a scan and can stop the scan.
 pub type Visitor<'a> = dyn FnMut(&[u8], &[u8]) -> ControlFlow<()> + 'a;
 
-/// Read access to ordered storage. It must not change while the keyspace computes on it.
+/// Read access to ordered storage, which must not change during a keyspace operation.
 pub trait View {
-    /// How reading fails.
+    /// The read error.
     type Error: Error + 'static;
 
     /// Reads one entry.
@@ -29,7 +29,7 @@ pub trait View {
     /// Visits entries from `start` (included) to `end` (excluded) in ascending byte order.
     fn scan(&self, start: &[u8], end: &[u8], visit: &mut Visitor<'_>) -> Result<(), Self::Error>;
 
-    /// The keys from `start` (included) to `end` (excluded), for whoever needs no values.
+    /// Returns the keys from `start` (included) to `end` (excluded), without their values.
     fn keys(&self, start: &[u8], end: &[u8]) -> Result<BTreeSet<Vec<u8>>, Self::Error> {
         let mut keys = BTreeSet::new();
         self.scan(start, end, &mut |key, _| {
@@ -61,22 +61,22 @@ impl View for MemoryView {
     }
 }
 
-/// Pending changes on top of a view. Reads see them; a mark allows to undo back to it.
+/// Pending changes on top of a view. Reads see them, and they can be rolled back to the last mark.
 #[derive(Debug)]
 pub struct Overlay<'v, V> {
     base: &'v V,
     changes: Changes,
-    /// What the touched entries of `changes` were before, newest last; used since the last mark.
+    /// Undo log since the last mark: the previous entries of `changes`, newest last.
     undo: Vec<(Vec<u8>, Option<Change>)>,
 }
 
 impl<'v, V: View> Overlay<'v, V> {
-    /// An empty layer over `base`.
+    /// Creates an empty overlay on `base`.
     pub fn new(base: &'v V) -> Self {
         Self { base, changes: Changes::new(), undo: Vec::new() }
     }
 
-    /// Starts a new unit that [`Overlay::rollback`] would undo.
+    /// Sets the savepoint for [`Overlay::rollback`].
     pub fn mark(&mut self) {
         self.undo.clear();
     }
@@ -101,7 +101,7 @@ impl<'v, V: View> Overlay<'v, V> {
         self.set(key, None);
     }
 
-    /// The pending changes.
+    /// Returns the pending changes.
     pub fn into_changes(self) -> Changes {
         self.changes
     }
@@ -128,12 +128,12 @@ impl<V: View> View for Overlay<'_, V> {
     }
 }
 
-/// A view as it is with changes that are kept elsewhere.
+/// A view combined with a borrowed set of changes.
 #[derive(Debug, Clone, Copy)]
 pub struct Layer<'v, V> {
-    /// What lies below.
+    /// The underlying view.
     pub base: &'v V,
-    /// What is different.
+    /// The changes that override it.
     pub changes: &'v Changes,
 }
 

@@ -7,7 +7,7 @@ use crate::{
     read::{get, lease_keys},
 };
 
-/// Longest life of a lease: about 285 years, as long as etcd's.
+/// Maximum lease TTL: about 285 years, as in etcd.
 const MAX_TTL_SECONDS: u64 = 9_000_000_000;
 
 impl<V: View> Machine<'_, V> {
@@ -48,7 +48,7 @@ impl<V: View> Machine<'_, V> {
         Ok(Response::Done { revision: self.outcome_revision() })
     }
 
-    /// Removes a lease and the keys bound to it.
+    /// Removes a lease and its attached keys.
     fn end(&mut self, id: LeaseId) -> Result<Response, Error<V::Error>> {
         let keys = lease_keys(&self.overlay, id)?;
         for key in keys {

@@ -1,4 +1,4 @@
-//! The machine against a naive model that keeps a full copy of every revision.
+//! Tests the machine against a naive model that keeps a full copy of every revision.
 
 use std::collections::BTreeMap;
 
@@ -13,7 +13,7 @@ use crate::{
 
 const KEYS: [&str; 6] = ["/a", "/a/1", "/a/2", "/b", "/b/x", "/c"];
 
-/// Every revision in full, and nothing clever.
+/// The reference model: a full copy of every revision.
 #[derive(Default)]
 struct Model {
     /// `states[r - 1]` is the keyspace at revision `r`.
@@ -155,7 +155,7 @@ impl Model {
         }
     }
 
-    /// What changed from one revision to the next, by key.
+    /// Returns the changes from the previous revision to `revision`, by key.
     fn events(&self, revision: Revision) -> BTreeMap<String, Event> {
         let (before, after) = (self.at(revision - 1), self.at(revision));
         let puts = after.values().filter(|kv| kv.mod_revision == revision).map(|kv| Event {
@@ -215,7 +215,7 @@ fn compare() -> impl Strategy<Value = Compare> {
     (key_range(), relation, target).prop_map(|(range, op, target)| Compare { range, op, target })
 }
 
-/// Operations; those inside a transaction delete nothing, so that no key changes twice in a revision.
+/// Generates operations. Nested ones never delete, so no key changes twice in a revision.
 fn op() -> impl Strategy<Value = Op> {
     let inside = (vec(compare(), 0..2), vec(flat_op(), 0..2), vec(flat_op(), 0..2));
     prop_oneof![
@@ -250,7 +250,7 @@ fn command() -> impl Strategy<Value = Command> {
     ]
 }
 
-/// Applies commands in one run and writes the changes.
+/// Applies commands as one batch and writes the changes.
 fn run(storage: &mut MemoryView, commands: &[Command]) -> Vec<CommandResult> {
     let mut machine = Machine::new(storage).unwrap();
     let results = commands.iter().map(|command| machine.apply(command).unwrap()).collect();
@@ -303,7 +303,7 @@ proptest! {
         let mut from = model.compacted + 1;
         let mut seen = BTreeMap::new();
         while from <= model.revision() {
-            // A tiny limit: every piece ends at the end of a revision.
+            // Use a tiny limit: every page must still end on a revision boundary.
             let piece = history(&storage, &probe, from, 1).unwrap();
             prop_assert!(piece.next > from);
             for commit in piece.commits {
@@ -392,7 +392,7 @@ fn a_put_can_keep_value_or_lease() {
     assert!(results.iter().all(Result::is_ok), "{results:?}");
     let kv = crate::get(&storage, "/a").unwrap().unwrap();
     assert_eq!((kv.value.as_slice(), kv.lease, kv.version), (&b"new"[..], 0, 3));
-    // The key left the lease, so revoking it does not touch the key.
+    // The key was detached from the lease, so revoking the lease leaves it alone.
     run(&mut storage, &[Command::RevokeLease { id: 1 }]);
     assert!(crate::get(&storage, "/a").unwrap().is_some());
 }
@@ -451,7 +451,7 @@ fn keys_changed_twice_across_levels_are_refused() {
     assert!(twice(Txn::new().then(Op::txn(delete())).then(Op::txn(put()))));
     // One of the two branches runs, never both.
     assert!(!twice(Txn::new().then(Op::txn(put().or_else(Op::put("/a", "2"))))));
-    // What was written may be deleted by a later one, as in etcd.
+    // As in etcd, a nested transaction may delete a key that an earlier one wrote.
     assert!(!twice(Txn::new().then(Op::txn(put())).then(Op::txn(delete()))));
 }
 

@@ -10,7 +10,7 @@ use crate::{
     read::{check_revision, get, range, range_before, scan},
 };
 
-/// Which branch runs, and which branches of the transactions inside it.
+/// The branch taken by a transaction and by each of its nested transactions.
 struct Path {
     succeeded: bool,
     inside: Vec<Path>,
@@ -22,7 +22,7 @@ impl Path {
     }
 }
 
-/// Sets the revision of the whole everywhere.
+/// Sets the final revision in the outcome and all nested responses.
 fn set_revision(outcome: &mut TxnOutcome, revision: Revision) {
     outcome.revision = revision;
     for response in &mut outcome.responses {
@@ -45,7 +45,7 @@ impl<V: View> Machine<'_, V> {
         Ok(outcome)
     }
 
-    /// Decides every branch before anything is changed.
+    /// Evaluates all compares, including nested ones, before anything is changed.
     fn path(&self, txn: &Txn) -> Result<Path, Error<V::Error>> {
         let mut succeeded = true;
         for compare in &txn.compares {
@@ -63,7 +63,7 @@ impl<V: View> Machine<'_, V> {
         Ok(path)
     }
 
-    /// Refuses writes that need a key or a lease that is not there.
+    /// Rejects puts that require a missing key or lease.
     fn check_puts(&self, txn: &Txn, path: &Path) -> Result<(), Error<V::Error>> {
         let mut inside = path.inside.iter();
         for op in path.ops(txn) {
@@ -90,7 +90,7 @@ impl<V: View> Machine<'_, V> {
         Ok(())
     }
 
-    /// Refuses reads at revisions that are gone or have not happened.
+    /// Rejects reads at compacted or future revisions.
     fn check_reads(&self, txn: &Txn, path: &Path) -> Result<(), Error<V::Error>> {
         let mut inside = path.inside.iter();
         for op in path.ops(txn) {
@@ -185,7 +185,7 @@ impl<V: View> Machine<'_, V> {
         Ok(OpResponse::DeleteRange { deleted, prev: if prev_kv { found } else { Vec::new() } })
     }
 
-    /// Reads; the operations before this one in the transaction are visible at the current revision.
+    /// Runs a read. At the current revision it sees the transaction's earlier operations.
     fn read(&self, query: &RangeQuery) -> Result<OpResponse, Error<V::Error>> {
         range_before(&self.overlay, query, !self.events.is_empty()).map(OpResponse::Range)
     }
