@@ -1,5 +1,6 @@
-//! Three members in one process on this disk: writes per second and how long one takes, through the
-//! leader and through a follower. The network is a function call, so this shows what the store costs.
+//! Measures write throughput and latency of three members in one process, through the leader and
+//! through a follower. The network is a function call, so the result is the cost of the store
+//! alone.
 
 #![expect(clippy::unwrap_used, clippy::print_stdout, reason = "a measurement that prints")]
 

@@ -1,10 +1,13 @@
-//! The applied state: the keyspace in sled, with the marker that says how far it got.
+//! The applied state: the keyspace in sled, with a marker that records the last applied entry.
 //!
-//! Data and marker are in one tree; history is in files beside it ([`past`]), which are written before.
-//! Nothing here is synced: what sled loses in a crash is rebuilt from the newest snapshot and the log. So
-//! there is no hurry either: what is newest is kept in memory ([`recent`]) and goes to sled many changes at
-//! a time. While it does there is no marker, and a process that is killed then builds the state anew:
-//! a batch of sled's would be atomic, but nobody can read as long as it takes.
+//! The data and the marker share one tree. History is in separate files (the `history` module),
+//! which are written first. Nothing here is synced: anything sled loses in a crash is rebuilt from
+//! the newest snapshot and the log. Writes can therefore be deferred, so recent changes are
+//! buffered in memory (the `memtable` module) and flushed to sled in bulk.
+//!
+//! A sled batch would make the flush atomic, but would block all readers while it runs. Instead the
+//! marker is invalidated during a flush, and a process killed at that point rebuilds the state on
+//! the next start.
 
 mod history;
 mod memtable;
@@ -41,18 +44,19 @@ use crate::{
     clean_shutdown::CleanShutdown,
 };
 
-/// Programs that kept history in sled look for another one ([`OLD_MARKER`]): what is here would be wrong to
-/// them, without history. Missing it, they rebuild the state, as this one rebuilds theirs.
+/// Key of the marker. Older versions kept history in sled and use [`OLD_MARKER`]. They would
+/// misread this state, which has no history in sled, so the keys differ: each version misses its
+/// marker in the other's state and rebuilds it.
 const MARKER: &[u8] = b"\xff/marker2";
 const OLD_MARKER: &[u8] = b"\xff/marker";
-/// The marker while changes are written.
+/// Value of the marker during a flush.
 const VOID: &[u8] = b"";
 /// Entries of storage written per batch while loading a snapshot.
 const LOAD_ENTRIES: usize = 1_000;
-/// Entries visited per piece while a frozen view is read.
+/// Entries read per chunk from a frozen view.
 const PIECE_ENTRIES: usize = 250;
 
-/// How far the applied state got.
+/// The position of the applied state in the log.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub(crate) struct Marker {
     pub(crate) last_applied: Option<LogId>,
@@ -60,15 +64,15 @@ pub(crate) struct Marker {
     pub(crate) revision: u64,
 }
 
-/// What is in sled beside the keyspace.
+/// The record stored in sled under the marker key.
 #[derive(Debug, Serialize, Deserialize)]
 struct Noted {
     marker: Marker,
-    /// Number of entries of history. Files that lost some of theirs look whole otherwise.
+    /// Number of history entries. Without it, truncated history files could look complete.
     history: u64,
 }
 
-/// Why the applied state cannot be read or written.
+/// An error reading or writing the applied state.
 #[derive(Debug, Clone, thiserror::Error)]
 pub(crate) enum Fault {
     #[error("sled failed")]
@@ -92,7 +96,7 @@ pub(crate) enum Fault {
     Closed,
 }
 
-/// One view of sled for reading.
+/// A read-only view of sled.
 #[derive(Debug)]
 pub(crate) struct SledView<'a>(&'a sled::Tree);
 
@@ -116,7 +120,7 @@ impl View for SledView<'_> {
     }
 }
 
-/// The numbers of the current state, for readers that need nothing else.
+/// The marker and metadata of the current state, for readers that need no keys.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Head {
     pub(crate) marker: Marker,
@@ -124,7 +128,7 @@ pub(crate) struct Head {
 }
 
 struct Inner {
-    /// `None` after closing, so that the files are free for the next opening.
+    /// `None` after closing, which releases the files for the next open.
     db: Option<sled::Db>,
     head: Head,
     past: Past,
@@ -145,22 +149,22 @@ pub(crate) struct Applied {
     trust: CleanShutdown,
     /// Held while entries are applied.
     applying: Mutex<()>,
-    /// Held while changes are brought to the files; taken after `applying`.
+    /// Held while changes are flushed. Lock order: after `applying`.
     spilling: Mutex<Option<Writer>>,
     inner: RwLock<Inner>,
     frozen: Mutex<Vec<Weak<Mutex<Images>>>>,
 }
 
-/// What changed since a view was frozen.
+/// Before-images of the keys that changed since a view was frozen.
 #[derive(Debug, Default)]
 struct Images {
     /// Storage keys before this one have been read already.
     cursor: Vec<u8>,
-    /// How the keys looked when the view was frozen.
+    /// The values of the keys when the view was frozen.
     before: BTreeMap<Vec<u8>, Option<Vec<u8>>>,
 }
 
-/// The keyspace at one moment, readable while writes go on.
+/// A point-in-time view of the keyspace that stays readable during writes.
 pub(crate) struct Frozen {
     pub(crate) head: Head,
     applied: Arc<Applied>,
@@ -168,7 +172,7 @@ pub(crate) struct Frozen {
 }
 
 impl Applied {
-    /// Opens the state in `dir`; a missing one, or one that may have lost something, is created empty.
+    /// Opens the state in `dir`. Starts empty if it is missing or may have lost data.
     pub(crate) fn open(dir: &Path, cache_bytes: u64) -> Result<Self, Fault> {
         let trust = CleanShutdown::new(dir);
         if !trust.is_deserved() {
@@ -194,7 +198,7 @@ impl Applied {
         })
     }
 
-    /// The directory, for messages.
+    /// Returns the directory, for error messages.
     pub(crate) fn dir(&self) -> &Path {
         &self.dir
     }
@@ -203,7 +207,7 @@ impl Applied {
         self.read_lock().head.clone()
     }
 
-    /// Reads at one consistent moment.
+    /// Runs `read` on a consistent view.
     pub(crate) fn read<T>(
         &self,
         read: impl FnOnce(&StateView<'_>) -> Result<T, smr_state::Error<Fault>>,
@@ -213,12 +217,13 @@ impl Applied {
         read(&view).map_err(|error| self.error(error))
     }
 
-    /// Keeps the state from being closed while entries are applied.
+    /// Returns a guard that prevents closing the state while entries are applied.
     pub(crate) fn applying(&self) -> MutexGuard<'_, ()> {
         lock(&self.applying)
     }
 
-    /// Computes changes; only the state machine calls this, so nothing moves under it.
+    /// Computes changes on the current state. Only the state machine, the sole writer, calls this,
+    /// so the state cannot change before they are written.
     pub(crate) fn compute<T>(
         &self,
         compute: impl FnOnce(&StateView<'_>) -> Result<T, smr_state::Error<Fault>>,
@@ -227,7 +232,7 @@ impl Applied {
         compute(&inner.view()?).map_err(fault).inspect_err(|fault| self.distrust(fault))
     }
 
-    /// Takes in the outcome of a run of commands, and says whether it is time to
+    /// Buffers the outcome of a batch of commands. Returns whether the caller should run
     /// [`spill_due`](Self::spill_due).
     pub(crate) fn write(&self, outcome: Outcome, mut marker: Marker) -> Result<bool, Fault> {
         let mut inner = self.inner.write().unwrap_or_else(PoisonError::into_inner);
@@ -242,12 +247,12 @@ impl Applied {
         Ok(due == Spill::Soon)
     }
 
-    /// Brings what is due to the files. Reads and writes go on meanwhile.
+    /// Flushes the changes that are due. Reads and writes continue meanwhile.
     pub(crate) fn spill_due(&self) -> Result<(), Fault> {
         self.bring(false)
     }
 
-    /// Brings all changes and the marker to the files.
+    /// Flushes all changes and the marker.
     pub(crate) fn spill(&self) -> Result<(), Fault> {
         self.bring(true)
     }
@@ -266,7 +271,7 @@ impl Applied {
             });
             (db, leaving, noted)
         };
-        // A panic of sled is a reason to rebuild, like its errors.
+        // Treat a panic in sled like an error: the state will be rebuilt.
         let store = || store(&db, writer, &leaving, noted.as_ref());
         let stored = std::panic::catch_unwind(AssertUnwindSafe(store));
         let stored = stored.unwrap_or(Err(Fault::Panicked)).inspect_err(|_| leave_open(&db));
@@ -281,12 +286,12 @@ impl Applied {
         });
         inner.recent.end(&ended);
         drop(inner);
-        // What they held is not needed any more: sled has a marker that says so.
+        // Safe to delete: the marker in sled no longer refers to these files.
         unwanted.remove();
         ended.inspect_err(|fault| self.distrust(fault))
     }
 
-    /// Freezes the current moment for reading at leisure.
+    /// Returns a point-in-time view for long-running reads.
     pub(crate) fn freeze(self: &Arc<Self>) -> Frozen {
         let inner = self.read_lock();
         let images = Arc::new(Mutex::new(Images::default()));
@@ -294,7 +299,7 @@ impl Applied {
         Frozen { head: inner.head.clone(), applied: Arc::clone(self), images }
     }
 
-    /// Replaces everything by the entries that `next` yields, ending with `None`.
+    /// Replaces the whole state with the entries that `next` yields until it returns `None`.
     pub(crate) fn replace<E: From<Fault>>(
         &self,
         marker: Marker,
@@ -306,7 +311,7 @@ impl Applied {
         if closed {
             return Err(Fault::Closed.into());
         }
-        // Views frozen before cannot go on; they notice by the changed moment.
+        // Invalidate existing frozen views: they fail when they see that the cursor moved.
         for images in lock(&self.frozen).drain(..).filter_map(|images| images.upgrade()) {
             lock(&images).cursor = vec![u8::MAX; 16];
         }
@@ -350,29 +355,30 @@ impl Applied {
         Ok(())
     }
 
-    /// The fault to report when code on top of this panicked.
+    /// Marks the state for rebuilding after a panic in a caller, and returns the fault to report.
     pub(crate) fn panicked(&self) -> Fault {
         self.distrust(&Fault::Panicked);
         Fault::Panicked
     }
 
-    /// After a fault of sled the next start builds the state anew.
+    /// Marks the state for rebuilding on the next start, unless it was merely closed.
     fn distrust(&self, fault: &Fault) {
         if !matches!(fault, Fault::Closed) {
             self.trust.lose();
         }
     }
 
-    /// Closes the files; later calls answer that the store is stopped.
+    /// Closes the files. Later calls report that the store is stopped.
     pub(crate) fn close(&self) {
         let _applying = self.applying();
-        // What fails here has said so, and the next start knows.
+        // A failure here is already recorded, and the next start handles it.
         let _ = self.spill();
         *lock(&self.spilling) = None;
         let mut inner = self.inner.write().unwrap_or_else(PoisonError::into_inner);
         let db = inner.db.take();
         let is_whole = !inner.recent.has_failed();
-        // Files that are removed meanwhile, to be built anew, take room as long as they are open.
+        // Close the history files: if they are deleted for a rebuild, open handles would keep using
+        // disk space.
         inner.past = Past::default();
         drop(inner);
         let Some(db) = db.filter(|_| is_whole) else { return };
@@ -398,7 +404,7 @@ impl Applied {
         self.inner.read().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Keeps what frozen views still want to read.
+    /// Saves the old values of changed keys that frozen views have yet to read.
     fn save_images(&self, view: &StateView<'_>, changes: &Changes) -> Result<(), Fault> {
         let mut frozen = lock(&self.frozen);
         frozen.retain(|images| images.strong_count() > 0);
@@ -415,7 +421,7 @@ impl Applied {
 }
 
 impl Frozen {
-    /// Visits every storage entry of the keyspace in order. Writers wait for one piece at most.
+    /// Visits every storage entry of the keyspace in order. Blocks writers for one chunk at a time.
     pub(crate) fn for_each<E: From<Fault>>(
         &self,
         mut visit: impl FnMut(&[u8], &[u8]) -> Result<(), E>,
@@ -473,7 +479,7 @@ struct Piece {
     next: Option<Vec<u8>>,
 }
 
-/// Moves a state that cannot be used out of the way; only the newest such is kept.
+/// Moves an unusable state out of the way, replacing any that was moved aside earlier.
 pub(crate) fn move_aside(dir: &Path) -> io::Result<()> {
     if !dir.exists() {
         return Ok(());
@@ -497,7 +503,7 @@ fn remove(dir: &Path) -> io::Result<()> {
 }
 
 pub(crate) fn remove_aside(dir: &Path) {
-    // Only a copy that was replaced on purpose; failing to remove it costs space, nothing else.
+    // This copy was replaced on purpose; failing to remove it only wastes space.
     let _ = std::fs::remove_dir_all(dir.with_extension("aside"));
 }
 
@@ -510,13 +516,14 @@ fn open_sled(dir: &Path, cache_bytes: u64) -> Result<sled::Db, Fault> {
         .flush_every_ms(None);
     let deadline = Instant::now() + Duration::from_secs(3);
     loop {
-        // A damaged file may make sled panic; that is a reason to rebuild, not to end the node.
+        // A corrupt file can make sled panic. Rebuild the state instead of crashing the node.
         match std::panic::catch_unwind(AssertUnwindSafe(|| config.open())) {
             Ok(Ok(db)) => {
                 owner_only(dir).map_err(sled::Error::Io)?;
                 return Ok(db);
             }
-            // The directory is ours by our own lock: this is sled's last user on its way out.
+            // We hold the directory lock, so sled's lock belongs to a previous handle that is still
+            // closing.
             Ok(Err(sled::Error::Io(error)))
                 if error.to_string().contains("lock") && Instant::now() < deadline =>
             {
@@ -528,8 +535,8 @@ fn open_sled(dir: &Path, cache_bytes: u64) -> Result<sled::Db, Fault> {
     }
 }
 
-/// Sled creates its files with the modes of the process; the directory keeps others out, and what is
-/// there at the start gets the right mode as well.
+/// Restricts the existing files to the owner. Sled creates files according to the process umask;
+/// the mode of the directory protects those created later.
 fn owner_only(dir: &Path) -> io::Result<()> {
     for entry in std::fs::read_dir(dir)? {
         let entry = entry?;
@@ -539,7 +546,7 @@ fn owner_only(dir: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// Writes changes: history first, then the rest, and at last the marker, which is void meanwhile.
+/// Writes history, then the other changes, then the marker, which is invalid in between.
 fn store(
     db: &sled::Db,
     writer: &mut Writer,
@@ -552,7 +559,7 @@ fn store(
         .filter_map(|(key, change)| Some((key.as_slice(), change.as_deref()?)));
     let appended = writer.append(added)?;
     if let (Some((others, _)), Some(noted)) = (&leaving.rest, noted) {
-        // Each step is in the file before the next one begins.
+        // Each step must reach the file before the next one begins.
         db.insert(MARKER, VOID)?;
         db.flush()?;
         for (key, change) in others.iter() {
@@ -568,13 +575,13 @@ fn store(
     Ok(appended)
 }
 
-/// Keeps a sled that failed from ever being closed. It counts a writer that failed as one still writing, so
-/// that closing it, like a flush, waits for that one for ever.
+/// Leaks a failed sled instance so that it is never closed. Sled counts a failed writer as still
+/// active, so closing or flushing would wait forever.
 fn leave_open(db: &sled::Db) {
     std::mem::forget(db.clone());
 }
 
-/// Opens the history that belongs to what is in sled: that many entries.
+/// Opens the history files and checks that they match sled and contain `history` entries.
 fn open_past(
     dir: &Path,
     db: &sled::Db,

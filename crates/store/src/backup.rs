@@ -1,6 +1,6 @@
-//! Backups: the keyspace of one moment in one file, checked in full before it is restored.
+//! Backups: a point-in-time copy of the keyspace in one file, fully verified before a restore.
 //!
-//! The file is a gzip stream around the snapshot format, with a header of its own.
+//! The file is a gzip-compressed snapshot stream with a backup-specific header.
 
 use std::{
     fs::{self, File},
@@ -28,14 +28,14 @@ use crate::{
     wal::Wal,
 };
 
-/// What a backup holds.
+/// A summary of a backup.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct BackupInfo {
-    /// Revision of the keyspace in it.
+    /// Revision of the keyspace in the backup.
     pub revision: Revision,
     /// Number of keys.
     pub keys: u64,
-    /// When it was made, in seconds since 1970.
+    /// Creation time in seconds since the Unix epoch.
     pub created_unix_seconds: u64,
     /// Size of the file in bytes.
     pub file_bytes: u64,
@@ -57,13 +57,13 @@ pub fn verify_backup(file: &Path) -> Result<BackupInfo, BackupError> {
     read(file, |_, _| Ok(())).map(|(_, info)| info)
 }
 
-/// Makes a data directory for node 1 from a backup; see [`restore_backup_as`].
+/// Creates a data directory for node 1 from a backup; see [`restore_backup_as`].
 pub fn restore_backup(file: &Path, dir: &Path) -> Result<BackupInfo, BackupError> {
     restore_backup_as(file, dir, 1)
 }
 
-/// Makes a data directory from a backup, for a cluster whose only voter is `node_id`. `dir` must be
-/// empty or missing; after a failure it is as it was.
+/// Creates a data directory from a backup, for a cluster whose only voter is `node_id`. `dir` must
+/// be empty or missing, and is left unchanged on failure.
 pub fn restore_backup_as(
     file: &Path,
     dir: &Path,
@@ -96,7 +96,7 @@ pub fn restore_backup_as(
 
 use crate::BackupError;
 
-/// Writes a backup of the current moment.
+/// Writes a backup of the current state.
 pub(crate) async fn create(
     applied: &Arc<Applied>,
     to: &Path,
@@ -108,7 +108,7 @@ pub(crate) async fn create(
     let path = to.to_owned();
     let task = tokio::task::spawn_blocking(move || {
         let mut name = path.clone().into_os_string();
-        // Two backups to one path at once must not write into one file.
+        // Concurrent backups to the same path must not share a temporary file.
         let number = NEXT.fetch_add(1, Ordering::Relaxed);
         name.push(format!(".{}-{number}.part", std::process::id()));
         let temporary = PathBuf::from(name);
@@ -159,7 +159,7 @@ fn build(file: &Path, dir: &Path, node_id: NodeId) -> Result<BackupInfo, BackupE
         let file = path.to_owned();
         move |source| BackupError::Io { file, source }
     };
-    // Once through before anything is written.
+    // Verify the whole backup before writing anything.
     let (header, _) = read(file, |_, _| Ok(()))?;
     create_dir(dir).map_err(io_error(dir))?;
     let data = DataDir::open(dir, node_id).map_err(prepare)?;
@@ -229,7 +229,7 @@ fn read(
     Ok((header, info))
 }
 
-/// A stream that does not unzip is not a backup, or a damaged one.
+/// Reports an invalid gzip stream as a file that is not a backup.
 fn unzip_error(error: SnapshotError) -> SnapshotError {
     match error {
         SnapshotError::Io { source } if source.kind() == io::ErrorKind::InvalidInput => {
@@ -249,7 +249,7 @@ fn staging_path(dir: &Path) -> PathBuf {
     PathBuf::from(name)
 }
 
-/// Writing fails by the file or by the state under it.
+/// An error from the backup file or from reading the applied state.
 struct WriteFault(io::Error);
 
 impl From<Fault> for WriteFault {

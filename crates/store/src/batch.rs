@@ -1,4 +1,4 @@
-//! What openraft is parameterised with: one log entry carries a batch of commands.
+//! The type configuration for openraft. Each log entry carries a batch of commands.
 
 use std::sync::{
     Arc,
@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use smr_state::{CodecError, Command, CommandResult, decode_commands, encode_commands};
 
 openraft::declare_raft_types!(
-    /// The types of our consensus.
+    /// The openraft types of the store.
     pub(crate) TypeConfig:
         D = Batch,
         R = Outcome,
@@ -30,12 +30,13 @@ pub(crate) type StorageError = openraft::StorageError<u64>;
 #[derive(Clone)]
 pub(crate) struct Batch {
     bytes: Arc<[u8]>,
-    /// Set once the entry entered the log here; only what is proposed here has it.
+    /// Set once the entry is appended to the local log. Present only on batches proposed by this
+    /// node.
     appended: Option<Arc<AtomicBool>>,
 }
 
 impl Batch {
-    /// The batch, and a flag that says whether it ever entered the log of this node.
+    /// Returns the batch and a flag that is set once it is appended to the local log.
     pub(crate) fn new(commands: &[Command]) -> (Self, Arc<AtomicBool>) {
         let appended = Arc::new(AtomicBool::new(false));
         let bytes = encode_commands(commands).into();
@@ -50,7 +51,7 @@ impl Batch {
         self.bytes.len()
     }
 
-    /// Notes that the entry is about to enter the log.
+    /// Records that the entry is about to be appended to the log.
     pub(crate) fn appending(&self) {
         if let Some(appended) = &self.appended {
             appended.store(true, Ordering::Release);
@@ -86,6 +87,6 @@ impl<'de> Deserialize<'de> for Batch {
     }
 }
 
-/// Answers to the commands of one log entry, in order.
+/// The results of the commands of one log entry, in order.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Outcome(pub(crate) Vec<CommandResult>);

@@ -1,8 +1,9 @@
-//! Whether the files of the applied state may be believed.
+//! Tracks whether the files of the applied state can be trusted.
 //!
-//! Sled does not sync. What it wrote survives the end of the process, not a loss of power: then some of
-//! it may be missing without sled noticing. So the state is used again only if it was closed and
-//! synced, or if the system has not started anew since; anything else is rebuilt from snapshot and log.
+//! Sled's writes are not synced. They survive a process exit, but a power loss can drop some of
+//! them without sled noticing. The state is therefore reused only if it was closed and synced, or
+//! if the host has not rebooted since it was opened. Otherwise it is rebuilt from the snapshot and
+//! the log.
 
 use std::{
     fs::{self, File},
@@ -16,7 +17,7 @@ use crate::dir::{sync_dir, write_durably};
 const CLEAN: &str = "clean\n";
 const SUSPECT: &str = "suspect\n";
 
-/// The note beside the state that says what is known about it.
+/// A status file next to the state that records whether it is clean, in use or suspect.
 #[derive(Debug)]
 pub(crate) struct CleanShutdown {
     state: PathBuf,
@@ -30,20 +31,20 @@ impl CleanShutdown {
         Self { state: state.to_owned(), note, suspect: AtomicBool::new(false) }
     }
 
-    /// Whether the state may be used as it is.
+    /// Returns whether the state can be reused.
     pub(crate) fn is_deserved(&self) -> bool {
         let note = fs::read_to_string(&self.note).unwrap_or_default();
         note == CLEAN || open_note().is_some_and(|open| note == open)
     }
 
-    /// Notes that the state is in use from here on.
+    /// Marks the state as in use.
     pub(crate) fn begin(&self) -> io::Result<()> {
         self.write(&open_note().unwrap_or_default())
     }
 
     fn write(&self, text: &str) -> io::Result<()> {
         write_durably(&self.note, text.as_bytes()).or_else(|error| {
-            // No note says the same as a bad one, and removing it needs no space.
+            // A missing file also forces a rebuild, and removing it needs no disk space.
             match fs::remove_file(&self.note) {
                 Err(missing) if missing.kind() != io::ErrorKind::NotFound => return Err(error),
                 _ => {}
@@ -52,7 +53,7 @@ impl CleanShutdown {
         })
     }
 
-    /// Notes that the state failed: the next start rebuilds it.
+    /// Marks the state as failed, so that the next start rebuilds it.
     pub(crate) fn lose(&self) {
         if !self.suspect.swap(true, Ordering::AcqRel)
             && let Err(error) = self.write(SUSPECT)
@@ -61,7 +62,7 @@ impl CleanShutdown {
         }
     }
 
-    /// Syncs the closed state and notes that it is whole.
+    /// Syncs the closed state and marks it as clean.
     pub(crate) fn end(&self) -> io::Result<()> {
         if self.suspect.load(Ordering::Acquire) {
             return Ok(());
@@ -71,7 +72,7 @@ impl CleanShutdown {
     }
 }
 
-/// The note of a state in use: it names this run of the system.
+/// Returns the status of a state in use, which contains the current boot ID.
 fn open_note() -> Option<String> {
     let boot = fs::read_to_string("/proc/sys/kernel/random/boot_id").ok()?;
     Some(format!("open {}\n", boot.trim()))

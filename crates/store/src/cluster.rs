@@ -1,4 +1,4 @@
-//! What this member knows about the others: who answered when, who leads, what is applied.
+//! This member's view of the cluster: last contacts, the leader and the applied index.
 
 use std::{
     collections::BTreeMap,
@@ -17,57 +17,58 @@ use crate::{
     batch::{Raft, StoredMembership},
 };
 
-/// Shared by the tasks of one store.
+/// Cluster state shared by the tasks of one store.
 pub(crate) struct Cluster {
     pub(crate) node_id: NodeId,
     pub(crate) heartbeat: Duration,
-    /// Shortest silence of a leader after which a voter stands for election.
+    /// Minimum time without contact from a leader before a voter starts an election.
     pub(crate) election: Duration,
     pub(crate) propose_timeout: Duration,
     transport: Arc<dyn Transport>,
     contacts: Mutex<BTreeMap<NodeId, Contact>>,
     heard: Mutex<Heard>,
-    /// When the last write came from another member, whose writer waits until it is applied there.
+    /// Time of the last forwarded write. Its writer waits until it is applied on the forwarding
+    /// member.
     forwarded: Mutex<Option<Instant>>,
-    /// The term in which this node leads, and since when.
+    /// The term in which this node is the leader, and when its leadership began.
     since: Mutex<Option<(u64, Instant)>>,
-    /// Set on a leader that lost its quorum: it makes no sign of life to those that do not answer, so
-    /// that they can elect another one.
+    /// Set on a leader that lost its quorum. It sends no heartbeats to unresponsive members, so
+    /// that they can elect a new leader.
     pub(crate) suspended: AtomicBool,
-    /// Index of the last entry applied here.
+    /// Index of the last locally applied entry.
     pub(crate) applied: watch::Sender<u64>,
     pub(crate) leadership: watch::Sender<Leadership>,
-    /// Set while leadership is handed over: proposals wait.
+    /// Set during a leadership transfer, which pauses proposals.
     pub(crate) paused: watch::Sender<bool>,
-    /// Groups that are being written here.
+    /// Number of proposal groups being written locally.
     pub(crate) writing: watch::Sender<u64>,
 }
 
-/// What is known of one other member.
+/// The contact state of another member.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Contact {
-    /// When the last message that it answered was sent.
+    /// Send time of the last message that the member answered.
     pub(crate) answered: Option<Instant>,
     pub(crate) snapshot: Option<SnapshotProgress>,
 }
 
-/// Signs of life of a leader.
+/// The last contact from a leader.
 #[derive(Debug, Clone, Copy)]
 struct Heard {
     leader: Option<NodeId>,
     at: Instant,
 }
 
-/// Where a write goes.
+/// The destination of a write.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Route {
-    /// This node leads in this term, and a quorum answers.
+    /// This node is the leader in this term and has a quorum.
     Here { term: u64 },
-    /// This node leads but too few voters answer it.
+    /// This node is the leader but has no quorum.
     NoQuorum,
-    /// Another node leads.
+    /// Another node is the leader.
     To(Member),
-    /// Nobody does, or the leader is silent.
+    /// There is no leader, or it has timed out.
     Nobody,
 }
 
@@ -91,12 +92,12 @@ impl Cluster {
         }
     }
 
-    /// Silence after which a leader, or the quorum of one, is given up.
+    /// Returns the timeout after which a leader, or a leader's quorum, is considered lost.
     pub(crate) fn patience(&self) -> Duration {
         self.election * 2
     }
 
-    /// Sends a message and remembers that it was answered.
+    /// Sends a message and records the contact if it is answered.
     pub(crate) async fn call(
         &self,
         target: &Member,
@@ -109,7 +110,8 @@ impl Cluster {
         Ok(answer)
     }
 
-    /// Whether `target` may get signs of life of this leader; may ask it whether it is there.
+    /// Checks that this leader may send heartbeats to `target`. A leader without a quorum probes an
+    /// unresponsive target first.
     pub(crate) async fn may_lead(&self, target: &Member) -> Result<(), TransportError> {
         let silent = |at: Option<Instant>| at.is_none_or(|at| at.elapsed() > self.patience());
         if self.suspended.load(Ordering::Relaxed) && silent(self.contact(target.id).answered) {
@@ -124,17 +126,17 @@ impl Cluster {
         contact.answered = contact.answered.max(Some(sent));
     }
 
-    /// A write came from another member.
+    /// Records that another member forwarded a write.
     pub(crate) fn note_forwarded(&self) {
         *lock(&self.forwarded) = Some(Instant::now());
     }
 
-    /// Whether writers at other members may be waiting for what was committed.
+    /// Returns whether writers on other members may be waiting for a commit.
     pub(crate) fn has_waiting_followers(&self) -> bool {
         lock(&self.forwarded).is_some_and(|at| at.elapsed() < self.heartbeat)
     }
 
-    /// Whether leadership is being handed over.
+    /// Returns whether a leadership transfer is in progress.
     pub(crate) fn is_paused(&self) -> bool {
         *self.paused.borrow()
     }
@@ -152,19 +154,19 @@ impl Cluster {
         lock(&self.contacts).remove(&id);
     }
 
-    /// A leader was heard.
+    /// Records contact from a leader.
     pub(crate) fn heard(&self, leader: NodeId) {
         *lock(&self.heard) = Heard { leader: Some(leader), at: Instant::now() };
     }
 
-    /// Last sign of life of a leader and whose it was.
+    /// Returns the last leader heard from and the time of that contact.
     pub(crate) fn last_heard(&self) -> (Option<NodeId>, Instant) {
         let heard = lock(&self.heard);
         (heard.leader, heard.at)
     }
 
-    /// The last moment at which every quorum still had answered; this node always answers itself.
-    /// `None` when some quorum never did.
+    /// Returns the latest time at which a majority of every configuration had answered, counting
+    /// this node as always answering. Returns `None` if some majority has never answered.
     pub(crate) fn quorum_contact(&self, membership: &StoredMembership) -> Option<Instant> {
         let now = Instant::now();
         let contacts = lock(&self.contacts);
@@ -179,7 +181,7 @@ impl Cluster {
                 })
                 .collect();
             answers.sort_unstable();
-            // With the newest at the end, a majority has answered at this one or later.
+            // Sorted oldest first, so a majority has answered at this time or later.
             let majority = answers.len() / 2 + 1;
             let at = answers.len().checked_sub(majority).and_then(|index| answers[index]);
             oldest = oldest.min(at);
@@ -187,13 +189,13 @@ impl Cluster {
         oldest
     }
 
-    /// Whether a leader that has led since `since` may believe that it still does.
+    /// Returns whether a node that has been the leader since `since` still has a quorum.
     pub(crate) fn has_quorum(&self, membership: &StoredMembership, since: Instant) -> bool {
         let last = self.quorum_contact(membership).unwrap_or(since).max(since);
         last.elapsed() <= self.patience()
     }
 
-    /// Where a write goes as of this moment.
+    /// Returns the current destination for writes.
     pub(crate) fn route(&self, raft: &Raft) -> Route {
         let metrics = raft.server_metrics();
         let metrics = metrics.borrow();
@@ -216,7 +218,7 @@ impl Cluster {
         }
     }
 
-    /// When this node was first seen leading in `term`; now, when it was not before.
+    /// Returns when this node was first seen as the leader of `term`; on the first call, now.
     pub(crate) fn leading_since(&self, term: u64) -> Instant {
         let mut since = lock(&self.since);
         match *since {
@@ -229,14 +231,14 @@ impl Cluster {
         }
     }
 
-    /// Waits until entry `index` is applied here; `None` when the store stops.
+    /// Waits until entry `index` is applied locally. Returns `None` if the store stops.
     pub(crate) async fn wait_applied(&self, index: u64) -> Option<()> {
         let mut applied = self.applied.subscribe();
         applied.wait_for(|applied| *applied >= index).await.ok().map(|_| ())
     }
 }
 
-/// Whether these members are a majority of every configuration.
+/// Returns whether `granted` is a majority of every configuration.
 pub(crate) fn is_majority(membership: &StoredMembership, granted: &[NodeId]) -> bool {
     membership
         .membership()
@@ -245,7 +247,7 @@ pub(crate) fn is_majority(membership: &StoredMembership, granted: &[NodeId]) -> 
         .all(|voters| voters.iter().filter(|id| granted.contains(id)).count() > voters.len() / 2)
 }
 
-/// Voters of all configurations with their addresses.
+/// Returns the voters of all configurations with their addresses.
 pub(crate) fn voters(membership: &StoredMembership) -> Vec<Member> {
     let membership = membership.membership();
     membership

@@ -1,4 +1,4 @@
-//! The conformance suite of openraft, run on the log and the state machine as they are used.
+//! Runs openraft's conformance suite against the real log and state machine.
 
 use std::sync::Arc;
 

@@ -14,7 +14,7 @@ use crate::{NodeId, OpenError};
 /// Version of the directory layout.
 pub(crate) const FORMAT: u32 = 1;
 
-/// The locked data directory. The lock ends with the process or with this value.
+/// The locked data directory. The lock is released on drop or process exit.
 #[derive(Debug)]
 pub(crate) struct DataDir {
     pub(crate) root: PathBuf,
@@ -22,7 +22,7 @@ pub(crate) struct DataDir {
 }
 
 impl DataDir {
-    /// Creates the directory when missing, locks it, and checks that it is ours to read.
+    /// Creates the directory if needed, locks it, and checks its format version and node ID.
     pub(crate) fn open(root: &Path, node_id: NodeId) -> Result<Self, OpenError> {
         let unwritable = |source| OpenError::Unwritable { dir: root.to_owned(), source };
         create_root(root).map_err(unwritable)?;
@@ -39,7 +39,8 @@ impl DataDir {
         Ok(dir)
     }
 
-    /// Whose directory it is, if no node runs on it. Changes nothing.
+    /// Returns the ID of the node that owns the directory, without modifying it. Fails if it is in
+    /// use.
     pub(crate) fn peek(root: &Path) -> Result<NodeId, OpenError> {
         let file = root.join("format");
         let failed = |source| OpenError::Io { file: file.clone(), source };
@@ -66,7 +67,7 @@ impl DataDir {
     }
 
     pub(crate) fn unlock(&self) {
-        // Closing the file would unlock as well; a failure here changes nothing.
+        // Closing the file also unlocks it, so a failure is harmless.
         let _ = FileExt::unlock(&self.lock);
     }
 
@@ -112,7 +113,7 @@ pub(crate) fn create_dir(path: &Path) -> io::Result<()> {
     fs::DirBuilder::new().recursive(true).mode(0o700).create(path)
 }
 
-/// Creates the data directory so that it outlives a loss of power, with the parents it needed.
+/// Creates the data directory and any missing parents durably.
 fn create_root(root: &Path) -> io::Result<()> {
     let missing = |path: &&Path| !path.as_os_str().is_empty() && !path.exists();
     let created: Vec<&Path> = root.ancestors().take_while(missing).collect();
@@ -127,7 +128,7 @@ fn create_root(root: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// The directory a path lies in.
+/// Returns the parent directory of a path.
 fn parent(path: &Path) -> &Path {
     // A bare name has the empty path as its parent.
     path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."))
@@ -159,7 +160,7 @@ pub(crate) fn rename_durably(from: &Path, to: &Path) -> io::Result<()> {
     sync_dir(parent(to))
 }
 
-/// Writes a whole file so that after a power loss it is there in full or not at all.
+/// Writes a file atomically and durably: after a power loss it is complete or absent.
 pub(crate) fn write_durably(path: &Path, bytes: &[u8]) -> io::Result<()> {
     let temporary = path.with_extension("tmp");
     let mut file = create_file(&temporary, true)?;
@@ -168,7 +169,7 @@ pub(crate) fn write_durably(path: &Path, bytes: &[u8]) -> io::Result<()> {
     rename_durably(&temporary, path)
 }
 
-/// Whether an error means that the disk or the quota is full.
+/// Returns whether an error means that the disk is full or the quota is exceeded.
 pub(crate) fn is_full(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
 }

@@ -1,8 +1,8 @@
-//! When to stand for election, and who is said to lead.
+//! The election timer with pre-vote, and publication of the current leader.
 //!
-//! openraft's own timer is off. A voter that hears no leader asks all voters first whether they would
-//! vote for it; only with a majority does it raise its term. A node that was cut off, or flaps, thus
-//! never disturbs a leader that the others hear.
+//! A partitioned or flapping node that kept raising its term would depose a healthy leader on its
+//! return. openraft's own timer is therefore disabled. A voter that hears from no leader first asks
+//! all voters whether they would vote for it, and raises its term only if a majority would.
 
 use std::{
     hash::{BuildHasher, Hasher, RandomState},
@@ -23,7 +23,7 @@ use crate::{
     wal::Wal,
 };
 
-/// Would you vote for me?
+/// A pre-vote request.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct PreVote {
     pub(crate) candidate: NodeId,
@@ -31,18 +31,18 @@ pub(crate) struct PreVote {
     pub(crate) last_log_id: Option<LogId>,
 }
 
-/// What the election task works with.
+/// The state of the election task.
 pub(crate) struct Election {
     pub(crate) cluster: Arc<Cluster>,
     pub(crate) raft: Raft,
     pub(crate) wal: Arc<Wal>,
 }
 
-/// Where this node is in its term as a leader.
+/// A term in which this node is the leader.
 #[derive(Debug, Clone, Copy)]
 struct Term {
     term: u64,
-    /// Last entry of the log when the term began.
+    /// Last log index when the term began.
     begin: u64,
 }
 
@@ -69,16 +69,17 @@ impl Election {
                 let mut ids = voters.membership().voter_ids();
                 let voter = voters.membership().voter_ids().any(|id| id == self.cluster.node_id);
                 let alone = voter && ids.next().is_some() && ids.next().is_none();
-                // Who stands for election has to write down its own vote.
+                // A candidate must be able to persist its own vote.
                 let writes = self.cluster.disk_stalled(&self.wal).is_none();
                 (voter && writes && metrics.state != ServerState::Leader, alone)
             };
             if !electable {
-                // Who leads hears nobody; a leader that lost its term waits like all the others.
+                // A leader receives no heartbeats. Reset the timer, so that it waits a full timeout
+                // after stepping down.
                 tried = Instant::now();
             } else if alone || heard.max(tried).elapsed() >= wait {
                 let stood = self.stand().await;
-                // Whoever lost looks again soon, but not when all the others do.
+                // After a lost election, retry soon, with jitter to avoid a split vote.
                 wait = self.random_wait(self.cluster.election / if stood { 2 } else { 4 });
                 tried = Instant::now();
             } else if heard > tried {
@@ -86,7 +87,7 @@ impl Election {
                 tried = heard;
             }
             let ready = leading.is_none_or(|term| *applied.borrow_and_update() >= term.begin);
-            // Nobody can be silent to a sole voter.
+            // A sole voter cannot lose contact with other voters, so it can poll slowly.
             let look = if alone { self.cluster.propose_timeout } else { self.cluster.heartbeat };
             let due = (heard.max(tried) + wait).saturating_duration_since(Instant::now());
             let pause = if electable { look.min(due) } else { look };
@@ -98,7 +99,7 @@ impl Election {
         }
     }
 
-    /// Publishes who leads.
+    /// Publishes the current leadership.
     fn observe(&self, leading: &mut Option<Term>) {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow();
@@ -133,7 +134,7 @@ impl Election {
         });
     }
 
-    /// Stands for election if a majority would vote for this node; whether it did.
+    /// Starts an election if the pre-vote succeeds. Returns whether it started one.
     async fn stand(&self) -> bool {
         let membership = self.raft.server_metrics().borrow().membership_config.clone();
         if !self.would_win(&membership).await {
@@ -178,7 +179,7 @@ impl Election {
         true
     }
 
-    /// Between `least` and twice that.
+    /// Returns a random duration between `least` and twice that.
     fn random_wait(&self, least: Duration) -> Duration {
         let mut hasher = RandomState::new().build_hasher();
         hasher.write_u64(self.cluster.node_id);
@@ -186,7 +187,7 @@ impl Election {
     }
 }
 
-/// Answers the question of another voter. Changes nothing here.
+/// Handles a pre-vote request from another voter, without changing local state.
 pub(crate) fn handle(
     cluster: &Cluster,
     raft: &Raft,
@@ -208,6 +209,6 @@ fn would_vote(cluster: &Cluster, raft: &Raft, wal: &Wal, question: &PreVote) -> 
         return !cluster.has_quorum(&metrics.membership_config, since);
     }
     let (leader, at) = cluster.last_heard();
-    // A leader that asks does not lead any more.
+    // A pre-vote from the current leader means that it has stepped down.
     leader == Some(question.candidate) || at.elapsed() >= cluster.election
 }

@@ -1,4 +1,4 @@
-//! How opening, using and backing up the store can fail.
+//! Errors from opening, using and backing up the store.
 
 use std::{io, path::PathBuf, time::Duration};
 
@@ -6,7 +6,7 @@ use smr_state::{Refusal, Revision, SnapshotError};
 
 use crate::NodeId;
 
-/// Why the store could not be opened. Nothing on disk was changed or lost.
+/// An error opening the store. Nothing on disk was changed or lost.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum OpenError {
@@ -23,10 +23,10 @@ pub enum OpenError {
     Unwritable {
         /// The data directory.
         dir: PathBuf,
-        /// What the system said.
+        /// The I/O error.
         source: io::Error,
     },
-    /// Data of a newer build.
+    /// The data was written by a newer build.
     #[error(
         "`{file}` has format version `{found}`, this build reads up to `{supported}`; upgrade this node"
     )]
@@ -38,14 +38,14 @@ pub enum OpenError {
         /// Newest version this build reads.
         supported: u32,
     },
-    /// A file is damaged in a place that a power loss cannot explain.
+    /// A file is corrupt in a way that a power loss cannot explain.
     #[error("`{file}` is damaged at offset `{offset}` ({what})")]
     Damaged {
         /// The file.
         file: PathBuf,
-        /// Where, in bytes.
+        /// Offset in bytes.
         offset: u64,
-        /// What is wrong there.
+        /// Description of the corruption.
         what: &'static str,
     },
     /// The directory belongs to another member.
@@ -55,15 +55,15 @@ pub enum OpenError {
         dir: PathBuf,
         /// Node the data belongs to.
         found: NodeId,
-        /// Node that wanted to open it.
+        /// Node that tried to open it.
         wanted: NodeId,
     },
-    /// The disk has no room to start.
+    /// There is not enough disk space to start.
     #[error("no space left to open data directory `{dir}`; free some and start again")]
     DiskFull {
         /// The data directory.
         dir: PathBuf,
-        /// What the system said.
+        /// The I/O error.
         source: io::Error,
     },
     /// A file operation failed.
@@ -71,7 +71,7 @@ pub enum OpenError {
     Io {
         /// The file.
         file: PathBuf,
-        /// What the system said.
+        /// The I/O error.
         source: io::Error,
     },
     /// The applied state cannot be opened or rebuilt.
@@ -79,7 +79,7 @@ pub enum OpenError {
     State {
         /// Directory of the applied state.
         dir: PathBuf,
-        /// What the storage said.
+        /// The storage error.
         source: Box<dyn std::error::Error + Send + Sync>,
     },
     /// Consensus did not start.
@@ -87,41 +87,41 @@ pub enum OpenError {
     Consensus {
         /// The data directory.
         dir: PathBuf,
-        /// Why.
+        /// The cause.
         source: Box<dyn std::error::Error + Send + Sync>,
     },
 }
 
-/// Why a read, write or watch did not succeed.
+/// An error from a read, write or watch.
 #[derive(Debug, Clone, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
-    /// Another member leads, or none does. The write did not happen; send it to the leader.
+    /// This node is not the leader. The write was not applied; send it to the leader.
     #[error("this node is not the leader{}", leader.map_or_else(String::new, |id| format!(", node `{id}` is")))]
     NotLeader {
         /// The leader as far as this node knows.
         leader: Option<NodeId>,
     },
-    /// The keyspace refused the command; nothing changed.
+    /// The keyspace rejected the command; nothing changed.
     #[error(transparent)]
     Refused(Refusal),
-    /// The revision is older than the history kept.
+    /// The requested revision has been compacted.
     #[error(
         "revision `{requested}` is compacted, history starts at revision `{compacted}`; read again and go on from there"
     )]
     Compacted {
-        /// Revision asked for.
+        /// Requested revision.
         requested: Revision,
         /// Newest revision that was compacted away.
         compacted: Revision,
     },
-    /// Too little disk space is left; the write did not happen, reads go on.
+    /// There is too little free disk space. The write was not applied; reads still work.
     #[error("no space left in data directory `{dir}`; free some, then writes go on")]
     DiskFull {
         /// The data directory.
         dir: PathBuf,
     },
-    /// The disk under the log neither writes nor fails. What was asked for did not happen; other members go on
+    /// I/O on the log's disk hangs. The request was not executed; the other members continue
     /// without this one.
     #[error(
         "the disk of data directory `{dir}` has not answered for `{}` s; use another node, if there is one",
@@ -130,11 +130,11 @@ pub enum Error {
     DiskStalled {
         /// The data directory.
         dir: PathBuf,
-        /// For how long.
+        /// Duration of the stall.
         after: Duration,
     },
-    /// The store is shut down or stopped after a fault of its disk. A write in flight may or may not
-    /// have happened.
+    /// The store was shut down, or stopped after a disk failure. A write in flight may or may not
+    /// have been applied.
     #[error("the store is stopped")]
     Stopped,
     /// Reading the applied state failed.
@@ -144,48 +144,48 @@ pub enum Error {
     Storage {
         /// Directory of the applied state.
         dir: PathBuf,
-        /// What the storage said.
+        /// The storage error.
         source: std::sync::Arc<dyn std::error::Error + Send + Sync>,
     },
     /// A quorum did not answer in time.
     #[error("no quorum of voters answers")]
     NoQuorum,
-    /// No leader is known and none came to be while an election could be under way. The write did not
-    /// happen.
+    /// No leader is known, and none was elected within the time an election takes. The write was
+    /// not applied.
     #[error(
         "no leader for `{}` ms; a majority of the voters `{voters:?}` has to be running and reachable",
         silent.as_millis()
     )]
     NoLeader {
-        /// How long this node has not heard of a leader.
+        /// Time since this node last heard from a leader.
         silent: Duration,
-        /// Who could elect one.
+        /// The current voters.
         voters: Vec<NodeId>,
     },
-    /// The write was handed over, but whether it happened is not known. It may still happen.
+    /// The write was submitted, but its outcome is unknown. It may still be applied.
     #[error(
         "no answer to the write within `{}` ms, it may or may not have happened; read the keys before repeating it",
         after.as_millis()
     )]
     Unknown {
-        /// How long was waited.
+        /// Time spent waiting.
         after: Duration,
     },
-    /// A member does not answer, so that what was asked for cannot be completed.
+    /// The request cannot be completed because a member is unreachable.
     #[error("node `{id}` does not answer; check that it runs and that its address is right")]
     Unreachable {
         /// The member.
         id: NodeId,
     },
-    /// Leadership was not handed over in time; this node leads on, or nobody does for a moment.
+    /// The leadership transfer timed out. This node is still the leader, or there is briefly none.
     #[error("leadership did not pass to another voter in time; try again when more voters are up")]
     NotTransferred,
-    /// The change of members is not possible, or another one is under way.
+    /// The membership change is invalid, or another one is in progress.
     #[error(
         "members cannot be changed: the change is empty, names unknown members, or another one is under way"
     )]
     Membership,
-    /// A message of another member cannot be understood.
+    /// A message from another member cannot be decoded.
     #[error("message of another member is not understood; both should run neighbouring releases")]
     BadMessage,
 }
@@ -199,7 +199,7 @@ impl From<Refusal> for Error {
     }
 }
 
-/// Why a backup could not be made, verified or restored.
+/// An error creating, verifying or restoring a backup.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum BackupError {
@@ -208,15 +208,15 @@ pub enum BackupError {
     Io {
         /// The file.
         file: PathBuf,
-        /// What the system said.
+        /// The I/O error.
         source: io::Error,
     },
-    /// The file is no backup, of a newer build, or damaged.
+    /// The file is not a backup, was written by a newer build, or is corrupt.
     #[error("`{file}` is not a usable backup")]
     Unusable {
         /// The file.
         file: PathBuf,
-        /// What is wrong with it.
+        /// The cause.
         source: SnapshotError,
     },
     /// A restore needs an empty directory.
@@ -230,7 +230,7 @@ pub enum BackupError {
     Prepare {
         /// The directory.
         dir: PathBuf,
-        /// Why.
+        /// The cause.
         source: OpenError,
     },
 }

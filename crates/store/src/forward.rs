@@ -1,4 +1,4 @@
-//! Brings commands into the log: here when this node leads, over the transport when another does.
+//! Delivers commands to the log: locally on the leader, through the transport on a follower.
 
 use std::{
     collections::VecDeque,
@@ -27,30 +27,31 @@ use crate::{
 /// Log bytes an entry may need beyond its commands.
 const ENTRY_OVERHEAD: u64 = 4096;
 
-/// What delivering needs.
+/// The state needed to deliver proposals.
 pub(crate) struct Forwarder {
     pub(crate) cluster: Arc<Cluster>,
     pub(crate) raft: Raft,
     pub(crate) space: Space,
-    /// What is on its way will take the same room.
+    /// Size of the entries in flight, which compete for the same log space.
     pub(crate) bytes_in_flight: AtomicU64,
 }
 
-/// Commands for the leader.
+/// Commands forwarded to the leader.
 #[derive(Serialize, Deserialize)]
 struct ProposeRequest {
     #[serde(with = "serde_bytes")]
     commands: Vec<u8>,
 }
 
-/// The leader's answer.
+/// The leader's response.
 #[derive(Serialize, Deserialize)]
 struct ProposeAnswer {
     index: u64,
     results: Vec<CommandResult>,
 }
 
-/// Why another member did not do what it was asked; the part of [`Error`] that travels.
+/// The reason another member rejected a request: the subset of [`Error`] that is sent over the
+/// wire.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum Declined {
     NotLeader(Option<NodeId>),
@@ -64,7 +65,7 @@ impl Declined {
     pub(crate) fn new(error: &Error) -> Self {
         match error {
             Error::NotLeader { leader } => Self::NotLeader(*leader),
-            // Another member is about to lead.
+            // Another member is about to become the leader.
             Error::NoLeader { .. } | Error::DiskStalled { .. } => Self::NotLeader(None),
             Error::NoQuorum => Self::NoQuorum,
             Error::DiskFull { dir } => Self::DiskFull(dir.clone()),
@@ -74,11 +75,11 @@ impl Declined {
     }
 }
 
-/// Why commands did not get through.
+/// The reason a delivery failed.
 enum Failure {
-    /// They certainly did not happen; another member may take them.
+    /// The commands were definitely not applied and can be retried on another member.
     Elsewhere,
-    /// The same, and this member will never take them: consensus has ended here.
+    /// The commands were not applied, and consensus has stopped on this member.
     Ended,
     Final(Error),
 }
@@ -90,7 +91,8 @@ impl From<Error> for Failure {
 }
 
 impl Forwarder {
-    /// Delivers a group and answers its writers.
+    /// Delivers a group of proposals, retrying across leader changes, and responds to their
+    /// writers.
     pub(crate) async fn deliver(self: Arc<Self>, mut group: Vec<Proposal>) {
         let Some(arrived) = group.iter().map(|proposal| proposal.arrived).min() else { return };
         let began = Instant::now();
@@ -138,7 +140,7 @@ impl Forwarder {
                 let mut results = results.into_iter();
                 for (proposal, count) in group.into_iter().zip(counts) {
                     let results = results.by_ref().take(count).collect();
-                    // A writer that went away does not want its answer.
+                    // The writer may have stopped waiting.
                     let _ = proposal.answer.send(Ok(Done { index, results }));
                 }
             }
@@ -146,7 +148,7 @@ impl Forwarder {
         }
     }
 
-    /// Refuses what waits behind something that cannot go on either.
+    /// Fails queued proposals early when there is no quorum, or no leader for too long.
     pub(crate) fn refuse_hopeless(&self, waiting: &mut VecDeque<Proposal>) {
         waiting.retain(|proposal| !proposal.is_given_up());
         match self.cluster.route(&self.raft) {
@@ -160,14 +162,14 @@ impl Forwarder {
         }
     }
 
-    /// Waits until somebody else may lead; `false` when it is time to give up.
+    /// Waits for a possible change of leader. Returns `false` once `give_up` has passed.
     pub(crate) async fn await_change(&self, give_up: Instant) -> bool {
         if Instant::now() >= give_up {
             return false;
         }
         let mut metrics = self.raft.server_metrics();
         metrics.mark_unchanged();
-        // Silence and contact change without a sign.
+        // Contact times change without a notification, so poll as well.
         let _ = timeout(self.cluster.heartbeat / 4, metrics.changed()).await;
         true
     }
@@ -179,16 +181,18 @@ impl Forwarder {
         Error::NoLeader { silent: at.elapsed(), voters }
     }
 
-    /// Puts commands into the log of this node, which leads.
+    /// Appends commands to the local log. This node must be the leader.
     async fn write(&self, commands: &[Command]) -> Result<Done, Failure> {
-        // Counted first, looked at second: whoever pauses and then waits for nobody to write misses none.
+        // Register before checking the flag: a transfer that pauses and then waits for the count to
+        // reach zero cannot miss this write.
         let _writing = Writing::begin(&self.cluster);
         if *self.cluster.paused.borrow() {
             return Err(Failure::Elsewhere);
         }
         if let Some(after) = self.cluster.disk_stalled(&self.space.wal) {
             let membership = self.raft.server_metrics().borrow().membership_config.clone();
-            // Another one is about to lead; who votes alone can only wait for its disk.
+            // With other voters, a new leader is about to be elected. A sole voter can only wait
+            // for its disk.
             if voters(&membership).len() > 1 {
                 return Err(self.space.stalled(after).into());
             }
@@ -209,13 +213,15 @@ impl Forwarder {
             Ok(Ok(written)) => Ok(Done { index: written.log_id.index, results: written.data.0 }),
             Ok(Err(ClientWriteError::ForwardToLeader(ForwardToLeader { .. }))) => {
                 if appended.load(Ordering::Acquire) {
-                    // It was in the log and was cut off here; another member may still have it.
+                    // The entry was appended and then truncated here; another member may still have
+                    // it.
                     Err(Error::Unknown { after: std::time::Duration::ZERO }.into())
                 } else {
                     Err(Failure::Elsewhere)
                 }
             }
-            // Consensus ended while it had the commands. It alone appends, so what it has not appended by now never will be.
+            // Consensus stopped before appending the commands. Nothing else appends, so they will
+            // never be applied.
             Err(_) if !appended.load(Ordering::Acquire) => Err(Failure::Ended),
             Ok(Err(ClientWriteError::ChangeMembershipError(_))) | Err(_) => {
                 Err(Error::Stopped.into())
@@ -223,7 +229,7 @@ impl Forwarder {
         }
     }
 
-    /// Sends commands to the leader, and waits until the local copy has what they did.
+    /// Forwards commands to the leader and waits until they are applied locally.
     async fn send(&self, leader: &Member, commands: &[Command]) -> Result<Done, Failure> {
         let body = encode(&ProposeRequest { commands: encode_commands(commands) });
         let answer = tokio::select! {
@@ -244,16 +250,17 @@ impl Forwarder {
                 Err(Declined::DiskFull(dir)) => return Err(Error::DiskFull { dir }.into()),
                 Err(Declined::Unknown) => return Err(unknown()),
             };
-        // What happened has happened: a copy that cannot follow does not make it unknown.
+        // The write is committed: report success even if the local copy cannot catch up.
         let _ = timeout(self.cluster.patience(), self.cluster.wait_applied(index)).await;
         Ok(Done { index, results })
     }
 
-    /// Returns once `leader` does not seem to lead any more.
+    /// Resolves once `leader` no longer appears to be the leader.
     async fn lost(&self, leader: NodeId) {
         let mut look = tokio::time::interval(self.cluster.heartbeat);
         let mut since = Instant::now();
-        // One that hands over answers soon, although nobody leads for a moment.
+        // Allow a grace period: during a transfer there is briefly no leader, but the old one still
+        // responds.
         while since.elapsed() < self.cluster.patience() {
             look.tick().await;
             match self.cluster.route(&self.raft) {
@@ -268,8 +275,8 @@ fn unknown() -> Failure {
     Failure::Final(Error::Unknown { after: std::time::Duration::ZERO })
 }
 
-/// Answers writers whose commands did not happen because this member has stopped. A member that forwarded its commands takes
-/// them to the next leader; clients of this one are told that it is stopped.
+/// Fails proposals that were not applied because this member has stopped. Forwarding members get
+/// `NotLeader` and retry on the next leader; local clients get `Stopped`.
 fn refuse_at_end(group: Vec<Proposal>) {
     let (forwarded, own): (Vec<_>, Vec<_>) =
         group.into_iter().partition(|proposal| proposal.scope == Scope::Here);
@@ -277,7 +284,8 @@ fn refuse_at_end(group: Vec<Proposal>) {
     refuse(own, &Error::Stopped);
 }
 
-/// Refuses what may only happen under a leader that this node is not; the rest goes on.
+/// Rejects the proposals whose scope requires a leadership that this node does not hold, and
+/// returns the rest.
 fn refuse_misplaced(group: Vec<Proposal>, route: &Route) -> Vec<Proposal> {
     let leader = match route {
         Route::To(member) => Some(member.id),
@@ -294,7 +302,7 @@ fn refuse_misplaced(group: Vec<Proposal>, route: &Route) -> Vec<Proposal> {
     fit
 }
 
-/// Answers a message with commands: they happen here or not at all.
+/// Handles forwarded commands. They are proposed locally and never forwarded again.
 pub(crate) async fn handle(
     proposals: &mpsc::Sender<Proposal>,
     patience: std::time::Duration,
@@ -316,12 +324,12 @@ pub(crate) async fn handle(
     Ok(encode(&answer))
 }
 
-/// The answer of a member that took no notice of the commands.
+/// Returns the response of a member that did not accept the commands.
 pub(crate) fn decline() -> Vec<u8> {
     encode(&Err::<ProposeAnswer, _>(Declined::NotLeader(None)))
 }
 
-/// Counts as writing for as long as it lives.
+/// A guard that counts as a write in progress until dropped.
 struct Writing<'a>(&'a Cluster);
 
 impl<'a> Writing<'a> {
@@ -337,7 +345,7 @@ impl Drop for Writing<'_> {
     }
 }
 
-/// Bytes of the log that are spoken for as long as this lives.
+/// A reservation of log space, released on drop.
 struct Room<'a> {
     counter: &'a AtomicU64,
     bytes: u64,

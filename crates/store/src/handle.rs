@@ -1,4 +1,4 @@
-//! Answers messages of other members.
+//! Handles RPCs from other members.
 
 use openraft::raft::{AppendEntriesRequest, InstallSnapshotRequest};
 
@@ -10,16 +10,17 @@ use crate::{
 };
 
 impl Store {
-    /// Answers a message that the transport of another member brought. The transport has made sure
-    /// that it comes from a member.
+    /// Handles an RPC from another member. The transport must have authenticated the sender as a
+    /// member.
     ///
     /// # Errors
     ///
-    /// [`Error::BadMessage`], [`Error::Stopped`] and [`Error::DiskStalled`]; everything else travels
-    /// inside the answer.
+    /// [`Error::BadMessage`], [`Error::Stopped`] and [`Error::DiskStalled`]; all other errors are
+    /// encoded in the response.
     pub async fn handle(&self, rpc: Rpc) -> Result<Vec<u8>, Error> {
         match self.running() {
-            // Said so, the other one takes it to the next leader; an error would leave it in doubt.
+            // Decline explicitly, so the sender retries on the next leader. An error would leave
+            // the outcome unknown.
             Err(_) if rpc.kind == RpcKind::Propose => return Ok(forward::decline()),
             running => running?,
         }
@@ -32,10 +33,11 @@ impl Store {
                 self.heard(&vote);
                 self.check_disk()?;
                 let answer = raft.append_entries(request).await;
-                // A former leader may still be syncing entries of its own that count as received.
+                // A former leader may still be syncing its own entries, which the response
+                // acknowledges.
                 let last = inner.wal.ends().1.map_or(0, |id| id.index);
                 inner.wal.wait_durable(last).await.map_err(|_| Error::Stopped)?;
-                // Writing may have taken long, and the leader lived all the while.
+                // The write may have been slow, and the leader was alive in the meantime.
                 self.heard(&vote);
                 Ok(encode(&answer))
             }
@@ -67,7 +69,7 @@ impl Store {
         }
     }
 
-    /// Notes a sign of life of a leader, unless it is one of the past.
+    /// Records contact from a leader, unless its vote is stale.
     fn heard(&self, vote: &Vote) {
         if vote.is_committed() && self.inner().wal.vote().is_none_or(|known| *vote >= known) {
             self.inner().cluster.heard(vote.leader_id().node_id);

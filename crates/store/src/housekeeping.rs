@@ -1,4 +1,5 @@
-//! Keeps log and history short: snapshots by size of the log, compaction by number of revisions.
+//! Bounds the log and the history: takes snapshots based on log size and compacts based on the
+//! number of revisions.
 
 use std::sync::{
     Arc,
@@ -13,7 +14,7 @@ use crate::{
     Options, applied::Applied, batch::Raft, proposer::Proposal, snapshots::Snapshots, wal::Wal,
 };
 
-/// Limits and when they are reached next. The state machine asks after every apply.
+/// The limits and the next thresholds. The state machine checks them after every apply.
 #[derive(Debug)]
 pub(crate) struct Housekeeping {
     wal: Arc<Wal>,
@@ -40,7 +41,7 @@ impl Housekeeping {
         }
     }
 
-    /// Looks at the limits; cheap.
+    /// Wakes the task if a limit has been reached. Cheap.
     pub(crate) fn applied(&self, index: u64, meta: &Meta) {
         if self.snapshot_due(index) || self.compaction(meta).is_some() {
             self.due.notify_one();
@@ -52,7 +53,8 @@ impl Housekeeping {
             || index >= self.snapshot_at_index.load(Ordering::Relaxed)
     }
 
-    /// Revision to compact at. A tenth more than wanted may pile up, so that it is done in bulk.
+    /// Returns the revision to compact at, if due. Allows 10% excess so that compaction runs in
+    /// bulk.
     fn compaction(&self, meta: &Meta) -> Option<u64> {
         let kept = meta.revision.saturating_sub(meta.compacted);
         let slack = (self.keep_revisions / 10).max(1);
@@ -87,7 +89,7 @@ pub(crate) async fn run(
                 return;
             }
             drop(proposals);
-            // A refusal means that somebody compacted already; both are fine.
+            // A rejection means that the revision is already compacted, which is fine.
             let _ = answered.await;
         }
     }

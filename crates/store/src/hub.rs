@@ -1,8 +1,8 @@
-//! Hands commits to the watches that asked for them.
+//! Dispatches commits to watches.
 //!
-//! Watches are indexed by what they watch, so that a commit costs as much as there are matching
-//! watches, not as there are watches. Nothing here waits: a watch whose queue is full loses the queue
-//! and reads what it missed from history.
+//! Watches are indexed by key and prefix, so the cost of a commit depends on the number of matching
+//! watches, not on the total. Dispatch never blocks: when a watch's queue is full, the queue is
+//! dropped and the watch catches up from history.
 
 use std::{
     collections::{BTreeMap, HashMap, VecDeque},
@@ -14,12 +14,12 @@ use tokio::sync::Notify;
 
 use crate::watch::WatchBatch;
 
-/// Batches a watch may lag behind before it goes back to history.
+/// Maximum queued batches before a watch falls back to history.
 const QUEUE_BATCHES: usize = 256;
-/// Bytes it may lag behind: whoever never reads costs no more than this.
+/// Maximum queued bytes. Bounds the memory used by a watch that is never read.
 const QUEUE_BYTES: usize = 2 * 1024 * 1024;
 
-/// Where a watch receives.
+/// The queue of one watch.
 #[derive(Debug)]
 pub(crate) struct Queue {
     state: Mutex<QueueState>,
@@ -29,7 +29,7 @@ pub(crate) struct Queue {
 #[derive(Debug, Default)]
 struct QueueState {
     batches: VecDeque<WatchBatch>,
-    /// Keys and values in them, before and after.
+    /// Total size of the queued keys and values, including previous values.
     bytes: usize,
     /// Revision of the first batch that was dropped.
     lagged: Option<Revision>,
@@ -44,7 +44,7 @@ impl QueueState {
         self.bytes = 0;
     }
 
-    /// Whether there is room for so many bytes more; one batch always has room.
+    /// Returns whether `bytes` more fit. An empty queue accepts a batch of any size.
     fn admits(&self, bytes: usize) -> bool {
         let fits = self.batches.len() < QUEUE_BATCHES && self.bytes + bytes <= QUEUE_BYTES;
         fits || self.batches.is_empty()
@@ -56,12 +56,12 @@ fn size(batch: &WatchBatch) -> usize {
     batch.events.iter().map(|event| held(&event.kv) + event.prev.as_ref().map_or(0, held)).sum()
 }
 
-/// What a watch finds in its queue.
+/// The result of polling a queue.
 #[derive(Debug)]
 pub(crate) enum Taken {
     Batch(WatchBatch),
     Empty,
-    /// Batches were dropped, none before this revision: go back to history.
+    /// Batches were dropped, none older than this revision. The watch must replay history.
     Lagged {
         from: Revision,
     },
@@ -98,7 +98,7 @@ impl Queue {
         self.arrived.notify_one();
     }
 
-    /// Drops everything; `next` is the first revision that was not handed to the queue.
+    /// Drops all queued batches. `next` is the first revision that was never queued.
     fn lag(&self, next: Revision) {
         let mut state = lock(&self.state);
         state.drop_all(next);
@@ -118,15 +118,15 @@ pub(crate) struct Hub(Mutex<Registry>);
 
 #[derive(Debug, Default)]
 struct Registry {
-    /// Newest revision handed out.
+    /// Newest published revision.
     revision: Revision,
     next_id: u64,
     closed: bool,
     watches: HashMap<u64, (KeyRange, Arc<Queue>)>,
     by_key: HashMap<String, Vec<u64>>,
-    /// Length of prefix, then prefix.
+    /// Prefix watches, indexed by prefix length and then by prefix.
     by_prefix: BTreeMap<usize, HashMap<String, Vec<u64>>>,
-    /// Watches that no index fits.
+    /// All other watches, which are matched one by one.
     by_range: Vec<u64>,
 }
 
@@ -135,8 +135,8 @@ impl Hub {
         Self(Mutex::new(Registry { revision, ..Registry::default() }))
     }
 
-    /// Registers a watch that has seen everything before `next`. Answers `None` when commits from
-    /// `next` on were handed out already: the watch reads them from history and asks again.
+    /// Registers a watch that has seen everything before `next`. Returns `None` if `next` has
+    /// already been published: the watch must replay history and try again.
     pub(crate) fn register(&self, range: &KeyRange, next: Revision) -> Option<(u64, Arc<Queue>)> {
         let mut registry = lock(&self.0);
         if next <= registry.revision && !registry.closed {
@@ -155,7 +155,7 @@ impl Hub {
         Some((id, queue))
     }
 
-    /// First revision a watch for new commits starts at.
+    /// Returns the start revision for a watch that only wants new commits.
     pub(crate) fn next_revision(&self) -> Revision {
         lock(&self.0).revision + 1
     }
@@ -169,7 +169,7 @@ impl Hub {
         registry.tidy(&range);
     }
 
-    /// Hands commits out; `revision` is the newest one.
+    /// Dispatches commits; `revision` is the newest one.
     pub(crate) fn publish(&self, commits: Vec<Commit>, revision: Revision) {
         let mut registry = lock(&self.0);
         registry.revision = revision;
@@ -178,7 +178,7 @@ impl Hub {
         }
     }
 
-    /// The state was replaced as a whole: every watch goes back to history.
+    /// Makes every watch replay history, after the whole state was replaced.
     pub(crate) fn reset(&self, revision: Revision) {
         let mut registry = lock(&self.0);
         let next = registry.revision + 1;
@@ -203,7 +203,7 @@ impl Hub {
 }
 
 impl Registry {
-    /// The list a watch of `range` belongs to.
+    /// Returns the index list for watches of `range`.
     fn place(&mut self, range: &KeyRange) -> Option<&mut Vec<u64>> {
         Some(match range {
             KeyRange::Key(key) => self.by_key.entry(key.clone()).or_default(),
@@ -215,7 +215,7 @@ impl Registry {
         })
     }
 
-    /// Forgets lists that became empty.
+    /// Removes the index lists of `range` if they are empty.
     fn tidy(&mut self, range: &KeyRange) {
         match range {
             KeyRange::Key(key) if self.by_key.get(key).is_some_and(Vec::is_empty) => {

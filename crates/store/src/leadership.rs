@@ -1,47 +1,48 @@
-//! Who leads, as the rest of the product sees it.
+//! Leadership and member status, as exposed to other crates.
 
 use std::time::Duration;
 
 use crate::NodeId;
 
-/// Who leads, as far as this node knows. See [`Store::leadership`](crate::Store::leadership).
+/// This node's view of the leadership. See [`Store::leadership`](crate::Store::leadership).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Leadership {
-    /// The leader; `None` during an election, after long silence, and on a leader without a quorum.
+    /// The leader; `None` during an election, after losing contact, and on a leader without a
+    /// quorum.
     pub leader: Option<NodeId>,
-    /// Term of consensus; hand it to [`Store::txn_local`](crate::Store::txn_local).
+    /// The Raft term, to pass to [`Store::txn_local`](crate::Store::txn_local).
     pub term: u64,
-    /// Whether this node leads.
+    /// Whether this node is the leader.
     pub is_me: bool,
-    /// Whether this node leads and has applied everything up to the start of its term: what it reads
-    /// locally is at least as new as everything acknowledged by earlier leaders.
+    /// Whether this node is the leader and has applied all entries up to the start of its term.
+    /// Local reads then include every write acknowledged by earlier leaders.
     pub ready: bool,
 }
 
-/// A member as the leader knows it. See [`Store::members_status`](crate::Store::members_status).
+/// The replication status of a member. See [`Store::members_status`](crate::Store::members_status).
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct MemberStatus {
-    /// Its identity.
+    /// The member's ID.
     pub id: NodeId,
-    /// Its address.
+    /// The member's address.
     pub address: String,
-    /// Whether it has a vote.
+    /// Whether it is a voter.
     pub voter: bool,
-    /// Last log entry it is known to have; only the leader knows.
+    /// Last log index known to be replicated to it. Available only on the leader.
     pub matched: Option<u64>,
-    /// Entries it lacks; only the leader knows.
+    /// Number of entries it is behind. Available only on the leader.
     pub lag: Option<u64>,
     /// Time since it last answered this node; zero for this node itself.
     pub last_contact: Option<Duration>,
-    /// Progress of a snapshot on its way to it.
+    /// Progress of a snapshot transfer to it.
     pub snapshot: Option<SnapshotProgress>,
 }
 
-/// How much of a snapshot another member has received.
+/// Progress of a snapshot transfer to another member.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct SnapshotProgress {
-    /// Bytes it has.
+    /// Bytes sent.
     pub sent: u64,
-    /// Bytes in all, when known.
+    /// Total bytes, if known.
     pub total: Option<u64>,
 }

@@ -1,7 +1,7 @@
-//! Ends leases whose time is over: the only clock that acts on the keyspace.
+//! Expires leases. This is the only clock that affects the keyspace.
 //!
-//! Every member runs this, only the leader proposes. A new leader gives every lease its full time
-//! again, so a change of leader never ends one early.
+//! Every member runs this task, but only the leader proposes. A new leader resets every lease to
+//! its full TTL, so a leader change never expires a lease early.
 
 use std::{collections::HashMap, sync::Arc, time::Duration};
 
@@ -47,7 +47,7 @@ pub(crate) async fn run(
                 if *deadline <= now {
                     let Some(proposals) = proposals.upgrade() else { return };
                     let command = Command::ExpireLease { id: *id, renewals: *renewals };
-                    // The outcome shows in the keyspace; a refused attempt is repeated.
+                    // Ignore the result: if the lease still exists in a second, retry.
                     let _ = proposals.send(Proposal::here(command).0).await;
                     *deadline = now + Duration::from_secs(1);
                 }

@@ -1,26 +1,35 @@
-//! The replicated keyspace on disk: openraft and sled around `smr-state`.
+//! The replicated, persistent keyspace: openraft and sled around `smr-state`.
 //!
-//! Start reading at [`Store`]. A write goes to the proposer, which gathers concurrent commands; a
-//! follower sends them to the leader in one message (`forward`), the leader makes one log entry of them.
-//! The entry is appended to the write-ahead log and synced by the log thread while it is on its way to
-//! the other members; once committed it is applied to sled and handed to the watches; then the writer
-//! gets its answer. Reads that must see everything ask the leader how far to wait (`read_index`). Who
-//! leads is decided by openraft, but when somebody stands for election is our own business
-//! (`election`), and so is handing over (`transfer`).
+//! Start reading at [`Store`]. A write goes to the proposer, which batches concurrent commands. A
+//! follower forwards a batch to the leader in one message (`forward`), and the leader turns it into
+//! one log entry. The log thread appends and syncs the entry while it is being replicated. Once
+//! committed, it is applied to sled and dispatched to the watches, and then the writer gets its
+//! response. Linearizable reads ask the leader which index to wait for (`read_index`). openraft
+//! elects the leader, but this crate decides when to start an election (`election`) and implements
+//! leadership transfer (`transfer`).
 //!
-//! Not here: the meaning of commands (`smr-state`), the network ([`Transport`] is given by the caller).
+//! Out of scope: command semantics (`smr-state`) and networking (the caller provides a
+//! [`Transport`]).
 //!
-//! Invariants: nothing is acknowledged, applied or called committed before `fdatasync` of the log
-//! returned on a quorum and on the member that says so; sled is never the only
-//! copy of anything; damage and newer formats are reported with file and offset and change nothing.
+//! Invariants: a member does not acknowledge, apply or report an entry as committed until
+//! `fdatasync` of the log has returned on a quorum and on that member; sled never holds the only
+//! copy of any data; corruption and newer formats are reported with file and offset, and nothing is
+//! modified.
 //!
 //! # How it works
 //!
-//! **Consensus.** openraft 0.9.25: 0.10, which has pre-vote and transfer, has been released as an alpha only. Both are ours, above it. openraft's
-//! election timer is off; a voter that hears no leader for 1 to 2 s asks all voters whether they would vote for it, and raises its term only with a
-//! majority (`election.rs`). A leader that no quorum has answered for 2 s (twice `election_timeout`) refuses writes and falls silent (check-quorum,
-//! `cluster.rs`). Transfer pauses proposals, lets the target catch up and tells it to stand (`transfer.rs`); a node that stops hands over first. Nothing
-//! is called committed before the log is synced on a quorum and on the member that says so. A copy of an old disk is brought up to date (openraft's
+//! **Consensus** uses openraft 0.9.25. Version 0.10 has pre-vote and leadership transfer but is
+//! only available as an alpha, so both are implemented here:
+//!
+//! - Pre-vote: openraft's election timer is disabled. A voter that hears from no leader for 1 to 2
+//!   s asks all voters whether they would vote for it, and raises its term only if a majority would
+//!   (`election.rs`).
+//! - Check-quorum: a leader that has not heard from a quorum for 2 s (twice `election_timeout`)
+//!   rejects writes and stops sending heartbeats (`cluster.rs`).
+//! - Transfer: the leader pauses proposals, waits for the target to catch up and tells it to start
+//!   an election (`transfer.rs`). A node that is stopping transfers leadership first.
+//!
+//! A member whose disk was reverted to an older copy is caught up again (openraft's
 //! `loosen-follower-log-revert`).
 
 mod applied;
@@ -72,5 +81,5 @@ pub use store::Store;
 pub use transport::{Member, NoPeers, NotSent, Rpc, RpcKind, Transport, TransportError};
 pub use watch::{Watch, WatchBatch};
 
-/// Identity of a member of the cluster: small, stable, never reused.
+/// The ID of a cluster member: small, stable and never reused.
 pub type NodeId = u64;

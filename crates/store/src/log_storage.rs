@@ -1,4 +1,4 @@
-//! The write-ahead log as openraft wants to see it.
+//! Implements openraft's log storage traits on the write-ahead log.
 
 use std::{fmt::Debug, io, ops::RangeBounds, sync::Arc};
 
@@ -15,11 +15,12 @@ use crate::{
     wal::Wal,
 };
 
-/// Bytes of entries in one message to another member, but for an entry that is larger. Such a message has one
-/// heartbeat to arrive and be answered: a larger one would be sent again and again over a slow link.
+/// Maximum size of the entries in one replication message, unless a single entry is larger. A
+/// message must be answered within one heartbeat interval, so a larger one would be resent
+/// indefinitely over a slow link.
 const MESSAGE_BYTES: usize = 512 * 1024;
 
-/// Cheap handle; openraft holds one for writing and hands others to its readers.
+/// A cheap handle to the log. openraft uses one for writing and clones for its readers.
 #[derive(Debug, Clone)]
 pub(crate) struct LogStorage {
     pub(crate) node_id: NodeId,
@@ -102,11 +103,13 @@ impl RaftLogStorage<TypeConfig> for LogStorage {
         I: IntoIterator<Item = Entry> + OptionalSend,
         I::IntoIter: OptionalSend,
     {
-        // What this node proposes as the leader is synced while it is on its way to the others. Until
-        // it is durable here, nobody is told that it is committed and nothing is applied (`wal`,
-        // `transport`, `state_machine`), so that the early answer shows nowhere. Changes of the members
-        // are the exception: were the others to follow a configuration that this node, its sole voter,
-        // loses with its power, nobody could ever be elected again (found by the simulator).
+        // The leader's own entries are reported as written at once, so that they are synced while
+        // they are being replicated. This is safe because nothing is applied or announced as
+        // committed until it is durable locally (`wal`, `transport`, `state_machine`).
+        //
+        // Membership changes are the exception. If the others adopted a configuration that this
+        // node, as the sole voter, then lost in a power failure, no leader could ever be elected
+        // again.
         let leader = self.wal.vote().filter(Vote::is_committed).map(|vote| *vote.leader_id());
         let mut proposed = leader.is_some();
         let entries = entries.into_iter().inspect(|entry| {

@@ -1,4 +1,4 @@
-//! Members: who is one, who votes, how far each of them is. Changes are made by the leader only.
+//! Cluster membership: members, voters and replication progress. Only the leader makes changes.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -13,21 +13,21 @@ use tokio::time::{Instant, timeout};
 
 use crate::{Error, Member, MemberStatus, NodeId, Store};
 
-/// Entries a member may lack and still count as up to date.
+/// Maximum lag, in entries, at which a member counts as caught up.
 const CAUGHT_UP: u64 = 1000;
-/// How much longer a member that answers may go without progress than one that does not.
+/// Multiplier of the progress timeout for a member that still responds.
 const INSTALL_PATIENCE: u32 = 6;
 
 impl Store {
-    /// All members with their addresses, in order of identity, as this node knows them.
+    /// Returns the members known to this node with their addresses, sorted by ID.
     pub fn members(&self) -> Vec<Member> {
         let membership = self.inner().raft.server_metrics().borrow().membership_config.clone();
         let nodes = membership.membership().nodes();
         nodes.map(|(id, node)| Member { id: *id, address: node.addr.clone() }).collect()
     }
 
-    /// All members and how far each is. Progress is known to the leader only; the time of the last
-    /// contact is what this node itself saw.
+    /// Returns the status of all members. Replication progress is available only on the leader; the
+    /// last contact is as observed by this node.
     pub fn members_status(&self) -> Vec<MemberStatus> {
         let inner = self.inner();
         let metrics = inner.raft.metrics().borrow().clone();
@@ -59,15 +59,15 @@ impl Store {
         membership.nodes().map(status).collect()
     }
 
-    /// Adds a member without a vote and waits until it is nearly up to date. A member that is known
-    /// already gets the address given here. Repeating it is harmless.
+    /// Adds a learner and waits until it has nearly caught up. If the member already exists,
+    /// updates its address. Idempotent.
     ///
     /// # Errors
     ///
-    /// [`Error::NotLeader`], [`Error::NoQuorum`], [`Error::Membership`] while another change is under
-    /// way, [`Error::Unknown`] when the change itself took too long, and [`Error::Unreachable`] when
-    /// the member stays silent for [`Options::propose_timeout`](crate::Options): it is a member then,
-    /// and gets what it lacks once it answers.
+    /// [`Error::NotLeader`], [`Error::NoQuorum`], [`Error::Membership`] while another change is in
+    /// progress, [`Error::Unknown`] if the change itself timed out, and [`Error::Unreachable`] if
+    /// the member does not respond for [`Options::propose_timeout`](crate::Options). In the last
+    /// case it remains a member and catches up once it responds.
     pub async fn add_learner(&self, member: Member) -> Result<(), Error> {
         let id = member.id;
         self.begin_learner(member).await?;
@@ -92,7 +92,7 @@ impl Store {
                 best = Some(progress);
                 silent_since = Instant::now();
             }
-            // Loading a snapshot takes its time and shows no progress.
+            // Installing a snapshot is slow and reports no progress.
             let limit = inner.cluster.propose_timeout * if alive { INSTALL_PATIENCE } else { 1 };
             if silent_since.elapsed() > limit {
                 return Err(Error::Unreachable { id });
@@ -103,8 +103,8 @@ impl Store {
         }
     }
 
-    /// Adds a member without a vote and returns once that is agreed on, not when it is up to date;
-    /// [`members_status`](Self::members_status) says how far it is. Errors as for
+    /// Adds a learner and returns once the change is committed, without waiting for it to catch up.
+    /// [`members_status`](Self::members_status) reports its progress. Errors as for
     /// [`add_learner`](Self::add_learner).
     pub async fn begin_learner(&self, member: Member) -> Result<(), Error> {
         let _alone = self.inner().changing.lock().await;
@@ -118,11 +118,12 @@ impl Store {
         }
     }
 
-    /// Changes the address of a member. The leader reaches it there from now on.
+    /// Changes the address of a member. The leader uses the new address from then on.
     ///
     /// # Errors
     ///
-    /// As for [`begin_learner`](Self::begin_learner); [`Error::Membership`] when there is no such member.
+    /// As for [`begin_learner`](Self::begin_learner); [`Error::Membership`] if there is no such
+    /// member.
     pub async fn set_address(&self, member: Member) -> Result<(), Error> {
         self.leads()?;
         if self.members().iter().all(|known| known.id != member.id) {
@@ -131,20 +132,21 @@ impl Store {
         self.begin_learner(member).await
     }
 
-    /// Makes exactly these members voters; they must be members already. Former voters that are not
-    /// named stay as learners. Also completes a change that an earlier leader left half done.
+    /// Sets the voters, which must already be members. Other former voters become learners. Also
+    /// completes a change that a previous leader left unfinished.
     ///
     /// # Errors
     ///
-    /// As for [`begin_learner`](Self::begin_learner); [`Error::Membership`] when one is no member.
+    /// As for [`begin_learner`](Self::begin_learner); [`Error::Membership`] if one of them is not a
+    /// member.
     pub async fn set_voters(&self, voters: BTreeSet<NodeId>) -> Result<(), Error> {
         let _alone = self.inner().changing.lock().await;
         self.leads()?;
         self.change_voters(voters).await
     }
 
-    /// Takes a member out, with or without a vote, running or not. Repeating it is harmless. A leader
-    /// that is to be removed hands over first and answers [`Error::NotLeader`]: ask the new one.
+    /// Removes a voter or learner, whether or not it is running. Idempotent. If the member is this
+    /// leader, it transfers leadership and returns [`Error::NotLeader`]; retry on the new leader.
     ///
     /// # Errors
     ///
@@ -190,7 +192,7 @@ impl Store {
         let changed = async {
             let changed = inner.raft.change_membership(changes, true).await;
             let log_id = Some(changed.map_err(|error| write_error(&error))?.log_id);
-            // What is asked next is answered with this change in it.
+            // Wait for the metrics, so that later calls see this change.
             let mut metrics = inner.raft.metrics();
             let seen = metrics.wait_for(|metrics| *metrics.membership_config.log_id() >= log_id);
             seen.await.map(|_| ()).map_err(|_| Error::Stopped)

@@ -1,4 +1,4 @@
-//! Opening: log, snapshot and applied state are brought together before consensus starts.
+//! Opens the log, snapshot and applied state and makes them consistent before consensus starts.
 
 use std::{path::Path, sync::Arc, sync::mpsc};
 
@@ -11,7 +11,7 @@ use crate::{
     wal::Wal,
 };
 
-/// What is on disk, opened and consistent.
+/// The on-disk components, opened and consistent.
 pub(crate) struct Disk {
     pub(crate) dir: Arc<DataDir>,
     pub(crate) wal: Arc<Wal>,
@@ -19,11 +19,11 @@ pub(crate) struct Disk {
     pub(crate) applied: Arc<Applied>,
 }
 
-/// Opens everything; blocking.
+/// Opens all on-disk components. Blocks.
 pub(crate) fn open_disk(options: &Options) -> Result<Disk, OpenError> {
     let dir = Arc::new(DataDir::open(&options.dir, options.node_id)?);
     let snapshots = Arc::new(Snapshots::open(&dir.snapshots())?);
-    // The log is created first, so whoever has anything else had a log.
+    // The log is created first, so any other data implies that a log existed.
     let used = dir.state().exists() || snapshots.current().is_some();
     let missing = Wal::is_missing(&dir.wal());
     if used && missing.map_err(|source| OpenError::Io { file: dir.wal(), source })? {
@@ -39,9 +39,9 @@ pub(crate) fn open_disk(options: &Options) -> Result<Disk, OpenError> {
     Ok(Disk { dir, wal, snapshots, applied })
 }
 
-/// Opens sled, or starts an empty one when it refuses: everything in it can be had again. Says whether
-/// the old one, put aside, was of another version or not finished: then nothing is wrong that somebody
-/// could look for.
+/// Opens the applied state. If that fails, moves it aside and starts an empty one, to be rebuilt.
+/// The flag is set if the old state was merely unfinished or from another version, and so is not
+/// worth keeping for diagnosis.
 fn open_applied(dir: &Path, cache_bytes: u64) -> Result<(Applied, bool), OpenError> {
     let failed = |source: Box<dyn std::error::Error + Send + Sync>| OpenError::State {
         dir: dir.to_owned(),
@@ -56,7 +56,7 @@ fn open_applied(dir: &Path, cache_bytes: u64) -> Result<(Applied, bool), OpenErr
             tracing::warn!(error = %fault, dir = %dir.display(), "the applied state is rebuilt from snapshot and log");
             move_aside(dir).map_err(|error| failed(error.into()))?;
             if matches!(fault, Fault::Unfinished) {
-                // An ordinary kill; the disk may not have room for the state twice.
+                // An ordinary kill. Remove the old state now: the disk may not fit two copies.
                 remove_aside(dir);
             }
             let applied = Applied::open(dir, cache_bytes).map_err(|fault| failed(fault.into()))?;
@@ -65,7 +65,8 @@ fn open_applied(dir: &Path, cache_bytes: u64) -> Result<(Applied, bool), OpenErr
     }
 }
 
-/// Makes log, snapshot and applied state meet: the log must continue what is applied.
+/// Reconciles the log, snapshot and applied state, so that the log continues from the last applied
+/// entry.
 fn reconcile(
     wal: &Wal,
     snapshots: &Snapshots,
@@ -76,7 +77,7 @@ fn reconcile(
     let snapshot_end = snapshot.as_ref().and_then(|(meta, _)| meta.last_log_id);
     let (purged, last) = wal.ends();
 
-    // Applied entries were synced before; a log that ends earlier lost some of its files.
+    // Entries are synced before they are applied, so a shorter log has lost files.
     let applied_end = applied.head().marker.last_applied;
     if index(last) < index(applied_end) && index(snapshot_end) < index(applied_end) {
         return Err(OpenError::Damaged {
@@ -117,8 +118,9 @@ fn reconcile(
         durably(|done| wal.purge(end, done))
             .map_err(|source| OpenError::Io { file: dir.wal(), source })?;
     }
-    // A snapshot has only what was committed, but the log is told so with the next append only. Consensus
-    // must not start with a snapshot newer than that: it would cut the log before it is applied.
+    // A snapshot contains only committed entries, but the log persists the commit point only with
+    // the next append. Advance the commit point to the snapshot; otherwise consensus would purge
+    // entries before applying them.
     if let Some(end) = snapshot_end.filter(|end| wal.committed() < Some(*end)) {
         let found = wal.entries(end.index..=end.index);
         let found = found.map_err(|source| OpenError::Io { file: dir.wal(), source })?;
@@ -129,7 +131,7 @@ fn reconcile(
     Ok(())
 }
 
-/// Waits for a log operation.
+/// Starts a log operation and blocks until it is durable.
 pub(crate) fn durably(
     start: impl FnOnce(Box<dyn FnOnce(std::io::Result<()>) + Send>),
 ) -> std::io::Result<()> {
@@ -140,7 +142,7 @@ pub(crate) fn durably(
     durable.recv().unwrap_or_else(|_| Err(std::io::Error::other("the log is closed")))
 }
 
-/// Number of entries up to and including this one.
+/// Returns the number of entries up to and including `id`.
 fn index(id: Option<LogId>) -> u64 {
     id.map_or(0, |id| id.index + 1)
 }

@@ -1,47 +1,47 @@
-//! How a store is opened.
+//! Options for opening a store.
 
 use std::{path::PathBuf, sync::Arc, time::Duration};
 
 use crate::{NoPeers, NodeId, Transport};
 
-/// Settings of a store; [`Options::new`] has sane ones for a single node.
+/// Settings of a store. [`Options::new`] provides defaults for a single node.
 #[derive(Clone)]
 #[non_exhaustive]
 pub struct Options {
     /// Data directory; created with mode 0700 when missing.
     pub dir: PathBuf,
-    /// Identity of this member.
+    /// ID of this member.
     pub node_id: NodeId,
-    /// Address other members reach this one at; free text, handed to the transport of the others.
+    /// The address at which other members reach this one. Passed to their transport uninterpreted.
     pub address: String,
-    /// Whether a new directory becomes a cluster of one voter. A joining member says no.
+    /// Whether to initialize a new directory as a single-voter cluster. False for a joining member.
     pub bootstrap: bool,
     /// Revisions of history kept; older ones are compacted automatically by the leader.
     pub keep_revisions: u64,
-    /// Bytes of log after which a snapshot is made and the log cut.
+    /// Log bytes after which a snapshot is taken and the log is purged.
     pub snapshot_log_bytes: u64,
-    /// Entries of log after which a snapshot is made and the log cut.
+    /// Log entries after which a snapshot is taken and the log is purged.
     pub snapshot_log_entries: u64,
-    /// Entries kept in the log behind a snapshot, for members that lag a little.
+    /// Entries retained in the log after a snapshot covers them, for slightly lagging members.
     pub keep_entries: u64,
     /// Size of one log file, in bytes. Files are allocated in full before use.
     pub segment_bytes: u64,
-    /// Free space below which writes are refused, in bytes.
+    /// Free space below which writes are rejected, in bytes.
     pub min_free_bytes: u64,
-    /// Cache of the applied state, in bytes.
+    /// Cache size of the applied state, in bytes.
     pub cache_bytes: u64,
-    /// Interval of a leader's signs of life.
+    /// Interval between the leader's heartbeats.
     pub heartbeat: Duration,
-    /// Silence after which a voter stands for election (between this and twice this).
+    /// Time without a leader before a voter starts an election, randomized up to twice this value.
     pub election_timeout: Duration,
-    /// Longest a write may take before it is answered with [`Error::Unknown`](crate::Error::Unknown).
+    /// Timeout after which a write fails with [`Error::Unknown`](crate::Error::Unknown).
     pub propose_timeout: Duration,
-    /// How other members are reached.
+    /// The transport to the other members.
     pub transport: Arc<dyn Transport>,
 }
 
 impl Options {
-    /// Defaults for a single node with its data in `dir`.
+    /// Returns defaults for a single node with its data in `dir`.
     pub fn new(dir: impl Into<PathBuf>) -> Self {
         Self {
             dir: dir.into(),

@@ -1,4 +1,4 @@
-//! Gathers concurrent commands into one log entry, or into one message to the leader.
+//! Batches concurrent commands into one log entry, or one message to the leader.
 
 use std::{collections::VecDeque, path::PathBuf, sync::Arc, time::Duration};
 
@@ -11,35 +11,35 @@ use tokio::{
 
 use crate::{Error, forward::Forwarder, wal::Wal};
 
-/// Most commands in one log entry.
+/// Maximum number of commands in one log entry.
 const BATCH_COMMANDS: usize = 512;
-/// Commands are not gathered beyond this many bytes.
+/// Size in bytes at which a batch stops growing.
 const BATCH_BYTES: usize = 1024 * 1024;
-/// Entries under way: while one is synced the next one is gathered.
+/// Maximum entries in flight: the next batch is collected while one is being synced.
 const IN_FLIGHT: usize = 2;
 
-/// What became of commands: index of their log entry, and a result for each.
+/// The outcome of a proposal: its log index and one result per command.
 #[derive(Debug, Clone)]
 pub(crate) struct Done {
     pub(crate) index: u64,
     pub(crate) results: Vec<CommandResult>,
 }
 
-/// Whom to answer.
+/// The response channel of a proposal.
 pub(crate) type Answer = oneshot::Sender<Result<Done, Error>>;
 
-/// Where commands may be proposed.
+/// The condition under which commands may be proposed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Scope {
-    /// Anywhere: they are forwarded when another member leads.
+    /// On any leader: the commands are forwarded if necessary.
     Cluster,
-    /// Here, if this node leads.
+    /// Only if this node is the leader.
     Here,
-    /// Here, if this node leads in this term.
+    /// Only if this node is the leader in this term.
     Term(u64),
 }
 
-/// Commands and whom to answer.
+/// Commands and their response channel.
 pub(crate) struct Proposal {
     pub(crate) commands: Vec<Command>,
     pub(crate) scope: Scope,
@@ -56,18 +56,18 @@ impl Proposal {
         (Self { commands, scope, arrived: Instant::now(), answer }, answered)
     }
 
-    /// A writer that went away before anything was done does not want it done.
+    /// Returns whether the writer has stopped waiting, so the proposal can be dropped unsent.
     pub(crate) fn is_given_up(&self) -> bool {
         self.scope != Scope::Here && self.answer.is_closed()
     }
 
-    /// A proposal of this node's own tasks, which only a leader makes.
+    /// Creates a proposal for an internal task that runs only on the leader.
     pub(crate) fn here(command: Command) -> (Self, oneshot::Receiver<Result<Done, Error>>) {
         Self::new(vec![command], Scope::Here)
     }
 }
 
-/// Tells what space there is.
+/// Checks the available disk space.
 #[derive(Debug, Clone)]
 pub(crate) struct Space {
     pub(crate) dir: PathBuf,
@@ -76,12 +76,12 @@ pub(crate) struct Space {
 }
 
 impl Space {
-    /// What a writer is told whose node has a disk that has not answered for so long.
+    /// Returns the error for a disk that has been stalled for `after`.
     pub(crate) fn stalled(&self, after: Duration) -> Error {
         Error::DiskStalled { dir: self.dir.clone(), after }
     }
 
-    /// Refuses when the log has no allocated room for `bytes`, or the disk is nearly full.
+    /// Fails if the disk is nearly full or the log cannot preallocate space for `bytes`.
     pub(crate) async fn check(&self, bytes: u64) -> Result<(), Error> {
         let full = || Error::DiskFull { dir: self.dir.clone() };
         if fs2::available_space(&self.dir).is_ok_and(|free| free < self.min_free_bytes + bytes) {
@@ -117,12 +117,13 @@ pub(crate) async fn run(forwarder: Arc<Forwarder>, mut inbox: mpsc::Receiver<Pro
                 waiting.extend(arrived.drain(..));
             }
             _ = paused.changed(), if !waiting.is_empty() => {}
-            // Those under way may wait for a quorum that is gone: the others are told so at once.
+            // Batches in flight may be waiting for a lost quorum; fail the queued proposals
+            // promptly.
             _ = look.tick(), if !waiting.is_empty() => {
                 forwarder.refuse_hopeless(&mut waiting);
             }
         }
-        // Whatever arrived meanwhile joins the next entry.
+        // Add proposals that arrived in the meantime to the next batch.
         while waiting.len() < BATCH_COMMANDS
             && let Ok(proposal) = inbox.try_recv()
         {
@@ -145,7 +146,7 @@ fn take_group(waiting: &mut VecDeque<Proposal>) -> Vec<Proposal> {
     group
 }
 
-/// Answers all of them with the same error.
+/// Fails all proposals with the same error.
 pub(crate) fn refuse(group: impl IntoIterator<Item = Proposal>, error: &Error) {
     for proposal in group {
         let _ = proposal.answer.send(Err(error.clone()));

@@ -1,4 +1,4 @@
-//! How far a linearizable read has to wait: one confirmation by a quorum for all who ask at once.
+//! Raft's ReadIndex for linearizable reads. Concurrent readers share one quorum round.
 
 use std::sync::Arc;
 
@@ -15,11 +15,11 @@ use crate::{
     transport::{decode, encode},
 };
 
-/// Whom to tell the index of the log entry to wait for.
+/// The channel on which a reader receives the log index to wait for.
 pub(crate) type Asked = oneshot::Sender<Result<u64, Error>>;
 
-/// Runs until every sender is gone. Those who ask during a round wait for the next one: a round that
-/// began before they asked may not know of what they have to see.
+/// Runs until every sender is gone. Requests that arrive during a round wait for the next one,
+/// because a round that started earlier may miss writes that they must see.
 pub(crate) async fn run(forwarder: Arc<Forwarder>, mut inbox: mpsc::Receiver<Asked>) {
     while let Some(first) = inbox.recv().await {
         let mut asked = vec![first];
@@ -57,7 +57,7 @@ async fn round(forwarder: &Forwarder) -> Result<u64, Error> {
     }
 }
 
-/// Asks the voters of this node; `None` when it is worth another try.
+/// Confirms this node's leadership with a quorum. Returns `None` if the caller should retry.
 async fn confirm(forwarder: &Forwarder) -> Result<Option<u64>, Error> {
     let asking = forwarder.raft.get_read_log_id();
     match timeout(forwarder.cluster.election, asking).await {
@@ -70,7 +70,7 @@ async fn confirm(forwarder: &Forwarder) -> Result<Option<u64>, Error> {
     }
 }
 
-/// Asks the leader; `None` when it is worth another try.
+/// Requests the read index from the leader. Returns `None` if the caller should retry.
 async fn ask(forwarder: &Forwarder, leader: &Member) -> Result<Option<u64>, Error> {
     let cluster = &forwarder.cluster;
     let asking = cluster.call(leader, RpcKind::ReadIndex, encode(&()));
@@ -82,7 +82,7 @@ async fn ask(forwarder: &Forwarder, leader: &Member) -> Result<Option<u64>, Erro
     }
 }
 
-/// Answers the question of another member, which takes this one for the leader.
+/// Handles a read index request from a member that considers this node the leader.
 pub(crate) async fn handle(
     forwarder: &Forwarder,
     questions: &mpsc::Sender<Asked>,

@@ -1,4 +1,4 @@
-//! Offline: what a data directory knows, and how the last one standing goes on alone.
+//! Offline inspection of a data directory, and recovery from a permanent loss of quorum.
 
 use std::{collections::BTreeMap, io, path::Path};
 
@@ -14,15 +14,15 @@ use crate::{
     wal::{ClosedLog, Wal},
 };
 
-/// What a data directory knows, without opening it for use.
+/// The Raft state of a data directory, read without opening the store.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Inspection {
     /// The member it belongs to.
     pub node_id: NodeId,
-    /// Term of its vote: the newest it took part in.
+    /// Term of its vote, the latest term it took part in.
     pub term: u64,
-    /// Index of its last log entry. Of several survivors the one with the higher
-    /// [`last_log_term`](Self::last_log_term), then the higher index, has the most.
+    /// Index of its last log entry. The most up-to-date survivor is the one with the highest
+    /// [`last_log_term`](Self::last_log_term), then the highest index.
     pub last_log_index: u64,
     /// Term of its last log entry.
     pub last_log_term: u64,
@@ -30,26 +30,26 @@ pub struct Inspection {
     pub committed_index: u64,
     /// All members as of its last log entry.
     pub members: Vec<Member>,
-    /// Those of them with a vote.
+    /// The voters among the members.
     pub voters: Vec<NodeId>,
 }
 
-/// What [`recover`] did.
+/// The result of [`recover`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RecoverInfo {
-    /// What the directory knew before.
+    /// The state of the directory before recovery.
     pub before: Inspection,
     /// Entries kept beyond those known to be committed: writes that may never have been acknowledged.
     pub kept_uncommitted: u64,
-    /// Revision of the applied state; what is in the log behind it is applied at the next start.
+    /// Revision of the applied state. Later log entries are applied on the next start.
     pub revision: Revision,
 }
 
-/// Reads what the data directory `dir` of a stopped node knows. Changes nothing in it.
+/// Reads the Raft state from the data directory of a stopped node, without modifying it.
 ///
 /// # Errors
 ///
-/// [`OpenError::Locked`] while a node runs on it, and what is wrong with its files.
+/// [`OpenError::Locked`] if a node is using the directory, and any error reading its files.
 pub fn inspect(dir: &Path) -> Result<Inspection, OpenError> {
     let node_id = DataDir::peek(dir)?;
     let log = ClosedLog::read(&dir.join("wal"))?;
@@ -73,20 +73,20 @@ pub fn inspect(dir: &Path) -> Result<Inspection, OpenError> {
     })
 }
 
-/// Makes `survivor`, whose data directory is `dir`, the only voter and only member of the cluster. For
-/// a cluster that lost its quorum for good; the others have to join again as new members.
+/// Makes `survivor`, whose data directory is `dir`, the only member and voter of the cluster. Use
+/// this after a permanent loss of quorum; the other nodes must rejoin as new members.
 ///
-/// Everything in its applied state and its log is kept, also the end of the log that may never have
-/// been agreed on. What can be lost: writes that were acknowledged by a quorum this member was not
-/// part of, that is the newest ones if it lagged. Choose the survivor with the highest last log term,
-/// then index ([`inspect`]). Never run it on two members: that makes two clusters of the same name. A
-/// former member that starts again must not be let in with its old data.
+/// The applied state and the whole log are kept, including entries that may never have been
+/// committed. Writes acknowledged by a quorum that did not include this member, that is, the newest
+/// ones if it lagged, are lost. Choose the survivor with the highest last log term, then index
+/// ([`inspect`]). Never run this on two members: that creates two clusters with the same name. A
+/// former member must not be allowed back with its old data.
 ///
-/// Repeating it is harmless. The node must be stopped; after a failure it is as it was.
+/// Idempotent. The node must be stopped, and is left unchanged on failure.
 ///
 /// # Errors
 ///
-/// Those of opening the store, among them [`OpenError::Locked`] and [`OpenError::OtherNode`].
+/// Any error of opening the store, including [`OpenError::Locked`] and [`OpenError::OtherNode`].
 pub fn recover(dir: &Path, survivor: &Member) -> Result<RecoverInfo, OpenError> {
     let before = inspect(dir)?;
     let mut options = Options::new(dir);
@@ -106,7 +106,7 @@ pub fn recover(dir: &Path, survivor: &Member) -> Result<RecoverInfo, OpenError> 
     Ok(RecoverInfo { before, kept_uncommitted, revision })
 }
 
-/// Appends a membership of one, in a term of its own.
+/// Appends a single-member configuration in a new term.
 fn take_over(disk: &Disk, survivor: &Member) -> io::Result<()> {
     let wal: &Wal = &disk.wal;
     let last = wal.ends().1.max(disk.applied.head().marker.last_applied);

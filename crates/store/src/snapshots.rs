@@ -1,4 +1,5 @@
-//! Snapshot files: written aside, synced, renamed; the newest one and the log rebuild everything.
+//! Snapshot files. Each is written to a temporary file, synced and renamed. The newest snapshot and
+//! the log suffice to rebuild the state.
 
 use std::{
     fs::{self, File},
@@ -20,7 +21,7 @@ use crate::{
     dir::{create_file, rename_durably, sync_dir},
 };
 
-/// Bytes of a snapshot that are synced together.
+/// Bytes written between syncs of a snapshot file.
 const SYNC_BYTES: usize = 1024 * 1024;
 
 /// Header of a snapshot file.
@@ -30,7 +31,7 @@ pub(crate) struct SnapshotHeader {
     pub(crate) revision: u64,
 }
 
-/// Why a snapshot could not be made or loaded.
+/// An error creating or loading a snapshot.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum SnapshotFault {
     #[error("cannot use `{file}`")]
@@ -56,7 +57,7 @@ pub(crate) struct Snapshots {
 #[derive(Debug, Default)]
 struct Current {
     newest: Option<(SnapshotMeta, PathBuf)>,
-    /// Set when the directory is given up: a late writer must not touch it.
+    /// Set when the directory is released, so that a late writer cannot modify it.
     closed: bool,
 }
 
@@ -81,7 +82,7 @@ impl Snapshots {
                 Err(fault) => Err(open_error(fault)),
             })
             .transpose()?;
-        // A start that was cut short may have left a rename unsynced, or the one before the newest.
+        // An interrupted run may have left an unsynced rename or older snapshots.
         sync_dir(dir).map_err(failed)?;
         for older in found {
             fs::remove_file(&older).map_err(failed)?;
@@ -90,7 +91,7 @@ impl Snapshots {
         Ok(Self { dir: dir.to_owned(), current, temporary: AtomicU64::new(0) })
     }
 
-    /// The newest snapshot.
+    /// Returns the metadata and path of the newest snapshot.
     pub(crate) fn current(&self) -> Option<(SnapshotMeta, PathBuf)> {
         self.lock().newest.clone()
     }
@@ -102,12 +103,12 @@ impl Snapshots {
         newest.map(|(meta, path)| Ok((meta.clone(), File::open(path)?))).transpose()
     }
 
-    /// Waits for a change of the directory that is under way and allows no other.
+    /// Waits for any directory change in progress and prevents further ones.
     pub(crate) fn close(&self) {
         self.lock().closed = true;
     }
 
-    /// Path for a file that is being written.
+    /// Returns a unique path for a temporary file.
     pub(crate) fn temporary(&self) -> PathBuf {
         let number = self.temporary.fetch_add(1, Ordering::Relaxed);
         self.dir.join(format!("{}-{number}.tmp", std::process::id()))
@@ -184,7 +185,7 @@ pub(crate) fn load(applied: &Applied, path: &Path) -> Result<SnapshotHeader, Sna
     Ok(header)
 }
 
-/// What the newest snapshot in `dir` covers. Changes nothing.
+/// Returns the metadata of the newest snapshot in `dir`, without modifying anything.
 pub(crate) fn newest_meta(dir: &Path) -> Result<Option<SnapshotMeta>, OpenError> {
     let failed = |source| OpenError::Io { file: dir.to_owned(), source };
     let mut newest = None;
@@ -258,7 +259,7 @@ fn write_file(path: &Path, header: &SnapshotHeader, frozen: &Frozen) -> Result<(
     Ok(())
 }
 
-/// Syncs a file while it grows: all of it at once would hold up the syncs of the log.
+/// A writer that syncs incrementally, because one large sync would delay the syncs of the log.
 struct Gently {
     file: File,
     unsynced: usize,
@@ -280,7 +281,7 @@ impl Write for Gently {
     }
 }
 
-/// The newest snapshots, shared between the state machine and its builders.
+/// The snapshot directory, shared between the state machine and its snapshot builders.
 pub(crate) type SharedSnapshots = Arc<Snapshots>;
 
 #[cfg(test)]

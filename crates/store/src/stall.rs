@@ -1,9 +1,10 @@
-//! A disk that neither writes nor fails: a dying device, a file server that is gone, a frozen file system.
+//! Handles a stalled disk, on which I/O neither completes nor fails: a dying device, an unreachable
+//! file server or a frozen file system.
 //!
-//! Everything that has to be durable waits for it then, without an end, while this node talks to the others as
-//! if nothing were wrong. So once it has been silent for as long as a leader may be, a leader makes no sign of
-//! life any more (`transport`) and the others elect another one; this node does not stand for election
-//! (`election`); and it refuses messages that would have to be written, since they would only pile up (`handle`).
+//! Every durable write then blocks indefinitely while the node still looks healthy on the network.
+//! Once the stall has lasted as long as the leader timeout, the node therefore stops sending
+//! heartbeats so that the others elect a new leader (`transport`), starts no elections
+//! (`election`), and rejects messages that need a write, which would only pile up (`handle`).
 
 #[cfg(test)]
 mod tests;
@@ -13,13 +14,13 @@ use std::time::Duration;
 use crate::{Error, Store, cluster::Cluster, wal::Wal};
 
 impl Cluster {
-    /// For how long the disk under the log has not answered; `None` as long as it is merely slow.
+    /// Returns how long the log's disk has been stalled, or `None` if it is working or merely slow.
     pub(crate) fn disk_stalled(&self, wal: &Wal) -> Option<Duration> {
         Some(wal.busy_for()).filter(|busy| *busy >= self.patience())
     }
 
-    /// Returns when it makes no sense any more to wait for the disk under the log: later than the others give a
-    /// leader up, for a slow disk may still answer. Says for how long it has not.
+    /// Resolves with the duration of the stall once further waiting is pointless. A slow disk may
+    /// still respond, so this is no earlier than the leader timeout.
     pub(crate) async fn disk_given_up(&self, wal: &Wal) -> Duration {
         let limit = self.patience().max(self.propose_timeout / 2);
         loop {
@@ -33,19 +34,19 @@ impl Cluster {
 }
 
 impl Store {
-    /// For how long the disk under the log has not answered; `None` as long as it is merely slow. Such a node
-    /// learns of no change, and cannot lead.
+    /// Returns how long the log's disk has been stalled, or `None` if it is working or merely slow.
+    /// A stalled node receives no changes and cannot be the leader.
     pub fn disk_stalled(&self) -> Option<Duration> {
         self.inner().cluster.disk_stalled(&self.inner().wal)
     }
 
-    /// Refuses what would have to be written to a disk that does not answer.
+    /// Fails if the disk is stalled.
     pub(crate) fn check_disk(&self) -> Result<(), Error> {
         self.disk_stalled().map_or(Ok(()), |after| Err(self.inner().forwarder.space.stalled(after)))
     }
 
-    /// What it is really about when there is no leader, or this one has no quorum: a leader that waits for its
-    /// disk makes no sign of life.
+    /// Replaces a no-leader or no-quorum error with its root cause if the local disk is stalled: a
+    /// leader that waits for its disk sends no heartbeats.
     pub(crate) fn blame_disk(&self, error: Error) -> Error {
         let after = self.inner().wal.busy_for();
         match error {
@@ -56,7 +57,7 @@ impl Store {
         }
     }
 
-    /// Fails when it makes no sense any more to wait for the disk.
+    /// Resolves with an error once further waiting for the disk is pointless.
     pub(crate) async fn disk_given_up(&self) -> Error {
         let after = self.inner().cluster.disk_given_up(&self.inner().wal).await;
         self.inner().forwarder.space.stalled(after)

@@ -1,4 +1,4 @@
-//! The applied state as openraft wants to see it.
+//! Implements openraft's state machine traits on the applied state.
 
 use std::{
     error::Error as _,
@@ -35,16 +35,16 @@ pub(crate) struct StateMachine {
     pub(crate) applied: Arc<Applied>,
     pub(crate) snapshots: SharedSnapshots,
     pub(crate) hub: Arc<Hub>,
-    /// Told when leases were granted, renewed or ended.
+    /// Notified when leases are granted, renewed or removed.
     pub(crate) leases: Arc<Notify>,
     pub(crate) house: Arc<Housekeeping>,
     /// Keeps the directory locked for as long as anything may be written to it.
     pub(crate) dir: Arc<DataDir>,
-    /// Told the index of the last entry applied.
+    /// Publishes the index of the last applied entry.
     pub(crate) progress: watch::Sender<u64>,
 }
 
-/// Why entries could not be applied.
+/// An error applying entries.
 #[derive(Debug, thiserror::Error)]
 enum ApplyFault {
     #[error("cannot apply to `{dir}`")]
@@ -103,7 +103,7 @@ impl StateMachine {
         Ok(results)
     }
 
-    /// Brings the newest changes to sled beside what goes on. A failure shows at the next write.
+    /// Flushes buffered changes in the background. A failure is reported by the next write.
     fn spill(&self) {
         let (applied, dir) = (Arc::clone(&self.applied), Arc::clone(&self.dir));
         tokio::task::spawn_blocking(move || {
@@ -132,7 +132,8 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
             let durable = self.wal.wait_durable(last.log_id.index).await;
             durable.map_err(|error| StorageIOError::write_logs(&error))?;
         }
-        // openraft would not notice the end of its task before the next write, and writers would hang.
+        // Catch panics: openraft would not notice that its task died until the next write, and
+        // writers would hang.
         let applied = catch_unwind(AssertUnwindSafe(|| self.apply_entries(entries)));
         let applied = applied.unwrap_or_else(|_| {
             let dir = self.applied.dir().to_owned();
@@ -157,7 +158,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     async fn begin_receiving_snapshot(&mut self) -> Result<Box<File>, StorageError> {
         let path = self.snapshots.temporary();
         let opened = crate::dir::create_file(&path, true).and_then(|file| {
-            // The open file is all that is needed; a crash then leaves nothing behind.
+            // Unlink the file while it is open, so that a crash leaves nothing behind.
             std::fs::remove_file(&path).map(|()| file)
         });
         match opened {
@@ -186,7 +187,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         let snapshots = Arc::clone(&self.snapshots);
         let wanted = meta.clone();
         let loaded = tokio::task::spawn_blocking(move || {
-            // Checked in full before the old state is touched.
+            // Verify the whole snapshot before touching the old state.
             if let Err(fault) = verify(&path) {
                 let _ = std::fs::remove_file(&path);
                 return Err(fault);
@@ -215,7 +216,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     }
 }
 
-/// Writes one snapshot of the moment it was made at.
+/// Writes a snapshot of the state as it was when the builder was created.
 pub(crate) struct Builder {
     frozen: Option<Frozen>,
     snapshots: SharedSnapshots,
@@ -238,8 +239,8 @@ impl RaftSnapshotBuilder<TypeConfig> for Builder {
         if let Err(fault) = built.await.unwrap_or(Err(SnapshotFault::State(Fault::Panicked)))
             && !matches!(fault, SnapshotFault::State(Fault::Closed))
         {
-            // No reason to stop: the log simply stays longer, and the next attempt may succeed. To
-            // openraft the answer "the old snapshot is still the newest" is a normal one.
+            // Not fatal: the log keeps growing, and the next attempt may succeed. openraft accepts
+            // the previous snapshot as the result.
             tracing::warn!(error = %fault, cause = ?fault.source(), "cannot write a snapshot, the log is kept");
         }
         let failed = |error: io::Error| StorageIOError::read_snapshot(None, &error);

@@ -1,4 +1,4 @@
-//! What an operator wants to know about the store.
+//! Store status for operators.
 
 use smr_state::Revision;
 
@@ -7,11 +7,11 @@ use crate::NodeId;
 /// State and counters of a store.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct StoreStatus {
-    /// This member.
+    /// ID of this member.
     pub node_id: NodeId,
     /// The leader as far as this node knows.
     pub leader: Option<NodeId>,
-    /// Term of consensus.
+    /// Current Raft term.
     pub term: u64,
     /// Current revision of the local copy.
     pub revision: Revision,
@@ -27,12 +27,12 @@ pub struct StoreStatus {
     pub syncs: u64,
     /// Log entries appended since the store was opened.
     pub appended: u64,
-    /// Members with a vote.
+    /// Voting members.
     pub voters: Vec<NodeId>,
-    /// Members without a vote.
+    /// Non-voting members.
     pub learners: Vec<NodeId>,
-    /// Watches that are open.
+    /// Number of open watches.
     pub watches: usize,
-    /// Why consensus stopped, if it did: a fault of the disk, or a shutdown.
+    /// The reason consensus stopped, if it did: a disk failure or a shutdown.
     pub fault: Option<String>,
 }

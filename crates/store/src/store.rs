@@ -1,4 +1,4 @@
-//! The store: what the rest of the product sees.
+//! The public interface of the store.
 
 use std::{
     collections::BTreeMap,
@@ -40,7 +40,7 @@ use crate::{
     wal::Wal,
 };
 
-/// Proposals that wait; further writers wait for room.
+/// Capacity of the proposal queue. Writers wait when it is full.
 const WAITING_PROPOSALS: usize = 4096;
 /// Bytes of a snapshot per message.
 const SNAPSHOT_CHUNK_BYTES: u64 = 1024 * 1024;
@@ -52,7 +52,7 @@ pub struct Store(Arc<Inner>);
 pub(crate) struct Inner {
     pub(crate) raft: Raft,
     pub(crate) cluster: Arc<Cluster>,
-    /// Held while members are changed or leadership is handed over.
+    /// Held during membership changes and leadership transfers.
     pub(crate) changing: tokio::sync::Mutex<()>,
     pub(crate) forwarder: Arc<Forwarder>,
     pub(crate) wal: Arc<Wal>,
@@ -62,13 +62,13 @@ pub(crate) struct Inner {
     applied: Arc<Applied>,
     snapshots: SharedSnapshots,
     hub: Arc<Hub>,
-    /// Ends its tasks when the last handle is dropped.
+    /// Background tasks, aborted when the last handle is dropped.
     tasks: Mutex<JoinSet<()>>,
 }
 
 impl Store {
-    /// Opens the store in `options.dir`, creating it when missing. Returns once everything that was
-    /// acknowledged before is readable; a sole voter leads by then.
+    /// Opens the store in `options.dir`, creating it if needed. Returns once all previously
+    /// acknowledged writes are readable; a sole voter is the leader by then.
     pub async fn open(options: Options) -> Result<Self, OpenError> {
         let consensus_error = |dir: &Path| {
             let dir = dir.to_owned();
@@ -94,7 +94,7 @@ impl Store {
             },
             Err(source) => failed(source),
         };
-        // The log knows better than consensus what happened to it.
+        // Prefer the log's own error, which is more specific than the consensus error.
         Err(match wal.failure() {
             Some(source) if is_full(&source) => OpenError::DiskFull { dir: options.dir, source },
             Some(source) => OpenError::Io { file: options.dir.join("wal"), source },
@@ -102,24 +102,25 @@ impl Store {
         })
     }
 
-    /// Runs a transaction, here or by way of the leader. Returns once it is durable on a quorum and
-    /// applied here.
+    /// Runs a transaction, forwarding it to the leader if necessary. Returns once it is durable on
+    /// a quorum and applied locally.
     ///
     /// # Errors
     ///
-    /// With [`Error::Unknown`] and [`Error::Stopped`] it may or may not have happened; with all others
-    /// nothing did.
+    /// After [`Error::Unknown`] or [`Error::Stopped`] the outcome is unknown. After any other
+    /// error, nothing was applied.
     pub async fn txn(&self, txn: Txn) -> Result<TxnOutcome, Error> {
         self.scoped_txn(txn, Scope::Cluster).await
     }
 
-    /// Runs a transaction only if this node leads in `term`, the one that
-    /// [`leadership`](Self::leadership) told; never forwarded. For controllers that act as the leader.
+    /// Runs a transaction only if this node is the leader in `term`, as reported by
+    /// [`leadership`](Self::leadership). It is never forwarded. Intended for the leader's
+    /// controllers.
     ///
     /// # Errors
     ///
-    /// [`Error::NotLeader`] when this node does not lead (any more, or in another term), otherwise as
-    /// for [`txn`](Self::txn).
+    /// [`Error::NotLeader`] if this node is not the leader in `term`; otherwise as for
+    /// [`txn`](Self::txn).
     pub async fn txn_local(&self, term: u64, txn: Txn) -> Result<TxnOutcome, Error> {
         if self.leads()? != term {
             return Err(Error::NotLeader { leader: None });
@@ -136,7 +137,7 @@ impl Store {
         Ok(self.txn(Txn::new().then(Op::put(key, value))).await?.revision)
     }
 
-    /// Removes one key; `None` when it did not exist.
+    /// Deletes one key and returns the revision of the delete, or `None` if the key did not exist.
     pub async fn delete(&self, key: &str) -> Result<Option<Revision>, Error> {
         let outcome = self.txn(Txn::new().then(Op::delete(key))).await?;
         let removed =
@@ -154,8 +155,8 @@ impl Store {
         self.0.applied.read(|view| smr_state::range(view, query))
     }
 
-    /// Runs a transaction on the local copy at one moment and forgets what it writes: several compares
-    /// and reads that agree with each other.
+    /// Runs a transaction on the local copy and discards its writes. Use it for several compares
+    /// and reads at one consistent revision.
     pub fn read_txn(&self, txn: &Txn) -> Result<TxnOutcome, Error> {
         let result = self.0.applied.read(|view| {
             let mut machine = smr_state::Machine::new(view)?;
@@ -172,13 +173,13 @@ impl Store {
         self.range(&RangeQuery::prefix(prefix))
     }
 
-    /// Waits until the local copy has everything that was acknowledged anywhere before this call;
-    /// reads after it are linearizable. Many callers at once share one round with the voters.
+    /// Waits until the local copy has every write acknowledged by any member before this call,
+    /// which makes subsequent reads linearizable. Concurrent callers share one quorum round.
     ///
     /// # Errors
     ///
-    /// [`Error::NoLeader`], [`Error::NoQuorum`], [`Error::DiskStalled`], or [`Error::Unknown`] when this
-    /// node does not catch up in time.
+    /// [`Error::NoLeader`], [`Error::NoQuorum`], [`Error::DiskStalled`], or [`Error::Unknown`] if
+    /// this node does not catch up in time.
     pub async fn barrier(&self) -> Result<Revision, Error> {
         self.running()?;
         tokio::select! {
@@ -200,48 +201,50 @@ impl Store {
         }
     }
 
-    /// Who leads; changes show at once, silence of a leader after twice the election timeout.
+    /// Subscribes to leadership changes. They are published at once; an unresponsive leader is
+    /// reported after twice the election timeout.
     pub fn leadership(&self) -> watch::Receiver<Leadership> {
         self.0.cluster.leadership.subscribe()
     }
 
-    /// Current revision of the local copy.
+    /// Returns the current revision of the local copy.
     pub fn revision(&self) -> Revision {
         self.0.applied.head().meta.revision
     }
 
-    /// Watches a range. `from` is the first revision wanted, history is replayed from there; `None`
-    /// wants only what happens after this call.
+    /// Watches a range, replaying history from revision `from`. With `None`, only changes after
+    /// this call are reported.
     pub fn watch(&self, range: KeyRange, from: Option<Revision>) -> Result<Watch, Error> {
         Watch::new(Arc::clone(&self.0.applied), Arc::clone(&self.0.hub), range, from)
     }
 
-    /// Creates a lease that lives `ttl_seconds` unless renewed. Identity 0 lets the store choose.
+    /// Creates a lease that expires after `ttl_seconds` unless renewed. ID 0 assigns one
+    /// automatically.
     pub async fn grant_lease(&self, id: LeaseId, ttl_seconds: u64) -> Result<Lease, Error> {
         self.lease_command(Command::GrantLease { id, ttl_seconds }).await
     }
 
-    /// Renews a lease: it lives its full time again from now.
+    /// Renews a lease, resetting its TTL.
     pub async fn keep_alive(&self, id: LeaseId) -> Result<Lease, Error> {
         self.lease_command(Command::KeepAlive { id }).await
     }
 
-    /// Ends a lease and removes its keys; returns the revision afterwards.
+    /// Revokes a lease, deletes its keys and returns the resulting revision.
     pub async fn revoke_lease(&self, id: LeaseId) -> Result<Revision, Error> {
         self.done_command(Command::RevokeLease { id }).await
     }
 
-    /// One lease of the local copy, if it is alive.
+    /// Returns a lease from the local copy, if it exists.
     pub fn lease(&self, id: LeaseId) -> Result<Option<Lease>, Error> {
         self.0.applied.read(|view| smr_state::lease(view, id))
     }
 
-    /// The keys of the local copy that are bound to a lease, in order.
+    /// Returns the keys attached to a lease in the local copy, sorted.
     pub fn lease_keys(&self, id: LeaseId) -> Result<Vec<String>, Error> {
         self.0.applied.read(|view| smr_state::lease_keys(view, id))
     }
 
-    /// Every living lease of the local copy, by identity.
+    /// Returns all leases in the local copy, sorted by ID.
     pub fn leases(&self) -> Result<Vec<Lease>, Error> {
         self.0.applied.read(|view| smr_state::leases(view))
     }
@@ -251,17 +254,17 @@ impl Store {
         self.done_command(Command::Compact { revision }).await.map(|_| ())
     }
 
-    /// Writes the keyspace as of one moment into one file while reads and writes go on.
+    /// Writes a point-in-time backup to one file while reads and writes continue.
     pub async fn backup(&self, to: &Path) -> Result<BackupInfo, BackupError> {
         backup::create(&self.0.applied, to, SystemTime::now()).await
     }
 
-    /// Whether this node leads and believes that a quorum follows it.
+    /// Returns whether this node is the leader and has recently heard from a quorum.
     pub fn is_leader(&self) -> bool {
         self.leads().is_ok()
     }
 
-    /// The leader as far as this node knows.
+    /// Returns the leader, as far as this node knows.
     pub fn leader(&self) -> Option<NodeId> {
         match self.0.cluster.route(&self.0.raft) {
             Route::Here { .. } => Some(self.0.cluster.node_id),
@@ -270,7 +273,7 @@ impl Store {
         }
     }
 
-    /// State and counters.
+    /// Returns the state and counters of the store.
     pub fn status(&self) -> StoreStatus {
         let metrics = self.0.raft.metrics().borrow().clone();
         let head = self.0.applied.head();
@@ -297,22 +300,22 @@ impl Store {
         }
     }
 
-    /// Makes a snapshot now and cuts the log behind it.
+    /// Triggers a snapshot, after which the log is purged.
     pub async fn snapshot(&self) -> Result<(), Error> {
         self.0.raft.trigger().snapshot().await.map_err(|_| Error::Stopped)
     }
 
-    /// Stops: finishes what is being written, ends watches, closes the files, frees the directory.
-    /// Later calls on any handle answer [`Error::Stopped`].
+    /// Shuts down: finishes pending writes, ends watches, closes the files and unlocks the
+    /// directory. Later calls on any handle return [`Error::Stopped`].
     pub async fn shutdown(&self) {
-        // Ends in error only when the core was stopped or panicked before: closing goes on anyway.
+        // Fails only if the Raft core has already stopped or panicked; continue closing anyway.
         if let Err(error) = self.0.raft.shutdown().await {
             tracing::warn!(error = %error, "consensus was stopped already");
         }
         self.0.hub.close();
         let inner = Arc::clone(&self.0);
         let closed = tokio::task::spawn_blocking(move || {
-            // A snapshot may be on its way in a thread of its own.
+            // Another thread may still be writing a snapshot.
             inner.snapshots.close();
             inner.wal.close();
             inner.applied.close();
@@ -337,8 +340,8 @@ impl Store {
         let config = openraft::Config {
             cluster_name: "smr".to_owned(),
             heartbeat_interval: heartbeat,
-            // Elections are our own business (`election`); what these still decide is how long a vote
-            // may take, and how long after a sign of life of a leader no vote is given.
+            // The `election` module starts elections. These timeouts only bound how long a vote may
+            // take and how long votes are refused after a heartbeat.
             enable_elect: false,
             election_timeout_min: (election / 2).max(heartbeat + 1),
             election_timeout_max: (election / 2).max(heartbeat + 1) + 1,
@@ -421,7 +424,7 @@ impl Store {
         Ok(Self(Arc::new(inner)))
     }
 
-    /// Founds the cluster if there is none; a sole voter waits until it leads.
+    /// Bootstraps the cluster if needed. A sole voter then waits until it is the leader.
     async fn settle(
         &self,
         options: &Options,
@@ -443,7 +446,7 @@ impl Store {
             return Ok(());
         }
         if metrics.borrow_and_update().state != ServerState::Leader {
-            // Nobody else could win: no reason to wait for the election timeout.
+            // No other node can win, so do not wait for the election timeout.
             raft.trigger().elect().await?;
         }
         while metrics.borrow_and_update().state != ServerState::Leader {
@@ -457,7 +460,7 @@ impl Store {
         &self.0
     }
 
-    /// Whether consensus goes on here: it ends with a shutdown or a fault of the disk.
+    /// Fails if consensus has stopped, after a shutdown or a disk failure.
     pub(crate) fn running(&self) -> Result<(), Error> {
         let stopped = self.0.raft.server_metrics().has_changed().is_err();
         if stopped || self.0.wal.failure().is_some() { Err(Error::Stopped) } else { Ok(()) }

@@ -1,4 +1,5 @@
-//! Hands leadership over to another voter: proposals wait, the target catches up and is told to stand.
+//! Leadership transfer: pauses proposals, waits for the target to catch up and tells it to start an
+//! election.
 
 use std::collections::BTreeSet;
 
@@ -17,7 +18,7 @@ use crate::{
     wal::Wal,
 };
 
-/// Keeps proposals waiting, and this leader silent, for as long as it lives.
+/// A guard that pauses proposals and heartbeats until dropped.
 struct Pause<'a> {
     paused: &'a watch::Sender<bool>,
     raft: &'a Raft,
@@ -26,7 +27,7 @@ struct Pause<'a> {
 impl<'a> Pause<'a> {
     fn begin(cluster: &'a Cluster, raft: &'a Raft) -> Self {
         cluster.paused.send_replace(true);
-        // Signs of life would renew the promise of the voters not to vote for somebody else.
+        // Heartbeats would renew the leader lease, during which voters reject other candidates.
         raft.runtime_config().heartbeat(false);
         Self { paused: &cluster.paused, raft }
     }
@@ -40,14 +41,15 @@ impl Drop for Pause<'_> {
 }
 
 impl Store {
-    /// Hands leadership to voter `to`. Writes wait meanwhile and then go to it; usually for a few
-    /// milliseconds. Returns once this node knows that `to` leads.
+    /// Transfers leadership to voter `to`. Writes wait meanwhile, usually for a few milliseconds,
+    /// and then go to the new leader. Returns once `to` has won and this node knows a leader of a
+    /// later term.
     ///
     /// # Errors
     ///
-    /// [`Error::NotLeader`] when this node does not lead, [`Error::Membership`] when `to` has no vote,
-    /// [`Error::Unreachable`] when it does not answer or lags too far behind, and
-    /// [`Error::NotTransferred`] when it did not win; this node may lead on.
+    /// [`Error::NotLeader`] if this node is not the leader, [`Error::Membership`] if `to` is not a
+    /// voter, [`Error::Unreachable`] if it does not respond or lags too far behind, and
+    /// [`Error::NotTransferred`] if it did not win; this node may then still be the leader.
     pub async fn transfer(&self, to: NodeId) -> Result<(), Error> {
         let inner = self.inner();
         let (cluster, raft) = (&*inner.cluster, &inner.raft);
@@ -90,10 +92,10 @@ impl Store {
         let followed = server.wait_for(|metrics| {
             metrics.current_leader.is_some() && metrics.vote.leader_id().term > term
         });
-        // Without the guard it comes with, which may not be held while waiting.
+        // Drop the returned guard, which must not be held across an await.
         let followed = timeout_at(deadline, followed).await.map(|seen| seen.map(drop));
         drop(paused);
-        // Whoever asks who leads after this is told so.
+        // Wait until the change is published, so that callers see it when this returns.
         let mut told = cluster.leadership.subscribe();
         let _ = timeout_at(deadline, told.wait_for(|seen| !seen.is_me || seen.term > term)).await;
         match followed {
@@ -103,12 +105,12 @@ impl Store {
         }
     }
 
-    /// Hands leadership to whichever other voter is most up to date, before this node stops. Does
-    /// nothing when this node does not lead, or when there is no other voter that answers.
+    /// Transfers leadership to the most up-to-date other voter, before this node stops. Does
+    /// nothing if this node is not the leader or no other voter responds.
     ///
     /// # Errors
     ///
-    /// Those of [`transfer`](Self::transfer), for the last voter tried.
+    /// The error of [`transfer`](Self::transfer) for the last voter tried.
     pub async fn step_down(&self) -> Result<(), Error> {
         let inner = self.inner();
         let mut result = Ok(());
@@ -126,7 +128,7 @@ impl Store {
         if self.leads().is_ok() { result } else { Ok(()) }
     }
 
-    /// The term this node leads in.
+    /// Returns the current term if this node is the leader.
     pub(crate) fn leads(&self) -> Result<u64, Error> {
         self.running()?;
         match self.inner().cluster.route(&self.inner().raft) {
@@ -138,7 +140,7 @@ impl Store {
     }
 }
 
-/// Stands for election at once, as the leader says; answers whether this node leads.
+/// Handles `TimeoutNow`: starts an election at once and responds with whether this node won.
 pub(crate) async fn handle(
     cluster: &Cluster,
     raft: &Raft,
@@ -165,11 +167,11 @@ pub(crate) async fn handle(
     Ok(encode(&false))
 }
 
-/// Tells the voters of the term to come. They give no vote for a while after a sign of life of their
-/// leader, unless they know of a later term; whether they then vote still depends on their logs.
+/// Announces the next term to the voters. They refuse to vote for a while after a heartbeat, unless
+/// they have seen a later term. Whether they then grant the vote still depends on their logs.
 ///
-/// openraft looks at the term of a message first and at the entry it continues next. That one exists
-/// nowhere, so that the message does nothing else: it is answered as a conflict beyond the log.
+/// openraft checks the term of a message before its previous log ID. The ID used here exists
+/// nowhere, so the message has no other effect and is answered with a conflict.
 async fn announce(cluster: &Cluster, membership: &StoredMembership, vote: Vote) {
     let others = voters(membership).into_iter().filter(|voter| voter.id != cluster.node_id);
     let told = others.map(|voter| {

@@ -1,4 +1,5 @@
-//! How members reach each other: the store encodes and decodes, the caller carries bytes.
+//! Communication between members. The store encodes and decodes messages; the caller's transport
+//! carries the bytes.
 
 mod commits;
 mod long_append;
@@ -29,30 +30,30 @@ const RPC_VERSION: u8 = 1;
 /// A member of the cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Member {
-    /// Its identity.
+    /// The member's ID.
     pub id: NodeId,
-    /// Where it is reached, as it said of itself.
+    /// The member's advertised address.
     pub address: String,
 }
 
-/// What a message is about; a transport may give each kind its own path and deadline.
+/// The type of an RPC. A transport may use a separate path and deadline for each.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum RpcKind {
-    /// Entries of the log, or a sign of life.
+    /// Log entries or a heartbeat.
     AppendEntries,
     /// A request for a vote.
     Vote,
-    /// A piece of a snapshot.
+    /// A chunk of a snapshot.
     InstallSnapshot,
-    /// Commands for the leader; the answer may take as long as a write takes.
+    /// Commands forwarded to the leader. The response can take as long as a write.
     Propose,
-    /// A question to the leader how far a linearizable read has to wait.
+    /// A request to the leader for the index that a linearizable read must wait for.
     ReadIndex,
-    /// A question whether a vote would be given; changes nothing.
+    /// A pre-vote request, which changes no state.
     PreVote,
-    /// The leader hands over: stand for election at once. Answered when that is decided.
+    /// The leader's request to start an election at once. Answered when the election is decided.
     TimeoutNow,
-    /// Are you there; changes nothing.
+    /// A liveness check, which changes no state.
     Probe,
 }
 
@@ -69,7 +70,7 @@ impl RpcKind {
         Self::Probe,
     ];
 
-    /// A name fit for a path: lower case letters and dashes.
+    /// Returns a name for use in URL paths: lowercase letters and dashes.
     pub fn name(self) -> &'static str {
         match self {
             Self::AppendEntries => "append-entries",
@@ -87,7 +88,7 @@ impl RpcKind {
 /// A message to another member. The body is opaque to the transport.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Rpc {
-    /// What it is about.
+    /// The type of the message.
     pub kind: RpcKind,
     /// Encoded message.
     pub body: Vec<u8>,
@@ -99,31 +100,31 @@ impl fmt::Debug for Rpc {
     }
 }
 
-/// The other member could not be reached, or refused to talk.
+/// The other member was unreachable or rejected the connection.
 #[derive(Debug, thiserror::Error)]
 #[error("cannot reach node `{target}`")]
 pub struct TransportError {
     /// The member.
     pub target: NodeId,
-    /// What the network said.
+    /// The network error.
     pub source: Box<dyn std::error::Error + Send + Sync>,
 }
 
-/// Wraps the source of a [`TransportError`] when the message certainly did not leave this node, for
-/// example because no connection could be made. The store then repeats a write by itself.
+/// Wraps the source of a [`TransportError`] if the message was definitely not sent, for example
+/// because connecting failed. The store then retries the write automatically.
 #[derive(Debug, thiserror::Error)]
 #[error("the message was not sent")]
 pub struct NotSent(#[source] pub Box<dyn std::error::Error + Send + Sync>);
 
-/// Carries messages to other members and brings back their answers, made by
-/// [`Store::handle`](crate::Store::handle) over there.
+/// Sends messages to other members and returns the responses of their
+/// [`Store::handle`](crate::Store::handle).
 pub trait Transport: Send + Sync + 'static {
-    /// Sends one message and waits for the answer.
+    /// Sends one message and waits for the response.
     fn call(&self, target: Member, rpc: Rpc)
     -> BoxFuture<'static, Result<Vec<u8>, TransportError>>;
 }
 
-/// The transport of a node that is alone.
+/// The transport of a node without peers.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct NoPeers;
 
@@ -134,14 +135,14 @@ impl Transport for NoPeers {
     }
 }
 
-/// Makes connections for openraft.
+/// The connection factory for openraft.
 pub(crate) struct Network {
     pub(crate) cluster: Arc<Cluster>,
     pub(crate) snapshots: SharedSnapshots,
     pub(crate) wal: Arc<Wal>,
 }
 
-/// One connection of openraft's.
+/// An openraft connection to one member.
 pub(crate) struct Connection {
     sender: Sender,
     snapshots: SharedSnapshots,
@@ -198,8 +199,8 @@ impl Sender {
             return Err(RPCError::Unreachable(Unreachable::new(&error)));
         }
         if let Some(committed) = rpc.leader_commit {
-            // A quorum has it, but nobody may act on it before it is durable here too: it counts this
-            // node in, which writes its own entries while they are on their way.
+            // Do not announce a commit before it is durable locally: the quorum counts this node,
+            // which syncs its own entries while they are being replicated.
             let durable = self.wal.wait_durable(committed.index).await;
             durable.map_err(|error| RPCError::Network(NetworkError::new(&error)))?;
         }
@@ -208,7 +209,7 @@ impl Sender {
 }
 
 impl Connection {
-    /// Size of the snapshot that is being sent, if it is still the newest.
+    /// Returns the size of the snapshot being sent, if it is still the newest.
     fn snapshot_bytes(&self, id: &str) -> Option<u64> {
         let (meta, path) = self.snapshots.current()?;
         (meta.snapshot_id == id).then(|| std::fs::metadata(path).ok()).flatten().map(|m| m.len())
@@ -221,7 +222,8 @@ impl RaftNetwork<TypeConfig> for Connection {
         rpc: AppendEntriesRequest<TypeConfig>,
         _: RPCOption,
     ) -> RpcResult<AppendEntriesResponse<u64>, RaftError<u64>> {
-        // Said beside this stream; the entries before it are there, or there would be some in it.
+        // Commit-only messages are sent out of band. The follower already has all earlier entries,
+        // so report success.
         let Some(rpc) = self.commits.take(&self.sender, rpc) else {
             return Ok(AppendEntriesResponse::Success);
         };

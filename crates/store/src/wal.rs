@@ -1,10 +1,10 @@
-//! The write-ahead log: checksummed, preallocated files, one `fdatasync` per append batch.
+//! The write-ahead log: checksummed, preallocated files with one `fdatasync` per batch of appends.
 //!
-//! Start reading at [`frame`] for the bytes, [`writer`] for the durability, [`recover`] for reading back.
+//! Start reading at [`frame`] for the format, [`writer`] for durability and [`recover`] for replay.
 //!
-//! The crate `raft-log` was looked at first. It appends to files that grow, so that every sync also
-//! commits file metadata, and a full disk is met only when the append is under way; here a write is
-//! refused before it enters consensus when its room is not allocated yet.
+//! A log that appends to growing files, such as the `raft-log` crate, commits file metadata on
+//! every sync and discovers a full disk only in the middle of an append. With preallocation, a
+//! write that has no space is rejected before it enters consensus.
 
 pub(crate) mod frame;
 mod index;
@@ -41,16 +41,16 @@ use crate::{
     dir::is_full,
 };
 
-/// What the log thread and its callers share.
+/// State shared between the log thread and its callers.
 #[derive(Debug, Default)]
 pub(crate) struct Shared {
     index: Mutex<Index>,
-    /// Why the log stopped.
+    /// The error that stopped the log.
     failure: Mutex<Option<(io::ErrorKind, String)>>,
     counters: Counters,
-    /// Since when the log thread is at what it does; `None` while it has nothing to do.
+    /// Start time of the log thread's current operation; `None` while it is idle.
     at_work: Mutex<Option<Instant>>,
-    /// Told whenever entries became durable, and when none will any more.
+    /// Notified when entries become durable, and when the log fails or closes.
     synced: watch::Sender<()>,
     closed: AtomicBool,
 }
@@ -76,12 +76,12 @@ pub(crate) struct Wal {
     threads: Mutex<Vec<JoinHandle<()>>>,
 }
 
-/// Why writes cannot be taken.
+/// The log could not allocate space.
 #[derive(Debug)]
 pub(crate) struct NoRoom;
 
 impl Wal {
-    /// Reads the log back and starts its threads.
+    /// Replays the log and starts its threads.
     pub(crate) fn open(dir: &Path, segment_bytes: u64) -> Result<Self, OpenError> {
         let failed = |source: io::Error| {
             let file = dir.to_owned();
@@ -144,7 +144,7 @@ impl Wal {
         let mut places = Vec::new();
         {
             let mut index = self.shared.index();
-            // The newest commit point rides along; it never needs a sync of its own.
+            // Piggyback the newest commit point, which never needs a sync of its own.
             if let Some(id) = index.committed {
                 push_record(&mut records, &Record::Committed(id));
             }
@@ -158,8 +158,8 @@ impl Wal {
         self.send(Request { records, entries: places, purge: None, done });
     }
 
-    /// Waits until the entry `upto` and all before it are durable; entries that are not (any more) in
-    /// the log count as such.
+    /// Waits until all entries up to and including `upto` are durable. Entries that are not in the
+    /// log count as durable.
     pub(crate) async fn wait_durable(&self, upto: u64) -> io::Result<()> {
         let mut synced = self.shared.synced.subscribe();
         loop {
@@ -175,8 +175,8 @@ impl Wal {
         }
     }
 
-    /// Forgets that this node was confirmed as the leader of its term. What it proposed as such may
-    /// have reached others without having become durable here, so after a start it needs a new term.
+    /// Clears the committed flag of this node's own vote. Entries it proposed as the leader may
+    /// have reached others without being durable here, so it must win a new term after a restart.
     pub(crate) fn resign(&self, node_id: NodeId) {
         if let Some(vote) = &mut self.shared.index().vote
             && vote.leader_id().node_id == node_id
@@ -185,19 +185,19 @@ impl Wal {
         }
     }
 
-    /// Makes the vote durable.
+    /// Persists the vote.
     pub(crate) fn save_vote(&self, vote: Vote, done: Done) {
         self.shared.index().vote = Some(vote);
         self.send_record(&Record::Vote(vote), None, done);
     }
 
-    /// Makes the removal of entries from `from` on durable.
+    /// Durably removes the entries from index `from` on.
     pub(crate) fn truncate(&self, from: u64, done: Done) {
         self.shared.index().truncate(from);
         self.send_record(&Record::Truncate(from), None, done);
     }
 
-    /// Gives up entries up to `upto`; their files go once this is durable.
+    /// Purges entries up to `upto`. Their files are released once the purge is durable.
     pub(crate) fn purge(&self, upto: LogId, done: Done) {
         self.shared.index().purge(upto);
         self.send_record(&Record::Purge(upto), Some(upto.index), done);
@@ -216,18 +216,18 @@ impl Wal {
         self.shared.index().vote
     }
 
-    /// Purge point and last entry.
+    /// Returns the purge point and the last entry.
     pub(crate) fn ends(&self) -> (Option<LogId>, Option<LogId>) {
         let index = self.shared.index();
         (index.purged, index.last())
     }
 
-    /// Entries of a range, from memory or from the files.
+    /// Returns the entries in a range, from memory or from the files.
     pub(crate) fn entries(&self, range: impl RangeBounds<u64>) -> io::Result<Vec<Entry>> {
         self.entries_within(range, usize::MAX)
     }
 
-    /// The first entries of a range that have so many bytes together, one in any case.
+    /// Returns the leading entries of a range that fit in `bytes`, but at least one.
     pub(crate) fn entries_within(
         &self,
         range: impl RangeBounds<u64>,
@@ -240,24 +240,24 @@ impl Wal {
                 (index.range_within(range, bytes), index.purged)
             };
             let read = read_entries(&self.dir, found);
-            // What is given up while it is read may be gone, or be a file with something else in it.
+            // A concurrent purge may have deleted or reused the file; retry in that case.
             if read.is_ok() || self.shared.index().purged == purged {
                 return read;
             }
         }
     }
 
-    /// Whether the directory holds no log at all.
+    /// Returns whether the directory contains no log files.
     pub(crate) fn is_missing(dir: &Path) -> io::Result<bool> {
         segment::list_segments(dir).map(|files| files.is_empty())
     }
 
-    /// Checks that `bytes` of entries fit into space that is allocated already.
+    /// Returns whether `bytes` of entries fit into the space that is already allocated.
     pub(crate) fn has_room(&self, bytes: u64) -> bool {
         self.shared.counters.room.load(Ordering::Acquire) > bytes || self.spare.is_ready()
     }
 
-    /// Tries to allocate room; blocks for as long as writing one file takes.
+    /// Tries to allocate space. Blocks while one file is written.
     pub(crate) fn make_room(&self) -> Result<(), NoRoom> {
         let seen = self.spare.attempts();
         if let Some(jobs) = self.jobs.lock().unwrap_or_else(PoisonError::into_inner).as_ref() {
@@ -267,37 +267,37 @@ impl Wal {
         Err(NoRoom)
     }
 
-    /// `fdatasync` calls since the log was opened.
+    /// Returns the number of `fdatasync` calls since the log was opened.
     pub(crate) fn syncs(&self) -> u64 {
         self.shared.counters.syncs.load(Ordering::Relaxed)
     }
 
-    /// Entries appended since then.
+    /// Returns the number of entries appended since the log was opened.
     pub(crate) fn appended_entries(&self) -> u64 {
         self.shared.counters.appended.load(Ordering::Relaxed)
     }
 
-    /// Bytes appended since then.
+    /// Returns the number of bytes appended since the log was opened.
     pub(crate) fn appended_bytes(&self) -> u64 {
         self.shared.counters.bytes.load(Ordering::Relaxed)
     }
 
-    /// How long the write or sync that is under way has taken up to now.
+    /// Returns how long the current write or sync has been running.
     pub(crate) fn busy_for(&self) -> Duration {
         self.shared.at_work().map_or(Duration::ZERO, |since| since.elapsed())
     }
 
-    /// Why the log stopped, if it did.
+    /// Returns the error that stopped the log, if any.
     pub(crate) fn failure(&self) -> Option<io::Error> {
         let failure = self.shared.failure.lock().unwrap_or_else(PoisonError::into_inner);
         failure.as_ref().map(|(kind, text)| io::Error::new(*kind, text.clone()))
     }
 
-    /// Finishes what was handed over and stops the threads.
+    /// Finishes the queued requests and stops the threads.
     pub(crate) fn close(&self) {
         drop(self.requests.lock().unwrap_or_else(PoisonError::into_inner).take());
         drop(self.jobs.lock().unwrap_or_else(PoisonError::into_inner).take());
-        // Held while joining, so that whoever closes second waits as well.
+        // Hold the lock while joining, so that a concurrent `close` waits too.
         let mut threads = self.threads.lock().unwrap_or_else(PoisonError::into_inner);
         for thread in threads.drain(..) {
             let _ = thread.join();
@@ -331,7 +331,7 @@ impl Drop for Wal {
     }
 }
 
-/// A log that is only read, while no store has it open.
+/// A read-only view of a log that no store has open.
 #[derive(Debug)]
 pub(crate) struct ClosedLog {
     dir: PathBuf,
@@ -339,13 +339,13 @@ pub(crate) struct ClosedLog {
 }
 
 impl ClosedLog {
-    /// Reads the log and changes nothing.
+    /// Reads the log without modifying it.
     pub(crate) fn read(dir: &Path) -> Result<Self, OpenError> {
         let index = recover::recover(dir, false)?.index;
         Ok(Self { dir: dir.to_owned(), index })
     }
 
-    /// Entries of a range.
+    /// Returns the entries in a range.
     pub(crate) fn entries(&self, range: impl RangeBounds<u64>) -> io::Result<Vec<Entry>> {
         read_entries(&self.dir, self.index.range(range))
     }

@@ -1,4 +1,4 @@
-//! A watch: history first, then commits as they happen, never a gap and never twice.
+//! Watches: history replay followed by live commits, without gaps or duplicates.
 
 use std::{collections::VecDeque, sync::Arc};
 
@@ -10,10 +10,10 @@ use crate::{
     hub::{Hub, Queue, Taken},
 };
 
-/// Bytes of history read in one go.
+/// Bytes of history read per page.
 const REPLAY_BYTES: usize = 256 * 1024;
 
-/// What one revision changed in the watched range.
+/// The changes of one revision in the watched range.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct WatchBatch {
     /// The revision.
@@ -22,10 +22,10 @@ pub struct WatchBatch {
     pub events: Arc<[Event]>,
 }
 
-/// A stream of changes of a range of keys. Dropping it ends it.
+/// A stream of changes to a range of keys. Drop it to cancel the watch.
 pub struct Watch {
     range: KeyRange,
-    /// First revision not handed out yet.
+    /// First revision not yet delivered.
     next: Revision,
     applied: Arc<Applied>,
     hub: Arc<Hub>,
@@ -52,7 +52,7 @@ impl Watch {
         if from.is_none() {
             watch.next = watch.hub.next_revision();
         } else {
-            // Compacted history is an error at once, not at the first read.
+            // Report a compacted start revision now rather than on the first read.
             let compacted = watch.applied.head().meta.compacted;
             if watch.next <= compacted && compacted > 0 {
                 return Err(Error::Compacted { requested: watch.next, compacted });
@@ -63,18 +63,19 @@ impl Watch {
         Ok(watch)
     }
 
-    /// First revision this watch has not handed out yet: where to resume after a break.
+    /// Returns the first revision not yet delivered, from which an interrupted watch can resume.
     pub fn next_revision(&self) -> Revision {
         match &self.mode {
-            // What was read from history is not handed out yet.
+            // Batches read from history have not been delivered yet.
             Mode::Replay(ready) => ready.front().map_or(self.next, |batch| batch.revision),
             Mode::Live(..) | Mode::Ended => self.next,
         }
     }
 
-    /// The next changes. `None` once the store is shut down; after an error the watch is over.
+    /// Returns the next batch of changes, or `None` once the store is shut down. An error ends the
+    /// watch.
     ///
-    /// Cancel-safe: a dropped call loses nothing.
+    /// Cancel-safe: dropping the future loses no events.
     pub async fn next(&mut self) -> Option<Result<WatchBatch, Error>> {
         loop {
             match &mut self.mode {
@@ -104,7 +105,8 @@ impl Watch {
                     Taken::Empty => queue.arrived.notified().await,
                     Taken::Lagged { from } => {
                         self.hub.unregister(*id);
-                        // Nothing before it was for this watch: history older than that may be gone.
+                        // Skip ahead: no earlier revision matched this watch, and that history may
+                        // be compacted.
                         self.next = self.next.max(from);
                         self.mode = Mode::Replay(VecDeque::new());
                     }

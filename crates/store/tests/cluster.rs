@@ -1,4 +1,4 @@
-//! Several members in one process, with faults of the network between them.
+//! Tests of several members in one process, with injected network faults.
 
 #![expect(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
 

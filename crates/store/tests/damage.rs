@@ -20,12 +20,12 @@ async fn written(dir: &Path, count: usize) -> Store {
     store
 }
 
-/// The only log file.
+/// Returns the path of the only log file.
 fn log_file(dir: &Path) -> PathBuf {
     dir.join("wal").join(format!("{:020}.wal", 1))
 }
 
-/// Offset of the first occurrence of `needle`.
+/// Returns the offset of the first occurrence of `needle`.
 fn find(bytes: &[u8], needle: &[u8]) -> usize {
     bytes.windows(needle.len()).position(|window| window == needle).unwrap()
 }
@@ -38,7 +38,7 @@ fn flip(file: &Path, needle: &[u8]) -> u64 {
     at as u64
 }
 
-/// Makes the frame with `needle` and what follows look like an append that a loss of power cut.
+/// Zeroes the file from `needle` on, like an append torn by a power loss.
 fn tear(file: &Path, needle: &[u8]) {
     let mut bytes = fs::read(file).unwrap();
     let at = find(&bytes, needle);
@@ -50,8 +50,8 @@ fn tear(file: &Path, needle: &[u8]) {
 async fn a_torn_end_of_the_log_is_dropped_and_everything_before_is_kept() {
     let dir = tempfile::tempdir().unwrap();
     written(dir.path(), 20).await.shutdown().await;
-    // The last frame was never acknowledged in this story: its append was cut by a power loss. The
-    // applied state is older then too, because entries are applied after they are durable.
+    // Simulate a power loss that tore the last, unacknowledged append. The applied state cannot
+    // contain that entry either, because entries are applied only once they are durable.
     let log = log_file(dir.path());
     tear(&log, b"value number 19");
     fs::remove_dir_all(dir.path().join("state")).unwrap();
@@ -78,7 +78,7 @@ async fn a_flipped_bit_in_the_middle_of_the_log_is_named_with_file_and_offset() 
     let text = error.to_string();
     assert!(text.contains("is damaged at offset") && text.contains(".wal"), "{text}");
 
-    // Nothing was changed: with the bit back in place everything is there.
+    // The failed open modified nothing: restoring the bit restores all data.
     let mut bytes = fs::read(&log).unwrap();
     bytes[at as usize] ^= 1;
     fs::write(&log, bytes).unwrap();
@@ -111,7 +111,7 @@ async fn damage_of_the_last_record_is_not_taken_for_a_torn_append() {
     assert!(offset < at && at - offset < 200, "frame at {offset}, flipped at {at}");
 }
 
-/// A store whose log went through several files and was cut behind a snapshot.
+/// Creates a store whose log spans several files and was purged after a snapshot.
 async fn rolled(dir: &Path) -> (Options, Vec<PathBuf>) {
     let mut options = Options::new(dir);
     options.segment_bytes = 16 * 1024;
@@ -138,7 +138,7 @@ async fn rolled(dir: &Path) -> (Options, Vec<PathBuf>) {
 async fn a_log_file_that_is_missing_or_lost_its_end_is_noticed() {
     let dir = tempfile::tempdir().unwrap();
     let (options, files) = rolled(dir.path()).await;
-    // The applied state knows nothing, so the log itself has to tell.
+    // Remove the applied state, so that the log alone has to detect the damage.
     let forget = || {
         let _ = fs::remove_dir_all(dir.path().join("state"));
     };
@@ -197,7 +197,7 @@ async fn an_applied_state_that_a_power_loss_may_have_hurt_is_rebuilt() {
     }
 }
 
-/// Copies what is on the disk, as a sudden end leaves it.
+/// Copies the files as a crash would leave them.
 fn copy(from: &Path, to: &Path) {
     fs::create_dir_all(to).unwrap();
     for entry in fs::read_dir(from).unwrap() {
@@ -211,7 +211,7 @@ fn copy(from: &Path, to: &Path) {
     }
 }
 
-/// The log learns what is committed with the next append only: here there is none after the snapshot.
+/// The log persists the commit point only with the next append, and none follows this snapshot.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_start_right_behind_a_snapshot_has_all_that_is_in_it() {
     let root = tempfile::tempdir().unwrap();
@@ -230,7 +230,7 @@ async fn a_start_right_behind_a_snapshot_has_all_that_is_in_it() {
         if note == "power loss" {
             fs::write(copied.join("state.note"), "open another-run-of-the-system\n").unwrap();
         }
-        // Nobody leads for long enough to tell it more.
+        // Use long timeouts, so that no leader advances the commit point.
         let mut options = Options::new(&copied);
         options.heartbeat = std::time::Duration::from_secs(60);
         options.election_timeout = std::time::Duration::from_secs(600);
@@ -241,7 +241,7 @@ async fn a_start_right_behind_a_snapshot_has_all_that_is_in_it() {
     store.shutdown().await;
 }
 
-/// A value full of what looks like the beginning of a frame must not mislead a start or slow it down.
+/// A value full of fake frame headers must not confuse or slow down recovery.
 #[tokio::test(flavor = "multi_thread")]
 async fn values_that_look_like_frames_are_only_values() {
     let dir = tempfile::tempdir().unwrap();
@@ -344,7 +344,7 @@ async fn files_and_directories_are_for_the_owner_only() {
         let mode = fs::metadata(&path).unwrap().permissions().mode() & 0o777;
         if path.is_dir() {
             assert_eq!(mode & 0o077, 0, "{} has mode {mode:o}", path.display());
-            // What sled creates later follows the umask; its directory keeps others out.
+            // Files that sled creates later follow the umask; the directory's mode protects them.
             if !path.ends_with("state") {
                 todo.extend(fs::read_dir(&path).unwrap().map(|entry| entry.unwrap().path()));
             }
@@ -355,7 +355,7 @@ async fn files_and_directories_are_for_the_owner_only() {
     store.shutdown().await;
 }
 
-/// A small file system of its own, unmounted at the end.
+/// A small tmpfs, unmounted on drop.
 struct Tmpfs(tempfile::TempDir);
 
 impl Tmpfs {
@@ -377,7 +377,7 @@ impl Drop for Tmpfs {
     }
 }
 
-/// Writes until the disk has no room, and counts what is acknowledged.
+/// Writes until the disk is full and counts the acknowledged writes.
 async fn write_until_full(store: &Store, acknowledged: &mut usize) {
     let error = loop {
         match store.put(format!("/k{acknowledged:05}"), vec![b'x'; 100_000]).await {
@@ -412,8 +412,8 @@ async fn a_full_disk_refuses_writes_keeps_reads_and_recovers() {
     assert!(acknowledged > 0);
     assert_eq!(store.list("/k").unwrap().count, acknowledged, "reads go on");
 
-    // Not one byte is left, as when something else fills the disk: a start that needs room says so, and
-    // one that finds enough in files of its own goes on. Nothing is lost by either.
+    // Fill the disk completely, as another program might. Opening then either reports a full disk
+    // or succeeds using space in its own files. Neither loses data.
     store.shutdown().await;
     let rest = root.join("rest");
     let mut filler = fs::File::create(&rest).unwrap();
@@ -429,7 +429,7 @@ async fn a_full_disk_refuses_writes_keeps_reads_and_recovers() {
     fs::remove_file(&rest).unwrap();
     let store = Store::open(options()).await.unwrap();
     assert_eq!(store.list("/k").unwrap().count, acknowledged, "reads after a restart");
-    // What a start tidies up may have made room for some more.
+    // Cleanup at startup may have freed space for more writes.
     write_until_full(&store, &mut acknowledged).await;
 
     fs::remove_file(&ballast).unwrap();

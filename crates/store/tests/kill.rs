@@ -16,14 +16,14 @@ use std::{
 
 use smr_store::{KeyRange, Op, Options, Store, Txn};
 
-/// Kills per run; `SMR_KILLS` asks for more.
+/// Kills per run; `SMR_KILLS` overrides it.
 const KILLS: u64 = 25;
 
 static NEXT: AtomicU64 = AtomicU64::new(0);
 
 fn small(dir: &Path) -> Options {
     let mut options = Options::new(dir);
-    // Small, so that files, snapshots, purges and compactions are met in every life.
+    // Small limits, so that every run rolls files, snapshots, purges and compacts.
     options.segment_bytes = 32 * 1024;
     options.snapshot_log_bytes = 128 * 1024;
     options.keep_entries = 20;
@@ -32,7 +32,7 @@ fn small(dir: &Path) -> Options {
     options
 }
 
-/// The child: does nothing unless the tests below ask for it.
+/// The child process. Does nothing unless started by the tests below.
 #[tokio::test(flavor = "multi_thread")]
 async fn writer() {
     let variable = |name: &str| std::env::var(name).ok();
@@ -50,7 +50,7 @@ async fn writer() {
                     if number > last {
                         return;
                     }
-                    // Several changes of one revision: history has all of them or none.
+                    // Several changes in one revision: history must have all of them or none.
                     let txn = Txn::new()
                         .then(Op::put(format!("/k/{number:08}"), value(number)))
                         .then(Op::put(format!("/n/{}", number % 50), number.to_string()))
@@ -68,7 +68,7 @@ async fn writer() {
     store.shutdown().await;
 }
 
-/// The value of a key: it tells its number, and values are of all sizes.
+/// Returns the value for a key: its number, padded to a varying size.
 fn value(number: u64) -> String {
     format!("value {number} {}", "x".repeat((number * 7919 % 1500) as usize))
 }
@@ -89,7 +89,7 @@ fn this_binary() -> std::path::PathBuf {
     std::env::current_exe().unwrap()
 }
 
-/// Uniform enough for choosing moments.
+/// Returns a random number below `below`, uniform enough for choosing kill points.
 fn random(below: u64) -> u64 {
     RandomState::new().build_hasher().finish() % below
 }
@@ -103,25 +103,25 @@ async fn every_acknowledged_write_survives_kill_at_any_moment() {
     for kill in 0..kills {
         let mut child = start(Command::new(this_binary()), dir.path(), next, u64::MAX - 10_000, 4);
         let lines = BufReader::new(child.stdout.take().unwrap()).lines();
-        // The test harness prints words of its own.
+        // Skip the test harness's own output.
         let mut numbers = lines.map_while(Result::ok).filter_map(|line| line.parse::<u64>().ok());
-        // The moment is a random number of acknowledgements, so it falls anywhere in the work.
+        // Kill after a random number of acknowledgements, to hit any phase of the work.
         for _ in 0..=random(400) {
             acknowledged.insert(numbers.next().expect("the writer ended by itself"));
         }
         child.kill().unwrap();
         child.wait().unwrap();
-        // What was still in the pipe was acknowledged as well.
+        // Writes still listed in the pipe were acknowledged too.
         acknowledged.extend(numbers);
         next = acknowledged.last().unwrap() + 100;
         match random(6) {
             0 => lose_power(dir.path()),
-            // The process only: what it wrote is there, unless the disk itself is bad.
+            // Only the process died, so its writes are intact unless the disk corrupts them.
             1 => damage(&dir.path().join("state/history")),
             2 => check(dir.path(), &acknowledged).await,
             _ => {}
         }
-        // Every other time everything must come from snapshot and log.
+        // Every tenth time, force a rebuild from the snapshot and the log.
         if kill % 10 == 9 {
             std::fs::remove_dir_all(dir.path().join("state")).unwrap();
         }
@@ -129,16 +129,16 @@ async fn every_acknowledged_write_survives_kill_at_any_moment() {
     check(dir.path(), &acknowledged).await;
 }
 
-/// What was not synced may be there, be older, be zeros, or be gone.
+/// Simulates a power loss: unsynced data may be intact, stale, zeroed or missing.
 fn lose_power(dir: &Path) {
     fs::write(dir.join("state.note"), "open another-run-of-the-system\n").unwrap();
     damage(&dir.join("state"));
     damage(&dir.join("state/history"));
 }
 
-/// Hurts some files of a directory.
+/// Corrupts some files in a directory.
 fn damage(dir: &Path) {
-    // Nothing is there if the process had no time to open the state.
+    // The directory is missing if the process was killed before it opened the state.
     let Ok(entries) = fs::read_dir(dir) else { return };
     for path in entries.map(|entry| entry.unwrap().path()).filter(|path| path.is_file()) {
         let mut bytes = fs::read(&path).unwrap();
@@ -180,7 +180,7 @@ async fn check(dir: &Path, acknowledged: &BTreeSet<u64>) {
     store.shutdown().await;
 }
 
-/// Every revision that is kept has all its changes, and they follow from each other.
+/// Checks that every retained revision has all its events and follows from the previous one.
 async fn history_is_whole(store: &Store) {
     let (newest, oldest) = (store.revision(), store.status().compacted + 1);
     let mut watch = store.watch(KeyRange::prefix("/"), Some(oldest)).unwrap();

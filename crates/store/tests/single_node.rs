@@ -1,4 +1,4 @@
-//! One node, used as the rest of the product uses it.
+//! Tests of a single node through the public API.
 
 use std::time::Duration;
 
@@ -121,7 +121,7 @@ async fn a_watch_tells_where_to_resume_while_it_still_replays() {
     store.shutdown().await;
 }
 
-/// Nothing happened in its range for so long that history is gone; then too much at once.
+/// The watched range is idle until its history is compacted, and then gets a burst of writes.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_quiet_watch_outlives_compaction_and_a_burst() {
     let dir = tempfile::tempdir().unwrap();
@@ -141,7 +141,7 @@ async fn a_quiet_watch_outlives_compaction_and_a_burst() {
     store.shutdown().await;
 }
 
-/// A store whose handles are gone may still be finishing; nobody else may write meanwhile.
+/// A dropped store may still be finishing its writes; the directory must stay locked until then.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_store_dropped_without_shutdown_frees_its_directory_only_when_it_is_done() {
     let dir = tempfile::tempdir().unwrap();
@@ -217,7 +217,7 @@ async fn snapshot_purge_and_restart_keep_state_and_history() {
     let segments = std::fs::read_dir(dir.path().join("data/wal")).unwrap().count();
     assert!(segments < 8, "old log files are gone, `{segments}` left");
 
-    // Sled gone: everything comes back from snapshot and log.
+    // Without the applied state, everything is rebuilt from the snapshot and the log.
     std::fs::remove_dir_all(dir.path().join("data/state")).unwrap();
     let store = Store::open(small()).await.unwrap();
     assert_eq!(store.list("").unwrap(), before);
@@ -302,7 +302,7 @@ async fn a_backup_is_consistent_verifiable_and_restorable() {
     assert!(!target.exists());
 }
 
-/// Files are allocated, started, retired and reused all at once; none may be taken for another.
+/// Files are allocated, started, retired and reused concurrently, and must never be mixed up.
 #[tokio::test(flavor = "multi_thread")]
 async fn log_files_that_come_and_go_under_load_lose_nothing() {
     let dir = tempfile::tempdir().unwrap();
@@ -331,7 +331,7 @@ async fn log_files_that_come_and_go_under_load_lose_nothing() {
             writer.await.unwrap();
         }
         store.shutdown().await;
-        // Everything must come from snapshot and log.
+        // Force a rebuild from the snapshot and the log.
         std::fs::remove_dir_all(dir.path().join("data/state")).unwrap();
     }
 }

@@ -1,6 +1,6 @@
-//! Writers, watches, snapshots, compactions and restarts at random, compared with a model.
+//! Random writers, watches, snapshots, compactions and restarts, compared with a model.
 //!
-//! `SMR_SOAK_SECONDS` asks for more than the short run of every day.
+//! Set `SMR_SOAK_SECONDS` for a longer run than the default.
 
 #![expect(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
 
@@ -20,12 +20,12 @@ use smr_store::{
     Watch,
 };
 
-/// Far more than any call may take, even on a machine that is busy with other things.
+/// Timeout for any call; generous because the machine may be busy.
 const STALL: Duration = Duration::from_secs(60);
 const WRITERS: u64 = 6;
 const KEYS: u64 = 40;
 
-/// A small generator of random numbers (xorshift).
+/// A small xorshift random number generator.
 struct Random(u64);
 
 impl Random {
@@ -56,7 +56,7 @@ async fn in_time<T>(what: &str, call: impl Future<Output = T>) -> T {
     tokio::time::timeout(STALL, call).await.unwrap_or_else(|_| panic!("{what} stalled"))
 }
 
-/// Changes keys of its own until told to stop; returns them and the last revision it made.
+/// Changes its own keys until stopped. Returns them and the revision of its last write.
 async fn write(store: Store, writer: u64, mut model: Model, stop: Arc<AtomicBool>) -> Writer {
     let mut random = Random::new();
     let mut last = 0;
@@ -112,7 +112,7 @@ struct Writer {
     last: Revision,
 }
 
-/// Every event says what was there before, so a gap or a repetition cannot go unnoticed.
+/// Applies an event to the model. Checking its previous value detects gaps and duplicates.
 fn follow(seen: &mut Model, event: &Event) {
     assert_eq!(seen.get(&event.kv.key), event.prev.as_ref(), "gap or repetition");
     match event.kind {
@@ -121,7 +121,8 @@ fn follow(seen: &mut Model, event: &Event) {
     };
 }
 
-/// Follows a prefix up to `goal` (0: not known yet), at times slowly; begins anew where history is gone.
+/// Watches a prefix up to revision `goal` (0 until known), sometimes slowly. Starts over if history
+/// is compacted.
 async fn follow_all(store: Store, prefix: String, lazy: bool, goal: Arc<AtomicU64>) -> Model {
     let mut random = Random::new();
     let (mut seen, mut watch) = begin(&store, &prefix);
@@ -131,13 +132,13 @@ async fn follow_all(store: Store, prefix: String, lazy: bool, goal: Arc<AtomicU6
             return seen;
         }
         if lazy && wanted == 0 && random.below(20) == 0 {
-            // Falls behind by some revisions, or by more than is kept.
+            // Fall behind by a few revisions, or by more than are retained.
             let behind = store.revision() + random.below(3_000);
             while store.revision() < behind && goal.load(Ordering::Acquire) == 0 {
                 tokio::task::yield_now().await;
             }
         }
-        // The goal may be set while nothing comes any more, so the wait is short.
+        // Use a short timeout: the goal may be set after the last event.
         let next = tokio::time::timeout(Duration::from_millis(200), watch.next()).await;
         match next {
             Ok(Some(Ok(batch))) => {
@@ -152,7 +153,7 @@ async fn follow_all(store: Store, prefix: String, lazy: bool, goal: Arc<AtomicU6
             }
             Ok(other) => panic!("{prefix}: {other:?}"),
             Err(_) if wanted > 0 => {
-                // Nothing is on its way: the last change of this prefix must have been seen.
+                // No events are pending, so the last change to this prefix must have been seen.
                 assert!(watch.next_revision() > wanted, "{prefix}: {watch:?} wants {wanted}");
             }
             Err(_) => {}
@@ -227,7 +228,7 @@ async fn round(dir: &Path, models: Vec<Model>, time: Duration) -> Vec<Model> {
         })
         .collect();
     let mut disturber = tokio::spawn(disturb(store.clone(), dir.to_owned(), Arc::clone(&stop)));
-    // For that long; should it end by itself, it panicked, and that is told below.
+    // Run for the whole duration. The task ends early only if it panicked.
     let ended = tokio::time::timeout(time, &mut disturber).await;
     assert!(ended.is_err(), "the disturbance ended by itself: {ended:?}");
     stop.store(true, Ordering::Relaxed);
@@ -256,7 +257,7 @@ async fn random_work_agrees_with_the_model() {
         models = round(dir.path(), models, Duration::from_secs(seconds.div_ceil(12))).await;
         rounds += 1;
         if rounds % 2 == 0 {
-            // Everything must come back from snapshot and log.
+            // Force a rebuild from the snapshot and the log.
             std::fs::remove_dir_all(dir.path().join("state")).unwrap();
         }
     }

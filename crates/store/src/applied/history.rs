@@ -1,9 +1,8 @@
-//! History, in files of its own beside sled.
+//! Event history, stored in append-only files next to sled.
 //!
-//! History is written at the end and given up at the beginning, and nothing of it ever changes: files
-//! that are only appended to, with the places of what is in them in memory, cost a small part of what
-//! sled takes for it. A file begins with [`MAGIC`]; a record is a length of the key, a length of the value, a checksum, key and value;
-//! numbers are little-endian.
+//! History is appended at the end, compacted from the start and never modified. Append-only files
+//! with an in-memory index are much cheaper for this than sled. A file begins with [`MAGIC`]. A
+//! record consists of key length, value length, checksum, key and value. Numbers are little-endian.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -20,22 +19,22 @@ use smr_state::{HISTORY_END, HISTORY_START, View, Visitor};
 use super::Fault;
 use crate::dir::{create_dir, create_file};
 
-/// A file ends when it has so many bytes.
+/// Size at which a new file is started.
 const FILE_BYTES: u64 = 1024 * 1024;
 /// First bytes of a file, with the version of its format.
 const MAGIC: &[u8; 8] = b"smrpast\x01";
-/// Bytes in front of the key of a record.
+/// Size of a record's header.
 const HEAD_BYTES: usize = 9;
 
-/// A storage key of history: a letter, the revision, and the position in it.
+/// A history storage key: a prefix byte, the revision and the position within the revision.
 type Key = [u8; 13];
 
-/// Whether what has this storage key is kept here.
+/// Returns whether a storage key belongs to history.
 pub(super) fn keeps(key: &[u8]) -> bool {
     (HISTORY_START..HISTORY_END).contains(&key)
 }
 
-/// Where a value lies.
+/// The location of a value.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Place {
     sequence: u64,
@@ -44,16 +43,16 @@ pub(super) struct Place {
     checksum: u32,
 }
 
-/// What was appended: to be made visible by [`Past::insert_all`].
+/// Appended entries that [`Past::insert_all`] has yet to make visible.
 pub(super) type Appended = Vec<(Key, Place)>;
 
-/// Files to be removed, which takes a while.
+/// Obsolete files, whose removal is deferred because it is slow.
 #[derive(Debug, Default)]
 #[must_use]
 pub(super) struct Unwanted(Vec<PathBuf>);
 
 impl Unwanted {
-    /// Removes them. One that stays is found by the next start.
+    /// Removes the files. The next start cleans up any that remain.
     pub(super) fn remove(self) {
         for path in self.0 {
             if let Err(error) = fs::remove_file(&path) {
@@ -63,19 +62,20 @@ impl Unwanted {
     }
 }
 
-/// A file, with the number of its values that are still wanted.
+/// A history file and its number of live values.
 #[derive(Debug, Default)]
 struct Piece {
     live: usize,
 }
 
-/// What there is.
+/// The in-memory index of the history files.
 #[derive(Debug, Default)]
 pub(super) struct Past {
     dir: PathBuf,
     pieces: BTreeMap<u64, Piece>,
     places: BTreeMap<Key, Place>,
-    /// The file that was read last. There may be more files than a process may have open.
+    /// The most recently read file. Only one is kept open, because there may be more files than the
+    /// descriptor limit allows.
     open: Mutex<Option<(u64, Arc<File>)>>,
 }
 
@@ -89,8 +89,8 @@ pub(super) struct Writer {
 }
 
 impl Past {
-    /// Reads back what is in `dir`, which is made if there is none. `wanted` says which storage keys
-    /// count: newer ones are written again, older ones are given up.
+    /// Loads the index from `dir`, creating the directory if needed. `wanted` selects the live
+    /// storage keys: newer ones will be rewritten on replay, and older ones are compacted.
     pub(super) fn open(
         dir: PathBuf,
         wanted: impl Fn(&[u8]) -> bool,
@@ -119,7 +119,7 @@ impl Past {
             return if MAGIC.starts_with(&bytes) { Ok(()) } else { Err(Fault::Marker) };
         }
         let mut at = MAGIC.len();
-        // A record that is not whole was being written when the process ended.
+        // An incomplete record was being written when the process died.
         while let Some((key, place)) = read_record(&bytes, at, sequence) {
             at = place.offset as usize + place.length as usize;
             if wanted(&key) {
@@ -129,7 +129,7 @@ impl Past {
         Ok(())
     }
 
-    /// Makes visible what was appended.
+    /// Makes appended entries visible to readers.
     pub(super) fn insert_all(&mut self, appended: Appended) {
         for (key, place) in appended {
             self.insert(key, place);
@@ -143,7 +143,7 @@ impl Past {
         }
     }
 
-    /// Gives up one value.
+    /// Removes one value from the index.
     pub(super) fn remove(&mut self, key: &[u8]) {
         if let Some(old) = self.places.remove(key) {
             self.release(old);
@@ -156,7 +156,7 @@ impl Past {
         }
     }
 
-    /// Forgets files of which nothing is wanted any more.
+    /// Drops files without live values from the index and returns them for removal.
     pub(super) fn tidy(&mut self, writer: &Writer) -> Unwanted {
         self.pieces.entry(writer.sequence).or_default();
         let dir = &self.dir;
@@ -165,7 +165,7 @@ impl Past {
         self.pieces.retain(|sequence, piece| {
             let wanted = piece.live > 0 || *sequence == writer.sequence;
             if !wanted {
-                // An open file would keep its room.
+                // An open file would keep its disk space.
                 open.take_if(|(open, _)| open == sequence);
                 unwanted.0.push(path(dir, *sequence));
             }
@@ -174,8 +174,8 @@ impl Past {
         unwanted
     }
 
-    /// Whether there is history of every revision after `compacted` up to `newest`. The first revision
-    /// of all, in which nothing happened, is 1.
+    /// Returns whether history covers every revision after `compacted` up to `newest`. Revision 1
+    /// is the empty keyspace and has no events.
     pub(super) fn is_whole(&self, compacted: u64, newest: u64) -> bool {
         let mut seen = compacted.max(1);
         for found in self.places.keys().map(|key| revision(key)) {
@@ -188,12 +188,12 @@ impl Past {
         seen == newest.max(1)
     }
 
-    /// Number of values.
+    /// Returns the number of values.
     pub(super) fn count(&self) -> u64 {
         self.places.len() as u64
     }
 
-    /// The same after these changes.
+    /// Returns the number of values after applying `changes`.
     pub(super) fn count_after<'a>(
         &self,
         changes: impl Iterator<Item = (&'a Vec<u8>, &'a Option<Vec<u8>>)>,
@@ -257,7 +257,7 @@ impl Writer {
         let created =
             create_file(&path, true).and_then(|file| file.write_all_at(MAGIC, 0).map(|()| file));
         let file = created.inspect_err(|_| {
-            // On a full disk: what is empty is not needed.
+            // The disk may be full: do not leave an empty file behind.
             let _ = fs::remove_file(&path);
         });
         Ok(Self { dir, sequence, file: file.map_err(fault)?, bytes: MAGIC.len() as u64 })
@@ -304,7 +304,7 @@ fn read_record(bytes: &[u8], at: usize, sequence: u64) -> Option<(Key, Place)> {
     Some((key.try_into().ok().filter(|_| is_whole)?, place))
 }
 
-/// Revision in a storage key of history.
+/// Returns the revision in a history storage key.
 pub(super) fn revision(key: &[u8]) -> Option<u64> {
     Some(u64::from_be_bytes(key.get(1..9)?.try_into().ok()?))
 }

@@ -1,8 +1,8 @@
-//! Changes that are not in files yet.
+//! The in-memory buffer of changes that have not been flushed.
 //!
-//! What sled takes for a change is more than everything else about a write, and it keeps the disk busy
-//! that the log is synced to. So it gets changes many at a time, and of a key that is written again and again
-//! only the newest. History, of which there is most and which costs little, goes to its files more often.
+//! Updating sled costs more than the rest of a write combined, and competes with log syncs for the
+//! disk. Changes are therefore flushed in bulk, with only the newest value of each key. History,
+//! which is larger but cheap to write, is flushed more often.
 
 use std::{
     collections::BTreeSet,
@@ -18,27 +18,27 @@ use super::{
     history::{self, Past},
 };
 
-/// Everything is brought to the files when there are so many changes besides history.
+/// Number of buffered non-history changes that triggers a full flush.
 const MANY: usize = 4096;
-/// The same for bytes of keys and values, as a part of sled's cache. Their room on the disk is not spoken
-/// for, so they are few.
+/// Divisor of sled's cache size that gives the byte threshold for a full flush. The threshold is
+/// kept low because no disk space is reserved for buffered changes.
 const MANY_BYTES_OF_CACHE: u64 = 4;
-/// Bytes of history after which it goes to its files, as a part of that.
+/// Divisor of the byte threshold that gives the threshold for flushing history.
 const HISTORY_OF_MANY: usize = 4;
-/// Beyond so many times as much, writers wait for that.
+/// Multiple of the thresholds at which writers block on the flush.
 const PATIENCE: usize = 4;
 
-/// Sled hangs when the disk is full, so it gets nothing when less is free than this, and so many times
-/// what is written: it writes whole nodes anew, of many changes less so. The log has everything that is
-/// in memory only.
+/// Free space required for a flush, in addition to a multiple of the bytes to write. Sled hangs on
+/// a full disk, and it rewrites whole tree nodes; the multiple is lower for large flushes. Skipping
+/// a flush is safe because all buffered changes are in the log.
 const FREE_BYTES: u64 = 4 * 1024 * 1024;
 const FREE_TIMES: u64 = 8;
 const FREE_TIMES_OF_MANY: u64 = 2;
-/// So many bytes may wait in memory for that. Then the store has to stop: a start brings what is in the
-/// log to sled little by little, which needs less room.
+/// Maximum bytes buffered while waiting for disk space. Beyond this the store must stop: a restart
+/// replays the log into sled in small steps, which needs less space.
 const MOST_BYTES: usize = 16 * 1024 * 1024;
 
-/// When changes have to be brought to the files.
+/// The urgency of the next flush.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Spill {
     Later,
@@ -50,9 +50,9 @@ pub(super) enum Spill {
 #[derive(Debug, Default)]
 struct Part {
     changes: Changes,
-    /// Keys and values in `changes`.
+    /// Total size of the keys and values in `changes`.
     bytes: usize,
-    /// Older ones, on their way to the files.
+    /// Older changes that are being flushed.
     leaving: Arc<Changes>,
 }
 
@@ -78,7 +78,7 @@ impl Part {
         Arc::clone(&self.leaving)
     }
 
-    /// Reads what is below with everything that is newer.
+    /// Runs `read` on `base` with the buffered changes on top.
     fn over<T, V: View>(&self, base: &V, read: impl FnOnce(&dyn View<Error = V::Error>) -> T) -> T {
         let older = Layer { base, changes: &self.leaving };
         read(&Layer { base: &older, changes: &self.changes })
@@ -89,35 +89,35 @@ fn size(change: Option<&Vec<u8>>) -> usize {
     change.map_or(0, Vec::len)
 }
 
-/// What is newer than the files.
+/// All changes that are newer than the files.
 #[derive(Debug)]
 pub(super) struct Recent {
-    /// What is in sled.
+    /// Changes destined for sled.
     others: Part,
     /// New entries of history.
     history: Part,
-    /// Entries of history that are given up: no sooner than sled is told so.
+    /// Compacted history entries. They stay in the files until sled records the compaction.
     dropped: Part,
     many_bytes: usize,
-    /// Hundredths of what is many that are enough: by chance, so that members which apply the same
-    /// entries are not all busy with it at the same moment.
+    /// Percentage of the thresholds that triggers the next flush. It is randomized so that members
+    /// applying the same entries do not all flush at once.
     share: usize,
-    /// [`Spill::Soon`] was said and has not been followed yet.
+    /// Whether [`Spill::Soon`] was returned and the flush has not started yet.
     asked: bool,
-    /// Why changes did not get to the files.
+    /// The error of a failed flush.
     failure: Option<Fault>,
 }
 
-/// What is on its way to the files.
+/// The changes being flushed.
 #[derive(Debug)]
 pub(super) struct Leaving {
     pub(super) history: Arc<Changes>,
-    /// All other changes, and what is given up of history; `None` when only history is due.
+    /// All other changes and the compacted history entries; `None` if only history is due.
     pub(super) rest: Option<(Arc<Changes>, Arc<Changes>)>,
 }
 
 impl Recent {
-    /// For a sled with such a cache.
+    /// Creates a buffer sized for a sled cache of `cache_bytes`.
     pub(super) fn new(cache_bytes: u64) -> Self {
         Self {
             others: Part::default(),
@@ -155,13 +155,13 @@ impl Recent {
         Ok(if is_due { Spill::Soon } else { Spill::Later })
     }
 
-    /// Whether there is as much of anything as that.
+    /// Returns whether any buffer has reached `hundredths` percent of its threshold.
     fn is_due(&self, hundredths: usize) -> bool {
         let history = self.many_bytes / HISTORY_OF_MANY;
         self.has_much(hundredths) || self.history.bytes >= history / 100 * hundredths
     }
 
-    /// Whether there is so much that sled has to get it.
+    /// Returns whether the changes for sled have reached `hundredths` percent of a threshold.
     fn has_much(&self, hundredths: usize) -> bool {
         let count = self.others.changes.len() + self.dropped.changes.len();
         let bytes = self.others.bytes + self.dropped.bytes;
@@ -172,8 +172,8 @@ impl Recent {
         [&self.others, &self.history, &self.dropped].iter().all(|part| part.leaving.is_empty())
     }
 
-    /// What is to be brought to the files now, if anything, with so many bytes of the disk free: all of
-    /// it, or what is due.
+    /// Starts a flush of all changes, or of those that are due. Returns `None` if there is nothing
+    /// to flush or the `free` bytes on disk are too few.
     pub(super) fn begin(&mut self, all: bool, free: u64) -> Result<Option<Leaving>, Fault> {
         if let Some(fault) = &self.failure {
             return Err(fault.clone());
@@ -189,7 +189,7 @@ impl Recent {
         let written = bytes as u64;
         let written = (FREE_TIMES * written).min(FREE_BYTES + FREE_TIMES_OF_MANY * written);
         if free < FREE_BYTES + written {
-            // Stopping is better than a sled that hangs, and nothing is wrong with what it has.
+            // Stopping is better than letting sled hang, and its data is still intact.
             return if bytes < MOST_BYTES { Ok(None) } else { Err(Fault::Full) };
         }
         self.share = 50 + (RandomState::new().build_hasher().finish() % 51) as usize;
@@ -198,7 +198,7 @@ impl Recent {
         Ok(Some(Leaving { history, rest }))
     }
 
-    /// How that went. What did not get there is still read from here.
+    /// Records the result of a flush. After a failure, reads still see the unflushed changes.
     pub(super) fn end(&mut self, written: &Result<(), Fault>) {
         match written {
             Ok(()) => {
@@ -210,18 +210,19 @@ impl Recent {
         }
     }
 
-    /// Whether something did not get to the files.
+    /// Returns whether a flush has failed.
     pub(super) fn has_failed(&self) -> bool {
         self.failure.is_some()
     }
 
-    /// What is stored with everything that is newer.
+    /// Returns a view of the stored state with the buffered changes on top.
     pub(super) fn over<'a>(&'a self, sled: SledView<'a>, past: &'a Past) -> StateView<'a> {
         StateView { sled, past, recent: self }
     }
 }
 
-/// The applied state at one moment: history lies between two ranges of all other keys.
+/// A consistent view of the applied state. In key order, history is between two ranges of other
+/// keys.
 #[derive(Debug)]
 pub(crate) struct StateView<'a> {
     sled: SledView<'a>,

@@ -1,4 +1,5 @@
-//! The applied state against a plain map: whatever happens to its files, it is right or refuses to open.
+//! Tests the applied state against a plain map. After any damage to its files it must be correct or
+//! fail to open.
 
 use std::fs::{self, File};
 
@@ -17,7 +18,7 @@ impl Random {
     }
 }
 
-/// Like the machine of a store: computes, writes, and keeps a plain map of what should be there.
+/// Drives the applied state like the state machine does, and keeps the expected contents in a map.
 struct Both {
     applied: Arc<Applied>,
     model: MemoryView,
@@ -82,7 +83,7 @@ fn entries_of(frozen: &Frozen) -> Result<MemoryView, Fault> {
     Ok(entries)
 }
 
-/// The files as a killed process leaves them, or as a power loss that nobody noticed.
+/// Copies the files as a killed process or an undetected power loss would leave them.
 fn copy(from: &Path, to: &Path) {
     fs::create_dir_all(to).unwrap();
     for entry in fs::read_dir(from).unwrap() {
@@ -135,14 +136,14 @@ fn whatever_is_where_it_reads_like_a_plain_map() {
             0 => frozen.push((both.applied.freeze(), both.model.clone())),
             1 => both.check(),
             2 => {
-                // Closed and opened again, nothing is missing.
+                // Nothing is lost by closing and reopening.
                 frozen.clear();
                 both.applied.close();
                 both.applied = Arc::new(Applied::open(&dir, 1024 * 1024).unwrap());
                 both.check();
             }
             3 => {
-                // Killed: what is in the files is how it was at some time.
+                // After a kill, the files hold some earlier consistent state.
                 both.applied.spill().unwrap();
                 let killed = root.path().join(format!("killed{step}"));
                 let (model, head) = (both.model.clone(), both.applied.head());
@@ -172,7 +173,7 @@ fn whatever_is_where_it_reads_like_a_plain_map() {
     }
 }
 
-/// A revision of several entries that lost its last ones looks whole, if one only asks for revisions.
+/// A revision that lost its last entries looks complete if only revision numbers are checked.
 #[test]
 fn history_that_lost_anything_anywhere_is_noticed() {
     let root = tempfile::tempdir().unwrap();
@@ -227,7 +228,7 @@ fn history_that_lost_anything_anywhere_is_noticed() {
     }
 }
 
-/// Programs before this one kept history in sled. Each of the two must see that the other one wrote.
+/// Older versions kept history in sled. Each version must detect a state written by the other.
 #[test]
 fn the_state_of_an_older_program_is_refused_and_ours_by_it() {
     let root = tempfile::tempdir().unwrap();
@@ -252,14 +253,14 @@ fn what_was_not_written_to_its_end_is_refused() {
     assert!(matches!(opened, Err(Fault::Unfinished)), "{opened:?}");
 }
 
-/// Leaves the state as a process that was killed while it wrote.
+/// Simulates a process that was killed during a flush.
 fn make_unfinished(dir: &Path) {
     let db = open_sled(dir, 1024 * 1024).unwrap();
     db.insert(MARKER, VOID).unwrap();
     db.flush().unwrap();
 }
 
-/// Leaves the state as an older program did, but for history.
+/// Simulates the state of an older version, except for its history.
 fn make_old(dir: &Path) {
     let db = open_sled(dir, 1024 * 1024).unwrap();
     assert!(!db.is_empty() && db.get(OLD_MARKER).unwrap().is_none(), "it takes this for damage");
@@ -302,7 +303,7 @@ async fn a_state_that_is_no_use_is_made_anew_with_its_history() {
     }
 }
 
-/// Readers, frozen views and a thread that brings things to the files, all at once.
+/// Runs readers, frozen views and a flushing thread concurrently.
 #[test]
 fn reads_are_right_while_changes_go_to_the_files() {
     let root = tempfile::tempdir().unwrap();
@@ -353,7 +354,7 @@ fn after_a_failure_reads_are_right_and_the_next_start_builds_anew() {
     let mut both = Both::open(&dir);
     both.put(0..10, 110_000);
     both.applied.spill().unwrap();
-    // The file has its size: the next one cannot be made.
+    // The file is full; block the creation of the next one.
     fs::create_dir(dir.join("history").join(format!("{:020}", 2))).unwrap();
     both.put(20..22, 1_000);
     assert!(both.applied.spill().is_err());
@@ -400,7 +401,7 @@ fn on_a_full_disk_writing_ends_in_an_error_and_goes_on_when_there_is_room() {
     assert!(unmounted.unwrap().success());
 }
 
-/// A snapshot of the leader replaces everything, whatever goes on at the same time.
+/// A snapshot from the leader replaces the whole state, regardless of concurrent activity.
 #[test]
 fn everything_is_replaced_while_others_read_and_bring_things_to_the_files() {
     let root = tempfile::tempdir().unwrap();
@@ -446,7 +447,7 @@ fn everything_is_replaced_while_others_read_and_bring_things_to_the_files() {
     both.applied = Arc::new(Applied::open(&dir, 1024 * 1024).unwrap());
     both.check();
 
-    // One that ends in the middle leaves nothing that could be taken for a state.
+    // An interrupted replacement must not leave anything that passes as a valid state.
     for stop_after in [0, 1, 999, 1_000, 1_001, 1_900] {
         let mut entries = source.model.clone().into_iter().take(stop_after);
         let next = || entries.next().map(Some).ok_or(Fault::Panicked);
@@ -475,7 +476,7 @@ fn a_sled_that_cannot_write_is_not_waited_for() {
     for is_closed in [true, false] {
         let dir = tempfile::tempdir().unwrap();
         let mut both = Both::open(&dir.path().join("state"));
-        // As large as what sled writes to a file of its own.
+        // Large enough for sled to store it in a separate file.
         both.put(0..1, 200_000);
         fs::remove_dir_all(dir.path()).unwrap();
         let spilled = both.applied.spill();

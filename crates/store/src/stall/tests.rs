@@ -1,4 +1,4 @@
-//! The log thread of one member waits for ever, as it does for a disk that does not answer.
+//! Simulates a stalled disk by blocking the log thread of one member.
 
 use std::{
     collections::BTreeMap,
@@ -51,7 +51,7 @@ async fn open(dir: &Path, wires: &Wires, id: NodeId) -> Store {
     store
 }
 
-/// Three voters, led by the first.
+/// Starts three voters with the first as the leader.
 async fn three(dir: &Path, wires: &Wires) -> [Store; 3] {
     let one = open(dir, wires, 1).await;
     let (two, three) = (open(dir, wires, 2).await, open(dir, wires, 3).await);
@@ -71,7 +71,7 @@ async fn stall(store: &Store) -> mpsc::Sender<()> {
         let _ = released.recv();
     };
     store.inner().wal.append([], Box::new(wait));
-    // What is handed over before that may be written together with this.
+    // Wait until the thread blocks: earlier requests could be batched with this one.
     begun.await.unwrap();
     release
 }
@@ -97,7 +97,7 @@ async fn a_leader_whose_disk_stalls_is_replaced_and_follows_once_it_answers() {
     let (dir, wires) = (tempfile::tempdir().unwrap(), Wires::default());
     let [one, two, three] = three(dir.path(), &wires).await;
     assert!(one.is_leader() && one.disk_stalled().is_none());
-    // Nobody writes: what is committed does not depend on this disk, and says nothing about it.
+    // There are no writes, so the stall has to be detected independently of commits.
     let release = stall(&one).await;
     until("another one leads", || two.is_leader() || three.is_leader()).await;
     assert!(one.disk_stalled().is_some());

@@ -1,6 +1,8 @@
-//! Tells a follower what is committed, beside the stream of entries: a message of its own in that stream would
-//! hold up the next entries for as long as its answer takes. When nobody is waiting for it at the follower
-//! it is told a moment later, since the next entries often come first and say it too.
+//! Sends commit notifications to a follower outside the replication stream.
+//!
+//! In the stream, a commit-only message would delay the next entries by a round trip. If no writer
+//! is waiting on a follower, the notification is also deferred briefly, because the next entries
+//! often carry the commit index anyway.
 
 use std::{
     sync::{Arc, Mutex, MutexGuard, PoisonError},
@@ -16,34 +18,34 @@ use tokio::{
 use super::Sender;
 use crate::batch::{LogId, TypeConfig};
 
-/// How long a follower at which nobody waits may not know what is committed.
+/// Delay of a commit notification when no writer is waiting on a follower.
 const LATER: Duration = Duration::from_millis(2);
 
-/// What the target of one stream of entries was told.
+/// The commit notification state of one replication stream.
 #[derive(Clone, Default)]
 pub(super) struct Commits(Arc<Shared>);
 
 #[derive(Default)]
 struct Shared {
     state: Mutex<State>,
-    /// Told when something is due earlier than it was.
+    /// Notified when the deadline moves earlier.
     earlier: Notify,
 }
 
 #[derive(Default)]
 struct State {
-    /// The last of the entries that were sent and answered for. Who never sends any asks whether it leads,
-    /// and wants an answer.
+    /// The last entry that the follower acknowledged. `None` on a connection that never sends
+    /// entries: it is used for leadership checks, which need a real response.
     acknowledged: Option<LogId>,
-    /// The newest commit point that was said, or is about to be.
+    /// The newest commit point that has been sent or scheduled.
     told: Option<LogId>,
     waiting: Option<(Instant, AppendEntriesRequest<TypeConfig>)>,
-    /// Whether a task looks after `waiting`.
+    /// Whether a task is running to send `waiting`.
     is_running: bool,
 }
 
 impl Commits {
-    /// Notes what a message that is sent now says.
+    /// Records the commit point of an outgoing message.
     pub(super) fn sent(&self, rpc: &AppendEntriesRequest<TypeConfig>) {
         let mut state = self.lock();
         if rpc.leader_commit >= state.told {
@@ -52,7 +54,7 @@ impl Commits {
         }
     }
 
-    /// Notes what the target has, by its answer to entries.
+    /// Records the entries that the follower acknowledged.
     pub(super) fn answered(
         &self,
         rpc: &AppendEntriesRequest<TypeConfig>,
@@ -63,19 +65,20 @@ impl Commits {
         }
     }
 
-    /// Takes a message that says nothing but what is committed; gives back any other.
+    /// Schedules a commit-only message for sending and returns `None`. Returns any other message
+    /// unchanged.
     pub(super) fn take(
         &self,
         sender: &Sender,
         rpc: AppendEntriesRequest<TypeConfig>,
     ) -> Option<AppendEntriesRequest<TypeConfig>> {
-        // Whoever hands over its lead makes no sign of life any more.
+        // A leader must not send heartbeats during a leadership transfer.
         if sender.cluster.is_paused() {
             return Some(rpc);
         }
         let mut state = self.lock();
-        // It is answered for the target, which must have said of this very entry that it has it: the leader
-        // counts the answer.
+        // The caller responds on the follower's behalf and the leader counts that response, so the
+        // follower must have acknowledged exactly this entry.
         let is_known = state.acknowledged.is_some() && rpc.prev_log_id == state.acknowledged;
         if !is_known || !rpc.entries.is_empty() || rpc.leader_commit <= state.told {
             return Some(rpc);
@@ -106,16 +109,17 @@ impl Commits {
             if sender.cluster.is_paused() {
                 continue;
             }
-            // Without an end, what is due next would wait for a connection that is dead.
+            // Without a timeout, a dead connection would block later notifications.
             let sent = timeout(sender.cluster.heartbeat, sender.append(&rpc)).await;
             if !matches!(sent, Ok(Ok(_))) {
-                // The stream of entries has the same trouble and deals with it; the next sign of life says it.
+                // The replication stream handles the same failure, and the next heartbeat carries
+                // the commit point.
                 tracing::debug!("a follower was not told what is committed");
             }
         }
     }
 
-    /// When there is something to say; `None` ends the task.
+    /// Returns the deadline of the pending notification. `None` ends the task.
     fn due(&self) -> Option<Instant> {
         let mut state = self.lock();
         let due = state.waiting.as_ref().map(|(due, _)| *due);
@@ -143,7 +147,7 @@ mod tests {
         wal::Wal,
     };
 
-    /// Answers nothing at all, and counts.
+    /// A transport that counts calls and never responds.
     #[derive(Default)]
     struct Dead(AtomicUsize, Notify);
 
@@ -159,7 +163,7 @@ mod tests {
         LogId::new(CommittedLeaderId::new(1, 1), index)
     }
 
-    /// A message with one entry after `prev`, or with none.
+    /// Builds a message with one entry after `prev`, or with none.
     fn message(prev: u64, committed: u64, has_entry: bool) -> AppendEntriesRequest<TypeConfig> {
         let entry = Entry { log_id: id(prev + 1), payload: EntryPayload::Blank };
         AppendEntriesRequest {

@@ -1,8 +1,9 @@
-//! Entries that take longer to send than openraft waits for an answer.
+//! Appends that take longer to send than openraft waits for a response.
 //!
-//! It gives a message up after one heartbeat and sends it again. Over a slow link a large entry would begin anew for
-//! ever. Here it goes on, and whoever sends it again waits for the same one; meanwhile the follower hears that its
-//! leader lives. One that was lost on the way is sent again after a while, which is twice as long each time.
+//! openraft cancels an append after one heartbeat interval and resends it, so over a slow link a
+//! large entry would restart forever. Here the transfer continues in the background and a retry
+//! waits for the same transfer, while separate heartbeats keep the follower from timing out. A lost
+//! transfer is resent after a timeout that doubles each time.
 
 use std::time::Duration;
 
@@ -19,12 +20,13 @@ use tokio::{
 use super::{RpcResult, Sender};
 use crate::batch::{LogId, TypeConfig, Vote};
 
-/// Entries of fewer bytes are there within a heartbeat, or the link is too slow for a cluster.
+/// Size from which an append counts as large. Any link fast enough for a cluster delivers smaller
+/// ones within a heartbeat interval.
 const LARGE: usize = 64 * 1024;
 
-/// How much longer than a silence that followers bear the first attempt may take.
+/// Timeout of the first attempt, as a multiple of the leader timeout.
 const FIRST: u32 = 4;
-/// How often that is doubled at most.
+/// Maximum number of times the timeout is doubled.
 const DOUBLED: u32 = 6;
 
 type Request = AppendEntriesRequest<TypeConfig>;
@@ -33,9 +35,9 @@ type Answer = RpcResult<AppendEntriesResponse<u64>, openraft::error::RaftError<u
 /// Large messages to one member.
 #[derive(Default)]
 pub(super) struct LongAppends {
-    /// The one that is on its way.
+    /// The transfer in progress.
     under_way: Option<UnderWay>,
-    /// Attempts in a row without an answer.
+    /// Number of consecutive failed attempts.
     failures: u32,
 }
 
@@ -43,12 +45,12 @@ struct UnderWay {
     vote: Vote,
     prev: Option<LogId>,
     last: LogId,
-    /// Ends when it is dropped.
+    /// The sending task, aborted on drop.
     task: JoinSet<Answer>,
 }
 
 impl LongAppends {
-    /// Whether a message may take longer than a heartbeat.
+    /// Returns whether a message may take longer than a heartbeat interval.
     pub(super) fn is_for(rpc: &Request) -> bool {
         let bytes = |entry: &crate::batch::Entry| match &entry.payload {
             openraft::EntryPayload::Normal(batch) => batch.len(),
@@ -57,8 +59,8 @@ impl LongAppends {
         rpc.entries.iter().map(bytes).sum::<usize>() >= LARGE
     }
 
-    /// Sends entries, or waits for the answer to the same ones that were sent before. A call that is dropped
-    /// stops nothing.
+    /// Sends entries, or waits for the transfer of the same entries that is in progress. Dropping
+    /// the future does not cancel the transfer.
     pub(super) async fn append(&mut self, sender: &Sender, rpc: Request) -> Answer {
         let Some(last) = rpc.entries.last().map(|entry| entry.log_id) else {
             return sender.append(&rpc).await;
@@ -80,7 +82,7 @@ impl LongAppends {
         self.under_way = None;
         self.failures = if matches!(answer, Some(Ok(Ok(_)))) { 0 } else { self.failures + 1 };
         match answer {
-            // It may be asked for more by now than was sent then.
+            // The retry may contain more entries than the original transfer.
             Some(Ok(Ok(AppendEntriesResponse::Success))) if sent < last => {
                 Ok(AppendEntriesResponse::PartialSuccess(Some(sent)))
             }
@@ -91,7 +93,7 @@ impl LongAppends {
     }
 }
 
-/// Sends entries, for as long as the member answers to signs of life, and `limit` at most.
+/// Sends entries. Gives up after `limit`, or when the member stops answering heartbeats.
 async fn send(sender: Sender, rpc: Request, limit: Duration) -> Answer {
     let sign = Request { entries: Vec::new(), ..rpc.clone() };
     let silent = async {
@@ -99,7 +101,7 @@ async fn send(sender: Sender, rpc: Request, limit: Duration) -> Answer {
         let mut answered = Instant::now();
         let mut beat = interval(sender.cluster.heartbeat);
         beat.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        // The first one is at once, and in the message itself.
+        // Skip the immediate first tick: the message itself serves as a heartbeat.
         beat.tick().await;
         while answered.elapsed() <= patience {
             beat.tick().await;

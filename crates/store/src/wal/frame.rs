@@ -1,19 +1,20 @@
-//! Frames and records: the bytes of a log file.
+//! The format of a log file: frames and records.
 //!
-//! A file is a header and then frames. A frame is what one append batch wrote and one `fdatasync`
-//! made durable: magic, payload length, checksum of the head, checksum of the payload, payload. Both
-//! checksums also cover the file's salt and the frame's offset, so bytes left from an earlier use of
-//! the file, or bytes inside a value, never look like a frame.
+//! A file is a header followed by frames. A frame holds one batch of appends, made durable by one
+//! `fdatasync`: magic, payload length, header checksum, payload checksum, payload. Both checksums
+//! also cover the file's salt and the frame's offset, so neither leftovers from an earlier use of
+//! the file nor bytes inside a value can pass as a frame.
 //!
-//! Frame `n + 1` is written only after frame `n` is durable. So a broken frame with no whole frame
-//! after it is the torn end of an append that was never acknowledged, and a broken frame before a
-//! whole one is damage. For the last frame an empty frame behind it says the same: the log thread
-//! writes one whenever it has nothing to do (not synced; the next frame overwrites it) and, synced,
-//! when the log is closed. And a file tells in its header where the frames of the one before it end.
+//! Recovery has to tell a torn write from corruption. Frame `n + 1` is written only after frame `n`
+//! is durable, so an invalid frame with no valid frame after it is a torn append that was never
+//! acknowledged, and an invalid frame before a valid one is corruption. To cover the last frame
+//! too, the log thread writes an empty frame after it whenever it is idle (not synced; the next
+//! frame overwrites it), and syncs one on close. Each file header also records where the previous
+//! file's frames end.
 //!
-//! What cannot be told from a torn append: damage that takes both the last frame and the empty one
-//! behind it, or damage of the last frame in a loss of power within the seconds the kernel took to
-//! write the empty one. The applied state, where it got that far, still notices.
+//! Two cases look like a torn append: corruption of both the last frame and the empty one, and
+//! corruption of the last frame combined with a power loss in the seconds before the kernel writes
+//! the empty one. Both are still detected if the applied state includes the lost entries.
 
 use openraft::{CommittedLeaderId, LeaderId};
 
@@ -21,25 +22,25 @@ use crate::batch::{Entry, LogId, Vote};
 
 /// Version of the log format, kept in every file header.
 pub(crate) const WAL_VERSION: u32 = 1;
-/// Bytes of a file header.
+/// Size of a file header.
 pub(crate) const HEADER_BYTES: u64 = 64;
-/// Bytes in front of a frame's payload.
+/// Size of a frame header.
 pub(crate) const FRAME_HEADER_BYTES: usize = 16;
-/// Bytes in front of a record's body.
+/// Size of a record header.
 pub(crate) const RECORD_HEADER_BYTES: usize = 5;
 
 const FILE_MAGIC: &[u8; 8] = b"smrwal\r\n";
 /// First bytes of a frame.
 pub(crate) const FRAME_MAGIC: &[u8; 4] = b"fRm\x02";
 
-/// One thing the log remembers.
+/// A record in the log.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Record<'a> {
-    /// A log entry: its identity and its encoded form.
+    /// A log entry: its ID and its encoded payload.
     Entry(LogId, &'a [u8]),
     /// The vote.
     Vote(Vote),
-    /// Entries from this index on are void.
+    /// Entries from this index on are discarded.
     Truncate(u64),
     /// Entries up to this one are covered by a snapshot.
     Purge(LogId),
@@ -47,7 +48,7 @@ pub(crate) enum Record<'a> {
     Committed(LogId),
 }
 
-/// Appends a record; returns the offset of its body behind the start of `out`.
+/// Appends a record and returns the offset of its body in `out`.
 pub(crate) fn push_record(out: &mut Vec<u8>, record: &Record<'_>) -> usize {
     let mut fixed = Vec::with_capacity(32);
     let (kind, body): (u8, &[u8]) = match record {
@@ -109,8 +110,8 @@ pub(crate) fn records(payload: &[u8]) -> Option<Vec<(usize, Record<'_>)>> {
     Some(found)
 }
 
-/// Wraps a payload into a frame for `offset` of the file with `salt`. `frame` holds
-/// [`FRAME_HEADER_BYTES`] of room followed by the payload.
+/// Fills in the header of a frame at `offset` in the file with `salt`. `frame` must hold
+/// [`FRAME_HEADER_BYTES`] reserved bytes followed by the payload.
 pub(crate) fn seal_frame(frame: &mut [u8], salt: u64, offset: u64) {
     let (head, payload) = frame.split_at_mut(FRAME_HEADER_BYTES);
     let length = payload.len() as u32;
@@ -120,7 +121,8 @@ pub(crate) fn seal_frame(frame: &mut [u8], salt: u64, offset: u64) {
     head[12..].copy_from_slice(&frame_checksum(salt, offset, payload).to_le_bytes());
 }
 
-/// Payload length and checksum, if a frame of the file with `salt` has this head at `offset`.
+/// Returns the payload length and checksum if `head` is a valid frame header at `offset` in the
+/// file with `salt`.
 pub(crate) fn frame_head(head: &[u8], salt: u64, offset: u64) -> Option<(u32, u32)> {
     let length = read_u32(head, 4)?;
     let whole =
@@ -128,18 +130,18 @@ pub(crate) fn frame_head(head: &[u8], salt: u64, offset: u64) -> Option<(u32, u3
     Some((length, read_u32(head, 12)?)).filter(|_| whole)
 }
 
-/// What a file says about itself.
+/// The header of a log file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Header {
-    /// Place of the file in the sequence.
+    /// Sequence number of the file.
     pub(crate) sequence: u64,
-    /// Random number of this use of the file.
+    /// A random number, different for each use of the file.
     pub(crate) salt: u64,
-    /// Where the frames of the file before this one end; 0 for the first file.
+    /// End offset of the previous file's frames; 0 for the first file.
     pub(crate) previous_end: u64,
 }
 
-/// Why a header is not usable.
+/// The reason a file header is unusable.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum HeaderFault {
     Newer(u32),
@@ -171,7 +173,7 @@ pub(crate) fn read_header(file: &[u8]) -> Result<Header, HeaderFault> {
     Ok(Header { sequence: number(16)?, salt: number(24)?, previous_end: number(32)? })
 }
 
-/// Encodes the part of an entry that its identity does not say.
+/// Encodes the payload of an entry, without its log ID.
 pub(crate) fn encode_entry(entry: &Entry) -> Vec<u8> {
     postcard::to_stdvec(&entry.payload).expect("encoding into memory fails for no entry")
 }
@@ -180,7 +182,7 @@ pub(crate) fn decode_entry(log_id: LogId, body: &[u8]) -> Option<Entry> {
     Some(Entry { log_id, payload: postcard::from_bytes(body).ok()? })
 }
 
-/// Checksum of the frame with this payload at `offset` of the file with `salt`.
+/// Returns the checksum of a frame with this payload at `offset` in the file with `salt`.
 pub(crate) fn frame_checksum(salt: u64, offset: u64, payload: &[u8]) -> u32 {
     checksum(salt, offset, payload.len() as u32, payload)
 }

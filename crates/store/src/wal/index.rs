@@ -1,4 +1,4 @@
-//! What the log holds, in memory: identities and places of all entries, bodies of the newest.
+//! The in-memory index of the log: IDs and locations of all entries, and bodies of the newest.
 
 use std::{collections::BTreeMap, ops::RangeBounds};
 
@@ -7,7 +7,7 @@ use crate::batch::{Entry, LogId, Vote};
 /// Bytes of entry bodies kept in memory; older ones are read from the file.
 const CACHE_BYTES: usize = 1024 * 1024;
 
-/// Where the body of an entry lies.
+/// The location of an entry's body.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Place {
     /// Sequence number of the file.
@@ -23,13 +23,13 @@ pub(crate) struct Place {
 #[derive(Debug)]
 struct Slot {
     log_id: LogId,
-    /// `None` while the append is on its way to the file.
+    /// `None` until the append is durable.
     place: Option<Place>,
     entry: Option<Entry>,
     bytes: usize,
 }
 
-/// The log as of the last call; entries count as soon as they are handed over for appending.
+/// The current contents of the log, including entries that are submitted but not yet durable.
 #[derive(Debug, Default)]
 pub(crate) struct Index {
     slots: BTreeMap<u64, Slot>,
@@ -37,11 +37,11 @@ pub(crate) struct Index {
     pub(crate) vote: Option<Vote>,
     pub(crate) committed: Option<LogId>,
     cached_bytes: usize,
-    /// Every slot before this index is out of memory.
+    /// No slot before this index has a cached body.
     cached_from: u64,
 }
 
-/// An entry as found by a read.
+/// The result of an index lookup.
 pub(crate) enum Found {
     Cached(Entry),
     At(LogId, Place),
@@ -75,7 +75,7 @@ impl Index {
         self.slots.insert(log_id.index, Slot { log_id, place: Some(place), entry: None, bytes });
     }
 
-    /// Records where an entry lies and forgets bodies beyond the cache.
+    /// Records the location of an entry and evicts bodies that exceed the cache size.
     pub(crate) fn placed(&mut self, log_id: LogId, place: Place) {
         if let Some(slot) = self.slots.get_mut(&log_id.index)
             && slot.log_id == log_id
@@ -96,12 +96,12 @@ impl Index {
         }
     }
 
-    /// Whether everything up to and including `upto` is in the files.
+    /// Returns whether all entries up to and including `upto` are in the files.
     pub(crate) fn is_durable(&self, upto: u64) -> bool {
         self.slots.get(&upto).is_none_or(|slot| slot.place.is_some())
     }
 
-    /// The newest commit point that says nothing about entries which are not in the files yet.
+    /// Returns the commit point, capped at the newest entry that is in the files.
     pub(crate) fn durable_commit(&self) -> Option<LogId> {
         let committed = self.committed?;
         let mut before = self.slots.range(..=committed.index).rev();
@@ -132,7 +132,7 @@ impl Index {
         self.range_within(range, usize::MAX)
     }
 
-    /// The first entries of a range that have so many bytes together, one in any case.
+    /// Returns the leading entries of a range that fit in `most` bytes, but at least one.
     pub(crate) fn range_within(&self, range: impl RangeBounds<u64>, most: usize) -> Vec<Found> {
         let mut bytes = 0_usize;
         let fits = |(_, slot): &(&u64, &Slot)| {

@@ -1,4 +1,4 @@
-//! Reads the log files back after a start.
+//! Replays the log files at startup.
 
 use std::{
     fs::{File, OpenOptions},
@@ -17,7 +17,7 @@ use super::{
 };
 use crate::{OpenError, dir::sync_dir};
 
-/// A file that is not appended to any more.
+/// A log file that is no longer appended to.
 #[derive(Debug, Clone)]
 pub(crate) struct Closed {
     pub(crate) sequence: u64,
@@ -25,17 +25,17 @@ pub(crate) struct Closed {
     pub(crate) max_index: Option<u64>,
 }
 
-/// What the files hold.
+/// The result of replaying the log files.
 #[derive(Debug)]
 pub(crate) struct Recovered {
     pub(crate) index: Index,
     pub(crate) closed: Vec<Closed>,
-    /// The file to go on with, and the newest entry in it.
+    /// The file to continue appending to, and its newest entry.
     pub(crate) current: Option<(Segment, Option<u64>)>,
 }
 
-/// Reads the log back. With `repair` what was read is made durable first and there is a file to go on
-/// with; otherwise nothing is changed.
+/// Replays the log. With `repair`, also makes the replayed data durable and opens the last file for
+/// appending; otherwise modifies nothing.
 pub(crate) fn recover(dir: &Path, repair: bool) -> Result<Recovered, OpenError> {
     let io_error = |file: &Path| {
         let file = file.to_owned();
@@ -71,8 +71,8 @@ pub(crate) fn recover(dir: &Path, repair: bool) -> Result<Recovered, OpenError> 
         } else if repair {
             let file: File =
                 OpenOptions::new().read(true).write(true).open(&path).map_err(io_error(&path))?;
-            // What was read may be in the page cache only, and even be marked as written there after
-            // a sync that failed. Written again and synced, it is what it will count as: durable.
+            // The last frame may exist only in the page cache, and may even be marked clean there
+            // after a failed sync. Rewrite and sync it, because it counts as durable from now on.
             rewrite(&file, replayed.last_frame, end).map_err(io_error(&path))?;
             let size = reader.size;
             recovered.current = Some((Segment { file, header, offset: end, size }, max_index));
@@ -85,7 +85,7 @@ pub(crate) fn recover(dir: &Path, repair: bool) -> Result<Recovered, OpenError> 
         let what = "log entries before the first one here are missing";
         return Err(OpenError::Damaged { file, offset: 0, what });
     }
-    // The same for names: a start that was cut short may have left a rename unsynced.
+    // Likewise, an interrupted run may have left a rename unsynced.
     if repair {
         sync_dir(dir).map_err(io_error(dir))?;
     }
@@ -100,14 +100,14 @@ fn rewrite(file: &File, start: u64, end: u64) -> io::Result<()> {
     file.sync_data()
 }
 
-/// What one file was found to be.
+/// The result of replaying one file.
 struct Replayed {
     header: Header,
-    /// Start of the last whole frame.
+    /// Start of the last valid frame.
     last_frame: u64,
-    /// End of the last whole frame with records in it.
+    /// End of the last valid frame that contains records.
     entries_end: u64,
-    /// End of the last whole frame.
+    /// End of the last valid frame.
     end: u64,
     /// Newest entry.
     max_index: Option<u64>,
@@ -180,13 +180,13 @@ fn read_segment(
     Ok(Replayed { header, last_frame, entries_end, end: at, max_index })
 }
 
-/// Reads a log file in small pieces: a start must not need the memory of whole files.
+/// Reads a log file in small chunks, so that startup never holds a whole file in memory.
 struct LogReader {
     file: File,
     size: u64,
 }
 
-/// Bytes looked at in one go while searching.
+/// Chunk size when searching for a frame.
 const SEARCH_BYTES: usize = 64 * 1024;
 
 impl LogReader {
@@ -203,7 +203,7 @@ impl LogReader {
         self.file.read_exact_at(buffer, at)
     }
 
-    /// Reads the payload of the frame at `at`; `false` if no whole one is there.
+    /// Reads the payload of the frame at `at`. Returns `false` if there is no valid frame.
     fn frame(&self, salt: u64, at: u64, payload: &mut Vec<u8>) -> io::Result<bool> {
         self.read(at, FRAME_HEADER_BYTES, payload)?;
         let Some((length, checksum)) = frame_head(payload, salt, at) else { return Ok(false) };
@@ -215,7 +215,7 @@ impl LogReader {
         Ok(frame_checksum(salt, at, payload) == checksum)
     }
 
-    /// Whether a whole frame begins at `from` or later.
+    /// Returns whether a valid frame begins at or after `from`.
     fn has_frame_after(&self, salt: u64, from: u64) -> io::Result<bool> {
         let (mut piece, mut payload) = (Vec::new(), Vec::new());
         let mut at = from;
@@ -227,7 +227,7 @@ impl LogReader {
                     return Ok(true);
                 }
             }
-            // Pieces overlap, so that no magic is cut.
+            // Chunks overlap, so that a magic number on a boundary is not missed.
             at += (SEARCH_BYTES - FRAME_MAGIC.len() + 1) as u64;
         }
         Ok(false)

@@ -10,35 +10,35 @@ use std::{
 use super::frame::{HEADER_BYTES, Header, header_bytes};
 use crate::dir::{create_file, rename_durably};
 
-/// The file appended to.
+/// The active log file.
 #[derive(Debug)]
 pub(crate) struct Segment {
     pub(crate) file: File,
     pub(crate) header: Header,
-    /// Where the next frame goes.
+    /// Offset of the next frame.
     pub(crate) offset: u64,
     /// Bytes allocated.
     pub(crate) size: u64,
 }
 
-/// Path of the log file `sequence`.
+/// Returns the path of log file `sequence`.
 pub(crate) fn segment_path(dir: &Path, sequence: u64) -> PathBuf {
     dir.join(format!("{sequence:020}.wal"))
 }
 
-/// A file that is allocated but not a log file yet.
+/// A preallocated file that is not yet part of the log.
 #[derive(Debug)]
 pub(crate) struct Allocated {
     pub(crate) path: PathBuf,
     pub(crate) file: File,
 }
 
-/// Path of a file allocated ahead.
+/// Returns the path of a preallocated file.
 pub(crate) fn spare_path(dir: &Path, number: u64) -> PathBuf {
     dir.join(format!("{number:020}.spare"))
 }
 
-/// Removes files that were allocated ahead and never used.
+/// Removes unused preallocated files.
 pub(crate) fn remove_spares(dir: &Path) -> io::Result<()> {
     for entry in fs::read_dir(dir)? {
         let path = entry?.path();
@@ -49,7 +49,7 @@ pub(crate) fn remove_spares(dir: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// Log files of a directory by sequence number.
+/// Returns the log files in a directory, sorted by sequence number.
 pub(crate) fn list_segments(dir: &Path) -> io::Result<Vec<(u64, PathBuf)>> {
     let mut found = Vec::new();
     for entry in fs::read_dir(dir)? {

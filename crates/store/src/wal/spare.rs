@@ -1,7 +1,7 @@
-//! Allocates the next log file ahead of need, on its own thread.
+//! Preallocates the next log file on a separate thread.
 //!
-//! Files that are given up become the next ones: as long as the log is cut regularly, nothing is
-//! allocated, filled or removed any more, which the syncs of the log would have to wait for.
+//! Purged files are recycled. As long as the log is purged regularly, no files are allocated,
+//! zeroed or removed, all of which would delay the syncs of the log.
 
 use std::{
     collections::VecDeque,
@@ -14,17 +14,18 @@ use std::{
 use super::segment::{Allocated, allocate_spare, segment_path, spare_path};
 use crate::dir::sync_dir;
 
-/// Most files that are kept for later use: about what is given up at once.
+/// Maximum number of files kept for reuse: about as many as one purge releases.
 const MOST: usize = 4;
 
-/// State of the files allocated ahead.
+/// State of the preallocated files.
 #[derive(Debug, Default)]
 struct State {
     ready: Vec<Allocated>,
-    /// Number of the next name. Names are never used twice, so that a file on its way to becoming a log
-    /// file and one that is being allocated cannot be mixed up.
+    /// Counter for file names. Names are never reused, so a file that is becoming a log file cannot
+    /// be confused with one that is being allocated.
     next_name: u64,
-    /// Counts finished attempts, so that a waiter sees its own.
+    /// Number of finished allocation attempts, by which a waiter detects that its request was
+    /// handled.
     attempts: u64,
     failure: Option<io::ErrorKind>,
 }
@@ -41,9 +42,9 @@ pub(crate) struct Spare {
 /// Work for the allocating thread.
 #[derive(Debug)]
 pub(crate) enum Job {
-    /// Have a spare file ready.
+    /// Ensure that a spare file is ready.
     Prepare,
-    /// A log file is not needed any more: reuse it as the spare or remove it.
+    /// Recycle or remove a log file that is no longer needed.
     Retire(u64),
 }
 
@@ -69,12 +70,12 @@ impl Spare {
         Ok((spare, jobs, thread))
     }
 
-    /// Whether a file is ready to be taken.
+    /// Returns whether a spare file is ready.
     pub(crate) fn is_ready(&self) -> bool {
         !self.lock().ready.is_empty()
     }
 
-    /// Takes the ready file, or allocates one here and now.
+    /// Takes a ready file, or allocates one synchronously.
     pub(crate) fn take(&self) -> io::Result<Allocated> {
         let ready = self.lock().ready.pop();
         ready.map_or_else(|| self.allocate(self.size), Ok)
@@ -91,7 +92,7 @@ impl Spare {
         spare_path(&self.dir, state.next_name)
     }
 
-    /// Number of finished attempts, to be handed to [`Spare::wait`].
+    /// Returns the number of finished attempts, to pass to [`Spare::wait`].
     pub(crate) fn attempts(&self) -> u64 {
         self.lock().attempts
     }
@@ -119,8 +120,8 @@ impl Spare {
         self.changed.notify_all();
     }
 
-    /// Gives up log files, oldest first. What fails is tried again later and blocks the rest: a gap
-    /// between files would look like a lost one.
+    /// Retires log files, oldest first. A failure is retried later and blocks the remaining files,
+    /// because a gap in the sequence would look like a lost file.
     fn retire(&self, retired: &mut VecDeque<u64>) {
         while let Some(&sequence) = retired.front() {
             let path = segment_path(&self.dir, sequence);
@@ -137,7 +138,7 @@ impl Spare {
             && fs::metadata(path).is_ok_and(|meta| meta.len() == self.size);
         if !reusable {
             match fs::remove_file(path) {
-                // An earlier attempt got this far.
+                // An earlier attempt already removed it.
                 Err(error) if error.kind() == io::ErrorKind::NotFound => {}
                 other => other?,
             }
@@ -145,10 +146,9 @@ impl Spare {
         }
         let spare = self.free_path();
         fs::rename(path, &spare)?;
-        // Before anything is written to it: after a loss of power its old name must not be back with
-        // new content.
+        // Sync before reuse: a power loss must not restore the old name with new content.
         sync_dir(&self.dir)?;
-        // The salt of its next use makes the old content meaningless.
+        // The next use has a new salt, which invalidates the old content.
         let file = crate::dir::create_file(&spare, false)?;
         self.lock().ready.push(Allocated { path: spare, file });
         self.changed.notify_all();
@@ -197,7 +197,7 @@ mod tests {
         for sequence in 1..=files {
             fs::write(segment_path(dir.path(), sequence), [7; 4096]).unwrap();
         }
-        // One of another size is of no use.
+        // A file of a different size cannot be reused.
         fs::write(segment_path(dir.path(), files + 1), "").unwrap();
         let mut retired = (1..=files + 1).collect();
         spare.retire(&mut retired);

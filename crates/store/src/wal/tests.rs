@@ -1,4 +1,4 @@
-//! The log against a model: what is in a copy of its files at any moment, whole and torn.
+//! Tests the log against a model, using intact and torn copies of its files at every step.
 
 use std::{collections::BTreeMap, fs, path::Path};
 
@@ -55,7 +55,7 @@ fn read(wal: &Wal) -> Model {
     model
 }
 
-/// One random change of log and model.
+/// Applies one random change to the log and the model.
 fn change(wal: &Wal, model: &mut Model, term: &mut u64, random: &mut Random) {
     let next = model.last().map_or(0, |last| last.index + 1);
     match random.below(12) {
@@ -97,7 +97,7 @@ fn change(wal: &Wal, model: &mut Model, term: &mut u64, random: &mut Random) {
     }
 }
 
-/// Copies the log files of a moment when nothing is appended; others may just be given up.
+/// Copies the log files while nothing is being appended. Old files may be retired concurrently.
 fn copy(from: &Path, to: &Path) {
     'again: loop {
         let _ = fs::remove_dir_all(to);
@@ -114,7 +114,8 @@ fn copy(from: &Path, to: &Path) {
     }
 }
 
-/// Start and end of the last frame with records of the newest file, where it is not the first one.
+/// Returns the start and end of the last frame with records in a file, unless it is the first
+/// frame.
 fn last_frame(file: &[u8]) -> Option<(usize, usize)> {
     let salt = read_header(file).unwrap().salt;
     let (mut at, mut last) = (HEADER_BYTES as usize, None);
@@ -141,7 +142,8 @@ fn a_copy_of_any_moment_opens_to_what_was_durable_then() {
     let (mut model, mut term) = (Model::default(), 1);
     let mut wal = Wal::open(&dir, SEGMENT).unwrap();
     let (mut torn, mut torn_again) = (0, 0);
-    // Newest file as it was, and the one before it: what a file that is used again may still hold.
+    // Earlier contents of the newest file and its predecessor, which a recycled file may still
+    // hold.
     let (mut newest_was, mut earlier) = (Vec::new(), Vec::new());
     for step in 0..250 {
         let before = model.clone();
@@ -155,8 +157,8 @@ fn a_copy_of_any_moment_opens_to_what_was_durable_then() {
         copy(&dir, &image);
         assert_eq!(read(&Wal::open(&image, SEGMENT).unwrap()), model, "step {step}, copy");
 
-        // The same moment, but the last append was cut, or parts of it did not arrive. Files go only
-        // after a purge is durable, so this cannot happen to one.
+        // The same state, but with the last append truncated or partly written. Skip purges: files
+        // are removed only after the purge is durable, so it cannot be torn.
         if model.purged != before.purged {
             continue;
         }
@@ -180,15 +182,15 @@ fn a_copy_of_any_moment_opens_to_what_was_durable_then() {
         fs::write(&newest, &bytes).unwrap();
         let found = read(&Wal::open(&image, SEGMENT).unwrap());
         let mut expected = before;
-        // A file begun for this very append starts with the vote as it will be. What nobody was
-        // told of may be there; what was acknowledged must be.
+        // A file started for this append already contains the new vote. Unacknowledged data may be
+        // present; acknowledged data must be.
         if found.vote == model.vote {
             expected.vote = model.vote;
         }
         assert_eq!(found, expected, "step {step}, torn at {hole} of {start}..{end}");
         torn += 1;
 
-        // In a file that is used again there is no empty space but whole frames of an earlier use.
+        // A recycled file contains valid frames from its earlier use instead of zeros.
         bytes.clone_from(&whole);
         let old = |at: usize| earlier.get(at).copied().unwrap_or_default();
         for at in (hole..hole + length).chain(end..bytes.len()) {
@@ -214,7 +216,7 @@ fn a_new_file_does_not_call_committed_what_is_in_no_file_yet() {
     durably(|done| wal.append([entry(1, 0, 10)], done)).unwrap();
     let committed = entry(1, 0, 0).log_id;
     wal.set_committed(Some(committed));
-    // The log thread is kept busy while a follower is faster than the leader's own disk.
+    // Block the log thread, as when a follower is faster than the leader's own disk.
     let (entered, busy) = std::sync::mpsc::channel();
     let (release, wait) = std::sync::mpsc::channel::<()>();
     wal.save_vote(
@@ -236,7 +238,7 @@ fn a_new_file_does_not_call_committed_what_is_in_no_file_yet() {
     release.send(()).unwrap();
     durable.recv().unwrap().unwrap();
 
-    // A loss of power after the new file was begun, before the entry was written to it.
+    // Simulate a power loss after the new file was started but before the entry was written.
     copy(&dir, &image);
     let (_, newest) = list_segments(&image).unwrap().pop().unwrap();
     let mut bytes = fs::read(&newest).unwrap();
@@ -267,7 +269,7 @@ fn readers_of_what_is_given_up_meanwhile_find_no_damage() {
     let wal = Wal::open(dir.path(), 2 * 1024 * 1024).unwrap();
     let ended = std::sync::atomic::AtomicBool::new(false);
     std::thread::scope(|scope| {
-        // Files that are used again at once, under the eyes of readers.
+        // Recycle files immediately while readers are active.
         scope.spawn(|| {
             for index in 0..300_u64 {
                 durably(|done| wal.append([entry(1, index, 300_000)], done)).unwrap();

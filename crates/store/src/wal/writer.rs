@@ -1,4 +1,4 @@
-//! The log thread: gathers what waits, writes one frame, syncs once, then answers all.
+//! The log thread: batches pending requests, writes one frame, syncs once and completes them all.
 
 use std::{
     collections::VecDeque,
@@ -24,24 +24,24 @@ use super::{
 };
 use crate::batch::LogId;
 
-/// Frames are cut here, so that one frame always fits into a fresh file.
+/// Size limit for batching, so that a frame fits into a fresh file.
 const FRAME_BYTES: usize = 1024 * 1024;
 
-/// Called once the records are durable, or with the reason why they are not.
+/// A callback invoked once the records are durable, or with the error.
 pub(crate) type Done = Box<dyn FnOnce(io::Result<()>) + Send>;
 
 /// Records to append, in order.
 pub(crate) struct Request {
     /// Encoded records.
     pub(crate) records: Vec<u8>,
-    /// Entries among them: identity, offset of the body in `records`, length, checksum.
+    /// The entries among the records: log ID, offset of the body in `records`, length and checksum.
     pub(crate) entries: Vec<(LogId, usize, u32, u32)>,
-    /// Entries up to this index need no file any more once this request is durable.
+    /// Index up to which log files can be retired once this request is durable.
     pub(crate) purge: Option<u64>,
     pub(crate) done: Done,
 }
 
-/// Counters others read.
+/// Counters read by other threads.
 #[derive(Debug, Default)]
 pub(crate) struct Counters {
     pub(crate) syncs: AtomicU64,
@@ -61,9 +61,10 @@ pub(crate) struct Writer {
     pub(crate) closed: VecDeque<Closed>,
     pub(crate) spare: Arc<Spare>,
     pub(crate) jobs: mpsc::Sender<Job>,
-    /// Offset of the empty frame that says that everything before it is durable.
+    /// Offset of the empty frame that marks everything before it as durable.
     pub(crate) marked: Option<u64>,
-    /// Set once a write or sync failed: what is on disk is unknown then, nothing more is promised.
+    /// Set after a failed write or sync. The state on disk is then unknown, so all later requests
+    /// fail.
     pub(crate) broken: bool,
 }
 
@@ -102,8 +103,9 @@ impl Writer {
         }
     }
 
-    /// Says behind the last frame that it is durable, so that later damage of it is not taken for a
-    /// torn append. Costs no sync, is not part of the log, and the next frame overwrites it.
+    /// Writes an empty frame after the last one, so that later corruption of the last frame is not
+    /// mistaken for a torn append. It is not synced or part of the log, and the next frame
+    /// overwrites it.
     fn mark(&mut self) {
         let at = self.segment.offset;
         let fits = at + FRAME_HEADER_BYTES as u64 <= self.segment.size;
@@ -112,7 +114,7 @@ impl Writer {
         }
         let mut frame = [0; FRAME_HEADER_BYTES];
         seal_frame(&mut frame, self.segment.header.salt, at);
-        // Nothing depends on it; an unhealthy disk shows at the next append.
+        // Best effort: the next append reports a failing disk.
         if self.segment.file.write_all_at(&frame, at).is_ok() {
             self.marked = Some(at);
         }
@@ -148,7 +150,7 @@ impl Writer {
         }
     }
 
-    /// One frame, one sync.
+    /// Writes the group as one frame and syncs once.
     fn write(&mut self, group: &[Request]) -> io::Result<()> {
         let payload: usize = group.iter().map(|request| request.records.len()).sum();
         let needed = (FRAME_HEADER_BYTES + payload) as u64;
@@ -185,7 +187,7 @@ impl Writer {
         Ok(())
     }
 
-    /// Goes on in a fresh file, which begins with what must outlive the older files.
+    /// Starts a new file, beginning with the state that must outlive the older files.
     fn next_segment(&mut self, needed: u64) -> io::Result<()> {
         let mut first = vec![0; FRAME_HEADER_BYTES];
         {
@@ -216,7 +218,7 @@ impl Writer {
         Ok(())
     }
 
-    /// Gives up the oldest files as long as everything in them is purged.
+    /// Retires the oldest files whose entries are all purged.
     fn retire(&mut self, upto: u64) {
         while self.closed.front().is_some_and(|file| file.max_index.is_none_or(|max| max <= upto)) {
             if let Some(file) = self.closed.pop_front() {
@@ -226,9 +228,9 @@ impl Writer {
     }
 }
 
-/// Vote, purge point and commit point as records. The commit point of a leader may be ahead of its own
-/// files, because the others were faster: written as it is, a crash would leave a log that ends before
-/// what it says is committed.
+/// Appends the vote, purge point and commit point as records. A leader's commit point can be ahead
+/// of its own files if the followers were faster. It is capped, because a crash would otherwise
+/// leave a log that ends before its own commit point.
 pub(crate) fn push_state(out: &mut Vec<u8>, index: &super::index::Index) {
     if let Some(vote) = index.vote {
         push_record(out, &Record::Vote(vote));
@@ -241,7 +243,7 @@ pub(crate) fn push_state(out: &mut Vec<u8>, index: &super::index::Index) {
     }
 }
 
-/// A number that no earlier use of a file had.
+/// Returns a random salt for a new use of a file.
 pub(crate) fn salt() -> u64 {
     RandomState::new().build_hasher().finish()
 }

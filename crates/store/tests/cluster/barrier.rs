@@ -1,4 +1,4 @@
-//! Linearizable reads on members that do not lead.
+//! Linearizable reads on followers.
 
 use std::{
     sync::{
@@ -15,7 +15,7 @@ use crate::support::Cluster;
 #[tokio::test(flavor = "multi_thread")]
 async fn a_read_after_a_barrier_on_a_follower_sees_what_was_acknowledged_before() {
     let cluster = Cluster::start(3).await;
-    // The follower gets everything late.
+    // Delay all messages to the follower.
     cluster.net.delay(1, 3, Duration::from_millis(20));
     let acknowledged = Arc::new(AtomicU64::new(0));
     let writer = {

@@ -1,4 +1,4 @@
-//! How followers learn what is committed.
+//! Propagation of the commit index to followers.
 
 use crate::support::{Cluster, eventually};
 
@@ -9,7 +9,7 @@ async fn followers_get_the_last_of_some_writes_wherever_somebody_waits() {
         for i in 0..20 {
             cluster.store(1).put(format!("/{round}/{i}"), "v").await.unwrap();
         }
-        // For the leader's writes nobody at a follower is known to wait, for the other's somebody is.
+        // A forwarded write has a writer waiting on the follower; a write on the leader does not.
         let revision = cluster.store(2).put("/through-a-follower", "v").await.unwrap();
         assert_eq!(cluster.store(2).revision(), revision);
         let revision = cluster.store(1).put("/last", "v").await.unwrap();

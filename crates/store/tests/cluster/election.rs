@@ -1,4 +1,4 @@
-//! Who leads, and who must not disturb.
+//! Leader election, and members that must not disrupt the leader.
 
 use std::time::{Duration, Instant};
 
@@ -10,7 +10,7 @@ async fn a_member_that_was_cut_off_comes_back_without_raising_the_term() {
     let term = cluster.store(1).status().term;
     cluster.net.isolate(3);
     eventually("the cut to be noticed", || cluster.store(3).leader().is_none()).await;
-    // Long enough for several elections, had it stood for any.
+    // Long enough for several elections, had the member started any.
     let begun = Instant::now();
     let mut writes = 0;
     while begun.elapsed() < ELECTION * 8 {
@@ -75,8 +75,8 @@ async fn a_leader_that_dies_is_replaced_in_time() {
     cluster.stop().await;
 }
 
-/// What it proposed last may have reached others and not its own disk: the same place of the log must
-/// not be filled twice in one term.
+/// Its last proposals may have reached the others but not its own disk, and a log index must not be
+/// used twice in one term.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_leader_that_starts_again_needs_a_new_term() {
     let mut cluster = Cluster::start(1).await;

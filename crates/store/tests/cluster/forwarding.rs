@@ -66,7 +66,7 @@ async fn a_minority_refuses_at_once_and_never_hangs() {
     })
     .await;
     cluster.net.isolate(1);
-    // A write under way when the quorum goes does not hang either.
+    // A write in flight when the quorum is lost does not hang either.
     let first = within(Duration::from_secs(10), cluster.store(1).put("/a", "x")).await;
     assert!(matches!(first, Err(Error::Unknown { .. } | Error::NoQuorum)), "{first:?}");
     eventually("the leader to notice", || cluster.store(1).leader().is_none()).await;
@@ -77,7 +77,7 @@ async fn a_minority_refuses_at_once_and_never_hangs() {
     assert!(begun.elapsed() < ELECTION * 2, "{:?}", begun.elapsed());
     eventually("nobody to be seen", || cluster.store(1).leadership().borrow().leader.is_none())
         .await;
-    // The others go on, and it comes back to them.
+    // The others continue, and the old leader rejoins them.
     let leader = cluster.leader_among(|id| id != 1).await;
     cluster.store(leader).put("/c", "x").await.unwrap();
     cluster.net.heal();
@@ -106,7 +106,7 @@ async fn a_follower_on_its_own_says_since_when_and_who_is_missing() {
 async fn a_write_waits_for_an_election_under_way() {
     let mut cluster = Cluster::start(3).await;
     cluster.kill(1).await;
-    // Nothing reached the old leader, so it is sent again to the new one.
+    // The write never reached the old leader, so it is retried on the new one.
     let revision = within(Duration::from_secs(30), cluster.store(2).put("/a", "x")).await.unwrap();
     assert_eq!(cluster.store(2).get("/a").unwrap().unwrap().mod_revision, revision);
     cluster.stop().await;

@@ -1,4 +1,4 @@
-//! Nothing that was acknowledged is ever lost.
+//! Acknowledged writes are never lost.
 
 use std::{
     collections::BTreeSet,
@@ -14,7 +14,7 @@ use tokio::task::JoinHandle;
 
 use crate::support::{Cluster, eventually};
 
-/// What was acknowledged.
+/// The acknowledged keys.
 type Acknowledged = Arc<Mutex<BTreeSet<String>>>;
 
 fn write(
@@ -99,8 +99,8 @@ async fn no_acknowledged_write_is_lost_on_a_bad_network() {
     survives(1, Some(20)).await;
 }
 
-/// Adds one to a counter if nobody else did meanwhile; whether that is known to have happened, known
-/// not to have happened, or not known.
+/// Increments a counter with compare-and-swap. Returns whether it succeeded, or `None` if the
+/// outcome is unknown.
 async fn increment(store: &Store, found: Option<KeyValue>) -> Option<bool> {
     let value = found
         .as_ref()
@@ -116,8 +116,8 @@ async fn increment(store: &Store, found: Option<KeyValue>) -> Option<bool> {
     }
 }
 
-/// A write that is repeated although it happened, or is said not to have happened although it did,
-/// makes the counter count more than was acknowledged.
+/// A write that is applied twice, or applied but reported as failed, makes the counter exceed the
+/// acknowledged increments.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_counter_counts_what_was_acknowledged_whatever_the_network_does() {
     let mut cluster = Cluster::start_with(3, |options| {
@@ -131,7 +131,7 @@ async fn a_counter_counts_what_was_acknowledged_whatever_the_network_does() {
         let (stop, known, unknown) = (Arc::clone(&stop), Arc::clone(&known), Arc::clone(&unknown));
         tokio::spawn(async move {
             while !stop.load(Ordering::Relaxed) {
-                // A store that was killed reads no more.
+                // A killed store fails reads.
                 let Ok(found) = store.get("/counter") else { return };
                 match increment(&store, found).await {
                     Some(true) => known.fetch_add(1, Ordering::SeqCst),
@@ -139,7 +139,7 @@ async fn a_counter_counts_what_was_acknowledged_whatever_the_network_does() {
                     None if store.status().fault.is_some() => return,
                     None => unknown.fetch_add(1, Ordering::SeqCst),
                 };
-                // A store that refuses at once must not keep the others from running.
+                // Yield, so that a store that fails immediately does not starve the other tasks.
                 tokio::task::yield_now().await;
             }
         })
@@ -157,7 +157,7 @@ async fn a_counter_counts_what_was_acknowledged_whatever_the_network_does() {
             1 => cluster.net.cut(leader, other),
             2 => cluster.net.lose(5),
             3 => {
-                // What the dying store was asked last is not known to anybody.
+                // The outcome of the killed store's last requests is unknown.
                 unknown.fetch_add(2, Ordering::SeqCst);
                 cluster.kill(leader).await;
             }

@@ -1,4 +1,4 @@
-//! Members come, move and go.
+//! Adding, readdressing and removing members.
 
 use std::time::Duration;
 
@@ -20,7 +20,7 @@ async fn members_are_added_promoted_and_removed_again_and_again() {
     let refused = cluster.store(1).set_voters([1, 9].into()).await;
     assert!(matches!(refused, Err(Error::Membership)), "{refused:?}");
 
-    // One that is dead goes as easily as one that runs.
+    // A dead member can be removed just like a running one.
     cluster.kill(4).await;
     for _ in 0..2 {
         within(Duration::from_secs(20), cluster.store(1).remove_member(4)).await.unwrap();
@@ -28,13 +28,13 @@ async fn members_are_added_promoted_and_removed_again_and_again() {
     }
     assert_eq!(cluster.store(1).members(), [as_member(1), as_member(2)]);
     assert_eq!(cluster.store(1).status().voters, [1, 2]);
-    // The one that was removed and still runs disturbs nobody.
+    // A removed member that is still running does not disrupt the cluster.
     let term = cluster.store(1).status().term;
     eventually("it to notice", || cluster.store(3).leader().is_none()).await;
     cluster.store(2).put("/k", "v").await.unwrap();
     assert_eq!(cluster.store(1).status().term, term);
 
-    // The leader hands over before it goes.
+    // The leader transfers leadership before it is removed.
     let refused = cluster.store(1).remove_member(1).await;
     assert!(matches!(refused, Err(Error::NotLeader { leader: Some(2) })), "{refused:?}");
     cluster.leader_among(|id| id == 2).await;

@@ -1,4 +1,4 @@
-//! The last one standing goes on alone.
+//! Recovery of a cluster from a single surviving member.
 
 use smr_store::{OpenError, inspect, recover};
 

@@ -1,4 +1,4 @@
-//! A member whose disk was put back to an earlier time, as by a snapshot of its machine.
+//! A member whose disk was reverted to an earlier state, as by a VM snapshot.
 
 use std::{fs, path::Path};
 
@@ -40,14 +40,14 @@ async fn reverts(tune: fn(&mut Options), cut_the_log: bool) {
     fs::remove_dir_all(&dir).unwrap();
     fs::rename(&old, &dir).unwrap();
     cluster.open(3).await;
-    // The others must not suffer, and the cluster must be able to tell the member what it is.
+    // The others must be unaffected, and the reverted member must catch up.
     for i in 0..20 {
         leader.put(format!("/later/{i}"), "v").await.unwrap();
     }
     cluster.store(3).barrier().await.unwrap();
     cluster.converged().await;
     assert_eq!(leader.status().fault, None);
-    // What it has now is whole.
+    // Its data is consistent after another restart.
     cluster.kill(3).await;
     cluster.open(3).await;
     leader.put("/end", "v").await.unwrap();

@@ -1,4 +1,4 @@
-//! Links that carry little.
+//! Low-bandwidth links.
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ async fn a_large_entry_arrives_over_a_slow_link_and_disturbs_no_leader() {
     let cluster = Cluster::start(3).await;
     let leader = cluster.store(1);
     let term = leader.leadership().borrow().term;
-    // Some ten heartbeats, and longer than a silence that followers bear.
+    // The transfer takes about 12 heartbeat intervals, longer than the leader timeout.
     let size = 1024 * 1024;
     let rate = (size as f64 / (HEARTBEAT * 12).as_secs_f64()) as u32;
     for follower in [2, 3] {

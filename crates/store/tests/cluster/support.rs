@@ -1,4 +1,4 @@
-//! The network between members, and clusters on it.
+//! A simulated network and test clusters that run on it.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -12,7 +12,7 @@ use tokio::time::{Instant, interval, timeout};
 
 type Answer = std::pin::Pin<Box<dyn Future<Output = Result<Vec<u8>, TransportError>> + Send>>;
 
-/// Longest anything may take here; the machine may be busy.
+/// Timeout for any wait; generous because the machine may be busy.
 const PATIENCE: Duration = Duration::from_secs(60);
 pub(crate) const HEARTBEAT: Duration = Duration::from_millis(100);
 pub(crate) const ELECTION: Duration = Duration::from_millis(400);
@@ -20,12 +20,12 @@ pub(crate) const ELECTION: Duration = Duration::from_millis(400);
 #[derive(Default)]
 struct Faults {
     stores: BTreeMap<NodeId, Store>,
-    /// Messages that way are swallowed, answers too.
+    /// Directed links that drop all messages, including responses.
     cut: BTreeSet<(NodeId, NodeId)>,
     delay: BTreeMap<(NodeId, NodeId), Duration>,
-    /// Bytes that get through in a second.
+    /// Bandwidth of each link in bytes per second.
     rate: BTreeMap<(NodeId, NodeId), f64>,
-    /// One of so many messages is swallowed.
+    /// Drops one in this many messages.
     loss: Option<u64>,
     sent: u64,
     by_kind: BTreeMap<(NodeId, &'static str), u64>,
@@ -45,7 +45,7 @@ impl Net {
         self.0.lock().unwrap().cut.insert((from, to));
     }
 
-    /// Cuts one member off, both ways.
+    /// Partitions one member in both directions.
     pub(crate) fn isolate(&self, id: NodeId) {
         for other in (1..=9).filter(|other| *other != id) {
             self.cut(id, other);
@@ -64,22 +64,22 @@ impl Net {
         self.0.lock().unwrap().delay.insert((from, to), delay);
     }
 
-    /// A link that carries so many bytes in a second.
+    /// Limits a link to `rate` bytes per second.
     pub(crate) fn slow(&self, from: NodeId, to: NodeId, rate: u32) {
         self.0.lock().unwrap().rate.insert((from, to), rate.into());
     }
 
-    /// Swallows one of `of` messages.
+    /// Drops one in every `of` messages.
     pub(crate) fn lose(&self, of: u64) {
         self.0.lock().unwrap().loss = Some(of);
     }
 
-    /// Messages of a kind that a member sent.
+    /// Returns how many messages of a kind a member has sent.
     pub(crate) fn count(&self, from: NodeId, kind: RpcKind) -> u64 {
         self.0.lock().unwrap().by_kind.get(&(from, kind.name())).copied().unwrap_or(0)
     }
 
-    /// Waits for a message of so many bytes to be let through; never returns when it is swallowed.
+    /// Waits for the link to deliver a message of `bytes`. Never returns if it is dropped.
     async fn pass(&self, from: NodeId, to: NodeId, bytes: usize) {
         let (lost, delay) = {
             let mut faults = self.0.lock().unwrap();
@@ -95,7 +95,7 @@ impl Net {
             pending::<()>().await;
         }
         if let Some(delay) = delay {
-            // The network that is simulated, not a wait of the test.
+            // This is simulated network latency, not test synchronization.
             tokio::time::sleep_until(tokio::time::Instant::now() + delay).await;
         }
     }
@@ -115,7 +115,7 @@ impl Transport for Link {
                 return Err(TransportError { target: to, source: source.into() });
             };
             net.pass(from, to, rpc.body.len()).await;
-            // As with a real network, the message is worked on even if nobody waits any more.
+            // As on a real network, the message is processed even if the sender stops waiting.
             let answer = tokio::spawn(async move { store.handle(rpc).await }).await.unwrap();
             net.pass(to, from, 0).await;
             answer.map_err(|error| TransportError { target: to, source: error.into() })
@@ -123,7 +123,7 @@ impl Transport for Link {
     }
 }
 
-/// Members that run.
+/// The running members.
 pub(crate) struct Cluster {
     pub(crate) net: Net,
     pub(crate) dir: tempfile::TempDir,
@@ -140,7 +140,7 @@ pub(crate) fn as_member(id: NodeId) -> Member {
 }
 
 impl Cluster {
-    /// Voters 1 to `count`, led by 1.
+    /// Starts voters 1 to `count`, with 1 as the leader.
     pub(crate) async fn start(count: NodeId) -> Self {
         Self::start_with(count, |_| {}).await
     }
@@ -158,7 +158,7 @@ impl Cluster {
         cluster
     }
 
-    /// Starts a member on its data.
+    /// Starts a member on its data directory.
     pub(crate) async fn open(&mut self, id: NodeId) -> Store {
         let mut options = Options::new(self.dir.path().join(id.to_string()));
         options.node_id = id;
@@ -175,7 +175,7 @@ impl Cluster {
         store
     }
 
-    /// Takes a member away at once: what it says or hears from now on is lost.
+    /// Disconnects a member from the network immediately and stops it.
     pub(crate) async fn kill(&mut self, id: NodeId) {
         self.net.0.lock().unwrap().stores.remove(&id);
         let store = self.stores.remove(&id).unwrap();
@@ -186,12 +186,12 @@ impl Cluster {
         &self.stores[&id]
     }
 
-    /// The member that leads and is ready, once there is one.
+    /// Waits for a ready leader and returns it.
     pub(crate) async fn leader(&self) -> NodeId {
         self.leader_among(|_| true).await
     }
 
-    /// The same, of those that `among` selects.
+    /// Waits for a ready leader among the members that `among` selects.
     pub(crate) async fn leader_among(&self, among: impl Fn(NodeId) -> bool) -> NodeId {
         let mut found = 0;
         eventually("a leader that is ready", || {
@@ -205,7 +205,7 @@ impl Cluster {
         found
     }
 
-    /// Waits until all members that run follow the same ready leader.
+    /// Waits until all running members follow the same ready leader.
     pub(crate) async fn agreed(&self) {
         eventually("all to follow one leader", || {
             let mut views = self.stores.values().map(|store| *store.leadership().borrow());
@@ -217,7 +217,7 @@ impl Cluster {
         .await;
     }
 
-    /// Waits until all members that run have the same keyspace.
+    /// Waits until all running members have the same keyspace.
     pub(crate) async fn converged(&self) {
         eventually("all to hold the same", || {
             let mut all = self.stores.values().map(|store| store.list("").unwrap());
@@ -234,7 +234,7 @@ impl Cluster {
     }
 }
 
-/// Looks until something is the case.
+/// Polls until `check` returns true.
 pub(crate) async fn eventually(what: &str, mut check: impl FnMut() -> bool) {
     let mut look = interval(Duration::from_millis(10));
     let begun = Instant::now();
@@ -244,7 +244,7 @@ pub(crate) async fn eventually(what: &str, mut check: impl FnMut() -> bool) {
     }
 }
 
-/// Fails when something takes longer than `limit`.
+/// Panics if the future takes longer than `limit`.
 pub(crate) async fn within<T>(limit: Duration, what: impl Future<Output = T>) -> T {
     timeout(limit, what).await.expect("it takes too long")
 }

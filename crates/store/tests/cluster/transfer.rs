@@ -1,4 +1,4 @@
-//! Handing leadership over.
+//! Leadership transfer.
 
 use std::{
     sync::{
@@ -12,7 +12,7 @@ use smr_store::Error;
 
 use crate::support::Cluster;
 
-/// Writes through every member until told to stop; returns the longest any write took.
+/// Writes through every member until stopped. Each task returns its slowest write.
 fn writers(cluster: &Cluster, stop: &Arc<AtomicBool>) -> Vec<tokio::task::JoinHandle<Duration>> {
     let write = |(id, store): (&u64, &smr_store::Store)| {
         let (id, store, stop) = (*id, store.clone(), Arc::clone(stop));
@@ -95,7 +95,7 @@ async fn a_leader_that_steps_down_passes_on_to_one_that_answers() {
     cluster.store(1).put("/k", "v").await.unwrap();
     cluster.store(1).step_down().await.unwrap();
     assert_eq!(cluster.leader().await, 3);
-    // Nobody is left to pass on to: it goes on leading, at once.
+    // No voter is left to transfer to, so it stays the leader and returns at once.
     cluster.kill(1).await;
     let _ = cluster.store(3).step_down().await;
     let refused = cluster.store(3).transfer(9).await;
