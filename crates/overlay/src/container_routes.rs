@@ -1,8 +1,9 @@
-//! Routes inside of containers.
+//! Routes inside containers.
 //!
-//! Where a container is on several networks, its engine gives the default route to one of them, and not always lets
-//! one choose which. If that is not the network that spans the nodes, what the container sends to other nodes goes
-//! astray: it gets a route to all nodes through its own address on that network.
+//! When a container is on several networks, the engine gives the default route to one of them and
+//! does not always allow choosing which. If that is not the overlay network, traffic for other
+//! nodes is misrouted. Such a container gets an explicit route to all nodes, with its overlay
+//! address as the source.
 
 use std::{collections::BTreeSet, fs::File, io, net::IpAddr, os::fd::AsFd as _};
 
@@ -17,57 +18,59 @@ use thiserror::Error;
 
 use crate::host::{PROTOCOL, read_address};
 
-/// A route that a container shall have.
+/// A route to add inside a container.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct InnerRoute {
-    /// Number of a process of the container.
+    /// The PID of a process in the container.
     pub process: u32,
-    /// Address of the container on the network. A process that does not have it is another one, and left alone.
+    /// The container's address on the network. If the process's network namespace lacks it, the PID
+    /// belongs to another process and nothing is changed.
     pub address: IpAddr,
-    /// Addresses of other nodes, or of all.
+    /// The destination: the subnets of other nodes, or of all nodes.
     pub range: IpNet,
-    /// The router towards it: the host's address on the network.
+    /// The next hop: the host's address on the network.
     pub gateway: IpAddr,
 }
 
-/// Why a container has no route.
+/// An error adding a route inside a container.
 #[derive(Debug, Error)]
 pub enum InnerError {
-    /// The network of a process could not be entered.
+    /// The network namespace of the process could not be entered.
     #[error(
         "cannot enter the network of process `{process}`: smr needs the capability CAP_SYS_ADMIN and, in a container, `--pid host`"
     )]
     Enter {
-        /// Its number.
+        /// The PID.
         process: u32,
-        /// What the kernel said.
+        /// The OS error.
         source: io::Error,
     },
-    /// A process is in another network than was thought: it ended meanwhile, or is another one.
+    /// The process is not in the expected network namespace: it has exited, or the PID belongs to
+    /// another process.
     #[error(
         "process `{process}` does not have the address `{address}`: smr needs, in a container, `--pid host`"
     )]
     NotInside {
-        /// Its number.
+        /// The PID.
         process: u32,
-        /// The address it should have.
+        /// The expected address.
         address: IpAddr,
     },
-    /// The kernel refused.
+    /// The kernel rejected a request.
     #[error("cannot {action}: the kernel refused")]
     Refused {
-        /// What should have happened.
+        /// The attempted operation.
         action: String,
-        /// What the kernel said.
+        /// The OS error.
         source: io::Error,
     },
 }
 
-/// Makes routes inside of containers, the same again if they are there; the outcomes, in order.
+/// Adds or replaces routes inside containers. Returns one result per route, in order.
 pub async fn ensure(routes: Vec<InnerRoute>) -> Vec<Result<(), InnerError>> {
     let processes: Vec<u32> = routes.iter().map(|route| route.process).collect();
     let (tell, told) = tokio::sync::oneshot::channel();
-    // A thread that has been elsewhere is of no use to others.
+    // Use a dedicated thread: one that has switched network namespaces cannot be reused.
     let thread = std::thread::Builder::new().name("inside".to_owned());
     let started = thread.spawn(move || {
         let _ = tell.send(routes.iter().map(enter).collect());
@@ -82,13 +85,13 @@ pub async fn ensure(routes: Vec<InnerRoute>) -> Vec<Result<(), InnerError>> {
     })
 }
 
-/// The addresses of this host, those of loopback among them.
+/// Returns the addresses of this host, including loopback.
 pub async fn own_addresses() -> Result<BTreeSet<IpAddr>, InnerError> {
     let found = with_kernel(async |kernel| addresses(&kernel).await).await?;
     Ok(found.into_iter().map(|(_, net)| net.addr()).collect())
 }
 
-/// Changes the network of the calling thread.
+/// Moves the calling thread into the container's network namespace and adds the route.
 fn enter(route: &InnerRoute) -> Result<(), InnerError> {
     let runtime = || -> io::Result<tokio::runtime::Runtime> {
         let network = File::open(format!("/proc/{}/ns/net", route.process))?;
@@ -100,7 +103,8 @@ fn enter(route: &InnerRoute) -> Result<(), InnerError> {
     runtime.block_on(with_kernel(async |kernel| add(&kernel, route).await))
 }
 
-/// Opens a socket to the kernel in the network of the calling thread, to which it belongs from then on.
+/// Runs `work` with a netlink socket, which stays bound to the calling thread's current network
+/// namespace.
 async fn with_kernel<T>(
     work: impl AsyncFnOnce(Handle) -> Result<T, InnerError>,
 ) -> Result<T, InnerError> {
@@ -115,7 +119,7 @@ async fn with_kernel<T>(
 
 async fn add(kernel: &Handle, route: &InnerRoute) -> Result<(), InnerError> {
     let InnerRoute { process, address, range, gateway } = *route;
-    // A container may have given itself any number of them.
+    // Stream the list: a container can give itself any number of addresses.
     let listed = kernel.address().get().execute();
     let found = listed.try_fold(None, |found, message| {
         let own = read_address(&message).filter(|net| net.addr() == address);
@@ -123,7 +127,7 @@ async fn add(kernel: &Handle, route: &InnerRoute) -> Result<(), InnerError> {
     });
     let found = found.await.map_err(|error| refused("list addresses".to_owned(), error))?;
     let (link, own) = found.ok_or(InnerError::NotInside { process, address })?;
-    // All of it is on the link: there is nothing behind a router.
+    // The whole range is on-link, so no route is needed.
     if own.trunc().contains(&range) {
         return Ok(());
     }
@@ -142,7 +146,7 @@ async fn add(kernel: &Handle, route: &InnerRoute) -> Result<(), InnerError> {
     made.map_err(|error| refused(format!("add route `{range}` for process `{process}`"), error))
 }
 
-/// Addresses with the numbers of their links.
+/// Returns all addresses with their interface indexes.
 async fn addresses(kernel: &Handle) -> Result<Vec<(u32, IpNet)>, InnerError> {
     let found: Vec<AddressMessage> = kernel
         .address()

@@ -1,15 +1,16 @@
-//! The WireGuard device in user space: an interface on one side, UDP on the other, encryption between.
+//! The userspace WireGuard device: encrypts packets between a TUN interface and UDP sockets.
 //!
-//! boringtun does handshakes and encryption of one peer; everything around is here. The kernel gives and
-//! takes up to 64 KiB at once on both sides (segmentation offload), which is what makes it fast. Threads of
-//! its own carry the packets, so that load does not keep the control plane from running:
+//! boringtun implements handshakes and encryption for a single peer; this module does the rest.
+//! Throughput comes from segmentation offload, which moves up to 64 KiB per system call on both
+//! sides. Packets are handled on dedicated threads, so that traffic cannot starve the control
+//! plane:
 //!
-//! - one reads the interface, finds the peer by longest prefix, encrypts, sends batches. Bulk it hands
-//!   over to others, always to the same one for a peer;
-//! - some read the network, each a socket of its own. The kernel gives a remote address always to the
-//!   same one, so that no flow is reordered. They find the session by its number, decrypt, check
-//!   the inner source address, join packets of a flow and write them;
-//! - one looks after timers and begins handshakes, one answers `wg show`.
+//! - One thread reads the interface, finds the peer by longest prefix, encrypts and sends batches.
+//!   It passes bulk traffic to crypto workers, always the same one for a given peer.
+//! - Several threads read the network, one socket each. The kernel always delivers a remote address
+//!   to the same socket, so flows are not reordered. They look up the session by index, decrypt,
+//!   check the inner source address, coalesce the packets of a flow and write them.
+//! - One thread runs timers and initiates handshakes, and one serves `wg show`.
 
 mod checksum;
 mod crypto_workers;
@@ -60,13 +61,13 @@ pub use self::{
     status::{DeviceStatus, DropReason, Event, PeerStatus},
 };
 
-/// Threads that decrypt, unless told otherwise, at most.
+/// The default maximum number of decryption threads.
 const WORKERS: usize = 4;
-/// Packets the kernel keeps for us: one for each 64 KiB of TCP, so that this is plenty.
+/// The length of the TUN transmit queue. One entry holds up to 64 KiB of TCP, so this is ample.
 const QUEUE: u32 = 1000;
 
-/// A running device. It ends with [`Device::stop`] or when it is dropped, and unless it was asked to
-/// persist, its interface goes with it.
+/// A running device. It stops on [`Device::stop`] or when dropped, which also removes its interface
+/// unless that is persistent.
 pub struct Device {
     parts: Parts,
     interface: String,
@@ -76,14 +77,15 @@ pub struct Device {
 }
 
 impl Device {
-    /// Makes the interface, binds the port and starts the threads. There are no peers yet; addresses
-    /// and routes of the interface are up to the caller.
+    /// Creates the interface, binds the port and starts the threads. The device starts without
+    /// peers; the caller sets the interface's addresses and routes.
     pub fn start(options: DeviceOptions) -> Result<Self, Error> {
         let workers = match options.workers {
             0 => std::thread::available_parallelism().map_or(1, usize::from).min(WORKERS),
             workers => workers,
         };
-        // With two cores the other one has to receive; waking a third thread costs more than it brings.
+        // With two cores the second is needed for receiving; waking a third thread costs more than
+        // it gains.
         let lanes = if workers > 2 { workers / 2 } else { 0 };
         let (sockets, port) = Udp::bind(options.port, workers, options.offload)?;
         let failed = |source| Error::Interface { name: options.interface.clone(), source };
@@ -128,38 +130,38 @@ impl Device {
         Ok(device)
     }
 
-    /// Makes the peers those of `peers`, at once. Those that were there before keep their sessions
-    /// and where they were seen; new ones get a handshake as soon as their endpoint is known. Where two
-    /// claim the same network, the later one has it.
+    /// Atomically replaces the set of peers. Existing peers keep their sessions and last seen
+    /// endpoints; new ones get a handshake as soon as their endpoint is known. If two peers claim
+    /// the same network, the later one wins.
     pub fn apply(&self, peers: &[PeerConfig]) {
         self.parts.plane.apply(peers);
         self.parts.look.raise();
     }
 
-    /// Puts a new key in use. The one before is accepted for the grace of the options, so that peers
-    /// can learn of the new one meanwhile; sessions go on.
+    /// Switches to a new key. The previous key is accepted for the configured grace period, so that
+    /// peers can learn the new one; existing sessions continue.
     pub fn rotate(&self, key: PrivateKey) {
         self.parts.plane.rotate(key, Instant::now() + self.grace);
         self.parts.look.raise();
     }
 
-    /// Makes the keys these: the first one is in use, the other one is accepted besides until this is
-    /// called again. Sessions of keys that were there before go on, and what is in use changes over to a
-    /// session that is there without a pause.
+    /// Sets the node's keys: `current` is used for sending, and `other` is also accepted until the
+    /// next call. Sessions of retained keys continue, and sending switches to an established
+    /// session without a pause.
     pub fn keys(&self, current: PrivateKey, other: Option<PrivateKey>) {
         self.parts.plane.keys(current, other);
         self.parts.look.raise();
     }
 
-    /// Begins a handshake with a peer now: it is said to have come back. Returns false if there is no
-    /// such peer, or nobody knows where it is.
+    /// Initiates a handshake immediately with a peer that is reported to be back. Returns false if
+    /// the peer or its endpoint is unknown.
     pub fn kick(&self, peer: &PublicKey) -> bool {
         let table = self.parts.plane.table();
         let mut out = self.via();
         table.keyed(peer).is_some_and(|peer| timers::kick(peer, Instant::now(), &mut out))
     }
 
-    /// Begins a handshake with all peers now: this host's own link is back.
+    /// Initiates a handshake with all peers immediately, for when this host's own link is restored.
     pub fn kick_all(&self) {
         let table = self.parts.plane.table();
         let (now, mut out) = (Instant::now(), self.via());
@@ -168,7 +170,7 @@ impl Device {
         }
     }
 
-    /// What the device does and did.
+    /// Returns the device's current state and counters.
     pub fn status(&self) -> DeviceStatus {
         let now = Instant::now();
         let identities = self.parts.plane.identities();
@@ -183,23 +185,24 @@ impl Device {
         }
     }
 
-    /// What happens from now on. Who reads too slowly is told that events were missed, and should
-    /// look at [`Self::status`].
+    /// Subscribes to future events. A receiver that lags gets an error and should read
+    /// [`Self::status`].
     pub fn events(&self) -> broadcast::Receiver<Event> {
         self.parts.plane.subscribe()
     }
 
-    /// Name of the interface.
+    /// Returns the interface name.
     pub fn interface(&self) -> &str {
         &self.interface
     }
 
-    /// UDP port it listens on.
+    /// Returns the UDP listen port.
     pub fn port(&self) -> u16 {
         self.port
     }
 
-    /// Ends all threads and removes the interface, unless that persists. Takes as long as a packet, at most.
+    /// Stops all threads and removes the interface unless it is persistent. Waits at most for the
+    /// packet in progress.
     pub fn stop(self) {
         drop(self);
     }
@@ -213,7 +216,7 @@ impl std::ops::Drop for Device {
     fn drop(&mut self) {
         self.parts.stop.raise();
         for thread in self.threads.drain(..) {
-            // A thread that panicked has said so.
+            // A panic in the thread has already been reported.
             let _ = thread.join();
         }
     }

@@ -1,14 +1,17 @@
-//! What the host needs for packets of the overlay to arrive: addresses, routes, firewall, kernel devices.
+//! Host configuration for the overlay: addresses, routes, firewall rules and kernel devices.
 //!
-//! Start reading at [`HostNet`]: [`HostNet::ensure`] makes the host as a [`HostPlan`] says, [`HostNet::keep`] does
-//! so again whenever somebody changes it, [`HostNet::remove`] takes everything of ours away. Nothing is executed
-//! for that: links and routes go through rtnetlink, firewall rules through nf_tables' netlink protocol, both spoken here,
-//! so an image without any tool is enough. The one exception is a host whose Docker uses the legacy form
-//! of iptables, which has no netlink protocol: there the program `iptables-legacy` puts the rules that let packets
+//! Start reading at [`HostNet`]: [`HostNet::ensure`] applies a [`HostPlan`], [`HostNet::keep`]
+//! reapplies it whenever another program changes the host, and [`HostNet::remove`] removes
+//! everything we created.
+//!
+//! Links and routes are configured through rtnetlink and firewall rules through the nf_tables
+//! netlink protocol, so no external tools are needed. The exception is a host where Docker uses
+//! legacy iptables, which has no netlink protocol. There, `iptables-legacy` is run to let packets
 //! pass Docker's `FORWARD` policy.
 //!
-//! Everything carries a tag: our table and comments are named by it, our routes have protocol [`PROTOCOL`],
-//! links that we create have it as alias. What has no tag is never touched.
+//! Everything we create is marked: the tag names our table, prefixes our rule comments and is the
+//! alias of our links, and our routes have protocol [`PROTOCOL`]. Unmarked objects are never
+//! touched.
 
 mod bridges;
 mod conntrack;
@@ -51,83 +54,88 @@ pub use services::{Service, ServiceBridge, ServiceRouting, ServiceRules};
 pub use vxlan::Vxlan;
 pub use wireguard::{KernelPeerStatus, KernelWireGuard, kernel_wireguard};
 
-/// What the host shall be like.
+/// The desired network state of the host.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct HostPlan {
-    /// The overlay's device: TUN, kernel WireGuard, or VXLAN. It need not exist yet. Empty for a backend that has
-    /// none, whose packets travel as they are on the ordinary interfaces.
+    /// The overlay device: TUN, kernel WireGuard or VXLAN. It need not exist yet. Empty for a
+    /// backend that sends unencapsulated packets over the ordinary interfaces.
     pub device: String,
     /// Addresses of the device ([`SubnetKey::device_addresses`](smr_mesh::SubnetKey::device_addresses)).
     pub addresses: Vec<IpNet>,
-    /// Largest packet of the device, in bytes.
+    /// The MTU of the device, in bytes.
     pub mtu: u16,
     /// Networks that are routed into the device ([`Plan::routes`](smr_mesh::Plan::routes)).
     pub routes: Vec<IpNet>,
-    /// The overlay's whole ranges.
+    /// The address ranges of the whole overlay.
     pub cidrs: Vec<IpNet>,
     /// Bridges of containers that are part of the overlay. They need not exist yet.
     pub bridges: Vec<Bridge>,
-    /// Whether packets of the overlay must not leave or enter by any other interface. True for every backend
-    /// with a device of its own; false for `none`, whose packets travel on the ordinary interfaces.
+    /// Whether overlay packets are prevented from leaving or entering through other interfaces.
+    /// True for backends with a device; false for `host-gw`, which uses the ordinary interfaces.
     pub confine: bool,
-    /// Whether packets from the bridges to the rest of the world get the host's address. False where Docker
-    /// does that itself, as it does for its networks by default.
+    /// Whether to masquerade traffic from the bridges to external addresses. False if Docker does
+    /// so, which is the default for its networks.
     pub masquerade: bool,
-    /// The kernel's VXLAN device, if it is to be made, with its peers.
+    /// The kernel VXLAN device to create, with its peers.
     pub vxlan: Option<Vxlan>,
-    /// For a backend without a device: the subnets of the other nodes with the nodes' addresses
-    /// ([`smr_mesh::gateways`]). They are routed there where the node is on a link of this host; where it is not,
-    /// the administrator's routes lead there, or none do.
+    /// For a backend without a device: the subnets of the other nodes with those nodes' addresses
+    /// ([`smr_mesh::gateways`]). A route is added if the node is on-link; otherwise routing is up
+    /// to the administrator.
     pub gateways: Vec<(IpNet, IpAddr)>,
 }
 
-/// A bridge of containers.
+/// A container bridge.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Bridge {
     /// Name of the interface.
     pub name: String,
-    /// Networks whose addresses the containers have.
+    /// The subnets that the containers' addresses come from.
     pub subnets: Vec<IpNet>,
-    /// Networks that the containers may talk with through the overlay; empty for no limit. A network that is
-    /// closed to others has here its subnets on all nodes ([`smr_mesh::subnets_of`]), and the addresses of the
-    /// nodes' devices if the hosts themselves are to reach its containers. Other bridges of the host are not reached
-    /// either, and do not reach it, unless a default route leads through them.
+    /// The subnets that the containers may communicate with through the overlay; empty means no
+    /// restriction.
+    ///
+    /// An isolated network lists its subnets on all nodes ([`smr_mesh::subnets_of`]), plus the
+    /// nodes' device addresses if the hosts should reach its containers. It is also isolated from
+    /// the host's other bridges, except those that carry a default route.
     pub only: Vec<IpNet>,
-    /// Whether the containers of a closed network reach nobody outside of the overlay, and nobody there reaches them.
+    /// Whether an isolated network is also cut off from everything outside the overlay, in both
+    /// directions.
     pub internal: bool,
 }
 
-/// What [`HostNet::ensure`] did.
+/// The result of [`HostNet::ensure`].
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Ensured {
-    /// What was not as it should be and was made so, in words; empty if all was well.
+    /// Descriptions of the changes made; empty if the host already matched the plan.
     pub changes: Vec<String>,
-    /// What can only be done later, or by the operator.
+    /// Problems that can only be resolved later or by the administrator.
     pub warnings: Vec<Warning>,
 }
 
-/// Keeps links, routes and firewall of one overlay on this host.
+/// The manager of one overlay's links, routes and firewall rules on this host.
 ///
-/// There can be one in a network namespace, as routes are marked by a number and not by the tag. What it made
-/// is found by the marks, so one that was made anew after a restart goes on where the last one ended.
+/// There can be only one per network namespace, because routes are marked by a protocol number and
+/// not by the tag. Existing objects are found by their marks, so a new instance adopts them after a
+/// restart.
 #[derive(Debug)]
 pub struct HostNet {
     tag: String,
     ip: ip::Ip,
     repairs: AtomicU64,
-    /// Number of the device's link, or 0.
+    /// The interface index of the device, or 0.
     device: AtomicU32,
-    /// Also the turn to ask the kernel: it refuses a second list on a socket while it sends the first (`EBUSY`).
+    /// The installed rules. The lock also serializes netlink requests: the kernel rejects a second
+    /// dump on a socket while one is in progress (`EBUSY`).
     firewall: Mutex<firewall::Installed>,
-    /// What bridges were like, in case somebody takes one away.
+    /// The last seen state of the bridges, for restoring one that is deleted.
     bridges: Mutex<ip::Remembered>,
 }
 
 impl HostNet {
-    /// Opens the kernel's interfaces, in the network namespace of the calling thread. Needs a tokio runtime, and
-    /// `CAP_NET_ADMIN`, whose lack is only noticed at the first change.
+    /// Opens netlink in the network namespace of the calling thread. Requires a tokio runtime and
+    /// `CAP_NET_ADMIN`; a missing capability is only detected on the first change.
     ///
-    /// `tag` names the nftables table and marks what is ours: at most 15 letters, digits, `-` and `_`.
+    /// `tag` names the nftables table and marks our objects: 1 to 15 letters, digits, `-` and `_`.
     pub fn new(tag: &str) -> Result<Self, HostError> {
         if tag.is_empty()
             || tag.len() > 15
@@ -146,7 +154,7 @@ impl HostNet {
         })
     }
 
-    /// Takes the kernel for one that does not know the kinds of interfaces, without asking it. For tests.
+    /// Assumes, without probing, that the kernel cannot match on interface kinds. For tests.
     #[doc(hidden)]
     #[must_use]
     pub fn without_kinds(mut self) -> Self {
@@ -154,10 +162,11 @@ impl HostNet {
         self
     }
 
-    /// Makes the host as planned. What is right already is left alone, byte for byte.
+    /// Applies the plan. Objects that are already correct are not touched.
     ///
-    /// The firewall and a route that swallows come first, so that no packet of the overlay leaves unencrypted
-    /// before the device is there, or while it is away. A device or bridge that does not exist yet is a warning: [`keep`](Self::keep) notices its arrival.
+    /// The firewall and a blackhole route are installed first, so that no overlay packet leaves
+    /// unencrypted while the device is missing. A device or bridge that does not exist yet results
+    /// in a warning; [`keep`](Self::keep) detects when it appears.
     pub async fn ensure(&self, plan: &HostPlan) -> Result<Ensured, HostError> {
         let mut ensured = Ensured::default();
         let mut turn = self.firewall.lock().await;
@@ -200,20 +209,21 @@ impl HostNet {
         Ok(ensured)
     }
 
-    /// How often [`ensure`](Self::ensure) had something to change, the first time included.
+    /// Returns how many times [`ensure`](Self::ensure) had to change something, including the first
+    /// run.
     pub fn repairs(&self) -> u64 {
         self.repairs.load(Ordering::Relaxed)
     }
 
-    /// What our rules dropped so far, for metrics.
+    /// Returns the drop counters of our rules, for metrics.
     pub fn dropped(&self) -> Result<Vec<Dropped>, HostError> {
         firewall::dropped(&self.tag)
     }
 
-    /// Takes away everything that carries our tag, whoever made it: rules, routes, links that we created, and
-    /// nothing else. The TUN device goes with the process that holds it.
+    /// Removes everything that carries our tag, including leftovers of earlier processes: rules,
+    /// routes and the links we created. The TUN device is removed with the process that holds it.
     ///
-    /// End [`keep`](Self::keep) before, by dropping its sender: it would make everything again.
+    /// Stop [`keep`](Self::keep) first by dropping its sender, or it will recreate everything.
     pub async fn remove(&self) -> Result<(), HostError> {
         let mut turn = self.firewall.lock().await;
         self.ip.remove(&self.tag).await?;
@@ -223,27 +233,27 @@ impl HostNet {
         turn.remove(&self.tag).await
     }
 
-    /// Takes away the link of this name if it is one of ours, as another backend leaves it. The TUN device is none of
-    /// these.
+    /// Removes the link with this name if it carries our tag, such as one left by another backend.
+    /// Never removes the TUN device.
     pub async fn remove_device(&self, name: &str) -> Result<(), HostError> {
         let _turn = self.firewall.lock().await;
         self.ip.remove_link(&self.tag, name).await
     }
 
-    /// The address of this host that packets to `target` leave with, and the interface they leave by.
+    /// Returns the source address and outgoing interface that this host uses to reach `target`.
     pub async fn uplink(&self, target: IpAddr) -> Result<Option<Uplink>, HostError> {
         let _turn = self.firewall.lock().await;
         self.ip.uplink(target).await
     }
 
-    /// The interface that has this address of the host, with its MTU.
+    /// Returns the interface that has this address, with its MTU.
     pub async fn interface_of(&self, address: IpAddr) -> Result<Option<Uplink>, HostError> {
         let _turn = self.firewall.lock().await;
         self.ip.interface_of(address).await
     }
 
-    /// Makes a bridge of containers again that somebody has deleted: with this address of the host, and with the links to
-    /// containers that were on it when it was last seen. One that exists stays as it is.
+    /// Recreates a deleted container bridge with this gateway address, and reattaches the ports it
+    /// had when last seen. Does nothing if the bridge exists.
     pub async fn restore_bridge(&self, name: &str, gateway: IpNet) -> Result<(), HostError> {
         let _turn = self.firewall.lock().await;
         let known = self.bridges.lock().await;
@@ -258,13 +268,14 @@ impl HostNet {
         Ok(())
     }
 
-    /// Addresses of this host, each with the name of its interface.
+    /// Returns the addresses of this host with their interface names.
     pub async fn addresses(&self) -> Result<Vec<(String, IpAddr)>, HostError> {
         let _turn = self.firewall.lock().await;
         self.ip.own_addresses().await
     }
 
-    /// Networks that this host knows, for [`smr_mesh::conflicts`]. What carries our tag is left out.
+    /// Returns the host's networks and routes for [`smr_mesh::conflicts`], excluding our own
+    /// routes.
     pub async fn routes(&self) -> Result<Vec<smr_mesh::HostRoute>, HostError> {
         let _turn = self.firewall.lock().await;
         self.ip.host_routes().await

@@ -1,5 +1,6 @@
-//! The encrypted network between nodes: what carries packets ([`device`]) and what the host needs for
-//! them to arrive ([`host`]), and what containers need ([`inside`]).
+//! The encrypted network between nodes: the WireGuard device that carries packets ([`device`]), the
+//! host's links, routes and firewall rules ([`host`]), and routes inside containers
+//! ([`container_routes`]).
 
 pub mod container_routes;
 pub mod device;

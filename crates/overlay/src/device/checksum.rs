@@ -1,8 +1,8 @@
 //! The Internet checksum (RFC 1071).
 
-/// Adds the 16-bit words of `data`, the last one filled with zero, to `sum`.
+/// Adds the 16-bit words of `data` to `sum`, padding the last word with zero.
 ///
-/// The sum is kept in the byte order of the machine, which [`fold`] sets right.
+/// The sum is kept in native byte order; [`fold`] converts it to wire order.
 pub(super) fn add(data: &[u8], sum: u64) -> u64 {
     let mut sum = sum;
     let mut words = data.chunks_exact(4);
@@ -18,7 +18,7 @@ pub(super) fn add(data: &[u8], sum: u64) -> u64 {
     sum
 }
 
-/// Folds a sum into 16 bits, as they stand in a packet; not inverted.
+/// Folds a sum into 16 bits in wire order, without inverting it.
 pub(super) fn fold(sum: u64) -> [u8; 2] {
     let mut sum = (sum & 0xffff_ffff) + (sum >> 32);
     sum = (sum & 0xffff_ffff) + (sum >> 32);
@@ -28,7 +28,8 @@ pub(super) fn fold(sum: u64) -> [u8; 2] {
     (sum as u16).to_ne_bytes()
 }
 
-/// Sum of the pseudo header of TCP and UDP: `addresses` are source and destination one after the other.
+/// Returns the sum of the TCP or UDP pseudo-header. `addresses` is the source followed by the
+/// destination.
 pub(super) fn pseudo(addresses: &[u8], protocol: u8, length: usize) -> u64 {
     let length = (length as u32).to_be_bytes();
     add(&[0, 0, 0, protocol], add(&length, add(addresses, 0)))

@@ -1,7 +1,8 @@
-//! Encryption on several cores: every peer has one of a few lanes, so that nothing overtakes within it.
+//! Encryption on several cores. Each peer is pinned to one worker (a lane), so its packets are not
+//! reordered.
 //!
-//! Only bulk goes there. A single packet is encrypted by who read it, which is quicker than waking
-//! another thread, unless its lane still has work from before.
+//! Only bulk traffic goes to a worker. A single packet is encrypted by the thread that read it,
+//! which is faster than waking another thread, unless the peer's worker still has pending work.
 
 use std::{
     io,
@@ -20,33 +21,33 @@ use super::{
     status::DropReason,
 };
 
-/// Reads that may wait in a lane.
+/// The capacity of a worker's queue, in reads.
 const DEPTH: usize = 8;
-/// A read of this many bytes is bulk.
+/// The size in bytes from which a read counts as bulk.
 const BULK: usize = 16 << 10;
-/// A read is no longer than this.
+/// The maximum size of a read.
 pub(super) const READ: usize = 65_536 + 64;
 
-/// What was read from the interface in one go.
+/// The data of one read from the interface.
 struct Read {
     buffer: Box<[u8]>,
     length: usize,
 }
 
-/// The lanes, as the reader of the interface sees them.
+/// The interface reader's handle to the workers.
 pub(super) struct CryptoWorkers {
     lanes: Vec<Worker>,
-    /// Buffers that were used up.
+    /// Buffers that the workers return for reuse.
     back: Receiver<Box<[u8]>>,
 }
 
 struct Worker {
     sender: SyncSender<Read>,
-    /// Reads that were handed over and are not sent yet.
+    /// The number of reads that are queued or not yet sent.
     pending: Arc<AtomicUsize>,
 }
 
-/// The working end of a lane.
+/// The worker's end of a lane.
 pub(super) struct Work {
     receiver: Receiver<Read>,
     pending: Arc<AtomicUsize>,
@@ -68,31 +69,32 @@ impl CryptoWorkers {
         (Self { lanes, back }, works)
     }
 
-    /// Whether there are any.
+    /// Returns whether there are any workers.
     pub(super) fn are_there(&self) -> bool {
         !self.lanes.is_empty()
     }
 
-    /// Whether packets of peer number `peer` have to go through its lane, or should.
+    /// Returns whether a read for peer number `peer` goes to its worker: because it is bulk, or to
+    /// preserve order.
     pub(super) fn takes(&self, peer: usize, length: usize) -> bool {
         self.lanes
             .get(peer % self.lanes.len().max(1))
             .is_some_and(|lane| length >= BULK || lane.pending.load(Ordering::Acquire) > 0)
     }
 
-    /// Hands over what was read. Returns the buffer for the next read.
+    /// Queues a read on the peer's worker. Returns a buffer for the next read.
     pub(super) fn hand_over(&self, peer: usize, buffer: Box<[u8]>, length: usize) -> Box<[u8]> {
         let lane = &self.lanes[peer % self.lanes.len()];
         lane.pending.fetch_add(1, Ordering::AcqRel);
-        // It fails only when the lane's thread is gone, and then the device ends.
+        // Fails only if the worker thread has exited, in which case the device is stopping.
         let _ = lane.sender.send(Read { buffer, length });
-        // As many as fit into the lanes are made, once.
+        // Allocates only until there are enough buffers to fill the queues.
         self.back.try_recv().unwrap_or_else(|_| vec![0; READ].into_boxed_slice())
     }
 }
 
 impl Work {
-    /// Encrypts and sends what comes until the reader is gone.
+    /// Encrypts and sends queued reads until the reader exits.
     pub(super) fn run(
         self,
         plane: &DataPlane,
@@ -111,7 +113,8 @@ impl Work {
                     Err(_) => plane.drops.count(DropReason::Unreadable),
                 }
                 done += 1;
-                // There is room for all buffers, unless the device ends.
+                // The channel has room for all buffers, so this fails only when the device is
+                // stopping.
                 let _ = self.back.try_send(buffer);
                 if done < DEPTH {
                     next = self.receiver.try_recv().ok();

@@ -1,4 +1,4 @@
-//! What the threads of a device share: peers, keys, counters, events.
+//! State shared by the threads of a device: peers, keys, counters and events.
 
 use std::{
     collections::BTreeMap,
@@ -19,14 +19,15 @@ use super::{
     udp::canonical,
 };
 
-/// Events kept for a reader that is slow.
+/// The number of events buffered for a slow subscriber.
 const EVENTS: usize = 1024;
-/// Session numbers on the wire have 24 bits, the other 8 of the field count the handshakes.
+/// The number of session indexes. They take 24 bits on the wire; the other 8 bits of the field
+/// count handshakes.
 const INDEXES: u32 = 1 << 24;
 
-/// Where encrypted packets go.
+/// A sink for encrypted packets.
 pub(super) trait Out {
-    /// Sends `datagrams`, each of `segment` bytes but for the last one.
+    /// Sends `datagrams`, each `segment` bytes long except the last.
     fn send(&mut self, to: SocketAddr, datagrams: &[u8], segment: usize);
 }
 
@@ -36,7 +37,7 @@ pub(super) struct DataPlane {
     identities: RwLock<Arc<Identities>>,
     pub(super) drops: Drops,
     events: broadcast::Sender<Event>,
-    /// Held while peers or keys change; the next session number.
+    /// The next session index. The lock also serializes changes to peers and keys.
     changes: Mutex<u32>,
 }
 
@@ -52,12 +53,12 @@ impl DataPlane {
         }
     }
 
-    /// The peers as they are now.
+    /// Returns the current peer table.
     pub(super) fn table(&self) -> Arc<Table> {
         Arc::clone(&self.table.read())
     }
 
-    /// The keys as they are now.
+    /// Returns the node's current keys.
     pub(super) fn identities(&self) -> Arc<Identities> {
         Arc::clone(&self.identities.read())
     }
@@ -67,16 +68,16 @@ impl DataPlane {
     }
 
     pub(super) fn tell(&self, event: Event) {
-        // Nobody has to listen.
+        // Having no subscribers is not an error.
         let _ = self.events.send(event);
     }
 
-    /// Makes the peers those of `configs`. Peers that were there keep their sessions.
+    /// Replaces the set of peers with `configs`. Existing peers keep their sessions.
     pub(super) fn apply(&self, configs: &[PeerConfig]) {
         let mut next = self.changes.lock();
         let old = self.table();
         let own = self.identities();
-        // The last word on a peer counts, but its place among the others is that of the list.
+        // If a key is listed twice, the last entry wins. The order of the list is preserved.
         let last: BTreeMap<PublicKey, usize> =
             configs.iter().enumerate().map(|(at, config)| (config.key, at)).collect();
         let mut peers = Vec::with_capacity(last.len());
@@ -92,7 +93,7 @@ impl DataPlane {
                     let index = free_index(&mut next, &old);
                     let peer = Peer::new(canonical_config(config), &own.current, index);
                     if let Some((previous, _)) = &own.previous {
-                        // It may have heard of the key before only.
+                        // The peer may know only our previous key.
                         let index = free_index(&mut next, &old);
                         let session = previous.session(&peer.key, config.preshared.as_ref(), index);
                         peer.state.lock().previous = Some(session);
@@ -106,7 +107,8 @@ impl DataPlane {
         *self.table.write() = Arc::new(Table::new(peers));
     }
 
-    /// Puts a new key in use. Handshakes and sessions of the one before are good until `until`.
+    /// Switches to a new key. Handshakes and sessions with the previous key are accepted until
+    /// `until`.
     pub(super) fn rotate(&self, key: PrivateKey, until: Instant) {
         let mut next = self.changes.lock();
         let identities = self.identities();
@@ -129,8 +131,8 @@ impl DataPlane {
         *self.identities.write() = Arc::new(Identities { current, previous });
     }
 
-    /// Makes the node's keys these: by the first one it sends, the other one it accepts besides. Sessions
-    /// of keys that were there before go on.
+    /// Sets the node's keys: `current` is used for sending, and `other` is also accepted. Sessions
+    /// of retained keys continue.
     pub(super) fn keys(&self, current: PrivateKey, other: Option<PrivateKey>) {
         let mut next = self.changes.lock();
         let own = self.identities();
@@ -153,7 +155,7 @@ impl DataPlane {
         *self.identities.write() = Arc::new(Identities { current, previous });
     }
 
-    /// Forgets the key before, if its time is over.
+    /// Drops the previous key if its grace period has expired.
     pub(super) fn retire(&self, now: Instant) {
         let over = |identities: &Identities| {
             let until = identities.previous.as_ref().and_then(|(_, until)| *until);
@@ -178,7 +180,8 @@ impl DataPlane {
         *self.table.write() = Arc::new(Table::new(peers));
     }
 
-    /// Notes that something authentic came from `peer`; `session` says that the session in use works.
+    /// Records an authenticated packet from `peer`. `session` means that the current session is
+    /// known to work.
     pub(super) fn received(
         &self,
         peer: &Peer,
@@ -199,7 +202,7 @@ impl DataPlane {
 }
 
 impl State {
-    /// Takes over a changed configuration. Returns false if that takes a new session.
+    /// Applies a changed configuration. Returns false if the change requires a new session.
     fn update(&mut self, config: &PeerConfig) -> bool {
         if self.config.preshared != config.preshared {
             return false;
@@ -223,7 +226,7 @@ fn canonical_config(config: &PeerConfig) -> PeerConfig {
     PeerConfig { endpoint: config.endpoint.map(canonical), ..config.clone() }
 }
 
-/// A session number that nobody has.
+/// Returns an unused session index.
 fn free_index(next: &mut u32, table: &Table) -> u32 {
     loop {
         let index = *next;
@@ -234,5 +237,5 @@ fn free_index(next: &mut u32, table: &Table) -> u32 {
     }
 }
 
-/// How long the data plane lets timers rest.
+/// The normal interval between timer runs.
 pub(super) const TICK: Duration = Duration::from_millis(250);

@@ -1,45 +1,45 @@
-//! What can go wrong when a device is started.
+//! Errors from starting a device.
 
 use std::{io, path::PathBuf};
 
-/// Why a device did not start, or a key was refused.
+/// An error starting a device or parsing a key.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// The TUN interface was not created; the usual reasons are a name that is taken, a missing
-    /// `/dev/net/tun` and a missing `CAP_NET_ADMIN`.
+    /// The TUN interface could not be created. Usually the name is taken, or `/dev/net/tun` or
+    /// `CAP_NET_ADMIN` is missing.
     #[error(
         "cannot create interface `{name}`: `/dev/net/tun` and CAP_NET_ADMIN are needed, and the name must be free"
     )]
     Interface {
-        /// Name that was asked for.
+        /// The requested name.
         name: String,
-        /// What the kernel said.
+        /// The OS error.
         source: io::Error,
     },
-    /// The UDP port was not bound.
+    /// The UDP port could not be bound.
     #[error(
         "cannot listen on UDP port `{port}`: choose another `overlay.port` or end who holds it"
     )]
     Listen {
-        /// Port that was asked for.
+        /// The requested port.
         port: u16,
-        /// What the kernel said.
+        /// The OS error.
         source: io::Error,
     },
-    /// The socket of `wg show` was not bound.
+    /// The UAPI socket for `wg show` could not be bound.
     #[error("cannot listen on `{path}`")]
     Uapi {
         /// Path of the socket.
         path: PathBuf,
-        /// What the kernel said.
+        /// The OS error.
         source: io::Error,
     },
-    /// A thread or its means of being woken could not be made.
+    /// A thread or its wakeup eventfd could not be created.
     #[error("cannot start thread `{name}` of the overlay")]
     Thread {
         /// Name of the thread.
         name: String,
-        /// What the kernel said.
+        /// The OS error.
         source: io::Error,
     },
     /// A key is not 32 bytes of base64.

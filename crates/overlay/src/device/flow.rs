@@ -1,4 +1,5 @@
-//! What a TCP or UDP packet belongs to, and whether another one continues it.
+//! Identifies the flow of a TCP or UDP packet and decides whether another packet can be appended to
+//! it.
 
 use super::checksum;
 
@@ -8,7 +9,8 @@ const UDP: u8 = 17;
 const ACK: u8 = 16;
 const PSH: u8 = 8;
 
-/// A packet's place in its flow. Fragments and packets with IP options or extension headers are none.
+/// The flow of a packet and its position in it. Fragments and packets with IP options or extension
+/// headers have no flow.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Flow {
     /// Source and destination address; IPv4 fills the first eight bytes.
@@ -17,9 +19,9 @@ pub(super) struct Flow {
     v6: bool,
     protocol: u8,
     header: usize,
-    /// Payload of each packet but the last one.
+    /// The payload size of every packet except the last.
     segment: usize,
-    /// The last one was shorter, or said that it is the end.
+    /// Whether the last packet was shorter or had PSH set.
     ended: bool,
     sequence: u32,
     acknowledged: u32,
@@ -27,12 +29,12 @@ pub(super) struct Flow {
 }
 
 impl Flow {
-    /// The flow of an IP packet, nothing if it is not one that could ever be joined.
+    /// Parses the flow of an IP packet. Returns `None` if the packet can never be coalesced.
     pub(super) fn of(packet: &[u8]) -> Option<Self> {
         let mut addresses = [0; 32];
         let (v6, ip, protocol) = match packet.first()? >> 4 {
             4 => {
-                // No options; the length is that of the packet; no fragment.
+                // Require no options, a matching total length, and no fragmentation.
                 if packet.len() < 20
                     || packet[0] != 0x45
                     || usize::from(u16::from_be_bytes([packet[2], packet[3]])) != packet.len()
@@ -91,7 +93,7 @@ impl Flow {
             }
             UDP if transport.len() >= 8 => {
                 let length = usize::from(u16::from_be_bytes([transport[4], transport[5]]));
-                // A sum of zero means that there is none, which cannot be said of a joined packet.
+                // A zero checksum means "no checksum", which a coalesced packet cannot express.
                 if length != transport.len() || transport[6..8] == [0, 0] {
                     return None;
                 }
@@ -115,27 +117,27 @@ impl Flow {
         self.protocol
     }
 
-    /// Bytes of the IP header.
+    /// Returns the length of the IP header.
     pub(super) const fn ip_header(&self) -> usize {
         if self.v6 { 40 } else { 20 }
     }
 
-    /// Bytes before the payload.
+    /// Returns the length of all headers.
     pub(super) const fn header(&self) -> usize {
         self.header
     }
 
-    /// Bytes of payload of each joined packet but the last one.
+    /// Returns the payload size of every coalesced packet except the last.
     pub(super) const fn segment(&self) -> usize {
         self.segment
     }
 
-    /// Source and destination as they stand in `packet`.
+    /// Returns the source and destination address bytes of `packet`.
     pub(super) fn addresses<'a>(&self, packet: &'a [u8]) -> &'a [u8] {
         if self.v6 { &packet[8..40] } else { &packet[12..20] }
     }
 
-    /// Whether both are between the same two ports.
+    /// Returns whether both flows have the same protocol, addresses and ports.
     pub(super) fn is_same(&self, other: &Self) -> bool {
         self.ports == other.ports
             && self.protocol == other.protocol
@@ -143,12 +145,13 @@ impl Flow {
             && self.addresses == other.addresses
     }
 
-    /// Whether anything could be appended.
+    /// Returns whether another packet could be appended.
     pub(super) const fn may_grow(&self) -> bool {
         self.segment > 0 && !self.ended && (!self.is_tcp() || self.flags == ACK)
     }
 
-    /// Whether `next`, in `packet`, is what comes after `own`, the packet of this flow so far.
+    /// Returns whether `packet`, parsed as `next`, directly follows `own`, the packet coalesced so
+    /// far.
     pub(super) fn continues(&self, own: &[u8], next: &Self, packet: &[u8]) -> bool {
         if self.header != next.header || next.segment == 0 || next.segment > self.segment {
             return false;
@@ -174,8 +177,8 @@ impl Flow {
             && own[ip + 20..self.header] == packet[ip + 20..self.header]
     }
 
-    /// Notes that `payload` bytes of `next` were appended to the packet in `own`. Returns whether more
-    /// may follow.
+    /// Records that `payload` bytes of `next` were appended to the packet in `own`. Returns whether
+    /// more may follow.
     pub(super) fn append(&mut self, own: &mut [u8], next: &Self, payload: usize) -> bool {
         if self.is_tcp() && next.flags & PSH != 0 {
             own[self.ip_header() + 13] |= PSH;
@@ -185,7 +188,7 @@ impl Flow {
         !self.ended
     }
 
-    /// Whether the checksum of a packet of this flow, alone, is right.
+    /// Returns whether the checksum of a single packet of this flow is valid.
     pub(super) fn checksum_is_right(&self, packet: &[u8]) -> bool {
         let ip = self.ip_header();
         let pseudo = checksum::pseudo(self.addresses(packet), self.protocol, packet.len() - ip);

@@ -1,12 +1,13 @@
-//! Decrypted packets of one flow are joined before the kernel gets them: one call and one walk through
-//! its stack for up to 64 KiB.
+//! Generic receive offload: coalesces the decrypted packets of a flow, so that up to 64 KiB take
+//! one system call and one pass through the kernel's network stack.
 //!
-//! TCP segments are joined if they follow each other and agree in everything but length of the last
-//! one; UDP datagrams if they are equally long (the last one may be shorter). Nothing within a flow
-//! overtakes anything else.
+//! TCP segments are coalesced if they are consecutive and match in everything but the length of the
+//! last one. UDP datagrams are coalesced if they have the same length (the last may be shorter).
+//! Packets within a flow are never reordered.
 //!
-//! A packet is decrypted to where it belongs if it continues the flow that grew last, as most do. Its
-//! headers then lie over the end of the payload so far, which is put back afterwards.
+//! Most packets continue the flow that grew last, so they are decrypted directly into their final
+//! position. The new headers temporarily overwrite the end of the existing payload, which is saved
+//! and restored.
 
 use std::collections::VecDeque;
 
@@ -17,42 +18,42 @@ use tun_rs::{
 
 use super::{checksum, flow::Flow};
 
-/// `VIRTIO_NET_HDR_GSO_NONE` of the kernel: one packet, to be taken as it is.
+/// The kernel's `VIRTIO_NET_HDR_GSO_NONE`: a single packet that needs no segmentation.
 const GSO_NONE: u8 = 0;
-/// `VIRTIO_NET_HDR_F_NEEDS_CSUM` of the kernel: the checksum is that of the pseudo header only.
+/// The kernel's `VIRTIO_NET_HDR_F_NEEDS_CSUM`: the checksum covers only the pseudo-header.
 const NEEDS_CHECKSUM: u8 = 1;
-/// Flows that grow side by side, and packets that wait for their turn to be written.
+/// The number of slots, each holding a growing flow or a packet waiting to be written.
 const SLOTS: usize = 16;
-/// As many datagrams as the kernel itself would join (its `UDP_GRO_CNT_MAX`).
+/// The maximum number of coalesced datagrams, equal to the kernel's `UDP_GRO_CNT_MAX`.
 const DATAGRAMS: usize = 64;
-/// An IP packet is no longer than this.
+/// The maximum length of an IP packet.
 const LONGEST: usize = 65_535;
-/// Headers of a packet that can be joined are no longer than this: IPv6, and TCP with all its options.
+/// The maximum header length of a packet that can be coalesced: IPv6 plus TCP with all options.
 const HEADERS: usize = 100;
-/// Room for one packet as it is read from the network, with what decryption needs beyond it.
+/// The size of a slot's buffer: one packet plus the extra space that decryption needs.
 const ROOM: usize = VIRTIO_NET_HDR_LEN + LONGEST + 64;
 
-/// Where decrypted packets are gathered.
+/// Buffers in which decrypted packets are coalesced.
 pub(super) struct Gro {
     slots: Vec<Slot>,
     /// Slots in use, oldest first.
     order: VecDeque<usize>,
     free: Vec<usize>,
-    /// The slot that the next packet is decrypted into, unless it is expected to belong to another.
+    /// The slot that receives the next packet, unless that is expected to continue another slot.
     next: usize,
-    /// The slot that something was appended to last.
+    /// The slot that was last appended to.
     growing: Option<usize>,
     udp: bool,
 }
 
 struct Slot {
     buffer: Box<[u8]>,
-    /// Bytes of the packet, which begins after room for the virtio header.
+    /// The length of the packet, which starts after the space for the virtio header.
     length: usize,
     flow: Option<Flow>,
-    /// More may be appended.
+    /// Whether more packets may be appended.
     open: bool,
-    /// Its checksum was found right, which has to be known before anything is appended.
+    /// Whether the checksum has been verified, which is required before appending.
     checked: bool,
     packets: usize,
 }
@@ -67,8 +68,8 @@ impl Slot {
         &self.buffer[VIRTIO_NET_HDR_LEN..VIRTIO_NET_HDR_LEN + self.length]
     }
 
-    /// Where a packet of this flow has to begin for its payload to lie behind what is there, if there
-    /// is room for `size` bytes.
+    /// Returns the offset and header length at which to decrypt the next packet so that its payload
+    /// follows the existing one, if `size` bytes fit there.
     fn lends(&self, size: usize) -> Option<(usize, usize)> {
         let header = self.flow.as_ref()?.header();
         let start = VIRTIO_NET_HDR_LEN + self.length - header;
@@ -80,8 +81,8 @@ impl Slot {
         fits.then_some((start, header))
     }
 
-    /// Whether `packet`, of `flow`, is what continues the packet in this slot, and right. The end of
-    /// the payload may be anything.
+    /// Returns whether `packet`, parsed as `flow`, continues this slot's packet and has a valid
+    /// checksum. The end of the slot's payload is not read, so it may be overwritten.
     fn accepts(&self, flow: &Flow, packet: &[u8]) -> bool {
         let Some(head) = &self.flow else { return false };
         self.open
@@ -91,7 +92,7 @@ impl Slot {
             && flow.checksum_is_right(packet)
     }
 
-    /// Notes that the payload of a packet of `flow` is there, behind what was before.
+    /// Records that the payload of a packet of `flow` now follows the existing payload.
     fn grow(&mut self, flow: &Flow) {
         let Some(head) = &mut self.flow else { return };
         self.length += flow.segment();
@@ -101,7 +102,7 @@ impl Slot {
 }
 
 impl Gro {
-    /// `udp` says whether the kernel takes joined UDP datagrams.
+    /// Creates the buffers. `udp` is whether the kernel accepts coalesced UDP datagrams.
     pub(super) fn new(udp: bool) -> Self {
         Self {
             slots: (0..SLOTS).map(|_| Slot::new()).collect(),
@@ -113,8 +114,9 @@ impl Gro {
         }
     }
 
-    /// Takes a packet that `fill` writes to the beginning of at least `size` bytes; it returns how long
-    /// the packet is, nothing if there is none. `write` gets what has to go to make room.
+    /// Adds a packet. `fill` writes it to the start of a buffer of at least `size` bytes and
+    /// returns its length, or `None` if there is no packet. `write` receives packets that are
+    /// flushed to make room.
     pub(super) fn take(
         &mut self,
         size: usize,
@@ -156,13 +158,13 @@ impl Gro {
         }
     }
 
-    /// Finds the place of the packet of `length` bytes in the next slot.
+    /// Appends the `length`-byte packet in the next slot to its flow, or queues it separately.
     fn place(&mut self, length: usize, write: impl FnMut(&[u8])) {
         let slot = &mut self.slots[self.next];
         slot.length = length;
         let flow = Flow::of(slot.packet()).filter(|flow| self.udp || flow.is_tcp());
         if let Some(flow) = flow {
-            // The last packet of the same flow decides: appended to, or closed.
+            // Only the flow's most recent packet can be extended; otherwise it is closed.
             let last =
                 self.order.iter().rev().copied().find(|&at| {
                     self.slots[at].flow.as_ref().is_some_and(|other| other.is_same(&flow))
@@ -187,7 +189,7 @@ impl Gro {
         self.next = self.free.pop().expect("flushing frees slots");
     }
 
-    /// Writes what will not grow any more.
+    /// Writes the packets that can no longer grow.
     pub(super) fn write_closed(&mut self, mut write: impl FnMut(&[u8])) {
         for _ in 0..self.order.len() {
             let Some(at) = self.order.pop_front() else { break };
@@ -199,14 +201,15 @@ impl Gro {
         }
     }
 
-    /// Writes everything.
+    /// Writes all packets.
     pub(super) fn flush(&mut self, mut write: impl FnMut(&[u8])) {
         while let Some(at) = self.order.pop_front() {
             self.write(at, &mut write);
         }
     }
 
-    /// Appends the payload of the packet in the next slot to the one in slot `at`, if that is right.
+    /// Appends the payload in the next slot to the packet in slot `at`. Returns false if they
+    /// cannot be coalesced.
     fn append(&mut self, at: usize, flow: &Flow) -> bool {
         let [target, next] =
             self.slots.get_disjoint_mut([at, self.next]).expect("the next slot is not in use");
@@ -242,7 +245,8 @@ impl Gro {
     }
 }
 
-/// Sets lengths and checksums of a joined packet, and says to the kernel how to take it apart again.
+/// Sets the lengths and checksums of a coalesced packet. Returns the virtio header that tells the
+/// kernel how to segment it.
 fn joined(flow: &Flow, packet: &mut [u8]) -> VirtioNetHdr {
     let ip = flow.ip_header();
     let length = packet.len();
@@ -260,7 +264,7 @@ fn joined(flow: &Flow, packet: &mut [u8]) -> VirtioNetHdr {
         packet[ip + 4..ip + 6].copy_from_slice(&((length - ip) as u16).to_be_bytes());
         6
     };
-    // The kernel finishes the sum, which begins with that of the pseudo header.
+    // Store the pseudo-header sum; the kernel completes the checksum.
     let sum =
         checksum::fold(checksum::pseudo(flow.addresses(packet), flow.protocol(), length - ip));
     packet[ip + offset..ip + offset + 2].copy_from_slice(&sum);

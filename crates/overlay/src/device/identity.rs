@@ -1,4 +1,4 @@
-//! The node's own keys: the one in use, and another one that is accepted while they change.
+//! The node's own keys: the current one, and a second one that is accepted during rotation.
 
 use std::{sync::Arc, time::Instant};
 
@@ -9,19 +9,19 @@ use boringtun::{
 
 use super::{PrivateKey, PublicKey, options::Preshared};
 
-/// Handshakes per second beyond which the sender has to prove its address by a cookie. One costs about
-/// 200 µs, so that strangers who know the public key can take a tenth of a core at most.
+/// The handshake rate above which a sender must prove its address with a cookie. A handshake costs
+/// about 200 µs, so an attacker who knows the public key can use at most a tenth of a core.
 const HANDSHAKES_PER_SECOND: u64 = 500;
 
-/// A key pair and what is derived from it.
+/// A key pair and the state derived from it.
 pub(super) struct Identity {
     pub(super) key: PrivateKey,
     pub(super) public: PublicKey,
     pub(super) secret: x25519::StaticSecret,
     pub(super) point: x25519::PublicKey,
-    /// Checks that a handshake is meant for this key, and asks for cookies under load.
+    /// Verifies that a handshake is addressed to this key, and demands cookies under load.
     pub(super) limiter: RateLimiter,
-    /// What sessions get: the limit is counted once, before the peer is known.
+    /// A no-op limiter for sessions: the limit is applied once, before the peer is identified.
     unlimited: Arc<RateLimiter>,
 }
 
@@ -39,7 +39,7 @@ impl Identity {
         }
     }
 
-    /// A session with a peer that is known on the wire by `index`, 24 bits.
+    /// Creates a session with a peer, identified on the wire by the 24-bit `index`.
     pub(super) fn session(
         self: &Arc<Self>,
         peer: &PublicKey,
@@ -58,7 +58,7 @@ impl Identity {
     }
 }
 
-/// What is agreed with one peer under one of our keys.
+/// The session with one peer under one of our keys.
 pub(super) struct Session {
     pub(super) index: u32,
     pub(super) identity: Arc<Identity>,
@@ -66,7 +66,7 @@ pub(super) struct Session {
 }
 
 impl Session {
-    /// Whether packets can be encrypted now.
+    /// Returns whether packets can be encrypted now.
     pub(super) fn is_ready(&self) -> bool {
         self.tunn.time_since_last_handshake().is_some()
     }
@@ -76,7 +76,7 @@ impl Session {
 #[derive(Clone)]
 pub(super) struct Identities {
     pub(super) current: Arc<Identity>,
-    /// Until when, unless that is told later.
+    /// The other accepted key and its expiry; `None` means until the keys are set again.
     pub(super) previous: Option<(Arc<Identity>, Option<Instant>)>,
 }
 

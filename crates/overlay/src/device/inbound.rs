@@ -1,4 +1,4 @@
-//! From the network: datagrams are decrypted, checked and joined for the kernel.
+//! The receive path: decrypts and checks datagrams and coalesces them for the kernel.
 
 use std::{
     net::{IpAddr, SocketAddr},
@@ -21,23 +21,23 @@ use super::{
 };
 
 const DATA: u32 = 4;
-/// Bytes of a data message before what is encrypted.
+/// The length of a data message's unencrypted header.
 const HEADER: usize = 16;
-/// Header and tag of a data message.
+/// The minimum length of a data message: header and authentication tag.
 const DATA_LEAST: usize = 32;
-/// A session may not be used beyond this many messages (whitepaper, section 6.1). The library adds to
-/// the number without care, so that greater ones do not get that far.
+/// The maximum message counter of a session (WireGuard whitepaper, section 6.1). boringtun adds to
+/// the counter without checking for overflow, so larger values are rejected first.
 const REJECT_AFTER_MESSAGES: u64 = u64::MAX - (1 << 13);
 
-/// What one receiving thread keeps.
+/// The state of one receiving thread.
 pub(super) struct Inbound {
     pub(super) gro: Gro,
     reply: Box<[u8; MESSAGE]>,
 }
 
-/// A message, as far as it can be told without a key.
+/// The type of a message, as far as it can be determined without a key.
 enum Kind {
-    /// For session number, 24 bits.
+    /// A data message with its 24-bit session index.
     Data(u32),
     Handshake,
     Malformed,
@@ -59,13 +59,14 @@ fn word(datagram: &[u8], at: usize) -> Option<u32> {
 }
 
 impl Inbound {
-    /// `udp` says whether the kernel takes joined UDP datagrams.
+    /// Creates the state. `udp` is whether the kernel accepts coalesced UDP datagrams.
     pub(super) fn new(udp: bool) -> Self {
         Self { gro: Gro::new(udp), reply: Box::new([0; MESSAGE]) }
     }
 
-    /// Takes what came from one address in one go: datagrams of `stride` bytes, the last one may be
-    /// shorter. Inner packets are gathered in [`Self::gro`]; `write` gets those that have to go at once.
+    /// Processes one batch from one address: datagrams of `stride` bytes, of which the last may be
+    /// shorter. Inner packets are collected in [`Self::gro`]; `write` receives those that must be
+    /// flushed immediately.
     #[expect(clippy::too_many_arguments, reason = "the surroundings of the hot path, by reference")]
     pub(super) fn datagrams(
         &mut self,
@@ -113,7 +114,8 @@ impl Inbound {
         }
     }
 
-    /// A message of a handshake: is it for us, is there time for it, and whose is it?
+    /// Handles a handshake message: verifies that it is addressed to us, applies the rate limit,
+    /// and finds the peer.
     fn handshake(
         &mut self,
         plane: &DataPlane,
@@ -148,7 +150,7 @@ impl Inbound {
         plane.drops.count(DropReason::Stranger);
     }
 
-    /// Hands a handshake message to the session it is for.
+    /// Passes a handshake message to its session.
     fn agree(
         &mut self,
         plane: &DataPlane,
@@ -180,7 +182,7 @@ impl Inbound {
                     });
                 }
             }
-            // A cookie: the next try will carry it, and that should be soon.
+            // A cookie reply: retry soon, with the cookie.
             TunnResult::Done => {
                 peer.traffic.received(1, datagram.len() as u64);
                 state.life.want();
@@ -201,7 +203,7 @@ enum Kinds {
     Cookie,
 }
 
-/// Which peer a handshake message belongs to, and to which of its sessions.
+/// The peer and session that a handshake message belongs to.
 struct Whose<'a> {
     peer: &'a Arc<Peer>,
     index: u32,
@@ -225,13 +227,13 @@ impl<'a> Whose<'a> {
     }
 }
 
-/// Data messages of one session, one after the other.
+/// A run of consecutive data messages of one session.
 struct Run<'a> {
     plane: &'a DataPlane,
     table: &'a Table,
     peer: &'a Arc<Peer>,
     index: u32,
-    /// The inner address that was last found to be the peer's.
+    /// The last inner source address that was verified to belong to the peer.
     source: Option<IpAddr>,
     packets: u64,
     bytes: u64,
@@ -256,7 +258,7 @@ impl<'a> Run<'a> {
             self.plane.drops.count(DropReason::UnknownSession);
             return;
         };
-        // The library wants room for the tag as well.
+        // boringtun needs room for the tag as well.
         let size = datagram.len() - HEADER;
         let decrypt = |room: &mut [u8]| match session.tunn.decapsulate(None, datagram, room) {
             TunnResult::WriteToTunnelV4(packet, source) => {
@@ -286,7 +288,8 @@ impl<'a> Run<'a> {
         gro.take(size, decrypt, write);
     }
 
-    /// Counts an authentic datagram. Returns the length of the packet in it, if that may be passed on.
+    /// Counts an authenticated datagram. Returns the length of its inner packet if that may be
+    /// delivered.
     fn accept(
         &mut self,
         datagram: &[u8],
@@ -303,7 +306,7 @@ impl<'a> Run<'a> {
         Some(length)
     }
 
-    /// Whether the peer may send with this address.
+    /// Returns whether the peer may use this source address.
     fn is_from(&mut self, source: IpAddr, stands_for: Option<&PublicKey>) -> bool {
         if self.source == Some(source) {
             return true;

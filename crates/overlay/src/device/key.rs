@@ -1,4 +1,4 @@
-//! Keys of WireGuard: 32 bytes, written in base64.
+//! WireGuard keys: 32 bytes, encoded as base64.
 
 use std::{fmt, str::FromStr};
 
@@ -9,17 +9,17 @@ use zeroize::Zeroizing;
 
 use super::Error;
 
-/// Who a peer is.
+/// The public key that identifies a peer.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct PublicKey([u8; 32]);
 
 impl PublicKey {
-    /// Key of these bytes.
+    /// Creates a key from raw bytes.
     pub const fn new(bytes: [u8; 32]) -> Self {
         Self(bytes)
     }
 
-    /// Its bytes.
+    /// Returns the raw bytes.
     pub const fn bytes(&self) -> &[u8; 32] {
         &self.0
     }
@@ -45,40 +45,41 @@ impl fmt::Debug for PublicKey {
     }
 }
 
-/// Secret half of a node's key. It is wiped when dropped and does not print.
+/// A node's private key. It is zeroized on drop and redacted in debug output.
 #[derive(Clone)]
 pub struct PrivateKey(Zeroizing<[u8; 32]>);
 
 impl PrivateKey {
-    /// A new key from the randomness of the system.
+    /// Generates a key from the system's random number generator.
     ///
     /// # Panics
-    /// If the system has no randomness, which no node could do without.
+    /// If the system's random number generator fails; a node cannot run without it.
     pub fn generate() -> Self {
         let mut bytes = Zeroizing::new([0; 32]);
         SystemRandom::new().fill(bytes.as_mut_slice()).expect("the system gives random bytes");
-        // As `wg genkey` does: any 32 bytes would do, but clamped ones are the same everywhere.
+        // Clamp like `wg genkey`: any 32 bytes would work, but a clamped key has the same form
+        // everywhere.
         bytes[0] &= 0xf8;
         bytes[31] = (bytes[31] & 0x7f) | 0x40;
         Self(bytes)
     }
 
-    /// Key of these bytes.
+    /// Creates a key from raw bytes.
     pub fn new(bytes: [u8; 32]) -> Self {
         Self(Zeroizing::new(bytes))
     }
 
-    /// What others know this key by.
+    /// Returns the public key.
     pub fn public(&self) -> PublicKey {
         PublicKey(x25519::PublicKey::from(&self.secret()).to_bytes())
     }
 
-    /// The key in base64, for the file that holds it.
+    /// Returns the key in base64, for the key file.
     pub fn to_base64(&self) -> Zeroizing<String> {
         Zeroizing::new(STANDARD.encode(self.0.as_slice()))
     }
 
-    /// Its bytes, for the socket of `wg` and for the kernel, and nothing else.
+    /// Returns the raw bytes. Only for the UAPI socket and the kernel.
     pub(crate) fn bytes(&self) -> &[u8; 32] {
         &self.0
     }

@@ -1,80 +1,84 @@
-//! Whether a peer answers, and when to try again.
+//! Peer failure detection and handshake retries.
 //!
-//! WireGuard waits 15 seconds before it doubts a session and 5 between handshakes. In a cluster the other side is expected to
-//! be there, so this is quicker: a session is doubted after half a second without an answer. A peer that answered before is then
-//! asked several times a second, so that less than two seconds after its last sign of life another way can be taken;
-//! so often that a link that loses a tenth of all packets is not taken for a dead one. Who does not answer that, or never
-//! answered, is asked every second, later every other.
+//! Standard WireGuard suspects a session after 15 seconds and retries handshakes every 5, which is
+//! too slow for failover in a cluster where peers are expected to be up. Here a session becomes
+//! suspect after half a second without a reply.
+//!
+//! A peer that has replied before is then probed several times a second, so that traffic can be
+//! rerouted less than two seconds after its last packet. There are enough probes that 10% packet
+//! loss is not mistaken for a dead link. A peer that fails these probes, or has never replied, is
+//! retried every second, and later every two seconds.
 
 use std::time::{Duration, Instant};
 
-/// Data without any answer for so long makes a session doubtful.
+/// How long sent data may go unanswered before the session is suspect.
 const DOUBT: Duration = Duration::from_millis(500);
-/// Doubts lead to a handshake no more often than this: who only receives answers with a keepalive
-/// every 10 seconds, and is asked meanwhile.
+/// The minimum interval between handshakes for a suspect session. A peer that only receives sends
+/// just a keepalive every 10 seconds, and is probed in between.
 const DOUBT_EVERY: Duration = Duration::from_secs(5);
-/// The same once the peer has sent something since the last doubt was put aside: its silence is a new one.
+/// The same interval if the peer has sent traffic since the last suspicion was cleared, which makes
+/// this a new silence.
 const DOUBT_ANEW: Duration = Duration::from_millis(800);
-/// Between tries of a peer that answered before: at least this, and twice the time that its answers take, for only the
-/// answers to the last two tries count.
+/// The minimum retry interval for a peer that has replied before. The interval is also at least
+/// twice the round-trip time, because only replies to the last two attempts are accepted.
 const RETRY_FAST: Duration = Duration::from_millis(150);
-/// Between tries at first.
+/// The initial retry interval.
 const RETRY: Duration = Duration::from_secs(1);
-/// Between tries later.
+/// The retry interval after `FAST_TRIES` attempts.
 const RETRY_SLOW: Duration = Duration::from_secs(2);
-/// Tries after which they become slower.
+/// The number of attempts after which retries slow down.
 const FAST_TRIES: u32 = 30;
-/// Tries after which a peer that nobody wants to be kept alive is left alone, about 90 seconds.
+/// The number of attempts (about 90 seconds) after which a peer without keepalive is given up.
 const TRIES: u32 = 60;
-/// Tries without an answer that make a peer silent that never answered.
+/// The number of unanswered attempts after which a peer that never replied counts as silent.
 const SILENT_TRIES: u32 = 3;
-/// Tries without an answer that make a peer silent that answered before. Where one packet of ten is lost, all of them
-/// fail once in 600,000 times.
+/// The number of unanswered attempts after which a peer that has replied before counts as silent.
+/// At 10% packet loss, all of them fail once in 600,000 times.
 const SILENT_FAST_TRIES: u32 = 8;
-/// A peer that is kept alive and says nothing for so much longer than it should is asked.
+/// How long a peer's keepalive may be overdue before the peer is probed.
 const LATE: Duration = Duration::from_secs(2);
-/// Never more often than this, whoever asks.
+/// The minimum interval between handshakes, whatever triggers them.
 const SPACING: Duration = Duration::from_millis(120);
 
-/// The times that matter, of one peer.
+/// The liveness state of one peer.
 #[derive(Debug)]
 pub(super) struct Liveness {
-    /// Something authenticated came.
+    /// When the last authenticated packet arrived.
     received: Option<Instant>,
-    /// Anything went out.
+    /// When the last packet of any kind was sent.
     sent: Option<Instant>,
-    /// The first data since something came.
+    /// When the oldest unanswered data was sent.
     unanswered: Option<Instant>,
-    /// The last try, as long as it has no answer.
+    /// When the last handshake attempt was sent, while it is unanswered.
     tried: Option<Instant>,
-    /// The first of these tries.
+    /// When the current series of attempts began.
     trying: Option<Instant>,
     attempts: u32,
-    /// The last try of all.
+    /// When the last handshake attempt was sent, answered or not.
     initiated: Option<Instant>,
-    /// The last try that was made out of doubt.
+    /// When the last attempt for a suspect session was sent.
     doubted: Option<Instant>,
-    /// More than the answer to that came since.
+    /// Whether anything besides the reply to that attempt has arrived since.
     refreshed: bool,
-    /// Somebody asked for a handshake.
+    /// Whether a handshake was requested.
     wanted: bool,
     alive: Option<bool>,
-    /// How long the peer's answers take.
+    /// The peer's round-trip time.
     round_trip: Duration,
-    /// Spreads the tries of many peers.
+    /// A per-peer offset that staggers the retries of many peers.
     phase: Duration,
 }
 
-/// What is to be done for a peer.
+/// The action that is due for a peer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Due {
-    /// Nothing.
+    /// No action.
     Nothing,
-    /// A handshake.
+    /// Initiate a handshake.
     Handshake,
-    /// An empty packet.
+    /// Send an empty packet.
     Keepalive,
-    /// The peer is given up until there is something to send.
+    /// Stop retrying until there is data to send.
     GiveUp,
 }
 
@@ -109,22 +113,22 @@ impl Liveness {
         self.received.map(|at| now.saturating_duration_since(at))
     }
 
-    /// Whether a handshake is under way.
+    /// Returns whether a handshake is in progress.
     pub(super) fn is_trying(&self) -> bool {
         self.tried.is_some()
     }
 
-    /// Whether tries follow each other quickly: who looks after the peer should look often.
+    /// Returns whether the peer is in fast retry, so that its timers should run more often.
     pub(super) fn is_hurried(&self) -> bool {
         self.tried.is_some() && self.alive == Some(true)
     }
 
-    /// Notes how long an answer took.
+    /// Records the round-trip time.
     pub(super) fn answered_within(&mut self, round_trip: Duration) {
         self.round_trip = round_trip;
     }
 
-    /// Asks for a handshake at the next occasion.
+    /// Requests a handshake at the next opportunity.
     pub(super) fn want(&mut self) {
         self.wanted = true;
         self.attempts = 0;
@@ -156,8 +160,8 @@ impl Liveness {
         self.sent = Some(now);
     }
 
-    /// Something authenticated came; `session` says that the session in use works. Returns whether
-    /// the peer was not known to be alive.
+    /// Records an authenticated packet. `session` means that the current session is known to work.
+    /// Returns true if the peer was not known to be alive before.
     pub(super) fn received(&mut self, now: Instant, session: bool) -> bool {
         self.received = Some(now);
         self.unanswered = None;
@@ -171,7 +175,8 @@ impl Liveness {
         self.alive.replace(true) != Some(true)
     }
 
-    /// Whether the peer has just become silent.
+    /// Marks the peer as silent after too many unanswered attempts. Returns true on that
+    /// transition.
     pub(super) fn fell_silent(&mut self) -> bool {
         let since = self.trying.is_some_and(|first| self.received.is_none_or(|at| at < first));
         let tries = if self.alive == Some(true) { SILENT_FAST_TRIES } else { SILENT_TRIES };
@@ -190,7 +195,8 @@ impl Liveness {
         self.unanswered.is_some_and(|at| now.saturating_duration_since(at) >= DOUBT)
     }
 
-    /// What is due. `ready` says that there is a session, `queue` that packets wait for one.
+    /// Returns the action that is due. `ready` is whether a session exists, `queue` whether packets
+    /// are waiting for one.
     pub(super) fn due(
         &self,
         now: Instant,
@@ -215,7 +221,7 @@ impl Liveness {
             if now.saturating_duration_since(tried) >= pause {
                 return Due::Handshake;
             }
-            // A session may work still, while a new one is asked for.
+            // The old session may still work while a new handshake is pending.
         } else if self.wanted
             || (!ready && (queue || keepalive.is_some()))
             || (self.is_doubtful(now) && past(self.doubted, self.patience()))
@@ -237,7 +243,7 @@ impl Liveness {
         Due::Nothing
     }
 
-    /// Stops trying.
+    /// Stops retrying.
     pub(super) fn give_up(&mut self) {
         self.tried = None;
         self.trying = None;
@@ -303,7 +309,7 @@ mod tests {
         let mut life = Liveness::new(0);
         life.initiated(start);
         life.received(start, true);
-        // A doubt is put aside by the answer to the handshake.
+        // The reply to the handshake clears the suspicion.
         life.sent_data(at(1000));
         assert_eq!(life.due(at(1500), true, false, None), Due::Handshake);
         life.initiated(at(1500));
@@ -333,8 +339,8 @@ mod tests {
         }
     }
 
-    /// What happens on a link in steps of 10 ms. `arrives` says of each packet whether it does. Returns when the
-    /// peer fell silent, and how often.
+    /// Simulates a link in steps of 10 ms. `arrives` decides whether each packet is delivered.
+    /// Returns when the peer first fell silent, and how many times it did.
     fn run(
         for_seconds: u64,
         round_trip: u64,
@@ -363,7 +369,7 @@ mod tests {
                 }
             }
             answers.retain(|(due, of)| {
-                // The library takes the answers to the last two tries.
+                // boringtun accepts replies to the last two attempts only.
                 let counts = of.is_none_or(|of| asked.iter().rev().take(2).any(|it| *it == of));
                 if *due <= millis && counts {
                     life.received(now, true);
@@ -402,7 +408,8 @@ mod tests {
 
     #[test]
     fn a_link_that_loses_a_tenth_is_not_dead() {
-        // Answers to data, and none: who only receives says nothing for ten seconds at a time.
+        // With and without replies to data: a peer that only receives is silent for ten seconds at
+        // a time.
         for both_ways in [true, false] {
             for round_trip in [1, 100, 700] {
                 let (first, count) = run(2 * 3600, round_trip, both_ways, lossy(10));

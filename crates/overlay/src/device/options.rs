@@ -1,4 +1,4 @@
-//! What a device is told: itself, and its peers.
+//! The configuration of a device and its peers.
 
 use std::{net::SocketAddr, path::PathBuf, time::Duration};
 
@@ -7,33 +7,36 @@ use zeroize::Zeroizing;
 
 use super::{PrivateKey, PublicKey};
 
-/// How a device is started.
+/// Options for starting a device.
 #[derive(Debug, Clone)]
 pub struct DeviceOptions {
-    /// Name of the TUN interface, which is made by the device.
+    /// The name of the TUN interface, which the device creates.
     pub interface: String,
     /// UDP port, on all addresses of the host; 0 lets the kernel choose.
     pub port: u16,
-    /// Secret key of this node.
+    /// This node's private key.
     pub key: PrivateKey,
-    /// Greatest inner packet, in bytes; 60 bytes of IPv4 and WireGuard headers come on top, 80 with IPv6.
+    /// The maximum inner packet size in bytes. Outer headers add 60 bytes with IPv4 and 80 with
+    /// IPv6.
     pub mtu: u16,
-    /// Threads that decrypt, each with a socket of its own; 0 is one per core, at most four. With more
-    /// than two, half as many encrypt bulk beside the one that reads the interface.
+    /// The number of decryption threads, each with its own socket; 0 means one per core, up to
+    /// four. With more than two, half as many additional threads encrypt bulk traffic.
     pub workers: usize,
-    /// Whether the kernel and the network card may split what is sent. Some cards lose parts of it.
+    /// Whether to use UDP segmentation offload when sending. Some network cards drop segments.
     pub offload: bool,
-    /// Directory of the socket that `wg show` asks; nothing for none.
+    /// The directory of the UAPI socket for `wg show`; `None` disables the socket.
     pub uapi: Option<PathBuf>,
-    /// The interface stays when the process ends, with its addresses and routes: what is sent meanwhile is
-    /// lost instead of leaving by another way. The next start takes it over; it goes when it is deleted.
+    /// Whether the interface, with its addresses and routes, outlives the process. Packets sent in
+    /// the meantime are then dropped instead of taking another route. The next start reuses the
+    /// interface; it remains until it is deleted.
     pub persist: bool,
     /// How long a key is accepted after [`Device::rotate`](super::Device::rotate) replaced it.
     pub grace: Duration,
 }
 
 impl DeviceOptions {
-    /// The usual options: port 51820, 1420 bytes, a socket for `wg show`, three minutes of grace.
+    /// Returns the default options: port 51820, MTU 1420, a socket for `wg show`, and a grace
+    /// period of three minutes.
     pub fn new(interface: impl Into<String>, key: PrivateKey) -> Self {
         Self {
             interface: interface.into(),
@@ -49,31 +52,31 @@ impl DeviceOptions {
     }
 }
 
-/// A peer as it should be.
+/// The desired configuration of a peer.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PeerConfig {
-    /// Who it is.
+    /// The peer's public key.
     pub key: PublicKey,
-    /// Where it is, as far as known. What is seen in authenticated packets wins until this value
-    /// changes, and both are tried while the peer does not answer.
+    /// The configured endpoint, if known. The source of authenticated packets overrides it until
+    /// this value changes. Both are tried while the peer does not reply.
     pub endpoint: Option<SocketAddr>,
-    /// Inner addresses that are sent to it and accepted from it.
+    /// The inner addresses that are routed to the peer and accepted from it.
     pub allowed_ips: Vec<IpNet>,
-    /// Seconds after which something is sent if there was nothing else to say.
+    /// The idle time in seconds after which a keepalive is sent.
     pub keepalive: Option<u16>,
     /// Symmetric key mixed into the handshake.
     pub preshared: Option<Preshared>,
-    /// The peer that this one is the same as, under its other key: what has an inner address of that
-    /// one may come from this one too.
+    /// The primary key of the same peer, if this entry is for its second key during rotation.
+    /// Packets from that entry's allowed IPs are accepted from this one too.
     pub stands_for: Option<PublicKey>,
 }
 
-/// A symmetric key of two peers. It is wiped when dropped and does not print.
+/// A preshared key of two peers. It is zeroized on drop and redacted in debug output.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Preshared(Zeroizing<[u8; 32]>);
 
 impl Preshared {
-    /// Key of these bytes.
+    /// Creates a key from raw bytes.
     pub fn new(bytes: [u8; 32]) -> Self {
         Self(Zeroizing::new(bytes))
     }

@@ -1,4 +1,4 @@
-//! To the network: packets of the kernel are encrypted and sent in batches.
+//! The send path: encrypts packets from the kernel and sends them in batches.
 
 use std::{net::SocketAddr, sync::Arc, time::Instant};
 
@@ -14,19 +14,19 @@ use super::{
     udp::GREATEST,
 };
 
-/// What encryption adds.
+/// The bytes that encryption adds to a packet.
 const OVERHEAD: usize = 32;
-/// The library wants this much room whatever it writes.
+/// The minimum output buffer that boringtun requires, whatever it writes.
 const LEAST_ROOM: usize = 148;
 
-/// Datagrams for one address that go out with one call.
+/// A batch of datagrams for one endpoint, sent with one system call.
 pub(super) struct Outbound {
     buffer: Box<[u8]>,
     length: usize,
     segment: usize,
     datagrams: usize,
     to: Option<SocketAddr>,
-    /// How many datagrams the kernel takes at once.
+    /// The maximum number of datagrams in a batch.
     greatest: usize,
 }
 
@@ -42,8 +42,7 @@ impl Outbound {
         }
     }
 
-    /// Encrypts packets that the kernel gave in one go, and sends full batches. [`Self::flush`] sends
-    /// the rest.
+    /// Encrypts the packets of one read and sends full batches. [`Self::flush`] sends the rest.
     pub(super) fn packets(
         &mut self,
         plane: &DataPlane,
@@ -87,7 +86,7 @@ impl Outbound {
         peer.traffic.sent(count, bytes);
     }
 
-    /// Encrypts one packet behind those that wait. Returns its length on the wire.
+    /// Encrypts one packet and appends it to the batch. Returns its length on the wire.
     fn packet(
         &mut self,
         session: &mut Session,
@@ -112,7 +111,7 @@ impl Outbound {
                 self.length += length;
                 self.datagrams += 1;
                 if length < self.segment {
-                    // A shorter one can only be the last.
+                    // Only the last datagram of a batch may be shorter.
                     self.flush(out);
                 }
                 length as u64
@@ -121,7 +120,7 @@ impl Outbound {
         }
     }
 
-    /// Sends what waits.
+    /// Sends the pending batch.
     pub(super) fn flush(&mut self, out: &mut impl Out) {
         if let Some(to) = self.to.take()
             && self.length > 0
@@ -134,7 +133,8 @@ impl Outbound {
     }
 }
 
-/// Keeps a packet for a peer without a session, and begins a handshake unless one is under way.
+/// Queues a packet for a peer without a session, and initiates a handshake unless one is in
+/// progress.
 fn wait_for_session(
     plane: &DataPlane,
     peer: &Arc<Peer>,

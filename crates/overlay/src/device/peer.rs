@@ -1,4 +1,4 @@
-//! One peer: its sessions, where it is, whether it answers.
+//! The state of one peer: sessions, endpoint and liveness.
 
 use std::{
     collections::VecDeque,
@@ -19,23 +19,23 @@ use super::{
     liveness::Liveness,
 };
 
-/// Bytes that wait for a handshake, at most.
+/// The maximum number of bytes queued while waiting for a handshake.
 const QUEUE_BYTES: usize = 24 << 10;
-/// Packets that wait for a handshake, at most.
+/// The maximum number of packets queued while waiting for a handshake.
 const QUEUE_PACKETS: usize = 128;
-/// Room for any handshake message.
+/// A buffer size that fits any handshake message.
 pub(super) const MESSAGE: usize = 256;
 
-/// A peer. Everything that changes together is behind one lock, which is held for a batch of packets.
+/// A peer. Its mutable state is behind one lock, which is held for a whole batch of packets.
 pub(super) struct Peer {
     pub(super) key: PublicKey,
-    /// Stays the same as long as the peer is there.
+    /// A number that is stable for the lifetime of the peer.
     pub(super) number: usize,
     pub(super) traffic: Traffic,
     pub(super) state: Mutex<State>,
 }
 
-/// Counters of a peer, changed without its lock.
+/// A peer's counters, updated without its lock.
 #[derive(Default)]
 pub(super) struct Traffic {
     rx_bytes: AtomicU64,
@@ -61,14 +61,14 @@ impl Traffic {
     }
 }
 
-/// What is behind a peer's lock.
+/// The state protected by a peer's lock.
 pub(super) struct State {
     pub(super) config: PeerConfig,
-    /// Where packets go: what was seen last, else what is configured.
+    /// The last seen endpoint, or else the configured one.
     pub(super) endpoint: Option<SocketAddr>,
-    /// Under the node's key in use.
+    /// The session under the node's current key.
     pub(super) current: Session,
-    /// Under the other key of the node that is accepted.
+    /// The session under the node's other accepted key.
     pub(super) previous: Option<Session>,
     pub(super) life: Liveness,
     pub(super) handshake: Option<SystemTime>,
@@ -122,7 +122,7 @@ impl Peer {
 }
 
 impl State {
-    /// The session that `index` belongs to.
+    /// Returns the session with this index.
     pub(super) fn session(&mut self, index: u32) -> Option<&mut Session> {
         if self.current.index == index {
             return Some(&mut self.current);
@@ -130,8 +130,8 @@ impl State {
         self.previous.as_mut().filter(|session| session.index == index)
     }
 
-    /// Makes the sessions those under `current` and `other`. What there is under one of them stays; what
-    /// there is not is made, with a number from `index`.
+    /// Sets the sessions to those for the keys `current` and `other`. Existing sessions are kept;
+    /// missing ones are created with an index from `index`.
     pub(super) fn under(
         &mut self,
         current: &Arc<Identity>,
@@ -158,7 +158,7 @@ impl State {
         self.previous = other.map(|other| session(&mut spare, other));
     }
 
-    /// The number of the session under one of the node's keys.
+    /// Returns the index of the session under one of the node's keys.
     pub(super) fn index_under(&self, identity: &Arc<Identity>) -> Option<u32> {
         [Some(&self.current), self.previous.as_ref()]
             .into_iter()
@@ -167,7 +167,7 @@ impl State {
             .map(|session| session.index)
     }
 
-    /// The session that packets can be sent with now: that of the key in use as soon as there is one.
+    /// Returns an established session to send with, preferring the one under the current key.
     pub(super) fn sending(&self) -> Option<&Session> {
         if self.current.is_ready() {
             return Some(&self.current);
@@ -175,7 +175,7 @@ impl State {
         self.previous.as_ref().filter(|session| session.is_ready())
     }
 
-    /// The same, to send with.
+    /// Like `sending`, but mutable.
     pub(super) fn sending_mut(&mut self) -> Option<&mut Session> {
         if self.current.is_ready() {
             return Some(&mut self.current);
@@ -183,7 +183,7 @@ impl State {
         self.previous.as_mut().filter(|session| session.is_ready())
     }
 
-    /// Keeps a packet until there is a session. Returns how many older ones had to go.
+    /// Queues a packet until a session is established. Returns the number of older packets dropped.
     pub(super) fn enqueue(&mut self, packet: &[u8]) -> u64 {
         self.queue.push_back(packet.to_vec());
         self.queued += packet.len();
@@ -196,7 +196,7 @@ impl State {
         gone
     }
 
-    /// Forgets what waits. Returns how many packets that were.
+    /// Drops all queued packets and returns their number.
     pub(super) fn clear_queue(&mut self) -> u64 {
         let gone = self.queue.len() as u64;
         self.queue = VecDeque::new();
@@ -204,12 +204,12 @@ impl State {
         gone
     }
 
-    /// Whether packets wait for a handshake.
+    /// Returns whether packets are waiting for a handshake.
     pub(super) fn has_queue(&self) -> bool {
         !self.queue.is_empty()
     }
 
-    /// Encrypts what waited, now that there is a session.
+    /// Encrypts and sends the queued packets, if a session is established.
     pub(super) fn flush_queue(
         &mut self,
         now: Instant,
@@ -238,14 +238,15 @@ impl State {
         self.life.sent_data(now);
     }
 
-    /// Writes the first message of a handshake. Returns where to send it and how long it is; nothing
-    /// if nobody knows where the peer is, or the last one has just gone out.
+    /// Writes a handshake initiation. Returns its destination and length, or `None` if the endpoint
+    /// is unknown or the previous initiation is too recent.
     pub(super) fn initiate(
         &mut self,
         now: Instant,
         out: &mut [u8; MESSAGE],
     ) -> Option<(SocketAddr, usize)> {
-        // While the peer does not answer where it was seen, the place it is said to be gets every other try.
+        // While the peer does not reply, alternate between the last seen and the configured
+        // endpoint.
         let endpoint = match self.config.endpoint {
             Some(said) if self.life.attempts() % 2 == 1 => said,
             said => self.endpoint.or(said)?,

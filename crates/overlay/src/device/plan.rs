@@ -1,4 +1,4 @@
-//! From the plan of the mesh to what the device is told.
+//! Converts a mesh plan into the device's peer configuration.
 
 use std::collections::BTreeMap;
 
@@ -19,7 +19,7 @@ impl From<PublicKey> for MeshKey {
 }
 
 impl PeerConfig {
-    /// The peers of a plan, in the order of their keys.
+    /// Returns the peers of a plan, sorted by key.
     pub fn of(plan: &Plan) -> Vec<Self> {
         let peers = plan.peers.iter().map(|(&key, peer)| Self {
             key: key.into(),
@@ -32,8 +32,9 @@ impl PeerConfig {
         peers.collect()
     }
 
-    /// The same, and besides each peer whose key is being changed the same one under its other key
-    /// ([`smr_mesh::rotation::stand_ins`]). Nothing is sent by that one, but there is a session.
+    /// Returns the peers of a plan, plus an entry for the second key of each peer that is rotating
+    /// ([`smr_mesh::rotation::stand_ins`]). That entry has a session, but no traffic is routed to
+    /// it.
     pub fn with_stand_ins(plan: &Plan, stand_ins: &BTreeMap<MeshKey, MeshKey>) -> Vec<Self> {
         let mut peers = Self::of(plan);
         let others: Vec<Self> = stand_ins

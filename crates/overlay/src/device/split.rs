@@ -1,7 +1,7 @@
-//! What the kernel gives at once is taken apart into packets as they go over the wire.
+//! Segments a large (GSO) packet from the kernel into wire-sized packets.
 //!
-//! No payload is copied: each piece gets its headers right before its payload, where the end of the piece
-//! before it was, which nobody needs any more by then.
+//! The payload is not copied. Each segment's headers are written directly before its payload, over
+//! the end of the previous segment, which has already been consumed.
 
 use std::{io, net::IpAddr};
 
@@ -14,40 +14,41 @@ use super::{checksum, table::destination};
 
 /// `VIRTIO_NET_HDR_F_NEEDS_CSUM` of the kernel.
 const NEEDS_CHECKSUM: u8 = 1;
-/// `VIRTIO_NET_HDR_GSO_ECN` of the kernel: TCP with congestion notification, told beside the type.
+/// The kernel's `VIRTIO_NET_HDR_GSO_ECN`: a flag on the GSO type for TCP with congestion
+/// notification.
 const ECN: u8 = 0x80;
-/// Headers are no longer than this, extensions of IPv6 included.
+/// The maximum header length, including IPv6 extension headers.
 const HEADERS: usize = 256;
-/// TCP flags that only the first (CWR) and the last (FIN, PSH) piece keep.
+/// TCP flags that are kept only on the first (CWR) or the last (FIN, PSH) segment.
 const CWR: u8 = 128;
 const FIN_PSH: u8 = 1 | 8;
 
-/// The packets of one read of the interface, one after the other.
+/// A cursor over the packets in one read from the interface.
 pub(super) struct Pieces<'a> {
     packet: &'a mut [u8],
     destination: Option<IpAddr>,
-    /// Where the payload of the next piece begins; 0 for all of a packet that is not taken apart.
+    /// The offset of the next segment's payload; 0 for a packet that is not segmented.
     at: usize,
     number: usize,
     cut: Option<Cut>,
 }
 
-/// How a packet is taken apart.
+/// The parameters for segmenting a packet.
 struct Cut {
     headers: [u8; HEADERS],
-    /// Bytes of all headers, and of those before TCP or UDP.
+    /// The length of all headers (`length`), and of those before TCP or UDP (`ip`).
     length: usize,
     ip: usize,
     tcp: bool,
     v6: bool,
-    /// Bytes of payload of each piece but the last one.
+    /// The payload size of every segment except the last.
     segment: usize,
     sequence: u32,
     id: u16,
 }
 
 impl<'a> Pieces<'a> {
-    /// The packets in what was read from the interface, virtio header and all.
+    /// Parses one read from the interface, including its virtio header.
     pub(super) fn of(read: &'a mut [u8]) -> io::Result<Self> {
         let header = VirtioNetHdr::decode(read)?;
         let packet = &mut read[VIRTIO_NET_HDR_LEN..];
@@ -63,18 +64,18 @@ impl<'a> Pieces<'a> {
         Ok(Self { packet, destination, at: cut.length, number: 0, cut: Some(cut) })
     }
 
-    /// A packet as it is.
+    /// Wraps a packet that needs no segmentation.
     pub(super) fn whole(packet: &'a mut [u8]) -> Self {
         let destination = destination(packet);
         Self { packet, destination, at: 0, number: 0, cut: None }
     }
 
-    /// Where all of them go, if they are IP packets.
+    /// Returns the destination of all segments, if this is an IP packet.
     pub(super) const fn destination(&self) -> Option<IpAddr> {
         self.destination
     }
 
-    /// The next packet.
+    /// Returns the next packet.
     pub(super) fn piece(&mut self) -> Option<&[u8]> {
         let end = self.packet.len();
         if self.at >= end {
@@ -93,7 +94,7 @@ impl<'a> Pieces<'a> {
         Some(piece)
     }
 
-    /// How many packets were not asked for yet.
+    /// Returns the number of remaining packets.
     pub(super) fn left(&self) -> usize {
         let rest = self.packet.len() - self.at.min(self.packet.len());
         match &self.cut {
@@ -117,7 +118,7 @@ impl Cut {
         if usize::from(header.csum_offset) != offset || ip < least || header.gso_size == 0 {
             return Err(invalid("the packet is not what its header says"));
         }
-        // The kernel's own figure may be that of the whole first packet when it forwards.
+        // Do not trust `hdr_len`: for forwarded packets it may cover the whole first segment.
         let transport = match packet.get(ip + 12) {
             Some(byte) if tcp => usize::from(byte >> 4) * 4,
             _ => 8,
@@ -140,7 +141,7 @@ impl Cut {
         Ok(Self { headers, length, ip, tcp, v6, segment, sequence, id })
     }
 
-    /// Writes the headers of piece number `number` in front of its payload.
+    /// Writes the headers of segment `number` in front of its payload.
     fn finish(&self, piece: &mut [u8], number: usize, last: bool) {
         let (ip, total) = (self.ip, piece.len());
         piece[..self.length].copy_from_slice(&self.headers[..self.length]);
@@ -188,7 +189,7 @@ fn finish_checksum(packet: &mut [u8], start: usize, field: usize) -> io::Result<
     let sum = checksum::fold(checksum::add(&packet[start..], 0));
     let mut sum = [!sum[0], !sum[1]];
     if sum == [0, 0] {
-        // To UDP, zero would say that there is none; to others both are the same.
+        // In UDP, zero means "no checksum"; for other protocols the two values are equivalent.
         sum = [0xff, 0xff];
     }
     packet[field..field + 2].copy_from_slice(&sum);

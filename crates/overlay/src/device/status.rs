@@ -1,4 +1,4 @@
-//! What a device tells of itself: counters, handshakes, events.
+//! Device status: counters, handshakes and events.
 
 use std::{
     net::SocketAddr,
@@ -10,44 +10,44 @@ use ipnet::IpNet;
 
 use super::PublicKey;
 
-/// A device at one moment.
+/// A snapshot of a device.
 #[derive(Debug, Clone)]
 pub struct DeviceStatus {
-    /// Name of its interface.
+    /// The interface name.
     pub interface: String,
-    /// UDP port it listens on.
+    /// The UDP listen port.
     pub port: u16,
-    /// Its key.
+    /// The current public key.
     pub public_key: PublicKey,
-    /// The other key that is accepted, while they change.
+    /// The other key that is accepted during rotation.
     pub previous_key: Option<PublicKey>,
-    /// Its peers, by key.
+    /// The peers, sorted by key.
     pub peers: Vec<PeerStatus>,
-    /// All its threads run. They do not end by themselves unless somebody deletes the interface; then
-    /// the device has to be started anew.
+    /// Whether all threads are running. They exit early only if the interface is deleted; the
+    /// device must then be restarted.
     pub healthy: bool,
-    /// Packets it did not carry, by reason.
+    /// Dropped packets by reason.
     pub drops: Vec<(DropReason, u64)>,
 }
 
-/// A peer at one moment.
+/// A snapshot of a peer.
 #[derive(Debug, Clone)]
 pub struct PeerStatus {
-    /// Who it is.
+    /// The peer's public key.
     pub key: PublicKey,
-    /// The peer that this one is the same as, under its other key.
+    /// The primary key of the same peer, if this entry is for its second key during rotation.
     pub stands_for: Option<PublicKey>,
-    /// Where its last authenticated packet came from, or where it is said to be.
+    /// The source of the last authenticated packet, or else the configured endpoint.
     pub endpoint: Option<SocketAddr>,
-    /// Inner addresses that belong to it.
+    /// The inner addresses that belong to the peer.
     pub allowed_ips: Vec<IpNet>,
     /// Seconds between keepalives.
     pub keepalive: Option<u16>,
-    /// When keys were last agreed on.
+    /// The time of the last handshake.
     pub latest_handshake: Option<SystemTime>,
-    /// When something authenticated last came.
+    /// The time since the last authenticated packet.
     pub silent_for: Option<Duration>,
-    /// Whether it answers; nothing as long as it was never tried.
+    /// Whether the peer replies; `None` until that is known.
     pub alive: Option<bool>,
     /// Bytes of UDP payload received.
     pub rx_bytes: u64,
@@ -57,65 +57,67 @@ pub struct PeerStatus {
     pub rx_packets: u64,
     /// Datagrams sent.
     pub tx_packets: u64,
-    /// Share of its packets that did not arrive, 0 to 1, estimated from their counters.
+    /// The fraction of the peer's packets that were lost, from 0 to 1, estimated from their
+    /// counters.
     pub lost: f32,
     /// How long the last handshake took.
     pub round_trip: Option<Duration>,
-    /// Packets that wait for a handshake.
+    /// The number of packets waiting for a handshake.
     pub queued: usize,
-    /// Packets from or to it that were not carried.
+    /// The number of dropped packets from or to the peer.
     pub dropped: u64,
 }
 
-/// Something the integrator may act upon.
+/// An event that the owner of the device may react to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Event {
-    /// Authenticated packets of a peer come from another address.
+    /// A peer's authenticated packets now come from a different address.
     Roamed {
         /// The peer.
         peer: PublicKey,
-        /// Where it is now.
+        /// The new endpoint.
         endpoint: SocketAddr,
     },
-    /// A peer answers, for the first time or again.
+    /// A peer replied for the first time, or after being silent.
     Alive {
         /// The peer.
         peer: PublicKey,
     },
-    /// A peer no longer answers, though it should have.
+    /// A peer has stopped replying.
     Silent {
         /// The peer.
         peer: PublicKey,
     },
 }
 
-/// Why a packet was not carried.
+/// The reason a packet was dropped.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 #[repr(usize)]
 pub enum DropReason {
-    /// To send: no peer has the destination among its addresses.
+    /// Outbound: the destination is in no peer's allowed IPs.
     NoPeer,
-    /// To send: nobody knows where the peer is.
+    /// Outbound: the peer's endpoint is unknown.
     NoEndpoint,
-    /// To send: the queue of a peer without session is full.
+    /// Outbound: the queue of a peer without a session is full, or was discarded when the peer was
+    /// given up.
     QueueFull,
-    /// To send: the kernel refused.
+    /// Outbound: the kernel rejected the datagram.
     SendFailed,
-    /// Received: no WireGuard message.
+    /// Inbound: not a WireGuard message.
     Malformed,
-    /// Received: for a session there is not.
+    /// Inbound: the session does not exist.
     UnknownSession,
-    /// Received: a handshake not meant for this node, or of a key that is no peer's.
+    /// Inbound: a handshake that is not addressed to this node, or comes from an unknown key.
     Stranger,
-    /// Received: a handshake beyond the rate; a cookie was sent.
+    /// Inbound: a handshake above the rate limit; a cookie was sent.
     RateLimited,
-    /// Received: not authentic, or a replay.
+    /// Inbound: authentication failed, or the packet is a replay.
     NotAuthentic,
-    /// Received: the inner source address is not the peer's.
+    /// Inbound: the inner source address does not belong to the peer.
     WrongSource,
-    /// Received: the kernel refused the inner packet.
+    /// Inbound: the kernel rejected the inner packet.
     TunFailed,
-    /// Read from the interface: no IP packet, or longer than its MTU.
+    /// Outbound: not an IP packet, or one that cannot be segmented.
     Unreadable,
 }
 
@@ -136,7 +138,7 @@ impl DropReason {
         Self::Unreadable,
     ];
 
-    /// The reason as a label of metrics.
+    /// Returns the reason as a metrics label.
     pub const fn label(self) -> &'static str {
         match self {
             Self::NoPeer => "no_peer",
@@ -155,7 +157,7 @@ impl DropReason {
     }
 }
 
-/// Drops of a device, counted by any thread.
+/// A device's drop counters, shared by all threads.
 #[derive(Debug, Default)]
 pub(super) struct Drops([AtomicU64; DropReason::ALL.len()]);
 

@@ -1,4 +1,4 @@
-//! Who is meant: peers by inner address, by session number, by key.
+//! Peer lookup by inner address, session index or key.
 
 use std::{
     collections::HashMap,
@@ -11,10 +11,10 @@ use prefix_trie::PrefixMap;
 
 use super::{PublicKey, peer::Peer};
 
-/// An immutable view of the peers; a change makes a new one.
+/// An immutable snapshot of the peers, replaced on every change.
 #[derive(Default)]
 pub(super) struct Table {
-    /// In the order of their keys.
+    /// Sorted by key.
     pub(super) peers: Vec<Arc<Peer>>,
     by_key: HashMap<PublicKey, Arc<Peer>>,
     by_index: HashMap<u32, Arc<Peer>>,
@@ -23,8 +23,8 @@ pub(super) struct Table {
 }
 
 impl Table {
-    /// The view of `peers`, each with its addresses and the session numbers it answers to. Where two
-    /// peers claim the same network, the later one has it.
+    /// Builds the table from peers with their allowed IPs and session indexes. If two peers claim
+    /// the same network, the later one wins.
     pub(super) fn new(peers: impl IntoIterator<Item = (Arc<Peer>, Vec<IpNet>, Vec<u32>)>) -> Self {
         let mut table = Self::default();
         for (peer, networks, indexes) in peers {
@@ -44,7 +44,7 @@ impl Table {
         table
     }
 
-    /// Whose address this is.
+    /// Returns the peer that owns this address, by longest prefix.
     pub(super) fn route(&self, address: IpAddr) -> Option<&Arc<Peer>> {
         match address {
             IpAddr::V4(address) => self.v4.get_lpm(&Ipv4Net::from(address)).map(|(_, peer)| peer),
@@ -52,18 +52,18 @@ impl Table {
         }
     }
 
-    /// Who has session number `index`.
+    /// Returns the peer with this session index.
     pub(super) fn indexed(&self, index: u32) -> Option<&Arc<Peer>> {
         self.by_index.get(&index)
     }
 
-    /// Who has this key.
+    /// Returns the peer with this key.
     pub(super) fn keyed(&self, key: &PublicKey) -> Option<&Arc<Peer>> {
         self.by_key.get(key)
     }
 }
 
-/// Where an IP packet goes, if it is one.
+/// Returns the destination address, if `packet` is an IP packet.
 pub(super) fn destination(packet: &[u8]) -> Option<IpAddr> {
     match packet.first()? >> 4 {
         4 => {

@@ -1,4 +1,4 @@
-//! The data plane without kernel and clock: two of them exchange datagrams through vectors.
+//! Tests of the data plane without a kernel or a clock: two instances exchange datagrams in memory.
 
 mod hostile;
 mod joining;
@@ -30,7 +30,7 @@ struct Host {
     key: PublicKey,
 }
 
-/// What a host sent, not yet delivered.
+/// Datagrams that were sent but not yet delivered.
 #[derive(Default)]
 struct Wire(Vec<(SocketAddr, Vec<u8>)>);
 
@@ -75,7 +75,7 @@ impl Host {
         wire
     }
 
-    /// Takes a datagram. Returns what it sends back and the inner packets.
+    /// Receives a datagram. Returns the replies and the inner packets.
     fn take(&mut self, from: SocketAddr, datagram: &[u8], now: Instant) -> (Wire, Vec<Vec<u8>>) {
         let (mut wire, mut packets) = (Wire::default(), Vec::new());
         let mut write = |packet: &[u8]| packets.push(packet[VIRTIO_NET_HDR_LEN..].to_vec());
@@ -107,7 +107,7 @@ impl Host {
     }
 }
 
-/// Delivers everything until nothing is under way. Returns the inner packets each side got.
+/// Delivers datagrams until none are in flight. Returns the inner packets each side received.
 fn exchange(
     a: &mut Host,
     b: &mut Host,
@@ -136,7 +136,7 @@ fn exchange(
     got
 }
 
-/// Two hosts with a session.
+/// Returns two hosts with an established session.
 fn pair(now: Instant) -> (Host, Host) {
     let (mut a, mut b) = (Host::new(1), Host::new(2));
     a.plane.apply(&[b.peer()]);
@@ -146,7 +146,7 @@ fn pair(now: Instant) -> (Host, Host) {
     (a, b)
 }
 
-/// An IPv4 packet of UDP without checksum, between 10.88.FROM.1 and 10.88.TO.1.
+/// Builds an IPv4 UDP packet without a checksum, from 10.88.FROM.1 to 10.88.TO.1.
 fn datagram(from: u8, to: u8, payload: &[u8]) -> Vec<u8> {
     let mut packet = vec![0x45, 0, 0, 0, 0, 0, 0x40, 0, 64, 17, 0, 0];
     packet.extend([10, 88, from, 1, 10, 88, to, 1]);
@@ -159,8 +159,8 @@ fn datagram(from: u8, to: u8, payload: &[u8]) -> Vec<u8> {
     packet
 }
 
-/// Seconds from the beginning of a test; the library reads the clock by itself, so that only our own
-/// timers follow.
+/// Returns the time `seconds` after `start`. It affects only our own timers, because boringtun
+/// reads the real clock.
 fn later(start: Instant, seconds: u64) -> Instant {
     start + Duration::from_secs(seconds)
 }

@@ -1,4 +1,4 @@
-//! The threads of a device: one reads the interface, some read the network, one looks after timers.
+//! The threads of a device: one reads the interface, several read the network, and one runs timers.
 
 use std::{
     io::{self, IoSliceMut},
@@ -26,33 +26,33 @@ use super::{
     wake::{Ready, Signal, wait},
 };
 
-/// Datagrams, or joined ones, that are read with one call.
+/// The number of (possibly coalesced) datagrams read per system call.
 const READS: usize = 16;
-/// Such calls before peers and the end of the device are looked at again.
+/// The number of such calls before the peer table and the stop signal are checked again.
 const ROUNDS: usize = 8;
-/// A joined datagram is no longer than this.
+/// The maximum size of a coalesced datagram.
 const READ: usize = 65_536;
-/// Reads of the interface before what was encrypted goes out.
+/// The maximum number of interface reads before the encrypted batch is flushed.
 const BURST: usize = 32;
 
-/// Between two looks at the timers while a peer is tried that answered before.
+/// The timer interval while a peer is in fast retry.
 const HURRY: Duration = Duration::from_millis(50);
-/// How often segmentation offload is tried again, after the kernel refused it.
+/// How often segmentation offload is retried after the kernel rejected it.
 const OFFLOAD: Duration = Duration::from_secs(60);
 
-/// What every thread needs.
+/// The handles that every thread needs.
 #[derive(Clone)]
 pub(super) struct Parts {
     pub(super) plane: Arc<DataPlane>,
     pub(super) tun: Arc<SyncDevice>,
     pub(super) sockets: Arc<Vec<Udp>>,
-    /// Raised when the device ends.
+    /// Raised when the device stops.
     pub(super) stop: Arc<Signal>,
-    /// Raised when timers should be looked at now.
+    /// Raised to run the timers immediately.
     pub(super) look: Arc<Signal>,
 }
 
-/// One socket as where packets go.
+/// An `Out` that sends through one socket.
 pub(super) struct Via<'a> {
     pub(super) udp: &'a Udp,
     pub(super) stop: &'a Signal,
@@ -111,7 +111,7 @@ impl Parts {
     }
 }
 
-/// From the interface to the network.
+/// Moves packets from the interface to the network.
 fn read_interface(parts: &Parts, lanes: &CryptoWorkers) -> io::Result<()> {
     let mut out = parts.via(0);
     let mut outbound = Outbound::new(parts.sockets[0].segments());
@@ -123,7 +123,7 @@ fn read_interface(parts: &Parts, lanes: &CryptoWorkers) -> io::Result<()> {
             let length = match parts.tun.recv(&mut buffer) {
                 Ok(length) => length,
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => break,
-                // Somebody deleted the interface.
+                // The interface was deleted.
                 Err(error) if error.raw_os_error() == Some(Errno::BADFD.raw_os_error()) => {
                     return Err(error);
                 }
@@ -138,7 +138,7 @@ fn read_interface(parts: &Parts, lanes: &CryptoWorkers) -> io::Result<()> {
             if let Some(peer) = lanes.are_there().then(peer).flatten()
                 && lanes.takes(peer, length)
             {
-                // What this thread encrypted before goes first.
+                // Flush this thread's batch first to preserve order.
                 outbound.flush(&mut out);
                 buffer = lanes.hand_over(peer, buffer, length);
                 continue;
@@ -157,7 +157,7 @@ fn read_interface(parts: &Parts, lanes: &CryptoWorkers) -> io::Result<()> {
     }
 }
 
-/// From the network to the interface.
+/// Moves packets from the network to the interface.
 fn read_network(parts: &Parts, socket: usize) -> io::Result<()> {
     let mut out = parts.via(socket);
     let udp = &parts.sockets[socket];
@@ -182,7 +182,7 @@ fn read_network(parts: &Parts, socket: usize) -> io::Result<()> {
             });
             let count = match udp.receive(&mut slices, &mut meta) {
                 Ok(count) => count,
-                // Refusals of datagrams sent before are told here as well, and mean nothing.
+                // Errors for previously sent datagrams also surface here and can be ignored.
                 Err(_) => break,
             };
             let now = Instant::now();

@@ -1,4 +1,4 @@
-//! What happens by itself: handshakes, keepalives, the end of a key's grace.
+//! Timers: handshakes, keepalives and the expiry of the previous key.
 
 use std::{
     sync::Arc,
@@ -15,7 +15,7 @@ use super::{
     status::DropReason,
 };
 
-/// Looks after all peers once. Returns whether one of them wants to be looked after again soon.
+/// Runs the timers of all peers once. Returns whether any peer needs another run soon.
 pub(super) fn tick(plane: &DataPlane, now: Instant, out: &mut impl Out) -> bool {
     for identity in plane.identities().iter() {
         identity.limiter.reset_count();
@@ -28,8 +28,8 @@ pub(super) fn tick(plane: &DataPlane, now: Instant, out: &mut impl Out) -> bool 
     hurried
 }
 
-/// Begins a handshake with one peer now, whatever its session is like. Returns false if nobody knows
-/// where it is.
+/// Initiates a handshake with a peer immediately, regardless of its session. Returns false if its
+/// endpoint is unknown.
 pub(super) fn kick(peer: &Arc<Peer>, now: Instant, out: &mut impl Out) -> bool {
     let mut message = [0; MESSAGE];
     let mut state = peer.state.lock();
@@ -50,8 +50,8 @@ fn look_after(plane: &DataPlane, peer: &Arc<Peer>, now: Instant, out: &mut impl 
     let state = &mut *guard;
     let endpoint = state.endpoint;
     for session in [Some(&mut state.current), state.previous.as_mut()].into_iter().flatten() {
-        // The library's own timers: they end sessions, renew them and answer received data. They are
-        // run for peers without a session too, because they carry the library's clock.
+        // boringtun's timers expire and renew sessions and acknowledge received data. They also run
+        // for peers without a session, because they advance boringtun's clock.
         if let TunnResult::WriteToNetwork(datagram) = session.tunn.update_timers(&mut message)
             && let Some(endpoint) = endpoint
         {

@@ -1,7 +1,7 @@
-//! The socket that stock `wg show` asks: WireGuard's cross-platform interface, reading only.
+//! A read-only implementation of WireGuard's cross-platform UAPI socket, for stock `wg show`.
 //!
-//! Peers follow the cluster's state, so that `set` is refused: what it changed would be gone with the
-//! next update. The format is that of <https://www.wireguard.com/xplatform/>.
+//! `set` is rejected: peers follow the cluster state, so the next update would undo the change. The
+//! protocol is described at <https://www.wireguard.com/xplatform/>.
 
 use std::{
     fmt::Write as _,
@@ -24,30 +24,31 @@ use super::{
     wake::{Ready, Signal, wait},
 };
 
-/// How long one question and its answer may take.
+/// The timeout for reading a request and for writing the response.
 const PATIENCE: Duration = Duration::from_secs(2);
-/// A question is no longer than this.
+/// The maximum size of a request.
 const LONGEST: u64 = 64 << 10;
-/// `EPERM`, as the answer carries it.
+/// `EPERM`, as encoded in a response.
 const REFUSED: i32 = -1;
 /// `EPROTO`.
 const NOT_UNDERSTOOD: i32 = -71;
 
-/// Between two looks whether who has the path is gone.
+/// The interval between attempts to bind a path that another process holds.
 const AGAIN: Duration = Duration::from_secs(2);
 
-/// A bound socket, removed when dropped; the path is somebody else's as long as `listener` is nothing.
+/// The UAPI socket, removed on drop. `listener` is `None` while another process holds the path.
 pub(super) struct Uapi {
     listener: Option<UnixListener>,
     path: PathBuf,
-    /// Which file the path was when it was ours.
+    /// The device and inode of the socket file that we created.
     file: Option<(u64, u64)>,
 }
 
 impl Uapi {
-    /// Binds `directory/interface.sock`, for root alone from the first moment. If another process answers there, it is
-    /// left alone, and the path is taken once that has ended: two hosts that share their files, or two programs with an
-    /// interface of that name.
+    /// Binds `directory/interface.sock`, accessible only to root from the start.
+    ///
+    /// If another process is listening there, binding is deferred until it exits. That happens when
+    /// two hosts share a file system, or two programs use the same interface name.
     pub(super) fn bind(directory: &Path, interface: &str) -> Result<Self, Error> {
         let path = directory.join(format!("{interface}.sock"));
         let mut uapi = Self { listener: None, path, file: None };
@@ -71,7 +72,8 @@ impl Uapi {
         if UnixStream::connect(&self.path).is_ok() {
             return Ok(());
         }
-        // It gets its permissions before it gets its name. One that a killed process left is replaced.
+        // Set the permissions before renaming the socket into place. This replaces a stale socket
+        // of a killed process.
         let name = self.path.file_stem().unwrap_or_default().to_string_lossy();
         let draft = directory.join(format!(".{name}.{}", std::process::id()));
         let _ = fs::remove_file(&draft);
@@ -84,7 +86,7 @@ impl Uapi {
         Ok(())
     }
 
-    /// Answers until `stop` is raised.
+    /// Serves requests until `stop` is raised.
     pub(super) fn serve(
         mut self,
         plane: &Arc<DataPlane>,
@@ -105,7 +107,7 @@ impl Uapi {
                 return Ok(());
             }
             if let Ok((stream, _)) = listener.accept() {
-                // Who hangs up in the middle has no answer, and nobody else is harmed.
+                // A client that disconnects early affects only itself.
                 let _ = answer(&stream, plane, port);
             }
         }
@@ -114,14 +116,14 @@ impl Uapi {
 
 impl Drop for Uapi {
     fn drop(&mut self) {
-        // Somebody may have put another one there meanwhile.
+        // Another process may have replaced the socket.
         if self.file.is_some() && identity(&self.path) == self.file {
             let _ = fs::remove_file(&self.path);
         }
     }
 }
 
-/// What makes a file the same file.
+/// Returns the device and inode of a file.
 fn identity(path: &Path) -> Option<(u64, u64)> {
     fs::symlink_metadata(path).ok().map(|file| (file.dev(), file.ino()))
 }
@@ -151,7 +153,7 @@ fn answer(stream: &UnixStream, plane: &DataPlane, port: u16) -> io::Result<()> {
 fn describe(plane: &DataPlane, port: u16) -> Zeroizing<String> {
     let now = Instant::now();
     let table = plane.table();
-    // Room for all of it at once: growing would leave copies of the key behind.
+    // Allocate up front: reallocating would leave copies of the key in freed memory.
     let mut text = Zeroizing::new(String::with_capacity(1024 + table.peers.len() * 2048));
     let identities = plane.identities();
     let line = |text: &mut String, name: &str, value: &dyn std::fmt::Display| {

@@ -23,16 +23,16 @@ use super::{
     wake::{Signal, wait},
 };
 
-/// What the kernel may keep for us in either direction, per socket: 16 ms at 4 Gbit/s.
+/// The kernel's send and receive buffer size per socket: 16 ms at 4 Gbit/s.
 const BUFFER: usize = 8 << 20;
-/// The greatest UDP payload over IPv4.
+/// The maximum UDP payload over IPv4.
 pub(super) const GREATEST: usize = 65_507;
-/// How long a port may be taken by a socket that is on its way out.
+/// How long to wait for a closing socket to release the port.
 const TAKEN: Duration = Duration::from_millis(500);
-/// How long a sender waits for room in the socket before it drops, and between tries for the port.
+/// How long a send waits for buffer space before dropping; also the interval between bind attempts.
 const PATIENCE: Duration = Duration::from_millis(20);
 
-/// A socket, and what is known of the kernel's abilities.
+/// A socket and the offload capabilities detected for it.
 pub(super) struct Udp {
     socket: Socket,
     state: RwLock<UdpSocketState>,
@@ -41,16 +41,17 @@ pub(super) struct Udp {
 }
 
 impl Udp {
-    /// As many sockets on `port` as asked for. The kernel gives the datagrams of one remote address
-    /// always to the same one, so that threads do not reorder them. Without `offload` every datagram is sent alone.
+    /// Binds `sockets` sockets to `port`. The kernel always delivers a remote address to the same
+    /// socket, so threads do not reorder datagrams. Without `offload`, each datagram is sent
+    /// separately.
     pub(super) fn bind(
         port: u16,
         sockets: usize,
         offload: bool,
     ) -> Result<(Vec<Self>, u16), Error> {
         let failed = |source| Error::Listen { port, source };
-        // The first one finds out whether the port is free, which sharing it would hide; only then it
-        // is shared.
+        // Bind the first socket without `SO_REUSEPORT`, which would hide that the port is in use,
+        // and enable it afterwards.
         let first = Self::open_patiently(port).map_err(failed)?;
         let port = first.port().map_err(failed)?;
         let mut all = vec![first];
@@ -66,8 +67,8 @@ impl Udp {
         Ok((all, port))
     }
 
-    /// A socket that was just closed may live on for moments in a child process that is about to execute
-    /// another program. Nothing tells when that is over.
+    /// Binds the port, retrying briefly. A closed socket can survive in a forked child until that
+    /// calls `exec`, and there is no event to wait for.
     fn open_patiently(port: u16) -> io::Result<Self> {
         let start = Instant::now();
         loop {
@@ -83,7 +84,7 @@ impl Udp {
     }
 
     fn open(port: u16, shared: bool) -> io::Result<Self> {
-        // One socket for both families, unless the host has no IPv6.
+        // Use a dual-stack socket unless the host has no IPv6.
         match Self::open_as(SocketAddr::from((Ipv6Addr::UNSPECIFIED, port)), shared) {
             Ok(udp) => Ok(udp),
             Err(error) if error.kind() == io::ErrorKind::AddrInUse => Err(error),
@@ -99,7 +100,7 @@ impl Udp {
         }
         socket.set_reuse_port(shared)?;
         socket.bind(&address.into())?;
-        // Beyond the limit for all programs, which takes CAP_NET_ADMIN; without it, up to the limit.
+        // Exceeding the system-wide limit needs `CAP_NET_ADMIN`; without it, the size is capped.
         if rustix::net::sockopt::set_socket_recv_buffer_size_force(&socket, BUFFER).is_err() {
             socket.set_recv_buffer_size(BUFFER)?;
         }
@@ -113,18 +114,18 @@ impl Udp {
         Ok(address.map_or(0, |address| address.port()))
     }
 
-    /// What to wait for.
+    /// Returns the socket to poll.
     pub(super) fn file(&self) -> &Socket {
         &self.socket
     }
 
-    /// How many equal datagrams fit into one call of [`Self::send`].
+    /// Returns how many equal-sized datagrams fit into one call of [`Self::send`].
     pub(super) fn segments(&self) -> usize {
         if self.offload { self.state.read().max_gso_segments() } else { 1 }
     }
 
-    /// Tries segmentation offload again. One refusal ends it, and that may have been of a path that is
-    /// better by now.
+    /// Re-enables segmentation offload. A single failure disables it, but the path that caused the
+    /// failure may have recovered.
     pub(super) fn retry_offload(&self) {
         if self.offload
             && self.segments() == 1
@@ -134,7 +135,7 @@ impl Udp {
         }
     }
 
-    /// Reads what is there.
+    /// Reads the available datagrams.
     pub(super) fn receive(
         &self,
         buffers: &mut [IoSliceMut<'_>],
@@ -143,8 +144,8 @@ impl Udp {
         self.state.read().recv(UdpSockRef::from(&self.socket), buffers, meta)
     }
 
-    /// Sends `datagrams`, each of `segment` bytes but for the last one, which may be shorter. Waits a
-    /// little if the socket is full.
+    /// Sends `datagrams`, each `segment` bytes long except the last, which may be shorter. Waits
+    /// briefly if the socket buffer is full.
     pub(super) fn send(
         &self,
         to: SocketAddr,
@@ -187,8 +188,8 @@ impl Udp {
                     }
                 }
                 Err(error) => {
-                    // The path may have lost its segmentation offload just now, or carries less than one of them in
-                    // one piece: then the kernel takes apart each alone.
+                    // Offload may just have been disabled, or the path MTU is smaller than a
+                    // segment. Send the datagrams separately, so that the kernel can fragment each.
                     let is_long = Errno::from_io_error(&error) == Some(Errno::MSGSIZE);
                     if let Some(segment) = segment_size.filter(|_| is_long || self.segments() == 1)
                     {
@@ -213,8 +214,10 @@ impl Udp {
     }
 }
 
-/// Readies a socket, and finds out what the kernel does for it. Datagrams may be taken apart on their way, as those of
-/// the kernel's own WireGuard: a path may carry less than its first link, and routers that say so are not always heard.
+/// Configures a socket and detects its offload capabilities.
+///
+/// Fragmentation is allowed, as in kernel WireGuard: the path MTU may be smaller than that of the
+/// first link, and the routers' ICMP errors do not always arrive.
 fn prepare(socket: &Socket, v6: bool) -> io::Result<UdpSocketState> {
     let state = UdpSocketState::new(UdpSockRef::from(socket))?;
     set_ip_mtu_discover(socket, Ipv4PathMtuDiscovery::DONT)?;
@@ -225,7 +228,7 @@ fn prepare(socket: &Socket, v6: bool) -> io::Result<UdpSocketState> {
     Ok(state)
 }
 
-/// The address as a person would write it: IPv4 as such.
+/// Converts an IPv4-mapped IPv6 address to plain IPv4.
 pub(super) fn canonical(address: SocketAddr) -> SocketAddr {
     match address {
         SocketAddr::V6(v6) => match v6.ip().to_ipv4_mapped() {

@@ -1,4 +1,4 @@
-//! How a thread that waits in the kernel is woken.
+//! Wakes threads that are blocked in `poll`.
 
 use std::{
     io,
@@ -11,7 +11,7 @@ use rustix::{
     io::Errno,
 };
 
-/// Something that can be raised by one thread and waited for by others.
+/// An eventfd that one thread raises and others wait for.
 #[derive(Debug)]
 pub(super) struct Signal(OwnedFd);
 
@@ -20,13 +20,13 @@ impl Signal {
         Ok(Self(eventfd(0, EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK)?))
     }
 
-    /// Wakes who waits, now and until somebody calls [`Self::lower`].
+    /// Wakes current and future waiters until [`Self::lower`] is called.
     pub(super) fn raise(&self) {
-        // It fails only if the counter is full, and then it is raised anyway.
+        // Fails only if the counter is full, in which case the signal is already raised.
         let _ = rustix::io::write(&self.0, &1_u64.to_ne_bytes());
     }
 
-    /// Takes the signal back.
+    /// Resets the signal.
     pub(super) fn lower(&self) {
         let _ = rustix::io::read(&self.0, &mut [0; 8]);
     }
@@ -38,18 +38,19 @@ impl AsFd for Signal {
     }
 }
 
-/// What a thread waits for.
+/// The reason a wait ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Ready {
     /// The signal was raised.
     Signal,
-    /// The file can be read, or written if that was waited for.
+    /// The file is readable, or writable if that was requested.
     File,
-    /// Neither, for the whole time.
+    /// The wait timed out or was interrupted.
     Time,
 }
 
-/// Waits for `signal`, and for `file` if given, to be readable or, with `write`, writable.
+/// Waits until `signal` is raised, `file` is readable (writable if its flag is set), or `time` has
+/// elapsed.
 pub(super) fn wait(
     signal: &Signal,
     file: Option<(&dyn AsFdDyn, bool)>,
@@ -80,7 +81,7 @@ pub(super) fn wait(
     }
 }
 
-/// [`AsFd`] behind a reference.
+/// [`AsFd`] for use as a trait object.
 pub(super) trait AsFdDyn {
     fn borrowed(&self) -> BorrowedFd<'_>;
 }

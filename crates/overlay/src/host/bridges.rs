@@ -1,13 +1,14 @@
-//! How rules tell the host's bridges from its other interfaces: a closed network is kept apart from the former.
+//! Distinguishes the host's bridges from its other interfaces in firewall rules, so that isolated
+//! networks can be separated from all bridges.
 //!
-//! A bridge that the host has a default route through is its uplink, as on many hosts of virtual machines, and counts
-//! as an ordinary interface. The keeper hears of changed routes, so it is one as long as the route is there.
+//! A bridge that carries a default route is an uplink, as on many hypervisors, and counts as an
+//! ordinary interface. Route changes are watched, so this holds exactly while the route exists.
 //!
-//! Linux knows the kind of an interface from 5.5 on, or earlier where a distribution has taken that over. Other kernels
-//! refuse a rule that asks for it, and with it the whole table. They get a set of the interfaces that are known to be no
-//! bridges, and what is not in it counts as one. The reverse, a list of the bridges or of what their names begin
-//! with, would let in each that is called otherwise, that has just been made, or that is made while the node is
-//! stopped. This way it is a new way out that closed networks do not have, until the node has seen it.
+//! Linux can match on the interface kind since 5.5, or earlier with backports. Older kernels reject
+//! such a rule and with it the whole table. There, the rules use a set of interfaces known not to
+//! be bridges and treat all others as bridges. This fails closed: a new uplink is unusable for
+//! isolated networks until the node has seen it. A list of bridge names or prefixes would fail open
+//! for a bridge that has another name, is new, or is created while the node is stopped.
 
 use std::collections::BTreeSet;
 
@@ -19,18 +20,18 @@ use super::{
     nft::{self, Chain, Expressions, Family, Hook, Interfaces, Side},
 };
 
-/// What a rule asks for to know a bridge.
+/// The way a rule recognizes a bridge.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Bridges {
-    /// The kind of the interface, and whether it is none of these uplinks.
+    /// By interface kind, excluding these uplinks.
     ByKind(BTreeSet<String>),
-    /// Whether it is none of these.
+    /// By not being in this set of interfaces.
     ByName(Interfaces),
 }
 
 impl Bridges {
-    /// Looks at the host's interfaces and routes, if the plan needs that. What the kernel knows is asked once and kept in
-    /// `knows_kinds`.
+    /// Inspects the host's interfaces and routes if the plan has isolated networks. Kernel support
+    /// is probed once and cached in `knows_kinds`.
     pub(super) async fn find(
         socket: &mut Netlink,
         ip: &Ip,
@@ -51,12 +52,13 @@ impl Bridges {
         }
         let mut members: BTreeSet<String> = ip.no_bridges().await?;
         members.extend(uplinks);
-        // What other nodes send comes in however late the device is.
+        // Include the device even if it does not exist yet, so that traffic from other nodes is
+        // accepted.
         members.extend(Some(plan.device.clone()).filter(|device| !device.is_empty()));
         Ok(Self::ByName(Interfaces { name: "no-bridges", id: u32::MAX, members }))
     }
 
-    /// Only packets that come from a bridge, or go to one; uplinks are none.
+    /// Matches packets from or to a bridge that is not an uplink.
     pub(super) fn only(&self, side: Side, rule: Expressions) -> Expressions {
         match self {
             Self::ByKind(uplinks) => uplinks
@@ -66,7 +68,7 @@ impl Bridges {
         }
     }
 
-    /// The set that the rules need.
+    /// Returns the set that the rules refer to, if any.
     pub(super) fn set(&self) -> Option<&Interfaces> {
         match self {
             Self::ByKind(_) => None,
@@ -75,7 +77,7 @@ impl Bridges {
     }
 }
 
-/// Whether the kernel takes a rule that asks for the kind of an interface. Nothing is made.
+/// Returns whether the kernel accepts a rule that matches on the interface kind. This is a dry run.
 fn ask(socket: &mut Netlink) -> Result<bool, HostError> {
     const TABLE: &str = "smr-question";
     const CHAIN: Chain =
@@ -88,8 +90,8 @@ fn ask(socket: &mut Netlink) -> Result<bool, HostError> {
     ];
     match nft::check(socket, changes) {
         Ok(()) => Ok(true),
-        // EOPNOTSUPP, as for everything that it does not know. Whatever else it has against the rule, the other form
-        // is right on every kernel.
+        // The rule was rejected, normally with EOPNOTSUPP. Whatever the reason, matching by name
+        // works on every kernel.
         Err((2, _)) => Ok(false),
         Err((_, source)) => Err(refused("ask what the kernel's nf_tables knows", source)),
     }

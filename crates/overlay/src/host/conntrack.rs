@@ -1,6 +1,6 @@
-//! The kernel's connection tracking: which connections lead to a replica, and whether they still carry something.
+//! Connection tracking: finds the connections to a replica and whether they are still active.
 //!
-//! Numbers are those of `linux/netfilter/nfnetlink_conntrack.h`.
+//! The constants are from `linux/netfilter/nfnetlink_conntrack.h`.
 
 use std::{
     collections::BTreeSet,
@@ -31,26 +31,26 @@ const ANSWERED: u32 = 2;
 const TCP: u8 = 6;
 const UDP: u8 = 17;
 
-/// Whole tables are read rather than more single answers than this.
+/// The maximum number of replicas queried one by one; above it, the whole table is dumped.
 const SINGLE: usize = 8;
 
-/// The header of all these messages: IPv4.
+/// The header of every message: address family IPv4.
 const HEADER: [u8; 4] = [2, 0, 0, 0];
 
-/// A connection, as far as services need to know it.
+/// The fields of a conntrack entry that services need.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Connection {
     protocol: u8,
     /// The address that the client connected to.
     address: Ipv4Addr,
-    /// The address that answers.
+    /// The source address of replies.
     replica: Ipv4Addr,
     is_answered: bool,
     /// State of a TCP connection.
     state: u8,
-    /// Seconds until the kernel forgets it, if nothing more comes.
+    /// Seconds until the entry expires, unless more packets arrive.
     timeout: u32,
-    /// What tells the kernel which one is meant.
+    /// The attributes that identify the entry to the kernel.
     name: Attributes,
 }
 
@@ -77,10 +77,11 @@ fn read(body: &[u8]) -> Option<Connection> {
     })
 }
 
-/// How long the kernel remembers connections, in seconds after the last packet.
+/// The kernel's conntrack timeouts, in seconds after the last packet.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Timeouts {
-    /// Of a TCP connection by its state, from 1 on. An established one has a shorter time while something is unanswered.
+    /// The possible TCP timeouts by state, starting at state 1. An established connection has a
+    /// shorter timeout while data is unacknowledged.
     tcp: [Vec<u32>; 5],
     udp: Vec<u32>,
 }
@@ -108,7 +109,8 @@ impl Timeouts {
         }
     }
 
-    /// Whether a packet came within the last second. The kernel begins the time anew with each, and tells whole seconds.
+    /// Returns whether a packet was seen within the last second. The kernel resets the timeout on
+    /// each packet and reports it in whole seconds.
     fn is_busy(&self, connection: &Connection) -> bool {
         let fresh = match connection.protocol {
             TCP => usize::from(connection.state).checked_sub(1).and_then(|it| self.tcp.get(it)),
@@ -129,12 +131,12 @@ impl Connections {
         Netlink::netfilter().map(Self)
     }
 
-    /// Connections that this address answers, or all.
+    /// Lists the connections served by `replica`, or all connections.
     fn list(&mut self, replica: Option<Ipv4Addr>) -> io::Result<Vec<Connection>> {
         let mut body = HEADER.to_vec();
         if let Some(replica) = replica {
             const SOURCE: u32 = 1;
-            // Linux passes over this before 5.8, and tells of all.
+            // Linux before 5.8 ignores the filter and returns all entries.
             let source = Attributes::new().bytes(1, &replica.octets());
             let filter = Attributes::new().bytes(1, &[0; 4]).bytes(2, &SOURCE.to_ne_bytes());
             let wanted = Attributes::new().nested(REPLY, Attributes::new().nested(1, source));
@@ -145,8 +147,9 @@ impl Connections {
         Ok(all.filter(|it| replica.is_none_or(|replica| it.replica == replica)).collect())
     }
 
-    /// Forgets connections to replicas that left: those without an end, and the `overdue` handshakes that still have no
-    /// answer. Returns the other handshakes without an answer. Only the connections of these replicas are looked at, or all.
+    /// Deletes entries for removed replicas: non-TCP flows, and the `overdue` TCP handshakes that
+    /// are still unanswered. Returns the other unanswered handshakes. `replicas` limits the search;
+    /// `None` searches all connections.
     pub(super) fn forget(
         &mut self,
         replicas: Option<&BTreeSet<Ipv4Addr>>,
@@ -167,7 +170,7 @@ impl Connections {
         for connection in stale {
             let body = [&HEADER[..], connection.name.as_slice()].concat();
             match self.0.send(&[Message { kind: DELETE, flags: REQUEST | ACK, body }]) {
-                // ENOENT: it ended by itself.
+                // ENOENT: the entry has already expired.
                 Err((_, error)) if error.raw_os_error() != Some(2) => return Err(error),
                 _ => {}
             }
@@ -186,10 +189,12 @@ impl Handshakes {
     }
 }
 
-/// Of the connections to replicas that left: those to forget now, and the handshakes to look at again.
+/// Splits the connections to removed replicas into those to delete now and handshakes to check
+/// again.
 ///
-/// Listing and deleting are two steps. A reply in flight may arrive between them, and deleting then breaks an
-/// established connection. So a handshake is forgotten only when a second listing finds it unanswered too.
+/// Listing and deleting are separate steps. If a reply arrives between them, deleting breaks an
+/// established connection. So a handshake is deleted only if a second listing also finds it
+/// unanswered.
 fn stale_and_pending(left: Vec<Connection>, overdue: &Handshakes) -> (Vec<Connection>, Handshakes) {
     let open = left.into_iter().filter(|it| it.protocol != TCP || !it.is_answered);
     let (stale, pending): (Vec<_>, Vec<_>) =
@@ -197,7 +202,7 @@ fn stale_and_pending(left: Vec<Connection>, overdue: &Handshakes) -> (Vec<Connec
     (stale, Handshakes(pending.iter().map(|it| it.name.as_slice().to_vec()).collect()))
 }
 
-/// Whether a connection to one of these containers has carried a packet within the last second.
+/// Returns whether any connection to these containers has carried a packet within the last second.
 pub fn has_busy_connections(containers: &[IpAddr]) -> Result<bool, HostError> {
     let timeouts = Timeouts::read();
     let look = || -> io::Result<bool> {

@@ -1,38 +1,38 @@
-//! Why the host could not be made as planned.
+//! Errors from configuring the host.
 
 use std::io;
 
 use thiserror::Error;
 
-/// Why the host could not be made as planned.
+/// An error configuring the host's network.
 #[derive(Debug, Error)]
 pub enum HostError {
-    /// A tag that cannot be the name of a table.
+    /// The tag is not a valid table name.
     #[error("`{tag}` cannot be a tag: it should have 1 to 15 letters, digits, `-` and `_`")]
     Tag {
         /// The tag.
         tag: String,
     },
-    /// A socket to the kernel could not be opened.
+    /// A netlink socket could not be opened.
     #[error("cannot open a netlink socket of family `{family}`")]
     Open {
-        /// What the socket is for.
+        /// The netlink family.
         family: &'static str,
-        /// Why.
+        /// The OS error.
         source: io::Error,
     },
-    /// The kernel refused to change a link, address or route.
+    /// The kernel rejected a change to a link, address or route.
     #[error("cannot {action}: the kernel refused")]
     Route {
-        /// What should have happened.
+        /// The attempted operation.
         action: String,
-        /// What the kernel said.
+        /// The OS error.
         source: io::Error,
     },
-    /// The process may not change the network.
+    /// The process lacks permission to change the network.
     #[error("cannot {action}: smr needs the capability CAP_NET_ADMIN, run it as root")]
     NotPermitted {
-        /// What should have happened.
+        /// The attempted operation.
         action: String,
     },
     /// The kernel has no nf_tables.
@@ -40,37 +40,37 @@ pub enum HostError {
         "this kernel has no nf_tables, which the overlay's firewall is made with: load the module `nf_tables`, or set `overlay.enabled = false`"
     )]
     NoNfTables {
-        /// What the kernel said.
+        /// The OS error.
         source: io::Error,
     },
-    /// The kernel refused a firewall rule.
+    /// The kernel rejected a firewall rule.
     #[error("cannot {action}: nf_tables refused it")]
     Firewall {
-        /// What should have happened.
+        /// The attempted operation.
         action: String,
-        /// What the kernel said.
+        /// The OS error.
         source: io::Error,
     },
-    /// The kernel answered something that its protocol does not have.
+    /// The kernel's response does not follow the protocol.
     #[error(
         "the kernel's answer to `{request}` cannot be read: please report this with the kernel's version"
     )]
     Answer {
-        /// What was asked.
+        /// The request.
         request: &'static str,
     },
-    /// Rules are in the legacy tables, and the program to change them is missing.
+    /// The host uses legacy iptables, and the `iptables-legacy` binary is missing.
     #[error(
         "this host filters with the legacy form of iptables, which only the program `iptables-legacy` can change, and it is not installed: \
          install it, or switch Docker to nftables with `update-alternatives --set iptables /usr/sbin/iptables-nft`"
     )]
     NoLegacyProgram,
-    /// The program failed.
+    /// A legacy iptables command failed.
     #[error("`{command}` failed: {output}")]
     Legacy {
         /// The command line.
         command: String,
-        /// What it wrote on standard error.
+        /// The command's standard error.
         output: String,
     },
     /// The kernel has no WireGuard.
@@ -78,12 +78,12 @@ pub enum HostError {
         "this kernel has no WireGuard: set `overlay.backend = \"wireguard\"`, which needs no kernel module, or load the module `wireguard`"
     )]
     NoKernelWireGuard,
-    /// The kernel refused a WireGuard configuration.
+    /// The kernel rejected a WireGuard configuration.
     #[error("cannot {action}: the kernel's WireGuard refused it")]
     WireGuard {
-        /// What should have happened.
+        /// The attempted operation.
         action: String,
-        /// What the kernel said.
+        /// The OS error.
         source: io::Error,
     },
     /// Another VXLAN device has the same identifier and port.
@@ -101,7 +101,7 @@ pub enum HostError {
         "interface `{name}` exists and was not made by smr: remove it, or set `overlay.interface` to another name"
     )]
     ForeignLink {
-        /// Its name.
+        /// The interface name.
         name: String,
     },
 }

@@ -1,16 +1,16 @@
-//! What a host is like, before anything is made on it.
+//! Facts about the host's existing network configuration.
 
 use std::net::IpAddr;
 
-/// An interface of the host and the address it sends with.
+/// An interface of the host and its source address.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Uplink {
     /// Name of the interface.
     pub interface: String,
-    /// Its number.
+    /// The interface index.
     pub index: u32,
-    /// Address of the host on it.
+    /// The host's address on the interface.
     pub address: IpAddr,
-    /// Largest packet, in bytes.
+    /// The MTU, in bytes.
     pub mtu: u32,
 }

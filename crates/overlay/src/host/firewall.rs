@@ -1,23 +1,23 @@
-//! The firewall: one table of ours, and single tagged rules where others would drop the overlay's packets.
+//! The firewall: our own table, plus tagged rules in other tables that would drop overlay packets.
 //!
 //! The table `inet TAG` has four chains:
 //!
-//! - `prerouting`: nobody outside of the overlay may pretend to have one of its addresses.
-//! - `forward`: TCP's segments are made to fit the device; containers of a closed network talk with their own and
-//!   with the rest of the world, but with no other bridge of the host, unless that is its uplink.
-//! - `guard`, at the very end of every packet's way: what is meant for the overlay leaves through its device or a
-//!   bridge, or not at all.
-//! - `postrouting`, one step before Docker's: packets between containers keep their source address, packets of the
-//!   host and of other networks into the overlay get the address of the device.
+//! - `prerouting` drops packets from outside the overlay that spoof an overlay address.
+//! - `forward` clamps the TCP MSS to the device's MTU. It lets an isolated network reach itself and
+//!   external addresses, but no other bridge on the host except an uplink.
+//! - `guard` runs last and drops packets for the overlay that would leave through anything but its
+//!   device or bridges.
+//! - `postrouting` runs just before Docker's NAT. Packets between containers keep their source
+//!   address; packets from the host or other networks into the overlay get the device's address.
 //!
-//! Without a device of its own the overlay's packets cannot be told from others by interface: then the table has only
-//! what can be said by address (`direct`).
+//! Without a device, overlay packets cannot be recognized by interface, so the table has only
+//! address-based rules (`direct`).
 //!
-//! A chain cannot overrule another's drop, and Docker's `FORWARD` drops what it does not know. So one rule for each
-//! pair of our interfaces goes into Docker's chain for the operator, `DOCKER-USER` ([`foreign`]), and where Docker
-//! protects its containers in the `raw` table, one in front of that ([`raw`]).
+//! An accept in one chain cannot override a drop in another, and Docker's `FORWARD` drops by
+//! default. So one rule for each pair of our interfaces is added to `DOCKER-USER` ([`foreign`]),
+//! and another ahead of Docker's drop rules in the `raw` table ([`raw`]).
 //!
-//! The whole table is replaced in one step, so there is no moment without it.
+//! The table is replaced atomically, so it is never missing.
 
 use std::{fmt, io, net::IpAddr};
 
@@ -33,27 +33,29 @@ use super::{
     raw,
 };
 
-/// Something that can only be done later, or by the operator.
+/// A problem that can only be resolved later or by the administrator.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Warning {
-    /// The device is not there yet.
+    /// The device does not exist yet.
     NoDevice(String),
-    /// A bridge is not there yet.
+    /// A bridge does not exist yet.
     NoBridge(String),
-    /// The kernel does not forward on this interface, and is not told to: it cannot be, or the interface is not ours.
+    /// Forwarding is disabled on this interface, and either enabling it failed or the interface is
+    /// not ours.
     NotForwarding(String),
-    /// The kernel does not forward IPv6 at all.
+    /// IPv6 forwarding is disabled.
     NotForwardingIpv6,
-    /// A node is on no link of this host, and no route leads to its subnet.
+    /// A node is not on-link, and there is no route to its subnet.
     NoRoute {
         /// The subnet.
         subnet: IpNet,
         /// Address of the node.
         gateway: IpAddr,
     },
-    /// A firewall that we do not know drops forwarded packets by default: the chain, like `inet other forward`.
+    /// An unknown firewall drops forwarded packets by default. Holds the chain, such as `inet other
+    /// forward`.
     ForeignDrop(String),
-    /// Firewalld may keep out what comes from this interface.
+    /// Firewalld may block traffic from this interface.
     Firewalld(String),
 }
 
@@ -90,18 +92,18 @@ impl fmt::Display for Warning {
     }
 }
 
-/// What a rule of ours dropped so far, since the firewall was made.
+/// The traffic that one of our rules has dropped since the table was installed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Dropped {
-    /// What the rule is about, like `unencrypted packets for the overlay`.
+    /// The rule's comment, such as `unencrypted packets for the overlay`.
     pub rule: String,
-    /// How many packets.
+    /// The number of packets.
     pub packets: u64,
-    /// How many bytes.
+    /// The number of bytes.
     pub bytes: u64,
 }
 
-/// What the rules of the table dropped; rules of the same purpose are added up.
+/// Returns the drop counters of our table, summed over rules with the same comment.
 pub(super) fn dropped(tag: &str) -> Result<Vec<Dropped>, HostError> {
     let mut socket = open()?;
     let rules = nft::rules(&mut socket, Family::Inet, tag, None)
@@ -123,14 +125,15 @@ const CHAINS: [Chain; 4] = [
     Chain { name: "prerouting", kind: "filter", hook: Hook::Prerouting, priority: -300 },
     Chain { name: "forward", kind: "filter", hook: Hook::Forward, priority: -150 },
     Chain { name: "guard", kind: "filter", hook: Hook::Postrouting, priority: 300 },
-    // One before `srcnat`: whoever decides first about a connection's address decides for all.
+    // Just before `srcnat`: the first NAT decision for a connection is final.
     Chain { name: "postrouting", kind: "nat", hook: Hook::Postrouting, priority: 99 },
 ];
 
-/// A rule of our table: its chain, what it does, and what its comment says.
+/// A rule in our table: chain, expressions and comment.
 struct Rule(&'static str, Expressions, &'static str);
 
-/// The sets of addresses that the containers of closed bridges may talk with; each with its bridge.
+/// Returns the sets of addresses that each isolated bridge may communicate with, paired with the
+/// bridge name.
 fn sets(plan: &HostPlan) -> Vec<(&str, Set)> {
     let closed = plan.bridges.iter().filter(|bridge| !bridge.only.is_empty());
     let versions = closed.flat_map(|bridge| [(bridge, true), (bridge, false)]);
@@ -205,8 +208,9 @@ fn rules(plan: &HostPlan, bridges: &Bridges) -> Vec<Rule> {
     rules
 }
 
-/// Keeps the containers of a closed network apart from all else on this host: other bridges, whoever made them, and
-/// whoever takes this host for a router. Published ports are reached from outside of the host's bridges.
+/// Returns the rules that separate an isolated network from all other bridges on this host and from
+/// machines that use this host as a router. Published ports stay reachable from outside the host's
+/// bridges.
 fn enclose(device: &str, bridge: &Bridge, bridges: &Bridges) -> Vec<Rule> {
     let name = bridge.name.as_str();
     let (outward, inward) = (
@@ -231,7 +235,8 @@ fn enclose(device: &str, bridge: &Bridge, bridges: &Bridges) -> Vec<Rule> {
     rules
 }
 
-/// A container may not have another's address.
+/// Returns the rule that stops containers from using overlay source addresses outside their
+/// bridge's subnets.
 fn pretending(cidr: IpNet, Bridge { name, subnets, .. }: &Bridge) -> Option<Rule> {
     let same = |net: &&IpNet| net.addr().is_ipv4() == cidr.addr().is_ipv4();
     let own: Vec<&IpNet> = subnets.iter().filter(same).collect();
@@ -243,7 +248,7 @@ fn pretending(cidr: IpNet, Bridge { name, subnets, .. }: &Bridge) -> Option<Rule
     Some(Rule("prerouting", rule.counter().drop(), "a container with the address of another"))
 }
 
-/// The rules of an overlay without a device.
+/// Returns the rules for an overlay without a device.
 fn direct(plan: &HostPlan, bridges: &Bridges) -> Vec<Rule> {
     let mut rules = Vec::new();
     for cidr in &plan.cidrs {
@@ -284,16 +289,17 @@ fn direct(plan: &HostPlan, bridges: &Bridges) -> Vec<Rule> {
     rules
 }
 
-/// What was installed last, to notice changes without knowing in which form the kernel shows a rule.
+/// The last installed plan and the kernel's listing of it. Comparing listings detects changes
+/// without modelling how the kernel normalizes rules.
 #[derive(Debug, Default)]
 pub(super) struct Installed {
     plan: Option<(HostPlan, Bridges)>,
     shown: Shown,
-    /// Whether this kernel knows the kinds of interfaces, once it was asked.
+    /// Whether the kernel can match on interface kinds; `None` until probed.
     knows_kinds: Option<bool>,
 }
 
-/// What the kernel shows of our table.
+/// Our table as listed by the kernel.
 #[derive(Debug, Default, PartialEq, Eq)]
 struct Shown {
     chains: Vec<String>,
@@ -302,7 +308,7 @@ struct Shown {
 }
 
 impl Shown {
-    /// Whether it is these rules in this order, and no other chain.
+    /// Returns whether the table has exactly these rules, in order, and no extra chains.
     fn has_only(&self, written: &[Rule]) -> bool {
         let mut written: Vec<_> =
             written.iter().map(|Rule(chain, _, comment)| (*chain, Some(*comment))).collect();
@@ -313,10 +319,10 @@ impl Shown {
     }
 }
 
-/// A rule of ours as the kernel showed it: chain, comment, content.
+/// One of our rules as listed by the kernel: chain, comment and body.
 type Seen = (String, Option<String>, Vec<u8>);
 
-/// The part of a plan that the firewall depends on.
+/// Returns the part of a plan that the firewall depends on.
 fn relevant(plan: &HostPlan) -> HostPlan {
     HostPlan {
         addresses: Vec::new(),
@@ -347,7 +353,8 @@ impl Installed {
         if self.plan.as_ref() != Some(&wanted) || self.shown != shown(&mut socket, tag, &sets)? {
             replace(&mut socket, tag, plan, &wanted.1)?;
             self.shown = shown(&mut socket, tag, &sets)?;
-            // What somebody has put there in between is not ours. The kernel tells of it, and the table is made again.
+            // Another program may have changed the table between writing and listing it. In that
+            // case the plan is not recorded, so the kernel's notification causes a rewrite.
             let is_whole = self.shown.has_only(&rules(plan, &wanted.1));
             self.plan = is_whole.then_some(wanted);
             ensured.changes.push(format!("firewall table `inet {tag}` made"));
@@ -389,7 +396,7 @@ fn replace(
     plan: &HostPlan,
     bridges: &Bridges,
 ) -> Result<(), HostError> {
-    // A table that does not exist cannot be deleted, so it is made first.
+    // Deleting a missing table fails, so create it first.
     let mut changes: Vec<Change> = vec![
         nft::add_table(Family::Inet, tag),
         nft::delete_table(Family::Inet, tag),
@@ -422,7 +429,7 @@ fn shown(socket: &mut Netlink, tag: &str, sets: &[String]) -> Result<Shown, Host
     let sets = sets.map(|set| nft::elements(socket, Family::Inet, tag, set).map_err(read));
     let sets = sets.collect::<Result<_, _>>()?;
     let mut shown = Shown { chains: chains.collect(), rules: rules.collect(), sets };
-    // The order inside a chain counts, that of the chains does not.
+    // Order matters within a chain, but not between chains.
     shown.rules.sort_by(|one, two| one.0.cmp(&two.0));
     shown.chains.sort();
     Ok(shown)
@@ -431,7 +438,8 @@ fn shown(socket: &mut Netlink, tag: &str, sets: &[String]) -> Result<Shown, Host
 pub(super) fn refused(action: &str, source: io::Error) -> HostError {
     match source.raw_os_error() {
         Some(1) => HostError::NotPermitted { action: action.to_owned() },
-        // EOPNOTSUPP and EPROTONOSUPPORT: a kernel with nfnetlink, but without nf_tables; also said of single parts
+        // EPROTONOSUPPORT or EOPNOTSUPP: nfnetlink without nf_tables. Also returned for single
+        // missing features.
         Some(93 | 95) => HostError::NoNfTables { source },
         _ => HostError::Firewall { action: action.to_owned(), source },
     }

@@ -1,8 +1,9 @@
-//! Rules of ours in the tables that `iptables-nft` and Docker made.
+//! Our rules in the tables created by `iptables-nft` and Docker.
 //!
-//! Docker's `FORWARD` chain drops what it does not know, so the overlay's packets are accepted in front of it: in
-//! `DOCKER-USER`, behind the operator's own rules, or first in `FORWARD` where there is no such chain and
-//! the policy drops. Every rule has a comment `TAG: IN to OUT`; others are neither changed nor moved.
+//! Docker's `FORWARD` chain drops by default, so overlay packets must be accepted earlier. The
+//! rules go into `DOCKER-USER`, after the administrator's own rules, or at the start of `FORWARD`
+//! if `DOCKER-USER` does not exist and `FORWARD` may drop. Each has the comment `TAG: IN to OUT`;
+//! other rules are never changed or moved.
 
 use std::{collections::BTreeSet, fmt, io};
 
@@ -20,15 +21,15 @@ const TABLE: &str = "filter";
 const USER: &str = "DOCKER-USER";
 const FORWARD: &str = "FORWARD";
 
-/// Number of the hook that forwarded packets pass.
+/// The netfilter hook number for forwarded packets.
 const FORWARD_HOOK: u32 = 2;
 
-/// One end of the way that a rule of ours lets packets go.
+/// The source or destination that an accept rule matches.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum End<'a> {
-    /// This interface.
+    /// An interface, by name.
     Interface(&'a str),
-    /// The addresses of this network, by whatever interface.
+    /// An address range, on any interface.
     Network(IpNet),
 }
 
@@ -42,7 +43,7 @@ impl fmt::Display for End<'_> {
 }
 
 impl End<'_> {
-    /// The condition in the form of `iptables-nft`.
+    /// Adds the match in `iptables-nft` form.
     pub(super) fn condition(self, side: Side, rule: Expressions) -> Expressions {
         match self {
             Self::Interface(name) => rule.interface_as_iptables(side, name),
@@ -50,7 +51,7 @@ impl End<'_> {
         }
     }
 
-    /// The condition as words for `iptables`.
+    /// Returns the match as `iptables` arguments.
     pub(super) fn words(self, side: Side) -> [String; 2] {
         match (self, side) {
             (Self::Interface(name), Side::From) => ["-i".to_owned(), name.to_owned()],
@@ -61,10 +62,10 @@ impl End<'_> {
     }
 }
 
-/// Where packets come from and where they go.
+/// A source and a destination.
 pub(super) type Pair<'a> = (End<'a>, End<'a>);
 
-/// The pairs that packets of one version of IP may pass between; none, if the overlay does not have it.
+/// Returns the pairs to accept for one IP version; empty if the overlay does not use that version.
 pub(super) fn pairs(plan: &HostPlan, v4: bool) -> Vec<Pair<'_>> {
     let cidrs: Vec<End<'_>> = plan
         .cidrs
@@ -73,7 +74,7 @@ pub(super) fn pairs(plan: &HostPlan, v4: bool) -> Vec<Pair<'_>> {
         .map(|cidr| End::Network(*cidr))
         .collect();
     let device = (!plan.device.is_empty()).then_some(End::Interface(plan.device.as_str()));
-    // With a device, it is the far end of everything; what it carries is for the table of ours to judge.
+    // If there is a device, it is the remote end of every pair; our own table filters its traffic.
     let far: Vec<End<'_>> = match device {
         Some(device) => cidrs.first().map(|_| device).into_iter().collect(),
         None => cidrs,
@@ -85,12 +86,12 @@ pub(super) fn pairs(plan: &HostPlan, v4: bool) -> Vec<Pair<'_>> {
     among.chain(ways).collect()
 }
 
-/// The comment that marks the rule of a pair.
+/// Returns the comment that marks the rule for a pair.
 pub(super) fn comment(tag: &str, pair: Pair<'_>) -> String {
     format!("{}{} to {}", prefix(tag), pair.0, pair.1)
 }
 
-/// What the comments of all our rules begin with.
+/// Returns the comment prefix of all our rules.
 pub(super) fn prefix(tag: &str) -> String {
     format!("{tag}: ")
 }
@@ -150,11 +151,12 @@ fn ensure_family(
     if missing.is_empty() {
         return finish(socket, family, changes, ensured);
     }
-    // Both `nft` and `iptables` print a comment that is stored beside the rule.
+    // Both `nft` and `iptables` print a comment stored in the rule's user data.
     let add = |((from, to), text): (&Pair<'_>, &String)| {
         let rule = to.condition(Side::To, from.condition(Side::From, Expressions::new()));
         let rule = rule.counter().accept();
-        // The operator's own rules come first, except in `FORWARD`, where Docker's drop is at the end.
+        // The administrator's rules come first, except in `FORWARD`, where ours must precede
+        // Docker's drop.
         match last {
             Some(_) => nft::insert_rule(family, TABLE, home, rule, last, text),
             None if home == FORWARD => nft::insert_rule(family, TABLE, home, rule, None, text),
@@ -183,7 +185,7 @@ fn finish(
     commit(socket, "delete our outdated rules", changes)
 }
 
-/// The chain that our rules belong into, if one is needed.
+/// Returns the chain for our rules, or `None` if no rules are needed.
 fn home<'a>(chains: &'a [ChainSeen], rules: &[RuleSeen], tag: &str) -> Option<&'a str> {
     let chain = |name: &str| chains.iter().find(|chain| chain.table == TABLE && chain.name == name);
     let used = rules.iter().any(|rule| {
@@ -197,7 +199,7 @@ fn home<'a>(chains: &'a [ChainSeen], rules: &[RuleSeen], tag: &str) -> Option<&'
     }
 }
 
-/// Names chains of firewalls that we do not know and that drop what they do not know: by their policy, or by
+/// Warns about forward chains of unknown firewalls that drop by default, through their policy or
 /// their last rule.
 fn warn(
     socket: &mut Netlink,
@@ -217,7 +219,7 @@ fn warn(
             if chain.drops
                 || ends(list(nft::rules(socket, family, &chain.table, Some(&chain.name)))?)
             {
-                // It has several such chains and tables.
+                // Firewalld has several such chains and tables; report them as one warning.
                 let warning = if chain.table.starts_with(FIREWALLD) && !device.is_empty() {
                     Warning::Firewalld(device.to_owned())
                 } else {

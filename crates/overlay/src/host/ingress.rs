@@ -1,8 +1,9 @@
-//! Rules that let containers reach what the host answers for them, past firewalls that keep out what they do not know.
+//! Rules that let containers reach services on the host through default-deny firewalls.
 //!
-//! An accept in a table of ours would not help: every chain of the hook has to let a packet pass. So each chain that
-//! refuses gets rules in front, each for the containers of one bridge, one address of the host and one port. They go
-//! when the firewall goes. Firewalld is left alone: Docker tells it to trust its bridges.
+//! An accept in our own table would not help, because a packet must pass every chain on the hook.
+//! So rules are inserted at the start of each denying chain, one per bridge, host address and port.
+//! They are removed when the chain stops denying. Firewalld is skipped, because Docker already
+//! tells it to trust its bridges.
 
 use std::{collections::BTreeSet, fmt, net::Ipv4Addr};
 
@@ -21,28 +22,29 @@ use super::{
     nft::{self, ChainSeen, Change, Expressions, Family, RuleSeen, Side},
 };
 
-/// Number of the hook that packets to the host itself pass.
+/// The netfilter hook number for packets to the host itself.
 const INPUT_HOOK: u32 = 1;
-/// The table of a firewall that Docker tells of its bridges. It may have an owner, who alone changes it.
+/// Firewalld's table. Docker registers its bridges there, and the table may be owned, so that only
+/// firewalld can change it.
 pub(super) const FIREWALLD: &str = "firewalld";
 
-/// What a port is of.
+/// A transport protocol.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Protocol {
-    /// Connections.
+    /// TCP.
     Tcp,
-    /// Single packets.
+    /// UDP.
     Udp,
 }
 
-/// Something that the host answers to containers.
+/// A port on the host that containers must be able to reach.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Ingress {
     /// Addresses of the containers.
     pub from: Ipv4Net,
-    /// The address of the host at which they ask.
+    /// The host address that the containers connect to.
     pub to: Ipv4Addr,
-    /// Kind of the port.
+    /// The transport protocol.
     pub protocol: Protocol,
     /// The port.
     pub port: u16,
@@ -56,7 +58,7 @@ impl Protocol {
         }
     }
 
-    /// Its number in the header of a packet.
+    /// Returns the IP protocol number.
     pub(super) fn number(self) -> u8 {
         match self {
             Self::Tcp => 6,
@@ -88,7 +90,7 @@ impl Ingress {
         rule.counter().accept()
     }
 
-    /// The same as words for `iptables`.
+    /// Returns the match as `iptables` arguments.
     fn words(&self) -> Vec<String> {
         let (protocol, port) = (self.protocol.name(), self.port.to_string());
         let (from, to) = (self.from.to_string(), format!("{}/32", self.to));
@@ -97,13 +99,14 @@ impl Ingress {
     }
 }
 
-/// What the comments of these rules begin with.
+/// Returns the comment prefix of these rules.
 fn prefix(tag: &str) -> String {
     format!("{tag} input: ")
 }
 
-/// Lets containers reach what is in `wanted`, and again whenever somebody changes the firewall, until the sender is
-/// gone. `report` gets every outcome that changed something or failed. Run it as a task of its own.
+/// Installs the rules in `wanted` and reapplies them whenever the firewall changes, until the
+/// sender is dropped. `report` receives each change, each new error, and the recovery from an
+/// error. Run this as a separate task.
 pub async fn keep_ingress(
     tag: &str,
     mut wanted: watch::Receiver<Vec<Ingress>>,
@@ -115,7 +118,7 @@ pub async fn keep_ingress(
         let all = wanted.borrow_and_update().clone();
         let outcome = ensure(tag, &all).await;
         let pause = if outcome.is_err() { RETRY } else { SAFETY };
-        // The same trouble is told once, and that it is over.
+        // Report an error once, and again when it clears.
         let trouble = outcome.as_ref().err().map(ToString::to_string);
         if outcome.as_ref().is_ok_and(|changes| !changes.is_empty()) || last != trouble {
             report(outcome);
@@ -131,7 +134,7 @@ pub async fn keep_ingress(
     }
 }
 
-/// Makes the rules as wanted; what was changed, in words.
+/// Applies the rules. Returns descriptions of the changes.
 pub(super) async fn ensure(tag: &str, wanted: &[Ingress]) -> Result<Vec<String>, HostError> {
     let mut done = native(tag, wanted)?;
     if let Some(program) = legacy::program_of_filter().await {
@@ -140,7 +143,7 @@ pub(super) async fn ensure(tag: &str, wanted: &[Ingress]) -> Result<Vec<String>,
     Ok(done)
 }
 
-/// Each with its words and its comment.
+/// Returns the `iptables` arguments and comment of each rule.
 fn listed(wanted: &[Ingress]) -> Vec<(Vec<String>, String)> {
     wanted.iter().map(|it| (it.words(), it.to_string())).collect()
 }
@@ -167,7 +170,7 @@ fn native(tag: &str, wanted: &[Ingress]) -> Result<Vec<String>, HostError> {
     Ok(done)
 }
 
-/// Whether a chain, or one that it may jump to, refuses what no rule knows.
+/// Returns whether a chain, or one that it may jump to, denies by default.
 fn refuses(chain: &ChainSeen, chains: &[ChainSeen], rules: &[RuleSeen]) -> bool {
     let is_entered = |name: &str| {
         let others = chains.iter().filter(|it| it.table == chain.table && it.name != chain.name);
@@ -177,7 +180,8 @@ fn refuses(chain: &ChainSeen, chains: &[ChainSeen], rules: &[RuleSeen]) -> bool 
         || rules.iter().any(|rule| rule.refuses && rule.unconditional && is_entered(&rule.chain))
 }
 
-/// What is missing goes to the front, what is outdated or comes too late goes.
+/// Returns the changes that insert missing rules at the start and delete outdated or unreachable
+/// ones.
 fn changes(
     family: Family,
     prefix: &str,
@@ -197,7 +201,7 @@ fn changes(
             changes.push(nft::delete_rule(family, table, name, rule.handle));
         }
     }
-    // Only `iptables` names them so, and reads rules of its own form alone.
+    // These names identify a chain of `iptables`, which can only parse rules in its own form.
     let as_iptables = (family, table, name) == (Family::V4, "filter", "INPUT");
     for it in wanted.iter().filter(|it| !right.contains(&it.to_string())) {
         let comment = format!("{prefix}{it}");

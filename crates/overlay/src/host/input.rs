@@ -1,7 +1,7 @@
-//! Firewalls of the host that keep out what other nodes send to the device's port.
+//! Detects host firewalls that block traffic from other nodes to the device's port.
 //!
-//! An accept in a table of ours would not help: every chain of the hook has to let a packet pass. So nothing is done
-//! about it but to say which chain it probably is, and what opens the port.
+//! An accept in our own table would not help, because a packet must pass every chain on the hook.
+//! This module changes nothing: it reports the likely chain and the command that opens the port.
 
 use super::{
     HostError, HostNet,
@@ -11,10 +11,10 @@ use super::{
     nft::{self, Family, RuleSeen},
 };
 
-/// Number of the hook that packets to the host itself pass.
+/// The netfilter hook number for packets to the host itself.
 const INPUT_HOOK: u32 = 1;
 
-/// A chain that refuses what it does not know, and has no rule for the port.
+/// A default-deny chain that has no rule for the port.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ClosedPort {
     /// The chain, like `inet filter input` or `iptables INPUT`.
@@ -24,8 +24,8 @@ pub struct ClosedPort {
 }
 
 impl HostNet {
-    /// Chains that probably refuse packets to this UDP port of the host. Answers to packets of the host itself may pass
-    /// all the same, so this is worth telling only once nothing arrives.
+    /// Returns the chains that probably block this UDP port. Replies to the host's own packets may
+    /// still pass, so report these only when no traffic arrives.
     pub async fn closed_port(&self, port: u16) -> Result<Vec<ClosedPort>, HostError> {
         let mut closed = native(port)?;
         if let Some(program) = legacy::program_of_filter().await
@@ -62,7 +62,7 @@ fn native(port: u16) -> Result<Vec<ClosedPort>, HostError> {
     Ok(closed)
 }
 
-/// Whether a chain refuses what comes to a port: in the end, and no rule of its table accepts that before.
+/// Returns whether a chain denies by default and no rule in its table accepts the port.
 fn is_closed(rules: &[RuleSeen], chain: &str, drops: bool, port: u16) -> bool {
     let opens = |rule: &RuleSeen| {
         rule.accepts && rule.udp_ports.as_ref().is_some_and(|ports| ports.contains(&port))
@@ -88,7 +88,7 @@ fn command(family: &str, table: &str, chain: &str, has_ufw: bool, port: u16) -> 
     }
 }
 
-/// The same for what `iptables -S INPUT` prints.
+/// Like `is_closed`, for the output of `iptables -S INPUT`.
 fn refuses(rules: &[Vec<String>], port: u16) -> bool {
     let after = |rule: &[String], option: &str| {
         rule.windows(2).find(|words| words[0] == option).map(|words| words[1].clone())

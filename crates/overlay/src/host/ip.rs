@@ -1,4 +1,4 @@
-//! Links, addresses and routes. The only module that knows rtnetlink.
+//! Links, addresses and routes of the host, managed through rtnetlink.
 
 mod bridge;
 mod filter;
@@ -37,7 +37,7 @@ use super::{Ensured, HostError, HostPlan, Uplink};
 /// The protocol number of our routes (`ip route show proto 153`): it marks them as ours.
 pub const PROTOCOL: u8 = 153;
 
-/// Metric of the routes that swallow: any other route to the same network is better.
+/// The metric of the blackhole routes, high enough that any other route to the same network wins.
 const FALLBACK_METRIC: u32 = 4_000_000_000;
 
 /// A link of the host.
@@ -50,11 +50,11 @@ pub(super) struct Link {
     pub(super) alias: Option<String>,
     pub(super) mac: Vec<u8>,
     kind: Option<InfoKind>,
-    /// Number of the link that this one is a port of, such as a bridge.
+    /// The index of the link that this one is a port of, such as a bridge.
     master: Option<u32>,
 }
 
-/// Our connection to the kernel's routing.
+/// An rtnetlink connection.
 #[derive(Debug)]
 pub(super) struct Ip {
     handle: Handle,
@@ -95,8 +95,9 @@ impl Ip {
         Ok(links)
     }
 
-    /// Names of all interfaces that packets pass and that are no bridges. A port of a bridge is not seen, only the bridge
-    /// is; so containers of Docker come and go without a difference.
+    /// Returns the names of all interfaces that are up and are neither bridges nor bridge ports.
+    /// Rules see only the bridge and not its ports, so starting or stopping containers does not
+    /// change the result.
     pub(super) async fn no_bridges(&self) -> Result<BTreeSet<String>, HostError> {
         let links = self.links().await?;
         let bridges = links.iter().filter(|link| link.kind == Some(InfoKind::Bridge));
@@ -108,7 +109,7 @@ impl Ip {
         Ok(seen.map(|link| link.name.clone()).collect())
     }
 
-    /// Names of the bridges that a default route of this host leads through, whatever its version of IP.
+    /// Returns the names of the bridges that carry an IPv4 or IPv6 default route.
     pub(super) async fn bridged_uplinks(&self) -> Result<BTreeSet<String>, HostError> {
         let routes = self.all_routes().await?;
         let used: BTreeSet<u32> = routes.iter().flat_map(default_ways).collect();
@@ -155,7 +156,7 @@ impl Ip {
         Ok(routes)
     }
 
-    /// Address, MTU and routes of the overlay's device.
+    /// Sets the addresses, MTU and routes of the overlay device.
     pub(super) async fn ensure_device(
         &self,
         link: &Link,
@@ -181,7 +182,8 @@ impl Ip {
             let mut request =
                 self.handle.address().add(link.index, address.addr(), address.prefix_len());
             if address.addr().is_ipv6() {
-                // Usable at once: the lease says already that nobody else has it.
+                // Skip duplicate address detection: the lease guarantees that the address is
+                // unique.
                 let flags = AddressAttribute::Flags(AddressFlags::Nodad);
                 request.message_mut().attributes.push(flags);
             }
@@ -276,8 +278,9 @@ impl Ip {
         Ok(())
     }
 
-    /// Routes that swallow packets for the overlay while its device is not there: they neither leave by the default
-    /// route nor are refused, so connections outlive a restart of the device.
+    /// Installs blackhole routes that catch overlay packets while the device is missing. The
+    /// packets neither leak through the default route nor are rejected, so connections survive a
+    /// restart of the device.
     pub(super) async fn ensure_fallback(
         &self,
         plan: &HostPlan,
@@ -318,7 +321,7 @@ impl Ip {
             .map_err(|error| refused(format!("mark `{}` as ours", link.name), error))
     }
 
-    /// Makes a link of the kernel's WireGuard and marks it as ours.
+    /// Creates a kernel WireGuard link if needed and marks it as ours.
     pub(super) async fn ensure_wireguard(&self, tag: &str, name: &str) -> Result<(), HostError> {
         let wanted = alias(tag, "wireguard");
         if let Some(link) = self.link(name).await? {
@@ -380,7 +383,7 @@ impl Ip {
             .expect("the length fits")
             .build();
         let mut answers = std::pin::pin!(self.handle.route().get(message).execute());
-        // ENETUNREACH and the like: there is no way, which is an answer too.
+        // ENETUNREACH and similar errors mean that there is no route.
         let Some(Ok(answer)) = answers.next().await else { return Ok(None) };
         let index = answer.attributes.iter().find_map(|attribute| match attribute {
             RouteAttribute::Oif(index) => Some(*index),
@@ -413,7 +416,7 @@ impl Ip {
             .map(|link| uplink(link, address)))
     }
 
-    /// Addresses of the host, each with the name of its interface.
+    /// Returns the addresses of the host with their interface names.
     pub(super) async fn own_addresses(&self) -> Result<Vec<(String, IpAddr)>, HostError> {
         let links = self.links().await?;
         let of = |(message, address): (AddressMessage, IpNet)| {
@@ -450,7 +453,7 @@ impl Ip {
     }
 }
 
-/// A route that there shall be: to which network, through which router if any, by which interface.
+/// A desired route: destination, optional gateway and interface index.
 type Wanted = (IpNet, Option<IpAddr>, u32);
 
 struct Route {
@@ -472,7 +475,8 @@ fn is_tagged(link: &Link, tag: &str) -> bool {
     kind && link.alias.as_deref().is_some_and(|text| text.starts_with(&alias(tag, "")))
 }
 
-/// A link that we were about to mark when the process ended: of a kind that we make, never marked nor switched on.
+/// Returns whether a previous process created the link but exited before marking it: it is of a
+/// kind that we create, has no alias, and is down.
 fn is_unfinished(link: &Link) -> bool {
     let kind = matches!(link.kind, Some(InfoKind::Vxlan | InfoKind::Wireguard));
     kind && link.alias.is_none() && !link.up
@@ -533,7 +537,7 @@ fn destination(message: &RouteMessage) -> Option<IpNet> {
     IpNet::new(address?, message.header.destination_prefix_length).ok()
 }
 
-/// A unicast route of the main table.
+/// Parses a unicast route of the main table.
 fn read_route(message: &RouteMessage) -> Option<Route> {
     if message.header.table != RouteHeader::RT_TABLE_MAIN
         || message.header.kind != RouteType::Unicast
@@ -558,7 +562,7 @@ fn read_route(message: &RouteMessage) -> Option<Route> {
     Some(Route { network, gateway, interface })
 }
 
-/// Numbers of the links that a default route leads by; none for other routes.
+/// Returns the interface indexes of a default route; empty for other routes.
 fn default_ways(message: &RouteMessage) -> Vec<u32> {
     if read_route(message).is_none_or(|route| route.network.prefix_len() > 0) {
         return Vec::new();
@@ -601,9 +605,9 @@ fn read_link(message: LinkMessage) -> Link {
     link
 }
 
-/// The own address that a message is about, with its network.
+/// Returns the local address in a message, with its prefix length.
 pub(crate) fn read_address(message: &AddressMessage) -> Option<IpNet> {
-    // The local address comes first: on a link to one peer, the other is the peer's.
+    // Prefer `Local`: on a point-to-point link, `Address` is the peer's address.
     let local = message.attributes.iter().find_map(|attribute| match attribute {
         AddressAttribute::Local(address) => Some(*address),
         _ => None,

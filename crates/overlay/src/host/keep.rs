@@ -1,4 +1,5 @@
-//! Keeps the host as planned: the kernel says when something changes, and what is missing is made again.
+//! Keeps the host in line with the plan: watches kernel notifications and recreates anything that
+//! is missing.
 
 use std::{io, sync::atomic::Ordering, time::Duration};
 
@@ -13,31 +14,33 @@ use tokio::{
 
 use super::{Ensured, HostError, HostNet, HostPlan, netlink::split, nft::CHANGES_GROUP};
 
-/// Groups of the routing family: links, addresses, routes and rules of both versions of IP.
+/// The rtnetlink multicast groups for links and for IPv4 and IPv6 addresses, routes and rules.
 const ROUTE_GROUPS: [u32; 7] = [1, 5, 7, 8, 9, 11, 19];
 
-/// Neighbours and forwarding entries. They change all the time on every interface, so this group is heard only for
-/// a VXLAN device, and of the notices only those about it.
+/// The group for neighbour and forwarding entries. These change constantly on every interface, so
+/// the group is joined only for VXLAN, and only notifications about that device count.
 const NEIGHBOUR_GROUPS: [u32; 1] = [3];
 
 /// `RTM_NEWNEIGH` and `RTM_DELNEIGH`.
 const NEIGHBOUR_NOTICES: [u16; 2] = [28, 29];
 
-/// Changes come in bursts: this long after the first, the host is compared with the plan.
+/// The debounce delay: changes come in bursts, so the host is reconciled this long after the first
+/// one.
 pub(super) const SETTLE: Duration = Duration::from_millis(30);
 
-/// The legacy form of iptables tells nobody about changes, and a full buffer of the kernel loses notices: so often
-/// is looked without being told.
+/// The polling interval. Legacy iptables sends no notifications, and others are lost when the
+/// socket buffer overflows.
 pub(super) const SAFETY: Duration = Duration::from_secs(30);
 
-/// After a refusal it is tried again this soon, even if nothing else happens.
+/// The retry delay after an error.
 pub(super) const RETRY: Duration = Duration::from_secs(2);
 
 impl HostNet {
-    /// Makes the host as the newest plan says, and again whenever somebody changed it, until the sender is gone.
-    /// `None` means that nothing is to be kept for now.
+    /// Applies the latest plan and reapplies it whenever the host changes, until the sender is
+    /// dropped. `None` pauses reconciliation.
     ///
-    /// `report` gets every outcome that changed something, warned or failed. Run it as a task of its own.
+    /// `report` receives each outcome that changed something or whose warnings or error differ from
+    /// the previous one. Run this as a separate task.
     pub async fn keep(
         &self,
         mut plans: watch::Receiver<Option<HostPlan>>,
@@ -60,7 +63,7 @@ impl HostNet {
                 if outcome.is_err() {
                     pause = RETRY;
                 }
-                // The same trouble is told once.
+                // Report the same problem only once.
                 let trouble = match &outcome {
                     Ok(ensured) => {
                         (ensured.warnings.iter().map(ToString::to_string).collect(), false)
@@ -89,12 +92,12 @@ impl HostNet {
     }
 }
 
-/// Hears of every change of nf_tables.
+/// Subscribes to all nf_tables changes.
 pub(super) fn listen_to_firewall() -> Result<TokioSocket, HostError> {
     listen(NETLINK_NETFILTER, &[CHANGES_GROUP], "netfilter")
 }
 
-/// Returns at the end of a burst of changes.
+/// Waits for a change and then for the debounce delay.
 pub(super) async fn burst(socket: &mut TokioSocket) -> Result<(), HostError> {
     heard(socket).await.map_err(|source| HostError::Open { family: "netfilter", source })?;
     let end = Instant::now() + SETTLE;
@@ -116,18 +119,18 @@ fn listen(family: isize, groups: &[u32], name: &'static str) -> Result<TokioSock
     open().map_err(|source| HostError::Open { family: name, source })
 }
 
-/// Returns when something has changed; what it was does not matter, as the whole plan is compared.
+/// Waits for any notification. Its content is ignored, because the whole plan is compared.
 pub(super) async fn heard(socket: &mut TokioSocket) -> io::Result<()> {
     let mut buffer = Vec::with_capacity(1 << 16);
     match socket.recv(&mut buffer).await {
         Ok(()) => Ok(()),
-        // ENOBUFS: more happened than the kernel could tell, which is also a change.
+        // ENOBUFS: notifications were lost, so something changed.
         Err(error) if error.raw_os_error() == Some(105) => Ok(()),
         Err(error) => Err(error),
     }
 }
 
-/// Returns when something has changed about the neighbours of a link; never, without a socket.
+/// Waits for a change to the neighbours of a link. Never returns if there is no socket.
 async fn neighbour(socket: &mut Option<TokioSocket>, link: u32) -> io::Result<()> {
     let Some(socket) = socket else { return std::future::pending().await };
     loop {
@@ -141,7 +144,7 @@ async fn neighbour(socket: &mut Option<TokioSocket>, link: u32) -> io::Result<()
     }
 }
 
-/// Whether one of these notices is about a neighbour of the link.
+/// Returns whether any of these notifications is about a neighbour of the link.
 fn concerns(notices: &[u8], link: u32) -> bool {
     split(notices).any(|(header, body)| {
         let about = body.get(4..8).and_then(|bytes| bytes.try_into().ok()).map(u32::from_ne_bytes);
@@ -149,7 +152,7 @@ fn concerns(notices: &[u8], link: u32) -> bool {
     })
 }
 
-/// Waits for the end of a burst, and forgets the notices of it.
+/// Discards notifications until the debounce delay has elapsed.
 async fn settle(route: &mut TokioSocket, filter: &mut TokioSocket) {
     let end = Instant::now() + SETTLE;
     loop {

@@ -1,7 +1,7 @@
-//! The same rules where Docker uses the legacy form of iptables, by its own program.
+//! Our rules for hosts where Docker uses legacy iptables, installed by running the iptables binary.
 //!
-//! The legacy tables have no netlink protocol: a table is replaced as a whole by a system call, under a lock
-//! that only the program knows how to take. They are looked at only if the kernel says that they are in use.
+//! Legacy tables have no netlink protocol: a system call replaces a whole table, under a lock that
+//! only the binary knows how to take. They are inspected only if the kernel lists them as in use.
 
 use std::{collections::BTreeSet, fs, io, process::Stdio};
 
@@ -17,12 +17,13 @@ use super::{
 const USER: &str = "DOCKER-USER";
 const FORWARD: &str = "FORWARD";
 
-/// Whether a table is in use in its legacy form.
+/// Returns whether the legacy table is in use.
 fn in_use(names: &str, table: &str) -> bool {
     fs::read_to_string(names).is_ok_and(|names| names.lines().any(|name| name == table))
 }
 
-/// A program and where the kernel says that it is needed.
+/// For each IP version: the binary, its fallback name, the file that lists the tables in use, and
+/// whether it is IPv4.
 const PROGRAMS: [(&str, &str, &str, bool); 2] = [
     ("iptables-legacy", "iptables", "/proc/net/ip_tables_names", true),
     ("ip6tables-legacy", "ip6tables", "/proc/net/ip6_tables_names", false),
@@ -72,20 +73,21 @@ pub(super) async fn remove(tag: &str) -> Result<(), HostError> {
     Ok(())
 }
 
-/// The program for the table `filter` of IPv4, if that is in use in its legacy form and the program is there.
+/// Returns the binary for the IPv4 `filter` table, if that legacy table is in use and the binary is
+/// installed.
 pub(super) async fn program_of_filter() -> Option<&'static str> {
     let [(program, other, names, _), _] = PROGRAMS;
     if in_use(names, "filter") { find(program, other).await } else { None }
 }
 
-/// The rules for packets to the host itself, word by word.
+/// Returns the rules of the `INPUT` chain, split into arguments.
 pub(super) async fn input_rules(program: &str) -> Result<Vec<Vec<String>>, HostError> {
     let listing = run(program, &["-w", "10", "-t", "filter", "-S", "INPUT"]).await?;
     Ok(listing.lines().map(words).collect())
 }
 
-/// Puts rules in front of `INPUT` if something there refuses what it does not know: words of each, and what its
-/// comment says behind the prefix.
+/// Inserts rules at the start of `INPUT` if the chain denies by default. `wanted` holds each rule's
+/// arguments and its comment without the prefix.
 pub(super) async fn ensure_ingress(
     program: &str,
     prefix: &str,
@@ -162,16 +164,16 @@ async fn ensure_raw(
     carry_out(program, raw::TABLE, &steps, ensured).await
 }
 
-/// The name of the program on this host.
+/// Returns the name of the legacy binary on this host.
 async fn find(program: &'static str, other: &'static str) -> Option<&'static str> {
     if run(program, &["-V"]).await.is_ok() {
         return Some(program);
     }
-    // Old distributions have the legacy form under the plain name.
+    // Old distributions install the legacy binary under the plain name.
     run(other, &["-V"]).await.is_ok_and(|version| !version.contains("nf_tables")).then_some(other)
 }
 
-/// One rule of the listing, which is the command that would add it.
+/// A rule from `iptables -S`, in the form of the command that would add it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Listed {
     chain: String,
@@ -180,14 +182,14 @@ struct Listed {
 }
 
 impl Listed {
-    /// Whether it drops or rejects what it matches.
+    /// Returns whether the rule drops or rejects.
     fn refuses(&self) -> bool {
         self.rule
             .windows(2)
             .any(|words| words[0] == "-j" && (words[1] == "DROP" || words[1] == "REJECT"))
     }
 
-    /// Whether no packet gets past it: it has a verdict and no condition.
+    /// Returns whether the rule is terminal: it has a verdict and no condition.
     fn decides(&self) -> bool {
         matches!(self.rule.as_slice(), [_, verdict] if ["ACCEPT", "DROP", "REJECT", "RETURN"].contains(&verdict.as_str()))
     }
@@ -218,7 +220,7 @@ async fn carry_out(
     Ok(())
 }
 
-/// The commands that make the table as it should be; none, if it is.
+/// Returns the commands that bring the table to the desired state; empty if it already is.
 fn steps(listing: &str, tag: &str, pairs: &[Pair<'_>]) -> Vec<Vec<String>> {
     let rules: Vec<Listed> = listing.lines().filter_map(read).collect();
     let ours = |rule: &Listed| {
@@ -250,7 +252,7 @@ fn steps(listing: &str, tag: &str, pairs: &[Pair<'_>]) -> Vec<Vec<String>> {
             let mut step = vec!["-D".to_owned(), rule.chain.clone()];
             step.extend(rule.rule.iter().cloned());
             steps.push(step);
-            // Deletions come first, so places behind them move up.
+            // Deletions run first, so later rules move up.
             if at_home && !decided {
                 index -= 1;
             }

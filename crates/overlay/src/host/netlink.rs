@@ -1,5 +1,5 @@
-//! Netlink messages by hand: attributes, requests and dumps, for the protocols that no library speaks
-//! (nf_tables, and generic netlink for WireGuard).
+//! A minimal netlink implementation (attributes, requests and dumps) for nf_tables and for
+//! WireGuard's generic netlink.
 
 use std::io;
 
@@ -21,10 +21,10 @@ const NESTED: u16 = 0x8000;
 const KIND_MASK: u16 = 0x3fff;
 const DUMP_INTERRUPTED: u16 = 0x10;
 const DONT_WAIT: i32 = 0x40;
-/// Most bytes that are sent at once.
+/// The maximum number of bytes sent at once.
 const LONGEST: usize = 64 << 20;
 
-/// Attributes in the form the kernel reads: length, kind, payload, filled up to four bytes.
+/// Attributes in wire format: length, type and payload, padded to four bytes.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Attributes(Vec<u8>);
 
@@ -42,7 +42,7 @@ impl Attributes {
         self
     }
 
-    /// A number in network order, as nf_tables wants them.
+    /// Appends a number in network byte order, as nf_tables requires.
     pub(super) fn number(self, kind: u16, value: u32) -> Self {
         self.bytes(kind, &value.to_be_bytes())
     }
@@ -57,7 +57,7 @@ impl Attributes {
         self.bytes(kind | NESTED, &inner.0)
     }
 
-    /// Attributes as they were received, to be sent back.
+    /// Wraps received attributes so that they can be sent back.
     pub(super) fn from_received(received: &[u8]) -> Self {
         Self(received.to_vec())
     }
@@ -67,7 +67,8 @@ impl Attributes {
     }
 }
 
-/// Walks through received attributes: kind without flags, and payload. It ends at the first that is damaged.
+/// Iterates over received attributes as type (without flags) and payload. Stops at the first
+/// malformed one.
 pub(super) fn attributes(mut bytes: &[u8]) -> impl Iterator<Item = (u16, &[u8])> {
     std::iter::from_fn(move || {
         let len = usize::from(u16::from_ne_bytes(bytes.get(..2)?.try_into().ok()?));
@@ -78,18 +79,18 @@ pub(super) fn attributes(mut bytes: &[u8]) -> impl Iterator<Item = (u16, &[u8])>
     })
 }
 
-/// The payload of the first attribute of this kind.
+/// Returns the payload of the first attribute of this type.
 pub(super) fn attribute(bytes: &[u8], kind: u16) -> Option<&[u8]> {
     attributes(bytes).find(|(found, _)| *found == kind).map(|(_, payload)| payload)
 }
 
-/// Text that ends with a zero.
+/// Decodes a NUL-terminated string.
 pub(super) fn text(payload: &[u8]) -> String {
     let end = payload.iter().position(|byte| *byte == 0).unwrap_or(payload.len());
     String::from_utf8_lossy(&payload[..end]).into_owned()
 }
 
-/// A number in network order of 4 bytes.
+/// Decodes a 32-bit number in network byte order.
 pub(super) fn number(payload: &[u8]) -> Option<u32> {
     payload.try_into().ok().map(u32::from_be_bytes)
 }
@@ -115,8 +116,8 @@ impl Message {
     }
 }
 
-/// A socket of one netlink family, used from one thread at a time. The kernel has done the work when sending
-/// returns, so nothing here waits for long.
+/// A blocking socket of one netlink family, used by one thread at a time. The kernel processes a
+/// request before the send returns, so no call blocks for long.
 #[derive(Debug)]
 pub(super) struct Netlink {
     socket: Socket,
@@ -137,12 +138,14 @@ impl Netlink {
         socket.bind_auto()?;
         socket.connect(&SocketAddr::new(0, 0))?;
         socket.set_rx_buf_sz(1_i32 << 20)?;
-        // Rules of thousands of services go in one piece. Without the capability nothing could be changed in any case.
+        // The rules for thousands of services are sent as one batch. This needs `CAP_NET_ADMIN`,
+        // without which no change would succeed anyway.
         let _ = setsockopt(&socket, SndBufForce, &LONGEST);
         Ok(Self { socket, sequence: 0 })
     }
 
-    /// Sends messages in one piece. The first refusal is the result, with the index of the refused message.
+    /// Sends messages in one datagram. Returns the first error with the index of the rejected
+    /// message.
     pub(super) fn send(&mut self, messages: &[Message]) -> Result<(), (usize, io::Error)> {
         let first = self.sequence.wrapping_add(1);
         let mut out = Vec::new();
@@ -172,7 +175,8 @@ impl Netlink {
         refused.map_or(Ok(()), Err)
     }
 
-    /// All answers to a request, each without its header. One that was disturbed by a change is asked again.
+    /// Returns all responses to a request, without their headers. Retries a dump that a concurrent
+    /// change interrupted.
     pub(super) fn dump(&mut self, message: &Message) -> io::Result<Vec<Vec<u8>>> {
         for _ in 0..16 {
             if let Some(answers) = self.dump_once(message)? {
@@ -216,7 +220,7 @@ pub(super) struct Header {
     sequence: u32,
 }
 
-/// Walks through the messages of one datagram.
+/// Iterates over the messages in one datagram.
 pub(super) fn split(mut bytes: &[u8]) -> impl Iterator<Item = (Header, &[u8])> {
     std::iter::from_fn(move || {
         let len = u32::from_ne_bytes(bytes.get(..4)?.try_into().ok()?) as usize;

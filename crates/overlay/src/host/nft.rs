@@ -1,7 +1,8 @@
-//! nf_tables' netlink protocol, as far as a table of ours and single rules in others' chains need it.
+//! The subset of the nf_tables netlink protocol needed for our tables and for single rules in other
+//! programs' chains.
 //!
-//! Numbers are those of `linux/netfilter/nf_tables.h`. Rules are written the way `nft` and `iptables-nft` write
-//! them, so both print them in full.
+//! The constants are from `linux/netfilter/nf_tables.h`. Rules are encoded as `nft` and
+//! `iptables-nft` encode them, so both tools can print them in full.
 
 use std::{io, ops::RangeInclusive};
 
@@ -48,13 +49,13 @@ pub(super) const CHANGES_GROUP: u32 = 7;
 /// Address family of a table.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Family {
-    /// Both versions of IP.
+    /// Both IPv4 and IPv6.
     Inet = 1,
     V4 = 2,
     V6 = 10,
 }
 
-/// Where a base chain hooks in.
+/// The netfilter hook of a base chain.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Hook {
     Prerouting = 0,
@@ -63,7 +64,7 @@ pub(super) enum Hook {
     Postrouting = 4,
 }
 
-/// A base chain to make.
+/// A base chain to create.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Chain {
     pub(super) name: &'static str,
@@ -73,40 +74,40 @@ pub(super) struct Chain {
     pub(super) priority: i32,
 }
 
-/// A chain that exists.
+/// A chain as listed by the kernel.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct ChainSeen {
     pub(super) table: String,
     pub(super) name: String,
     /// Hook and priority of a base chain.
     pub(super) hook: Option<(u32, i32)>,
-    /// Whether packets that no rule decides about are dropped.
+    /// Whether the chain's policy is drop.
     pub(super) drops: bool,
 }
 
-/// A rule that exists.
+/// A rule as listed by the kernel.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct RuleSeen {
     pub(super) table: String,
     pub(super) chain: String,
     pub(super) handle: u64,
-    /// The comment, written in the way of `nft` or of `iptables`.
+    /// The comment, in either `nft` or `iptables` form.
     pub(super) comment: Option<String>,
-    /// Whether every packet that comes to it is decided about: no condition is in front of the verdict.
+    /// Whether the verdict applies to every packet that reaches the rule.
     pub(super) unconditional: bool,
-    /// Packets and bytes that came to its counter, if it has one.
+    /// The packet and byte counters, if the rule has them.
     pub(super) counted: Option<(u64, u64)>,
     /// Whether it drops or rejects.
     pub(super) refuses: bool,
     /// Whether it accepts.
     pub(super) accepts: bool,
-    /// UDP ports that it is about, if it is about some; where they are in a set, all.
+    /// The UDP ports that the rule matches, if any. Ports given as a set are treated as all ports.
     pub(super) udp_ports: Option<RangeInclusive<u16>>,
-    /// What it does, without counted numbers: equal rules have equal bytes.
+    /// The expressions without counter values, so that equal rules have equal bytes.
     pub(super) body: Vec<u8>,
 }
 
-/// One change; all changes of one [`commit`] happen at once or not at all.
+/// One change. All changes in a [`commit`] are applied atomically.
 pub(super) struct Change(Message);
 
 fn header(family: Family) -> Vec<u8> {
@@ -116,16 +117,17 @@ fn header(family: Family) -> Vec<u8> {
 fn change(kind: u16, flags: u16, family: Family, attributes: &Attributes) -> Change {
     let mut body = header(family);
     body.extend(attributes.as_slice());
-    // Refusals are answered in any case, and thousands of other answers would not fit the socket.
+    // No ACK: errors are reported anyway, and thousands of acknowledgements would overflow the
+    // socket.
     Change(Message { kind, flags: REQUEST | flags, body })
 }
 
-/// Makes a table, unless it exists.
+/// Creates a table unless it exists.
 pub(super) fn add_table(family: Family, table: &str) -> Change {
     change(NEW_TABLE, CREATE, family, &Attributes::new().text(1, table).number(2, 0))
 }
 
-/// Makes a table that only this socket changes, and that goes when it is closed.
+/// Creates a table that only this socket can change and that is deleted when the socket is closed.
 pub(super) fn add_owned_table(family: Family, table: &str) -> Change {
     const OWNER: u32 = 2;
     change(NEW_TABLE, CREATE, family, &Attributes::new().text(1, table).number(2, OWNER))
@@ -148,7 +150,7 @@ pub(super) fn add_chain(family: Family, table: &str, chain: &Chain) -> Change {
     change(NEW_CHAIN, CREATE, family, &attributes)
 }
 
-/// Makes a chain that no packet comes to unless a rule or a map sends it there.
+/// Creates a regular chain, reachable only from a rule or a map.
 pub(super) fn add_inner_chain(family: Family, table: &str, chain: &str) -> Change {
     change(NEW_CHAIN, CREATE, family, &Attributes::new().text(1, table).text(3, chain))
 }
@@ -198,7 +200,8 @@ pub(super) fn insert_rule(
     change(NEW_RULE, CREATE, family, &attributes)
 }
 
-/// Adds a rule first in the chain. `protocol` is the one that its extensions of `iptables` ask for.
+/// Inserts a rule at the start of the chain. `protocol` is the one that the rule's `iptables`
+/// extensions require.
 pub(super) fn insert_first(
     family: Family,
     table: &str,
@@ -224,10 +227,10 @@ pub(super) fn delete_rule(family: Family, table: &str, chain: &str, handle: u64)
     change(DELETE_RULE, 0, family, &attributes)
 }
 
-/// Longest comment, in bytes; the rest is cut off.
+/// The maximum comment length in bytes; longer comments are truncated.
 pub(super) const COMMENT: usize = 120;
 
-/// A comment in the form that `nft` stores beside a rule: kind 0, length, text with a zero at the end.
+/// Encodes a comment as `nft` stores it in user data: type 0, length, NUL-terminated text.
 fn note(comment: &str) -> Vec<u8> {
     let text = &comment.as_bytes()[..comment.len().min(COMMENT)];
     let mut bytes = vec![0, u8::try_from(text.len() + 1).expect("it was cut")];
@@ -245,12 +248,13 @@ fn read_note(userdata: &[u8]) -> Option<String> {
     }
 }
 
-/// Makes all changes at once, or none. The error has the index of the refused change.
+/// Applies all changes atomically. The error includes the index of the rejected change.
 pub(super) fn commit(socket: &mut Netlink, changes: Vec<Change>) -> Result<(), (usize, io::Error)> {
     send(socket, changes, Some(edge(BATCH_END)))
 }
 
-/// Whether the kernel would make these changes: without an end it looks at them and makes none, as for `nft --check`.
+/// Validates changes without applying them, like `nft --check`: the batch is sent without its end
+/// marker.
 pub(super) fn check(socket: &mut Netlink, changes: Vec<Change>) -> Result<(), (usize, io::Error)> {
     send(socket, changes, None)
 }
@@ -271,14 +275,14 @@ fn send(
     socket.send(&messages).map_err(|(index, error)| (index.saturating_sub(1), error))
 }
 
-/// The names of all tables of a family.
+/// Returns the names of all tables of a family.
 pub(super) fn tables(socket: &mut Netlink, family: Family) -> io::Result<Vec<String>> {
     let answers =
         socket.dump(&Message { kind: GET_TABLE, flags: REQUEST | DUMP, body: header(family) })?;
     Ok(answers.iter().filter_map(|body| attribute(body.get(4..)?, 1).map(text)).collect())
 }
 
-/// The names of all sets and maps of a table.
+/// Returns the names of all sets and maps of a table.
 pub(super) fn sets(socket: &mut Netlink, family: Family, table: &str) -> io::Result<Vec<String>> {
     let mut body = header(family);
     body.extend(Attributes::new().text(1, table).as_slice());
@@ -291,12 +295,12 @@ pub(super) fn sets(socket: &mut Netlink, family: Family, table: &str) -> io::Res
     }
 }
 
-/// Has the kernel load its module `br_netfilter`, if it can: asking for a rule about ports of bridges does that, and
-/// needs no program. Nothing is made.
+/// Makes the kernel load `br_netfilter` if it can. A dry run of a `physdev` rule triggers that
+/// without needing `modprobe`.
 pub(super) fn load_bridge_filter(socket: &mut Netlink) {
     const TABLE: &str = "smr-question";
     const IS_BRIDGED: u8 = 4;
-    // `struct xt_physdev_info`: four names, what is inverted, what is asked for.
+    // `struct xt_physdev_info`: four names, the invert flags and the match flags.
     let mut info = vec![0; 72];
     info[65] = IS_BRIDGED;
     let chain = Chain { name: "forward", kind: "filter", hook: Hook::Forward, priority: 0 };
@@ -311,7 +315,7 @@ pub(super) fn load_bridge_filter(socket: &mut Netlink) {
     }
 }
 
-/// All chains of a family.
+/// Returns all chains of a family.
 pub(super) fn chains(socket: &mut Netlink, family: Family) -> io::Result<Vec<ChainSeen>> {
     let answers =
         socket.dump(&Message { kind: GET_CHAIN, flags: REQUEST | DUMP, body: header(family) })?;
@@ -332,7 +336,7 @@ pub(super) fn chains(socket: &mut Netlink, family: Family) -> io::Result<Vec<Cha
     Ok(answers.iter().filter_map(read).collect())
 }
 
-/// The rules of a table, or of one of its chains, in their order.
+/// Returns the rules of a table, or of one of its chains, in order.
 pub(super) fn rules(
     socket: &mut Netlink,
     family: Family,
@@ -375,7 +379,7 @@ fn read_rule(body: &[u8]) -> Option<RuleSeen> {
         let data = attribute(element, 2).unwrap_or_default();
         ports.take(&name, data);
         match name.as_str() {
-            // What it counted is no part of what it does.
+            // Counter values are not part of the rule's body.
             "counter" => {
                 let number = |kind| attribute(data, kind)?.try_into().ok().map(u64::from_be_bytes);
                 rule.counted = number(2).zip(number(1));
@@ -391,11 +395,11 @@ fn read_rule(body: &[u8]) -> Option<RuleSeen> {
                 let verdict = verdict.and_then(number).map(u32::cast_signed);
                 rule.refuses |= verdict == Some(DROP);
                 rule.accepts |= verdict == Some(ACCEPT);
-                // What comes back from another chain goes on behind the rule.
+                // After a jump returns, evaluation continues with the next rule.
                 rule.unconditional &= verdict != Some(JUMP);
                 rule.body.extend(element);
             }
-            // In the form of `iptables` it is an extension of that name.
+            // In `iptables` form, this is the `REJECT` target below.
             "reject" => {
                 rule.refuses = true;
                 rule.body.extend(element);

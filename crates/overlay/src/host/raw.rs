@@ -1,12 +1,15 @@
-//! Docker from version 28 on drops, in the `raw` table, what comes to a container by another interface than its
-//! bridge. Packets that come through the overlay are accepted in front of such rules, in the same chain.
+//! Accepts overlay packets ahead of Docker's rules that protect containers.
 //!
-//! With `firewall-backend = nftables` (from version 29 on) it has a table of its own instead, `docker-bridges`, without a chain
-//! for the operator: one chain as the above, and one for each bridge that refuses what comes from elsewhere. An accept
-//! in another table would not help, so the same rule goes in front of these refusals. Docker replaces its chains now and then;
-//! that is noticed like everything that others change, and the rule is added again.
+//! Since version 28, Docker drops packets in the `raw` table that reach a container through any
+//! interface but its bridge. Our accept rules are inserted before those rules, in the same chain.
 //!
-//! Nothing is added where no rule of a chain refuses anything.
+//! With `firewall-backend = nftables` (since version 29), Docker instead uses its own table,
+//! `docker-bridges`, which has no user chain. It has one chain like the above, and one per bridge
+//! that drops traffic from elsewhere. An accept in another table would not help, so the same rules
+//! are inserted there. Docker occasionally replaces its chains; this is detected like any other
+//! change, and the rules are added again.
+//!
+//! Nothing is added to a chain that has no drop or reject rule.
 
 use ipnet::IpNet;
 
@@ -23,17 +26,18 @@ pub(super) const CHAIN: &str = "PREROUTING";
 /// The table of Docker with `firewall-backend = nftables`.
 const BRIDGES: &str = "docker-bridges";
 const BRIDGES_RAW: &str = "raw-PREROUTING";
-/// What its chain is called for packets to a bridge; the bridge's name follows.
+/// The name prefix of Docker's chain for packets to a bridge, followed by the bridge name.
 const BRIDGES_IN: &str = "filter-forward-in__";
 
-/// A way in: packets of the device, or from the overlay's range, for a subnet, with the comment of its rule.
+/// An inbound path to accept, from the device or the overlay range to a subnet, with the comment of
+/// its rule.
 pub(super) struct Way<'a> {
     pub(super) from: End<'a>,
     pub(super) subnet: IpNet,
     pub(super) comment: String,
 }
 
-/// The ways in for one version of IP.
+/// Returns the inbound paths for one IP version.
 pub(super) fn ways<'a>(tag: &str, plan: &'a HostPlan, v4: bool) -> Vec<Way<'a>> {
     let subnets = plan
         .bridges
@@ -53,9 +57,10 @@ pub(super) fn ways<'a>(tag: &str, plan: &'a HostPlan, v4: bool) -> Vec<Way<'a>> 
     ways.map(way).collect()
 }
 
-/// Which rules of the chain are outdated, by their index, and which ways in have none.
+/// Returns the indexes of outdated rules in the chain, and the paths that lack a rule.
 ///
-/// A rule is right in front of everything that refuses. `rules` are a comment and whether it refuses, each.
+/// A rule is valid only if it precedes every denying rule. Each entry of `rules` is a comment and
+/// whether that rule denies.
 pub(super) fn compare<'a, 'b>(
     rules: &[(Option<&str>, bool)],
     tag: &str,
@@ -75,7 +80,8 @@ pub(super) fn compare<'a, 'b>(
     ((0..rules.len()).filter(outdated).collect(), missing.collect())
 }
 
-/// The chains that may refuse packets to containers, each with the bridges it is about.
+/// Returns the chains that may deny packets to containers, each with the plan for the bridges it
+/// covers.
 fn places(plan: Option<&HostPlan>) -> Vec<(&'static str, String, Option<HostPlan>)> {
     let mut places = vec![
         (TABLE, CHAIN.to_owned(), plan.cloned()),
@@ -97,7 +103,7 @@ pub(super) fn ensure(
     for family in [Family::V4, Family::V6] {
         let mut places = places(plan);
         let read = |source| refused("list rules of Docker's tables", source);
-        // Chains of bridges that are not planned any more may have rules of ours as well.
+        // Chains of bridges that are no longer in the plan may still contain our rules.
         let chains = nft::chains(socket, family).map_err(read)?.into_iter();
         let others = chains.filter(|chain| {
             chain.table == BRIDGES && places.iter().all(|(_, name, _)| *name != chain.name)

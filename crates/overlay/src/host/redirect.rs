@@ -1,7 +1,8 @@
-//! Ports of this host that lead to others: what listens on another port is asked at the usual one, and that one stays
-//! free for programs that want it on every address.
+//! Local port redirects. They make a server on another port reachable at its well-known port, which
+//! stays free for programs that bind it on all addresses.
 //!
-//! The rules are in a table of their own that ends with the program, so nobody is led to where nothing listens.
+//! The rules are in a separate table that is removed when the process exits, so that traffic is not
+//! redirected to a closed port.
 
 use std::{collections::BTreeSet, fmt, net::Ipv4Addr};
 
@@ -14,8 +15,8 @@ use super::{
     nft::{self, Chain, Change, Expressions, Family, Hook, Side},
 };
 
-/// One before `dstnat`: whoever decides first about a connection decides for all, and Docker leads ports that it
-/// publishes to its containers.
+/// Just before `dstnat`, where Docker translates published ports: the first NAT decision for a
+/// connection is final.
 const PRIORITY: i32 = -101;
 
 const CHAINS: [Chain; 2] = [
@@ -23,16 +24,16 @@ const CHAINS: [Chain; 2] = [
     Chain { name: "output", kind: "nat", hook: Hook::Output, priority: PRIORITY },
 ];
 
-/// A port of an address of this host that leads to another.
+/// A redirect from one port to another on an address of this host.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Redirect {
     /// The address.
     pub to: Ipv4Addr,
-    /// Kind of both ports.
+    /// The protocol of both ports.
     pub protocol: Protocol,
-    /// The port that is asked.
+    /// The port that clients connect to.
     pub port: u16,
-    /// The port that answers.
+    /// The port that the server listens on.
     pub served: u16,
 }
 
@@ -56,38 +57,39 @@ fn table(tag: &str) -> String {
     format!("{tag}-redirect")
 }
 
-/// Deletes what a killed program left on a kernel that knows no owners of tables.
+/// Deletes the table that a killed process left behind on a kernel without table ownership.
 pub(super) fn remove_left(tag: &str) -> Result<(), HostError> {
     let mut socket =
         Netlink::netfilter().map_err(|source| HostError::Open { family: "netfilter", source })?;
     let table = table(tag);
     let tables = nft::tables(&mut socket, Family::Inet);
     if tables.is_ok_and(|tables| tables.contains(&table)) {
-        // The kernel refuses that while its owner lives, who deletes it at the end.
+        // This fails while the table has a live owner, which deletes it on exit.
         let _ = nft::commit(&mut socket, vec![nft::delete_table(Family::Inet, &table)]);
     }
     Ok(())
 }
 
-/// The redirects of one program. They end with this value, and with the program.
+/// The redirects of one process. They are removed when this value is dropped or the process exits.
 #[derive(Debug)]
 pub struct Redirects {
     table: String,
     made: BTreeSet<Redirect>,
-    /// The kernel takes the table away when this is closed.
+    /// The socket that owns the table; closing it deletes the table.
     socket: Option<Netlink>,
 }
 
 impl Redirects {
-    /// `tag` begins the name of the table. There are no redirects yet.
+    /// Creates an empty set of redirects. `tag` is the prefix of the table name.
     pub fn new(tag: &str) -> Self {
         Self { table: table(tag), made: BTreeSet::new(), socket: None }
     }
 
-    /// Makes exactly these, at once or not at all. Those that somebody took away are made again.
+    /// Installs exactly these redirects, all or none, and recreates any that another program
+    /// removed.
     ///
     /// # Errors
-    /// When the kernel refuses: then there are none.
+    /// If the kernel rejects the rules. No redirects remain in that case.
     pub fn ensure(&mut self, wanted: &BTreeSet<Redirect>) -> Result<(), HostError> {
         if self.made == *wanted && (wanted.is_empty() || self.is_there()) {
             return Ok(());
@@ -98,7 +100,7 @@ impl Redirects {
         }
         let mut socket = Netlink::netfilter()
             .map_err(|source| HostError::Open { family: "netfilter", source })?;
-        // Linux knows owners from 5.12 on.
+        // Table ownership requires Linux 5.12.
         let made = nft::commit(&mut socket, self.changes(wanted, true))
             .or_else(|_| nft::commit(&mut socket, self.changes(wanted, false)));
         made.map_err(|(step, source)| {
@@ -112,7 +114,8 @@ impl Redirects {
     fn changes(&self, wanted: &BTreeSet<Redirect>, owned: bool) -> Vec<Change> {
         let table = self.table.as_str();
         let fresh = if owned { nft::add_owned_table } else { nft::add_table };
-        // One without an owner may be left by a program that was killed. What does not exist cannot be deleted.
+        // A killed process may have left an unowned table. Deleting a missing table fails, so
+        // create it first.
         let mut changes = vec![
             nft::add_table(Family::Inet, table),
             nft::delete_table(Family::Inet, table),
@@ -137,7 +140,7 @@ impl Redirects {
     fn remove(&mut self) {
         self.made.clear();
         if let Some(mut socket) = self.socket.take() {
-            // Somebody else may have done it; with an owner it goes with the socket in any case.
+            // The table may already be gone, and an owned table is deleted with the socket anyway.
             let _ = nft::commit(&mut socket, vec![nft::delete_table(Family::Inet, &self.table)]);
         }
     }

@@ -1,12 +1,13 @@
-//! Addresses of services: connections to one lead to a ready replica, in the kernel.
+//! Virtual service addresses: the kernel forwards each connection to a ready replica.
 //!
-//! The kernel translates the first packet of a connection and remembers that for the others, so a connection neither
-//! passes this process nor ends with it. For that the table `inet TAG-services` is owned by no process. What is in it is
-//! in [`table`]; a change replaces only what differs.
+//! The kernel translates the first packet of a connection and tracks the rest, so connections
+//! neither pass through this process nor end with it. For the same reason, the table `inet
+//! TAG-services` has no owning process. Its layout is described in [`table`]; updates replace only
+//! what differs.
 //!
-//! A connection whose replica has left the rules stays with it. Datagrams, which have no end, and connections that were
-//! never answered would stay as well, and reach nobody: they are forgotten ([`conntrack`](super::conntrack)), and their
-//! next packet goes to another replica.
+//! An established connection stays with its replica after that replica is removed from the rules.
+//! UDP flows and unanswered handshakes would stay too and reach nothing, so their entries are
+//! deleted ([`conntrack`](super::conntrack)) and their next packet goes to another replica.
 
 mod table;
 
@@ -33,31 +34,32 @@ use super::{
     sysctl,
 };
 
-/// How long a connection to a service without a ready replica waits for one. Its packets are dropped, and the client's
-/// kernel repeats them. Later ones are refused.
+/// How long a service without a ready replica drops packets, so that clients retransmit and wait
+/// for one. After that, connections are refused.
 pub(super) const PATIENCE: Duration = Duration::from_secs(10);
 
-/// How long a replica that left may take to answer a handshake. Clients repeat theirs after a second, and then reach
-/// another replica.
+/// How long a removed replica has to answer a pending handshake. Clients retransmit after a second
+/// and then reach another replica.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_millis(300);
 
-/// The services that this host leads to.
+/// The services that this host routes.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct ServiceRouting {
-    /// By their addresses.
+    /// The services by virtual address.
     pub services: BTreeMap<Ipv4Addr, Service>,
     /// Bridges of the services' networks, by name.
     pub bridges: BTreeMap<String, ServiceBridge>,
-    /// The overlay's device, and the address that the host's own connections to other nodes come from.
+    /// The overlay device, and the source address for the host's own connections to other nodes.
     pub device: Option<(String, Ipv4Addr)>,
 }
 
-/// Where connections to one address lead.
+/// The backends of one virtual address.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Service {
-    /// What the rule's comment calls it, like `shop/web`.
+    /// The name used in the rule's comment, such as `shop/web`.
     pub name: String,
-    /// The bridge whose containers may connect, besides the host. None, while this host has none of the network.
+    /// The bridge whose containers may connect, in addition to the host. `None` if this host has no
+    /// bridge for the network.
     pub bridge: Option<String>,
     /// Addresses of the ready replicas.
     pub replicas: BTreeSet<Ipv4Addr>,
@@ -66,23 +68,23 @@ pub struct Service {
 /// A bridge of containers that connect to services.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct ServiceBridge {
-    /// Its networks.
+    /// The subnets of the bridge.
     pub subnets: Vec<Ipv4Net>,
-    /// Whether the overlay made it. Others keep their settings.
+    /// Whether the overlay created the bridge. The filter setting of other bridges is not changed.
     pub is_ours: bool,
 }
 
-/// Keeps the rules of all services on this host.
+/// The manager of all service rules on this host.
 pub struct ServiceRules {
     table: Table,
     ip: Ip,
     socket: Netlink,
     notices: TokioSocket,
-    /// Another program changed some rule, and ours were not compared yet.
+    /// Whether a firewall change was notified and our rules have not been verified since.
     is_suspicious: bool,
-    /// What the kernel has; unknown at first and after an error.
+    /// The installed state; `None` initially and after an error.
     made: Option<(Frame, BTreeMap<Ipv4Addr, Service>)>,
-    /// Links to containers that reach themselves, by number.
+    /// The interface indexes of the bridge ports with hairpin mode enabled.
     reflecting: BTreeSet<u32>,
 }
 
@@ -93,7 +95,8 @@ impl fmt::Debug for ServiceRules {
 }
 
 impl ServiceRules {
-    /// Opens the kernel's interfaces, in the network namespace of the calling thread. `tag` begins the table's name.
+    /// Opens netlink in the network namespace of the calling thread. `tag` is the prefix of the
+    /// table name.
     pub fn new(tag: &str) -> Result<Self, HostError> {
         Ok(Self {
             table: Table::new(tag),
@@ -106,8 +109,8 @@ impl ServiceRules {
         })
     }
 
-    /// Makes the rules as planned, in one step. Returns the bridges whose containers take each other for the gateway,
-    /// because this kernel cannot translate what they answer each other.
+    /// Applies the plan atomically. Returns the bridges on which callers are masqueraded as the
+    /// gateway, because replies between their containers bypass connection tracking.
     pub async fn ensure(&mut self, plan: &ServiceRouting) -> Result<BTreeSet<String>, HostError> {
         if plan.services.is_empty() {
             self.made = None;
@@ -127,7 +130,8 @@ impl ServiceRules {
             }
             None => false,
         };
-        // Also when another program has deleted what was to be changed.
+        // Rewrite the whole table, also if the update failed because another program deleted part
+        // of it.
         if !changed {
             let whole = self.table.whole(&frame, &plan.services);
             nft::commit(&mut self.socket, whole).map_err(|(step, source)| {
@@ -149,8 +153,8 @@ impl ServiceRules {
         Ok(hiding)
     }
 
-    /// Forgets connections to replicas that left, as far as they would lead nowhere. Returns the handshakes that may
-    /// still be answered.
+    /// Deletes the conntrack entries for removed replicas that would otherwise reach nothing.
+    /// Returns the handshakes that may still be answered.
     fn forget(
         before: Option<&BTreeMap<Ipv4Addr, Service>>,
         now: &BTreeMap<Ipv4Addr, Service>,
@@ -181,8 +185,8 @@ impl ServiceRules {
         })
     }
 
-    /// Lets answers between containers of one bridge pass the host's connection tracking, which has to translate them
-    /// back. Returns the bridges where that is not possible.
+    /// Passes replies between containers on one bridge through connection tracking, which must
+    /// reverse the NAT. Returns the bridges where that is not possible.
     async fn prepare_bridges(
         &mut self,
         plan: &ServiceRouting,
@@ -191,7 +195,8 @@ impl ServiceRules {
             Some(all) => all,
             None => {
                 nft::load_bridge_filter(&mut self.socket);
-                // It begins with all bridges. The others stay as they were.
+                // Loading the module enables filtering on all bridges. Disable that, so that other
+                // bridges are unaffected.
                 sysctl::filter_no_bridge();
                 false
             }
@@ -207,8 +212,9 @@ impl ServiceRules {
                 hiding.insert(name.clone());
                 continue;
             }
-            // The kernel then sends what it translated straight to the port of the replica, but never back to the port
-            // it came from, where a container that calls itself waits for it.
+            // The bridge now forwards a translated packet directly to the replica's port, but never
+            // out of the port it arrived on. A container that reaches itself therefore needs
+            // hairpin mode.
             for port in Ip::ports(&links, link) {
                 if self.reflecting.insert(port)
                     && let Err(error) = self.ip.reflect(port).await
@@ -222,7 +228,8 @@ impl ServiceRules {
         Ok(hiding)
     }
 
-    /// Returns when another program has changed our rules. [`ensure`](Self::ensure) then makes them again.
+    /// Waits until another program has changed our rules. The next [`ensure`](Self::ensure)
+    /// recreates them.
     pub async fn disturbed(&mut self) -> Result<(), HostError> {
         loop {
             if !self.is_suspicious {
@@ -257,13 +264,14 @@ fn remove(socket: &mut Netlink, table: &Table) -> Result<(), HostError> {
     Ok(())
 }
 
-/// Removes the rules of all services, also those of an earlier process, and takes the bridges out of the firewall again.
+/// Removes all service rules, including those of an earlier process, and disables filtering on
+/// their bridges.
 pub(super) async fn remove_all(tag: &str, ip: &Ip) -> Result<(), HostError> {
     let (mut socket, table) = (open()?, Table::new(tag));
     let bridges = table.bridges(&mut socket).unwrap_or_default();
     remove(&mut socket, &table)?;
     for name in bridges {
-        // It may be gone, or have been filtered by the switch for all.
+        // The bridge may be gone, or may have been filtered through the global sysctl.
         let _ = ip.filter_bridge_no_more(&name).await;
     }
     Ok(())

@@ -1,10 +1,10 @@
-//! Switches of single interfaces in `/proc/sys`. They go when the interface goes, so nothing is left behind.
+//! Network sysctls. Per-interface settings disappear with their interface, so they need no cleanup.
 
 use std::fs;
 
 use super::{Ensured, firewall::Warning};
 
-/// Lets the kernel forward between these interfaces, without switching it on for any other.
+/// Enables IPv4 forwarding on these interfaces only.
 pub(super) fn forward<'a>(interfaces: impl Iterator<Item = &'a String>, ensured: &mut Ensured) {
     for interface in interfaces {
         let path = format!("/proc/sys/net/ipv4/conf/{interface}/forwarding");
@@ -19,7 +19,8 @@ pub(super) fn forward<'a>(interfaces: impl Iterator<Item = &'a String>, ensured:
     }
 }
 
-/// An ordinary interface's switch is the operator's, or Docker's, which sets that of all.
+/// Warns if forwarding is disabled on an ordinary interface. That setting belongs to the
+/// administrator, or to Docker, which sets it globally.
 pub(super) fn warn_forwarding(interface: &str, ensured: &mut Ensured) {
     let path = format!("/proc/sys/net/ipv4/conf/{interface}/forwarding");
     if fs::read_to_string(path).is_ok_and(|value| value.trim() == "0") {
@@ -27,7 +28,7 @@ pub(super) fn warn_forwarding(interface: &str, ensured: &mut Ensured) {
     }
 }
 
-/// IPv6 has one switch for all interfaces, which is the operator's.
+/// Warns if IPv6 forwarding is disabled. The setting is global and belongs to the administrator.
 pub(super) fn warn_ipv6(ensured: &mut Ensured) {
     if fs::read_to_string("/proc/sys/net/ipv6/conf/all/forwarding")
         .is_ok_and(|value| value.trim() == "0")
@@ -36,18 +37,18 @@ pub(super) fn warn_ipv6(ensured: &mut Ensured) {
     }
 }
 
-/// Whether the firewall sees what containers of one bridge send each other, on every bridge. `None` without the kernel's
-/// module `br_netfilter`.
+/// Returns whether traffic within every bridge passes through the firewall, or `None` if
+/// `br_netfilter` is not loaded.
 pub(super) fn filters_bridges() -> Option<bool> {
     let text = fs::read_to_string("/proc/sys/net/bridge/bridge-nf-call-iptables").ok()?;
     Some(text.trim() == "1")
 }
 
-/// Switches that off for bridges that do not ask for it themselves.
+/// Disables global bridge filtering, so that only bridges that enable it themselves are filtered.
 pub(super) fn filter_no_bridge() {
     for protocol in ["ip", "ip6", "arp"] {
         let path = format!("/proc/sys/net/bridge/bridge-nf-call-{protocol}tables");
-        // Without the module there is nothing to switch.
+        // The file does not exist if the module is not loaded.
         let _ = fs::write(path, "0");
     }
 }

@@ -1,6 +1,7 @@
-//! The backend `vxlan`: the kernel's device, with one route, neighbour and forwarding entry for each peer.
+//! The `vxlan` backend: a kernel device with one route, neighbour entry and forwarding entry per
+//! peer.
 //!
-//! It is not encrypted; it is there for networks that are trusted or encrypted below.
+//! Traffic is not encrypted; use it on networks that are trusted or encrypted at a lower layer.
 
 use std::net::IpAddr;
 
@@ -15,22 +16,22 @@ pub struct Vxlan {
     pub port: u16,
     /// Address that outer packets are sent from.
     pub local: IpAddr,
-    /// Number of the interface that outer packets leave by, if it is to be fixed.
+    /// The index of the interface that outer packets must leave through, if any.
     pub interface: Option<u32>,
-    /// Hardware address of the device, as the node's lease says ([`mac`](Self::mac_of)).
+    /// The MAC address of the device, as published in the node's lease ([`mac`](Self::mac_of)).
     pub mac: [u8; 6],
-    /// The others.
+    /// The other nodes.
     pub peers: Vec<VxlanPeer>,
 }
 
 impl Vxlan {
-    /// A hardware address for node `node`: locally administered, and the same after each start.
+    /// Returns the MAC address for node `node`: locally administered and stable across restarts.
     pub fn mac_of(node: u64) -> [u8; 6] {
         let [.., a, b, c, d] = node.to_be_bytes();
         [0x0e, 0x53, a, b, c, d]
     }
 
-    /// What cannot be changed without making the device anew.
+    /// Describes the parameters that cannot be changed without recreating the device.
     pub(super) fn description(&self) -> String {
         format!(
             "vxlan {} port {} from {} on {}",
@@ -41,7 +42,8 @@ impl Vxlan {
         )
     }
 
-    /// Whether a neighbour with this address can only be a peer's, present or former.
+    /// Returns whether a neighbour entry with this address can only belong to a current or former
+    /// peer.
     pub(super) fn covers(address: IpAddr) -> bool {
         !matches!(address, IpAddr::V6(ip) if ip.is_unicast_link_local() || ip.is_multicast())
             && !address.is_multicast()

@@ -1,7 +1,7 @@
-//! The backend `wireguard-kernel`: the kernel's WireGuard, configured through generic netlink.
+//! The `wireguard-kernel` backend: kernel WireGuard, configured through generic netlink.
 //!
-//! Peers are changed one by one, never replaced as a whole, so sessions of unchanged peers go on; an endpoint is
-//! written only when the plan's changed, so roaming is not undone.
+//! Peers are updated individually and never replaced as a whole, so unchanged peers keep their
+//! sessions. An endpoint is written only when it changes in the plan, so roaming is not undone.
 
 use std::{
     collections::BTreeMap,
@@ -29,17 +29,18 @@ use super::{
 const CONTROL_FAMILY: u16 = 0x10;
 const GET_FAMILY: u8 = 3;
 
-/// Peers in one message: an attribute holds at most 64 KiB.
+/// The number of peers per message; an attribute holds at most 64 KiB.
 const PEERS_A_MESSAGE: usize = 50;
 
-/// Who has sent nothing for so much longer than it should does not answer: a lost packet may be followed by a handshake.
+/// How long a peer's keepalive may be overdue before the peer counts as down. This allows for a
+/// lost packet followed by a handshake.
 const PATIENCE: Duration = Duration::from_secs(20);
-/// How often this node says something to a peer by itself, unless the plan says so.
+/// The keepalive interval in seconds that is assumed if the plan has none.
 const KEEPALIVE: u16 = 25;
-/// Bytes of a message that says nothing; one is not answered.
+/// The size in bytes of a keepalive, which gets no reply.
 const EMPTY: u64 = 32;
 
-/// A device of the kernel's WireGuard.
+/// A kernel WireGuard device.
 #[derive(Debug)]
 pub struct KernelWireGuard {
     name: String,
@@ -49,31 +50,31 @@ pub struct KernelWireGuard {
     heard: BTreeMap<PublicKey, Heard>,
 }
 
-/// When a peer sent something last.
+/// The last time traffic from a peer was observed.
 #[derive(Debug, Clone, Copy)]
 struct Heard {
     at: Instant,
-    /// Bytes that it had sent then, and those sent to it.
+    /// The received and sent byte counters at that time.
     rx: u64,
     tx: u64,
 }
 
-/// What shall be changed about one peer.
+/// A change to one peer.
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Change {
-    /// It shall be as the plan says; the endpoint is written only if the flag says so, and a secret of before is wiped if
-    /// the other one does.
+    /// Configure the peer as planned. The first flag writes the endpoint; the second clears a
+    /// previous preshared key.
     Set(PublicKey, Peer, bool, bool),
-    /// It shall be no peer.
+    /// Remove the peer.
     Remove(PublicKey),
 }
 
-/// What the kernel says about a peer.
+/// A peer's status as reported by the kernel.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct KernelPeerStatus {
-    /// Its key.
+    /// The peer's public key.
     pub key: PublicKey,
-    /// Where its last packet came from, or where the first will go to.
+    /// The source of the last packet, or else the configured endpoint.
     pub endpoint: Option<SocketAddr>,
     /// When the last handshake ended.
     pub latest_handshake: Option<SystemTime>,
@@ -81,15 +82,15 @@ pub struct KernelPeerStatus {
     pub rx_bytes: u64,
     /// Bytes sent to it.
     pub tx_bytes: u64,
-    /// Networks that may come from it, sorted.
+    /// The allowed IPs, sorted.
     pub allowed_ips: Vec<IpNet>,
-    /// Whether it answers, as far as can be told from what came from it; `None` as long as nothing can be said. It is
-    /// as good as [`KernelWireGuard::status`] is asked for often.
+    /// Whether the peer replies, inferred from its traffic counters; `None` until that is known.
+    /// Accuracy depends on how often [`KernelWireGuard::status`] is called.
     pub alive: Option<bool>,
 }
 
-/// Whether this kernel has WireGuard: the number of its netlink family, or an error that says what to do. Asking
-/// makes the kernel load its module, if there is one.
+/// Returns the ID of WireGuard's netlink family, or an error with a remedy if the kernel has no
+/// WireGuard. The query makes the kernel load the module if it is available.
 pub fn kernel_wireguard() -> Result<u16, HostError> {
     let mut socket = open()?;
     let mut body = vec![GET_FAMILY, 1, 0, 0];
@@ -119,7 +120,8 @@ fn refused(action: &str, source: io::Error) -> HostError {
 }
 
 impl HostNet {
-    /// Opens the kernel's WireGuard device of this name, making it if need be. [`HostNet::remove`] takes it away.
+    /// Opens the kernel WireGuard device with this name, creating it if needed. [`HostNet::remove`]
+    /// deletes it.
     pub async fn kernel_device(&self, name: &str) -> Result<KernelWireGuard, HostError> {
         let family = kernel_wireguard()?;
         {
@@ -137,7 +139,7 @@ impl HostNet {
 }
 
 impl KernelWireGuard {
-    /// Sets the private key and the UDP port. The same ones again disturb nobody.
+    /// Sets the private key and UDP port. Setting the same values again does not affect sessions.
     pub fn configure(&mut self, private_key: &PrivateKey, port: u16) -> Result<(), HostError> {
         let device = [
             WireguardAttribute::PrivateKey(*private_key.bytes()),
@@ -146,7 +148,7 @@ impl KernelWireGuard {
         self.set(device.into(), "set key and port")
     }
 
-    /// Makes the peers as planned.
+    /// Updates the peers to match the plan.
     pub fn apply(&mut self, plan: &Plan) -> Result<(), HostError> {
         let present = self.status()?;
         let changes = changes(&present, plan, &self.told);
@@ -158,7 +160,7 @@ impl KernelWireGuard {
         Ok(())
     }
 
-    /// All peers with what they did so far.
+    /// Returns all peers with their counters.
     pub fn status(&mut self) -> Result<Vec<KernelPeerStatus>, HostError> {
         let body = body(WireguardCmd::GetDevice, &[WireguardAttribute::IfName(self.name.clone())]);
         let request = Message { kind: self.family, flags: REQUEST | DUMP, body };
@@ -186,7 +188,7 @@ impl KernelWireGuard {
     }
 }
 
-/// A message after the header that all families of generic netlink have.
+/// Encodes a message body: the generic netlink header followed by the attributes.
 fn body(command: WireguardCmd, device: &[WireguardAttribute]) -> Vec<u8> {
     // Command, version, two bytes of padding.
     let mut body = vec![command.into(), 1, 0, 0];
@@ -195,7 +197,7 @@ fn body(command: WireguardCmd, device: &[WireguardAttribute]) -> Vec<u8> {
     body
 }
 
-/// Leaves no secret in memory that is given back.
+/// Zeroizes the keys in an attribute before its memory is freed.
 fn wipe(attribute: &mut WireguardAttribute) {
     match attribute {
         WireguardAttribute::PrivateKey(key) => key.zeroize(),
@@ -210,8 +212,8 @@ fn wipe(attribute: &mut WireguardAttribute) {
     }
 }
 
-/// What can be said of a peer that was heard last then, which is brought up to date. A node of the cluster speaks by
-/// itself; whoever else is a peer owes no more than answers.
+/// Updates `heard` and returns whether the peer is alive, if that is known. Cluster nodes are
+/// expected to send keepalives; other peers are only expected to reply.
 fn alive(
     heard: &mut Heard,
     peer: &KernelPeerStatus,
@@ -232,7 +234,7 @@ fn alive(
     (peer.rx_bytes > 0).then_some(true)
 }
 
-/// What has to be told to the kernel, in the order of keys.
+/// Returns the changes to send to the kernel: removals, then updates in key order.
 fn changes(
     present: &[KernelPeerStatus],
     plan: &Plan,
@@ -258,7 +260,7 @@ fn changes(
     gone.chain(set).collect()
 }
 
-/// A change as the kernel is told of it.
+/// Encodes a change for the kernel.
 fn encoded(change: &Change) -> WireguardPeer {
     use WireguardPeerAttribute as Said;
     let (key, peer, moved, wipe) = match change {
@@ -293,7 +295,7 @@ fn allowed(network: &IpNet) -> WireguardAllowedIp {
     ])
 }
 
-/// Joins the parts of a dump: a peer whose list of networks was too long for one message goes on in the next.
+/// Parses a dump, merging peers whose allowed IPs span several messages.
 fn read_peers<'a>(bodies: impl Iterator<Item = &'a [u8]>) -> Vec<KernelPeerStatus> {
     let mut found: Vec<KernelPeerStatus> = Vec::new();
     let attributes = bodies.flat_map(NlasIterator::new).filter_map(Result::ok);
@@ -354,7 +356,7 @@ fn read_allowed(network: &WireguardAllowedIp) -> Option<IpNet> {
     IpNet::new(address?, length?).ok()
 }
 
-/// Both numbers are 0 before the first handshake.
+/// Converts a handshake time. Both fields are 0 before the first handshake.
 fn read_time(time: WireguardTimeSpec) -> Option<SystemTime> {
     let seconds = Duration::from_secs(time.seconds.try_into().ok()?);
     let nanoseconds = Duration::from_nanos(time.nano_seconds.try_into().ok()?);
@@ -464,7 +466,7 @@ mod tests {
             changes(&[roamed], &plan(&[(1, &more)]), &told),
             [Change::Set(PublicKey([1; 32]), more, false, false)]
         );
-        // Another process told the kernel, and nobody knows with which secret.
+        // Another process configured the peer, so its preshared key is unknown.
         assert_eq!(
             changes(&[status(1, &one)], &plan(&[(1, &one)]), &BTreeMap::new()),
             [Change::Set(PublicKey([1; 32]), one, true, true)]

@@ -1,4 +1,4 @@
-//! Whatever comes from the network, nothing panics, nothing grows, and sessions go on.
+//! No input from the network causes a panic, grows memory or breaks a session.
 
 use std::{net::SocketAddr, time::Instant};
 
@@ -9,7 +9,7 @@ use crate::device::{
     PrivateKey, PublicKey, identity::Identity, status::DropReason, table::destination,
 };
 
-/// A generator that needs no crate and repeats itself when a test fails.
+/// A small deterministic random generator, so that failures are reproducible.
 struct Dice(u64);
 
 impl Dice {
@@ -30,7 +30,7 @@ fn resident() -> usize {
 fn a_million_mutated_datagrams() {
     let now = Instant::now();
     let (mut a, mut b) = pair(now);
-    // Real messages of all kinds, to be spoilt.
+    // Valid messages of every type, to be corrupted.
     let mut real = Vec::new();
     let mut c = Host::new(3);
     c.plane.apply(&[b.peer()]);
@@ -83,7 +83,8 @@ fn a_million_mutated_datagrams() {
         }
     }
     let grown = resident().saturating_sub(before);
-    // Other tests may run in the same process; 75 bytes kept of each datagram would show.
+    // Other tests may run in the same process; a leak of 75 bytes per datagram would still be
+    // detected.
     assert!(grown < 64 << 20, "{grown} bytes more");
     let wire = a.send(&[datagram(1, 2, b"still here")], now);
     let [_, got] = exchange(&mut a, &mut b, wire, Wire::default(), now);
@@ -96,7 +97,7 @@ fn a_flood_of_handshakes_is_answered_by_cookies_and_who_uses_them_gets_in() {
     let (mut a, mut b) = (Host::new(1), Host::new(2));
     a.plane.apply(&[b.peer()]);
     b.plane.apply(&[a.peer()]);
-    // Strangers that know the public key, which is all that the first check asks for.
+    // Unknown senders that know the public key, which is enough to pass the first check.
     let mut replies = 0;
     for number in 0..100_u32 {
         let stranger = std::sync::Arc::new(Identity::new(PrivateKey::generate()));
@@ -116,7 +117,7 @@ fn a_flood_of_handshakes_is_answered_by_cookies_and_who_uses_them_gets_in() {
     assert!(count(&b, DropReason::RateLimited) >= 200, "{}", count(&b, DropReason::RateLimited));
     assert!(count(&b, DropReason::Stranger) <= 600);
     assert_eq!(replies as u64, count(&b, DropReason::RateLimited));
-    // The first try of a true peer gets a cookie, the second one an answer.
+    // A real peer's first attempt gets a cookie, and its second a response.
     let wire = a.tick(now);
     exchange(&mut a, &mut b, wire, Wire::default(), now);
     assert!(a.plane.table().peers[0].status(now).latest_handshake.is_none());

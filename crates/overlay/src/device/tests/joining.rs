@@ -1,4 +1,4 @@
-//! Joined packets come apart again into what they were, as the kernel takes them apart.
+//! Segmenting coalesced packets, as the kernel does, yields the original packets.
 
 use proptest::prelude::*;
 
@@ -6,7 +6,7 @@ use tun_rs::{VIRTIO_NET_HDR_LEN, VirtioNetHdr, gso_split};
 
 use crate::device::{checksum, gro::Gro, split::Pieces};
 
-/// What a packet of a test is made of.
+/// The parameters of a generated packet.
 #[derive(Debug, Clone)]
 struct Made {
     flow: u8,
@@ -15,7 +15,7 @@ struct Made {
     tcp: bool,
     push: bool,
     options: bool,
-    /// Something that keeps it from being joined.
+    /// Selects a property that prevents coalescing.
     odd: u8,
 }
 
@@ -34,7 +34,7 @@ fn made() -> impl Strategy<Value = Made> {
         })
 }
 
-/// The packets themselves, numbered as TCP does within each flow.
+/// Builds the packets, with TCP sequence numbers per flow.
 fn packets(made: &[Made]) -> Vec<Vec<u8>> {
     let mut sequences = std::collections::HashMap::new();
     made.iter()
@@ -105,7 +105,7 @@ fn packet(made: &Made, sequence: u32, fill: u8) -> Vec<u8> {
     packet
 }
 
-/// Takes apart what would go to the kernel, as the sending side does with what comes from it.
+/// Segments a packet written to the kernel, using the send path's code.
 fn apart(written: &[u8]) -> Vec<Vec<u8>> {
     all(Pieces::of(&mut written.to_vec()).unwrap())
 }
@@ -120,7 +120,7 @@ fn all(mut pieces: Pieces<'_>) -> Vec<Vec<u8>> {
     all
 }
 
-/// The same by the library's own way, which copies everything.
+/// Segments the same packet with the library's copying implementation.
 fn apart_by_library(pieces: &mut [[u8; 1500]], written: &[u8]) -> Vec<Vec<u8>> {
     let mut header = VirtioNetHdr::decode(written).unwrap();
     let mut packet = written[VIRTIO_NET_HDR_LEN..].to_vec();
@@ -137,7 +137,8 @@ fn apart_by_library(pieces: &mut [[u8; 1500]], written: &[u8]) -> Vec<Vec<u8>> {
     pieces.iter().zip(sizes).take(count).map(|(piece, size)| piece[..size].to_vec()).collect()
 }
 
-/// Hands a packet over as if it had just been decrypted, with what decryption leaves behind it.
+/// Adds a packet as if it had just been decrypted, including the bytes that decryption leaves after
+/// it.
 fn take(gro: &mut Gro, packet: &[u8], write: impl FnMut(&[u8])) {
     let fill = |room: &mut [u8]| {
         room[..packet.len()].copy_from_slice(packet);
@@ -147,8 +148,7 @@ fn take(gro: &mut Gro, packet: &[u8], write: impl FnMut(&[u8])) {
     gro.take(packet.len() + 16, fill, write);
 }
 
-/// A packet without what the kernel may set anew when it takes one apart: identification and checksum
-/// of the IPv4 header.
+/// Clears the fields that segmentation may change: the IPv4 identification and header checksum.
 fn comparable(packet: &[u8]) -> Vec<u8> {
     let mut packet = packet.to_vec();
     if packet[0] >> 4 == 4 {
@@ -179,7 +179,7 @@ proptest! {
             match pause {
                 0 => gro.flush(|packet| written.push(packet.to_vec())),
                 1 => gro.write_closed(|packet| written.push(packet.to_vec())),
-                // One that is not authentic, of which garbage remains.
+                // A packet that fails authentication and leaves garbage in the buffer.
                 2 => gro.take(
                     1000,
                     |room| {
@@ -192,7 +192,7 @@ proptest! {
             }
         }
         gro.flush(|packet| written.push(packet.to_vec()));
-        // No more packets than were made can have been joined.
+        // A coalesced packet cannot have more segments than were generated.
         let mut pieces = vec![[0; 1500]; 120];
         for packet in &written {
             prop_assert_eq!(apart(packet), apart_by_library(&mut pieces, packet));

@@ -1,4 +1,4 @@
-//! Sessions are made, kept and renewed.
+//! Tests of establishing, keeping and renewing sessions.
 
 use std::time::Instant;
 
@@ -43,7 +43,7 @@ fn applying_the_same_again_keeps_sessions_and_places() {
     let now = Instant::now();
     let (mut a, mut b) = pair(now);
     let mut events = a.plane.subscribe();
-    // B is seen elsewhere.
+    // B roams to another address.
     let wire = b.send(&[datagram(2, 1, b"here")], now);
     let elsewhere = "192.0.2.77:4000".parse().unwrap();
     let (_, got) = a.take(elsewhere, &wire.0[0].1, now);
@@ -74,7 +74,7 @@ fn a_replayed_datagram_is_dropped() {
     let (mut a, mut b) = pair(now);
     let wire = a.send(&[datagram(1, 2, b"once")], now);
     assert_eq!(b.take(a.address(), &wire.0[0].1, now).1.len(), 1);
-    // Nor does it move the peer to where it was replayed from.
+    // A replay does not change the peer's endpoint either.
     let (_, again) = b.take("192.0.2.66:1".parse().unwrap(), &wire.0[0].1, now);
     assert!(again.is_empty());
     assert_eq!(b.plane.table().peers[0].status(now).endpoint, Some(a.address()));
@@ -104,7 +104,7 @@ fn both_keys_work_during_the_grace() {
     let old = b.key;
     let new = PrivateKey::generate();
     b.plane.rotate(new.clone(), later(now, 60));
-    // The session before goes on in both directions.
+    // The previous session continues in both directions.
     for _ in 0..3 {
         let wire = a.send(&[datagram(1, 2, b"old")], now);
         let [_, got] = exchange(&mut a, &mut b, wire, Wire::default(), now);
@@ -113,7 +113,7 @@ fn both_keys_work_during_the_grace() {
         let [got, _] = exchange(&mut a, &mut b, Wire::default(), wire, now);
         assert_eq!(got.len(), 1);
     }
-    // Somebody who knows only the old key still gets in, and so does who knows the new one.
+    // Peers can connect with either the old or the new key.
     for key in [old, new.public()] {
         let (mut c, third) = (Host::new(3), Host::new(2));
         b.plane.apply(&[a.peer(), c.peer()]);
@@ -122,7 +122,7 @@ fn both_keys_work_during_the_grace() {
         let [_, got] = exchange(&mut c, &mut b, wire, Wire::default(), now);
         assert_eq!(got.len(), 1, "{key}");
     }
-    // After it, only the new one does.
+    // After the grace period, only the new key works.
     b.plane.retire(later(now, 61));
     let (mut c, third) = (Host::new(3), Host::new(2));
     b.plane.apply(&[c.peer()]);
@@ -141,7 +141,8 @@ fn the_node_itself_is_no_peer() {
     assert!(plane.table().peers.is_empty());
 }
 
-/// Steps of a change of B's key: after each one, what both send arrives at once, without a new handshake.
+/// After each step of rotating B's key, packets arrive immediately in both directions, without a
+/// new handshake.
 #[test]
 fn a_key_changes_without_losing_a_packet() {
     let now = Instant::now();
@@ -170,18 +171,18 @@ fn a_key_changes_without_losing_a_packet() {
     };
     b.plane.keys(first.clone(), Some(second.clone()));
     says(&mut a, &mut b, "accepted");
-    // Announced: A makes a session with the second key by itself.
+    // Announced: A establishes a session with the second key on its own.
     a.plane.apply(&[peer(old, None), peer(new, Some(old))]);
     says(&mut a, &mut b, "announced");
     let wire = a.tick(now);
     exchange(&mut a, &mut b, wire, Wire::default(), now);
     says(&mut a, &mut b, "both have a session");
-    // B sends by the second one before A does.
+    // B switches to the second key before A does.
     b.plane.keys(second.clone(), Some(first));
     says(&mut a, &mut b, "changed over");
     a.plane.apply(&[peer(new, None), peer(old, Some(new))]);
     says(&mut a, &mut b, "followed");
-    // The first one ends, on either side first.
+    // The first key is dropped, on one side before the other.
     b.plane.keys(second, None);
     says(&mut a, &mut b, "forgotten");
     a.plane.apply(&[peer(new, None)]);

@@ -1,4 +1,4 @@
-//! CryptoWorkers: several threads encrypt, and nothing overtakes within a peer.
+//! Tests of `CryptoWorkers`: several threads encrypt without reordering a peer's packets.
 
 use std::{
     collections::HashMap,
@@ -16,7 +16,7 @@ use crate::device::{
     data_plane::Out,
 };
 
-/// Numbers of data messages, by where they went.
+/// The counters of data messages, by destination.
 #[derive(Clone, Default)]
 struct Counters(Arc<Mutex<HashMap<SocketAddr, Vec<u64>>>>);
 

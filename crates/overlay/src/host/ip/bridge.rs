@@ -1,4 +1,4 @@
-//! Bridges of containers. The engine makes them; what somebody else takes away of them is put back as it was.
+//! Container bridges. The engine creates them; this module restores what other programs remove.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -11,22 +11,23 @@ use rtnetlink::{LinkBridge, LinkUnspec};
 use super::{Ip, Link, refused};
 use crate::host::{Bridge, Ensured, HostError};
 
-/// What bridges were like when they were last seen, by name.
+/// The last seen state of each bridge, by name.
 #[derive(Debug, Default)]
 pub(in crate::host) struct Remembered(BTreeMap<String, Seen>);
 
 #[derive(Debug, Default, Clone, PartialEq, Eq)]
 struct Seen {
     index: u32,
-    /// Containers know the host by it.
+    /// The MAC address, by which containers know their gateway.
     mac: Vec<u8>,
     addresses: Vec<IpNet>,
-    /// Numbers of the links that lead to containers.
+    /// The interface indexes of the ports that lead to containers.
     ports: BTreeSet<u32>,
 }
 
-/// The address to give back to a bridge that has none: what it had, or what it must have had, since containers are on it.
-/// One that the engine is still making is left to the engine.
+/// Returns the addresses to restore on a bridge that has none: its previous ones, or the gateway
+/// addresses if containers are attached. Returns nothing for a bridge that the engine is still
+/// setting up.
 fn lacking(now: &Seen, before: Option<&Seen>, bridge: &Bridge) -> Vec<IpNet> {
     if !now.addresses.is_empty() {
         return Vec::new();
@@ -38,13 +39,13 @@ fn lacking(now: &Seen, before: Option<&Seen>, bridge: &Bridge) -> Vec<IpNet> {
     }
 }
 
-/// The address that an engine gives to the host: the first one.
+/// Returns the address that the engine gives the host: the first in the subnet.
 fn gateway(subnet: &IpNet) -> Option<IpNet> {
     IpNet::new(subnet.hosts().next()?, subnet.prefix_len()).ok()
 }
 
 impl Ip {
-    /// MTU and address of a bridge that is there.
+    /// Sets the MTU of an existing bridge and restores its address.
     pub(in crate::host) async fn ensure_bridge(
         &self,
         links: &[Link],
@@ -98,7 +99,7 @@ impl Ip {
             Ok(()) => Ok(()),
             Err(error) => {
                 match refused(format!("add address `{address}` to `{}`", link.name), error) {
-                    // EEXIST: the engine was faster.
+                    // EEXIST: the engine added it first.
                     HostError::Route { source, .. } if source.raw_os_error() == Some(17) => Ok(()),
                     error => Err(error),
                 }
@@ -106,8 +107,8 @@ impl Ip {
         }
     }
 
-    /// Makes a bridge that somebody has deleted, with the address of the host and the links to containers that were on it.
-    /// One that is there stays as it is. Returns how many links it has again.
+    /// Recreates a deleted bridge with the gateway address and its previous ports. Returns the
+    /// number of reattached ports, or `None` if the bridge exists.
     pub(in crate::host) async fn restore_bridge(
         &self,
         name: &str,
@@ -129,7 +130,7 @@ impl Ip {
         let mut ports = 0;
         for port in before.ports {
             let message = LinkUnspec::new_with_index(port).controller(link.index).up().build();
-            // That of a container which ended meanwhile is gone.
+            // The port is gone if its container has exited.
             if self.handle.link().change(message).execute().await.is_ok() {
                 ports += 1;
             }

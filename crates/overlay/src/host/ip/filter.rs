@@ -1,4 +1,4 @@
-//! Whether packets between the containers of one bridge pass the host's firewall.
+//! Controls whether traffic between containers on one bridge passes through the host's firewall.
 
 use rtnetlink::{LinkBridge, LinkBridgePort};
 
@@ -6,12 +6,13 @@ use super::{Ip, Link, refused};
 use crate::host::HostError;
 
 impl Ip {
-    /// Lets the firewall see what the containers of a bridge send each other. Fails where the kernel has no `br_netfilter`.
+    /// Passes traffic within a bridge through the firewall. Fails if the kernel has no
+    /// `br_netfilter`.
     pub(in crate::host) async fn filter_bridge(&self, name: &str) -> Result<(), HostError> {
         self.set_filter(name, true).await
     }
 
-    /// Takes that back.
+    /// Reverts `filter_bridge`.
     pub(in crate::host) async fn filter_bridge_no_more(&self, name: &str) -> Result<(), HostError> {
         self.set_filter(name, false).await
     }
@@ -22,13 +23,14 @@ impl Ip {
         changed.map_err(|error| refused(format!("filter packets inside of `{name}`"), error))
     }
 
-    /// The numbers of the links that are ports of a bridge.
+    /// Returns the interface indexes of a bridge's ports.
     pub(in crate::host) fn ports(links: &[Link], bridge: &Link) -> Vec<u32> {
         let ports = links.iter().filter(|link| link.master == Some(bridge.index));
         ports.map(|link| link.index).collect()
     }
 
-    /// Lets a bridge send packets back to the port that they came from.
+    /// Enables hairpin mode, so that the bridge can send packets back out of the port they arrived
+    /// on.
     pub(in crate::host) async fn reflect(&self, port: u32) -> Result<(), HostError> {
         let message = LinkBridgePort::new(port).hairpin(true).build();
         let changed = self.handle.link().set_port(message).execute().await;

@@ -1,4 +1,4 @@
-//! Routes to the other nodes themselves, where packets travel as they are.
+//! Direct routes to other nodes, for the `host-gw` backend.
 
 use std::collections::BTreeSet;
 
@@ -6,7 +6,7 @@ use super::{Ip, Link, Route, Wanted, is_ours, read_route};
 use crate::host::{Ensured, HostError, HostPlan, Warning, sysctl};
 
 impl Ip {
-    /// Routes to the subnets of nodes that are on a link of this host, for a backend without a device.
+    /// Adds routes to the subnets of on-link nodes, for a backend without a device.
     pub(in crate::host) async fn ensure_gateways(
         &self,
         links: &[Link],
@@ -23,7 +23,7 @@ impl Ip {
             .collect();
         let mut wanted: BTreeSet<Wanted> = BTreeSet::new();
         for (subnet, gateway) in &plan.gateways {
-            // The administrator's own route to a subnet stays what it is.
+            // Keep the administrator's own route to the subnet.
             if others.iter().any(|route| route.network == *subnet) {
                 continue;
             }

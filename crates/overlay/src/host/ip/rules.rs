@@ -1,5 +1,5 @@
-//! Rules that look for the overlay's routes in the main table first. Programs like Tailscale have tables of their own,
-//! which are asked before it and may lead whole ranges elsewhere.
+//! Policy routing rules that look up overlay addresses in the main table first. Programs such as
+//! Tailscale have their own tables, which take precedence and may divert whole ranges.
 
 use std::{collections::BTreeSet, net::IpAddr};
 
@@ -15,12 +15,12 @@ use rtnetlink::{
 
 use super::{Ensured, HostError, Ip, PROTOCOL, refused};
 
-/// Before the rules of Tailscale, which begin at 5210.
+/// The rule priority: ahead of Tailscale's rules, which start at 5210.
 const PRIORITY: u32 = 5153;
 
 impl Ip {
-    /// Makes a rule for each of these ranges, and takes away others of ours. A default route of the main table decides
-    /// about nothing.
+    /// Adds a rule for each range and deletes our other rules. The rules ignore the main table's
+    /// default route.
     pub(in super::super) async fn ensure_rules(
         &self,
         cidrs: &[IpNet],
@@ -28,7 +28,7 @@ impl Ip {
     ) -> Result<(), HostError> {
         for version in [IpVersion::V4, IpVersion::V6] {
             let is_v4 = matches!(version, IpVersion::V4);
-            // A kernel with one table only needs none, and refuses them.
+            // A kernel without policy routing needs no rules and rejects them.
             let Some(present) = self.our_rules(version).await? else { continue };
             let wanted = cidrs.iter().filter(|range| range.addr().is_ipv4() == is_v4);
             self.change_rules(present, wanted.copied().collect(), ensured).await?;
@@ -61,7 +61,7 @@ impl Ip {
         Ok(())
     }
 
-    /// Takes all of them away.
+    /// Deletes all our rules.
     pub(super) async fn remove_rules(&self) -> Result<(), HostError> {
         for version in [IpVersion::V4, IpVersion::V6] {
             for message in self.our_rules(version).await?.unwrap_or_default() {
@@ -76,7 +76,7 @@ impl Ip {
         deleted.map_err(|error| refused("delete a rule of ours", error))
     }
 
-    /// Nothing, if this kernel has one table only, or no such version of IP.
+    /// Lists our rules. Returns `None` if the kernel lacks policy routing or this IP version.
     async fn our_rules(&self, version: IpVersion) -> Result<Option<Vec<RuleMessage>>, HostError> {
         let found = self.handle.rule().get(version).execute().try_collect::<Vec<_>>().await;
         match found.map_err(|error| refused("list rules of routing", error)) {

@@ -1,8 +1,9 @@
-//! Routes of the host to the virtual addresses of services.
+//! Host routes to the virtual addresses of services.
 //!
-//! The firewall translates such a destination only after a route was found for it. That of the overlay's range ends in its
-//! device, which is away while the node's program restarts, and some backends have none. These lead to loopback, where
-//! no packet arrives: each is translated, or dropped by the rules of the services.
+//! The firewall translates a destination only after a route to it was found. The overlay's route
+//! cannot serve: its device is missing while the node restarts, and some backends have none. These
+//! routes point to loopback instead. No packet arrives there, because the service rules translate
+//! or drop each one.
 
 use std::{collections::BTreeSet, net::Ipv4Addr};
 
@@ -12,17 +13,17 @@ use rtnetlink::packet_route::route::RouteMessage;
 use super::{Ip, is_ours, read_route, refused, route_message};
 use crate::host::HostError;
 
-/// The number that every kernel gives to `lo`.
+/// The interface index of `lo` on every kernel.
 const LOOPBACK: u32 = 1;
 
-/// Whether it is such a route.
+/// Returns whether this is one of our service routes.
 pub(super) fn is_of_services(message: &RouteMessage) -> bool {
     let leads_back = || read_route(message).is_some_and(|it| it.interface == Some(LOOPBACK));
     is_ours(message) && leads_back()
 }
 
 impl Ip {
-    /// Makes routes to exactly these addresses.
+    /// Sets the service routes to cover exactly these addresses.
     pub(in crate::host) async fn ensure_service_routes(
         &self,
         addresses: impl Iterator<Item = Ipv4Addr>,

@@ -15,7 +15,7 @@ use super::{Ip, Link, alias, is_tagged, is_unfinished, refused};
 use crate::host::{Ensured, HostError, Vxlan};
 
 impl Ip {
-    /// Makes the VXLAN device as it should be; a device that cannot be changed into that is made anew.
+    /// Creates the VXLAN device, or recreates it if its parameters differ.
     pub(in crate::host) async fn ensure_vxlan(
         &self,
         tag: &str,
@@ -46,7 +46,7 @@ impl Ip {
         let action = || format!("make VXLAN interface `{name}`");
         let made = self.handle.link().add(message).execute().await;
         made.map_err(|error| match refused(action(), error) {
-            // EEXIST: the name is free, as was seen above
+            // EEXIST: the name was checked above, so the VNI and port are in use.
             HostError::Route { source, .. } if source.raw_os_error() == Some(17) => {
                 HostError::VxlanTaken { vni: vxlan.vni, port: vxlan.port }
             }
@@ -58,7 +58,7 @@ impl Ip {
         Ok(())
     }
 
-    /// Neighbours and forwarding entries of the VXLAN device, which are all ours.
+    /// Synchronizes the neighbour and forwarding entries of the VXLAN device, all of which we own.
     pub(super) async fn ensure_vxlan_peers(
         &self,
         link: &Link,

@@ -1,4 +1,4 @@
-//! Parts of rules that lead connections to one of several replicas.
+//! Rule expressions for load-balancing connections across replicas.
 
 use std::net::Ipv4Addr;
 
@@ -8,20 +8,21 @@ use super::expression::{
 };
 use super::{Members, Slots};
 
-/// Where the addresses are in the header of IPv4.
+/// The offsets of the addresses in the IPv4 header.
 const SOURCE: u32 = 12;
 const DESTINATION: u32 = 16;
 
-/// The destination that a connection had before it was translated.
+/// The conntrack key for a connection's destination, used to read it as it was before NAT.
 const CT_DESTINATION: u32 = 20;
 
 impl Expressions {
-    /// Only packets of IPv4.
+    /// Matches IPv4 packets.
     fn v4(self) -> Self {
         self.meta(META_NFPROTO).compare(EQUAL, &[2])
     }
 
-    /// Sends packets to the chain that the map has for their destination. Others continue behind the rule.
+    /// Goes to the chain that the map holds for the packet's destination. Other packets continue
+    /// with the next rule.
     pub(in super::super) fn chain_of_destination(self, map: &Members) -> Self {
         let lookup = Attributes::new()
             .text(1, map.name.as_ref())
@@ -31,23 +32,23 @@ impl Expressions {
         self.v4().payload(NETWORK_HEADER, DESTINATION, 4).push("lookup", lookup)
     }
 
-    /// Only packets whose destination is in the set.
+    /// Matches packets whose destination is in the set.
     pub(in super::super) fn destined_to_one_of(self, set: &Members) -> Self {
         self.v4().payload(NETWORK_HEADER, DESTINATION, 4).only_in(set)
     }
 
-    /// Only packets whose source and destination are in the set as a pair.
+    /// Matches packets whose source and destination pair is in the set.
     pub(in super::super) fn between_one_of(self, set: &Members) -> Self {
         self.v4().payload(NETWORK_HEADER, SOURCE, 8).only_in(set)
     }
 
-    /// Only packets of connections that were begun to an address in the set, whatever it was translated to.
+    /// Matches connections whose original destination, before NAT, is in the set.
     pub(in super::super) fn begun_to_one_of(self, set: &Members) -> Self {
         let original = Attributes::new().number(1, REGISTER).number(2, CT_DESTINATION);
         self.v4().push("ct", original.bytes(3, &[0])).only_in(set)
     }
 
-    /// Only packets whose value in the register is in the set.
+    /// Matches if the value in the register is in the set.
     fn only_in(self, set: &Members) -> Self {
         let lookup = Attributes::new().text(1, set.name.as_ref()).number(2, REGISTER);
         self.push("lookup", lookup.number(4, set.id))
@@ -58,7 +59,7 @@ impl Expressions {
         self.load(address).translate()
     }
 
-    /// Translates the destination to the addresses of the slots in turn.
+    /// Translates the destination to the addresses of the slots, round-robin.
     pub(in super::super) fn lead_in_turn(self, slots: &Slots) -> Self {
         const IN_TURN: u32 = 0;
         let count = u32::try_from(slots.addresses.len()).expect("as many as there are replicas");
@@ -92,7 +93,7 @@ impl Expressions {
         self.push("nat", Attributes::new().number(1, side).number(2, V4).number(3, REGISTER))
     }
 
-    /// Refuses a TCP connection.
+    /// Rejects a TCP connection with a reset.
     pub(in super::super) fn reset(self) -> Self {
         const RESET: u32 = 1;
         const TCP: u8 = 6;
@@ -100,7 +101,7 @@ impl Expressions {
         self.meta(META_L4PROTO).compare(EQUAL, &[TCP]).push("reject", reject)
     }
 
-    /// Says that nothing listens there.
+    /// Rejects the packet with ICMP port unreachable.
     pub(in super::super) fn unreachable(self) -> Self {
         const EITHER_VERSION: u32 = 2;
         const PORT: u8 = 1;

@@ -1,4 +1,4 @@
-//! What a rule is made of: conditions, then what happens.
+//! A builder for rule expressions: matches, followed by actions.
 
 use ipnet::IpNet;
 
@@ -32,16 +32,16 @@ const TRANSPORT_HEADER: u32 = 2;
 const DROP: u32 = 0;
 const ACCEPT: u32 = 1;
 
-/// One end of a packet's way.
+/// The source or destination side of a packet.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(in super::super) enum Side {
-    /// Where it comes from: source address, incoming interface.
+    /// The source address or incoming interface.
     From,
-    /// Where it goes: destination address, outgoing interface.
+    /// The destination address or outgoing interface.
     To,
 }
 
-/// A rule's parts, in order.
+/// The expressions of a rule, in order.
 #[derive(Debug, Clone, Default)]
 pub(in super::super) struct Expressions(Attributes);
 
@@ -82,17 +82,18 @@ impl Expressions {
         self.push("bitwise", parts.nested(4, value(mask)).nested(5, value(&vec![0; mask.len()])))
     }
 
-    /// Only packets of this interface; the whole name is compared.
+    /// Matches this interface, comparing the full padded name.
     pub(in super::super) fn interface(self, side: Side, name: &str) -> Self {
         self.name(side, EQUAL, name, 16)
     }
 
-    /// The same in the form of `iptables-nft`, which compares the name with its final zero only.
+    /// Matches this interface in `iptables-nft` form, which compares only the name and its
+    /// terminating NUL.
     pub(in super::super) fn interface_as_iptables(self, side: Side, name: &str) -> Self {
         self.name(side, EQUAL, name, name.len() + 1)
     }
 
-    /// Only packets of other interfaces.
+    /// Matches all other interfaces.
     pub(in super::super) fn not_interface(self, side: Side, name: &str) -> Self {
         self.name(side, NOT_EQUAL, name, 16)
     }
@@ -107,12 +108,12 @@ impl Expressions {
         self.meta(if side == Side::From { META_IN_NAME } else { META_OUT_NAME })
     }
 
-    /// Only packets of interfaces that are not in the set.
+    /// Matches interfaces that are not in the set.
     pub(in super::super) fn interface_not_in_set(self, side: Side, set: &Interfaces) -> Self {
         self.name_of(side).not_found(set.name, set.id)
     }
 
-    /// Only packets of interfaces of this kind, such as `bridge`. Linux has that from 5.5 on.
+    /// Matches interfaces of this kind, such as `bridge`. Requires Linux 5.5.
     pub(in super::super) fn kind(self, side: Side, kind: &str) -> Self {
         let mut bytes = kind.as_bytes().to_vec();
         bytes.resize(16, 0);
@@ -120,7 +121,8 @@ impl Expressions {
             .compare(EQUAL, &bytes)
     }
 
-    /// Only packets that begin something: neither part of a known connection, nor sent to a published port.
+    /// Matches unsolicited packets: neither part of a known connection nor sent to a published
+    /// port.
     pub(in super::super) fn unasked(self) -> Self {
         self.no_flag(CT_STATE, CT_KNOWN).no_flag(CT_STATUS, CT_TRANSLATED)
     }
@@ -131,27 +133,27 @@ impl Expressions {
             .compare(EQUAL, &[0; 4])
     }
 
-    /// Only packets of this version of IP.
+    /// Matches the IP version of `network`.
     fn version(self, network: IpNet) -> Self {
         self.meta(META_NFPROTO).compare(EQUAL, &[if network.addr().is_ipv4() { 2 } else { 10 }])
     }
 
-    /// Only packets whose address is in the network, which also fixes the version of IP.
+    /// Matches the network's IP version and addresses within the network.
     pub(in super::super) fn within(self, side: Side, network: IpNet) -> Self {
         self.version(network).address(side, network, EQUAL)
     }
 
-    /// Only packets of the network's version of IP whose address is not in it.
+    /// Matches the network's IP version and addresses outside the network.
     pub(in super::super) fn outside(self, side: Side, network: IpNet) -> Self {
         self.version(network).address(side, network, NOT_EQUAL)
     }
 
-    /// A further condition of the same version of IP.
+    /// Like `outside`, for a rule that already matches the IP version.
     pub(in super::super) fn and_outside(self, side: Side, network: IpNet) -> Self {
         self.address(side, network, NOT_EQUAL)
     }
 
-    /// Only packets of the set's version of IP whose address is not in the set.
+    /// Matches the set's IP version and addresses that are not in the set.
     pub(in super::super) fn not_in_set(self, side: Side, set: &Set) -> Self {
         let (version, offset, len) = match (set.v4, side) {
             (true, Side::From) => (2, 12, 4),
@@ -170,7 +172,7 @@ impl Expressions {
         self.push("lookup", lookup.number(5, INVERTED))
     }
 
-    /// The same in a table of one version of IP, which needs not be asked for.
+    /// Like `within`, for a single-family table, where the IP version need not be matched.
     pub(in super::super) fn within_as_iptables(self, side: Side, network: IpNet) -> Self {
         self.address(side, network, EQUAL)
     }
@@ -184,7 +186,7 @@ impl Expressions {
                 (ip.octets().to_vec(), if side == Side::From { 8 } else { 24 })
             }
         };
-        // As `nft` does it: whole bytes are compared alone, other prefixes by a mask over the whole address.
+        // Like `nft`: compare whole-byte prefixes directly, and mask the full address for others.
         let len = usize::from(network.prefix_len());
         let whole = len > 0 && len.is_multiple_of(8);
         let bytes = if whole { &bytes[..len / 8] } else { &bytes[..] };
@@ -197,7 +199,7 @@ impl Expressions {
         loaded.mask(&mask).compare(operation, bytes)
     }
 
-    /// Only packets of a protocol to this port.
+    /// Matches this protocol and destination port.
     pub(in super::super) fn port(self, protocol: u8, port: u16) -> Self {
         self.meta(META_L4PROTO)
             .compare(EQUAL, &[protocol])
@@ -205,20 +207,22 @@ impl Expressions {
             .compare(EQUAL, &port.to_be_bytes())
     }
 
-    /// The same in the form that every version of `iptables-nft` reads: its own extension, `name` as the protocol.
+    /// Like `port`, using the extension `name` (the protocol), which every version of
+    /// `iptables-nft` can read.
     pub(in super::super) fn port_as_iptables(self, name: &str, protocol: u8, port: u16) -> Self {
-        // `struct xt_udp` and the beginning of `struct xt_tcp`: first and last port of either side, then options.
+        // `struct xt_udp` and the start of `struct xt_tcp`: the source and destination port ranges,
+        // then options.
         let mut data: Vec<u8> = [0, u16::MAX, port, port].map(u16::to_ne_bytes).concat();
         data.resize(16, 0);
         self.meta(META_L4PROTO).compare(EQUAL, &[protocol]).extension(name, &data)
     }
 
-    /// A condition of `iptables` by its name, with what it is asked in the form of its C structure.
+    /// Adds the `iptables` match extension `name`; `data` is its C structure.
     pub(super) fn extension(self, name: &str, data: &[u8]) -> Self {
         self.push("match", Attributes::new().text(1, name).number(2, 0).bytes(3, data))
     }
 
-    /// Only the first packet of a TCP connection, in either direction.
+    /// Matches TCP SYN packets in either direction.
     pub(in super::super) fn tcp_syn(self) -> Self {
         self.meta(META_L4PROTO)
             .compare(EQUAL, &[6])
@@ -227,7 +231,7 @@ impl Expressions {
             .compare(EQUAL, &[0x02])
     }
 
-    /// Only ICMP's advice to use another way.
+    /// Matches ICMP redirects.
     pub(in super::super) fn icmp_redirect(self) -> Self {
         self.meta(META_L4PROTO)
             .compare(EQUAL, &[1])
@@ -252,7 +256,7 @@ impl Expressions {
         self.verdict(DROP)
     }
 
-    /// Lowers the largest segment of TCP to what fits both ways of the packet.
+    /// Clamps the TCP MSS to the path MTU of both directions.
     pub(in super::super) fn clamp_segments(self) -> Self {
         const TCP_MSS: u32 = 3;
         const HOST_TO_NETWORK: u32 = 1;
@@ -273,7 +277,7 @@ impl Expressions {
         self.push("rt", route).push("byteorder", order).push("exthdr", option)
     }
 
-    /// Gives the packet the address of the interface it leaves by.
+    /// Translates the source to the address of the outgoing interface.
     pub(in super::super) fn masquerade(self) -> Self {
         self.push("masq", Attributes::new())
     }
@@ -288,8 +292,8 @@ impl Expressions {
             .push("nat", nat)
     }
 
-    /// Translates the source address to itself. That settles the question for the connection: chains with a
-    /// higher priority, like Docker's, no longer masquerade it.
+    /// Translates the source address to itself. This fixes the connection's NAT decision, so later
+    /// chains such as Docker's do not masquerade it.
     pub(in super::super) fn keep_source(self, network: IpNet) -> Self {
         let (offset, len, family) = if network.addr().is_ipv4() { (12, 4, 2) } else { (8, 16, 10) };
         let nat = Attributes::new().number(1, 0).number(2, family).number(3, REGISTER);
@@ -297,7 +301,7 @@ impl Expressions {
     }
 }
 
-/// The byte of a mask with the first `len` bits set.
+/// Returns byte `index` of a mask whose first `len` bits are set.
 fn mask_byte(len: usize, index: usize) -> u8 {
     match len.saturating_sub(index * 8) {
         0 => 0,

@@ -1,4 +1,5 @@
-//! Named sets and maps whose members come and go one by one, and the unnamed maps that rules bring with them.
+//! Named sets and maps that are updated element by element, and anonymous maps that belong to a
+//! rule.
 
 use std::{borrow::Cow, collections::BTreeSet, io, net::Ipv4Addr, time::Duration};
 
@@ -16,20 +17,20 @@ const MAP: u32 = 8;
 const TIMEOUT: u32 = 16;
 
 const KIND_INTEGER: u32 = 4;
-/// `nft` joins the numbers of several kinds in steps of six bits.
+/// `nft` encodes a concatenated type with six bits per component.
 const KIND_PAIR: u32 = KIND_V4 << 6 | KIND_V4;
 const KIND_VERDICT: u32 = 0xffff_ff00;
 const GOTO: i32 = -4;
 
-/// An attribute has room for 64 KiB.
+/// The number of elements per message; an attribute holds at most 64 KiB.
 const AT_ONCE: usize = 400;
 
-/// What the members of a set are.
+/// The element type of a set or map.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(in super::super) enum Kind {
     /// Addresses.
     Addresses,
-    /// Addresses that leave the set by themselves.
+    /// Addresses that expire after a timeout.
     Expiring,
     /// Source and destination.
     Pairs,
@@ -41,7 +42,7 @@ pub(in super::super) enum Kind {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(in super::super) struct Members {
     pub(in super::super) name: Cow<'static, str>,
-    /// Different for every set of one commit, and not 0.
+    /// A nonzero ID that is unique within a commit.
     pub(in super::super) id: u32,
     pub(in super::super) kind: Kind,
 }
@@ -52,7 +53,7 @@ impl Members {
     }
 }
 
-/// Makes a set or map without members.
+/// Creates an empty set or map.
 pub(in super::super) fn make_members(family: Family, table: &str, set: &Members) -> Change {
     let (flags, kind, len) = match set.kind {
         Kind::Addresses => (0, KIND_V4, 4),
@@ -84,8 +85,8 @@ fn key(bytes: &[u8]) -> Attributes {
     Attributes::new().nested(1, Attributes::new().bytes(1, bytes))
 }
 
-/// Adds members. Each is a key with the chain that a map has for it; `lasting` is how long they stay in a set whose
-/// members expire.
+/// Adds elements, each a key and, for a map, its chain. `lasting` is the timeout for a set whose
+/// elements expire.
 pub(in super::super) fn add_members<'a>(
     family: Family,
     table: &str,
@@ -114,7 +115,7 @@ pub(in super::super) fn add_members<'a>(
     in_parts(NEW_ELEMENTS, CREATE, (family, table, set), &elements)
 }
 
-/// Removes members by their keys; one that is not there lets the whole commit fail.
+/// Removes elements by key. A missing element fails the whole commit.
 pub(in super::super) fn remove_members(
     family: Family,
     table: &str,
@@ -125,7 +126,7 @@ pub(in super::super) fn remove_members(
     in_parts(DELETE_ELEMENTS, 0, (family, table, set), &elements)
 }
 
-/// The keys of all members; none, if there is no such set.
+/// Returns the keys of all elements; empty if the set does not exist.
 pub(in super::super) fn members(
     socket: &mut Netlink,
     family: Family,
@@ -147,20 +148,20 @@ pub(in super::super) fn members(
     Ok(keys.collect())
 }
 
-/// The unnamed map from a number to an address that a rule brings with it, and that goes with the rule.
+/// An anonymous map from index to address, which is created and deleted with its rule.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(in super::super) struct Slots {
-    /// Different for every set of one commit, and not 0.
+    /// A nonzero ID that is unique within a commit.
     pub(in super::super) id: u32,
     pub(in super::super) addresses: Vec<Ipv4Addr>,
 }
 
 impl Slots {
-    /// The kernel puts a number in place of the letters behind `%`.
+    /// The kernel replaces `%d` with a number.
     pub(super) const NAME: &'static str = "__map%d";
 }
 
-/// Makes the map; the rule has to come in the same commit.
+/// Creates the map. Its rule must be added in the same commit.
 pub(in super::super) fn add_slots(family: Family, table: &str, slots: &Slots) -> Vec<Change> {
     let made = Attributes::new()
         .text(1, table)

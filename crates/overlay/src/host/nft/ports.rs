@@ -1,4 +1,4 @@
-//! Which UDP ports a rule of somebody else is about, as far as its expressions tell.
+//! Determines from its expressions which UDP ports another program's rule matches.
 
 use std::ops::RangeInclusive;
 
@@ -10,7 +10,7 @@ const TRANSPORT_HEADER: u32 = 2;
 const NETWORK_HEADER: u32 = 1;
 const EQUAL: u32 = 0;
 
-/// What the last expression put where the next one compares.
+/// The value that the previous expression loaded into the register.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 enum Loaded {
     #[default]
@@ -19,7 +19,7 @@ enum Loaded {
     DestinationPort,
 }
 
-/// What was read of a rule so far.
+/// The parser state for one rule.
 #[derive(Debug, Default)]
 pub(super) struct Ports {
     loaded: Loaded,
@@ -28,7 +28,7 @@ pub(super) struct Ports {
 }
 
 impl Ports {
-    /// Takes in the next expression of the rule.
+    /// Processes the rule's next expression.
     pub(super) fn take(&mut self, name: &str, data: &[u8]) {
         let value = |kind| attribute(data, kind).and_then(number);
         match name {
@@ -47,7 +47,7 @@ impl Ports {
                 let compared = attribute(data, 3).and_then(|data| attribute(data, 1));
                 self.compare(value(2) == Some(EQUAL), compared.unwrap_or_default());
             }
-            // What is in a set is not looked at.
+            // Sets and ranges are not inspected: assume all ports.
             "lookup" | "range" if self.loaded == Loaded::DestinationPort => {
                 self.ports = Some(0..=u16::MAX);
             }
@@ -69,11 +69,11 @@ impl Ports {
         }
     }
 
-    /// A condition in the form of `iptables`, by the module of that name.
+    /// Processes an `iptables` match extension.
     fn extension(&mut self, data: &[u8]) {
         let info = attribute(data, 3).unwrap_or_default();
         match attribute(data, 1).map(text).as_deref() {
-            // Two source ports, two destination ports, and what is inverted.
+            // The source port range, the destination port range and the invert flags.
             Some("udp") => {
                 if let &[_, _, _, _, a, b, c, d, ..] = info {
                     self.ports = Some(u16::from_ne_bytes([a, b])..=u16::from_ne_bytes([c, d]));
@@ -85,7 +85,7 @@ impl Ports {
         }
     }
 
-    /// The ports; nothing for a rule about another protocol, or about none.
+    /// Returns the ports, or `None` if the rule matches another protocol or no port.
     pub(super) fn of_udp(self) -> Option<RangeInclusive<u16>> {
         self.ports.filter(|_| !self.other_protocol)
     }

@@ -20,37 +20,37 @@ pub(super) const GET_ELEMENTS: u16 = SUBSYSTEM | 0x0d;
 const INTERVAL: u32 = 4;
 const INTERVAL_END: u32 = 1;
 
-/// Numbers that `nft` gives to kinds of members, so that it prints them as such.
+/// The type IDs that `nft` uses to decide how to print elements.
 pub(super) const KIND_V4: u32 = 7;
 const KIND_V6: u32 = 8;
 const KIND_INTERFACE: u32 = 41;
 
-/// A note of `nft` for itself, without which it prints names as numbers that are turned around: kind 0, length, the
-/// host's order of bytes.
+/// User data for `nft` (type 0, length, host byte order). Without it, `nft` prints names as
+/// byte-swapped numbers.
 pub(super) const LETTERS_IN_ORDER: [u8; 6] = {
     let [a, b, c, d] = 1_u32.to_ne_bytes();
     [0, 4, a, b, c, d]
 };
 
-/// A set of networks of one version of IP.
+/// A set of networks of one IP version.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(in super::super) struct Set {
     pub(in super::super) name: String,
-    /// Different for every set of one commit, and not 0.
+    /// A nonzero ID that is unique within a commit.
     pub(in super::super) id: u32,
     pub(in super::super) v4: bool,
     networks: Vec<IpNet>,
 }
 
 impl Set {
-    /// The networks of one version of IP, joined where they touch.
+    /// Creates a set from the networks of one IP version, merging adjacent ones.
     pub(in super::super) fn new(name: String, id: u32, v4: bool, networks: &[IpNet]) -> Self {
         let networks: Vec<IpNet> =
             networks.iter().filter(|net| net.addr().is_ipv4() == v4).copied().collect();
         Self { name, id, v4, networks: IpNet::aggregate(&networks) }
     }
 
-    /// Where ranges begin and, with the flag, where they no longer are.
+    /// Returns the interval boundaries; the flag marks an exclusive end.
     fn edges(&self) -> Vec<(Vec<u8>, bool)> {
         let zero = if self.v4 { vec![0; 4] } else { vec![0; 16] };
         let mut edges = vec![(zero, true)];
@@ -68,7 +68,7 @@ impl Set {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(in super::super) struct Interfaces {
     pub(in super::super) name: &'static str,
-    /// Different for every set of one commit, and not 0.
+    /// A nonzero ID that is unique within a commit.
     pub(in super::super) id: u32,
     pub(in super::super) members: BTreeSet<String>,
 }
@@ -80,7 +80,7 @@ fn octets(address: IpAddr) -> Vec<u8> {
     }
 }
 
-/// The first address behind a network, if there is one.
+/// Returns the first address after a network, if there is one.
 fn behind(network: IpNet) -> Option<IpAddr> {
     let next_v4 = |net: Ipv4Net| {
         u32::from(net.broadcast()).checked_add(1).map(|next| Ipv4Addr::from(next).into())
@@ -94,7 +94,7 @@ fn behind(network: IpNet) -> Option<IpAddr> {
     }
 }
 
-/// Makes a set with its networks.
+/// Creates a set with its networks.
 pub(in super::super) fn add_set(family: Family, table: &str, set: &Set) -> [Change; 2] {
     let (kind, len) = if set.v4 { (KIND_V4, 4) } else { (KIND_V6, 16) };
     let named = Attributes::new().text(1, table).text(2, &set.name);
@@ -102,7 +102,7 @@ pub(in super::super) fn add_set(family: Family, table: &str, set: &Set) -> [Chan
     make(family, &made, named, &set.edges())
 }
 
-/// Makes a set with its interfaces.
+/// Creates a set with its interfaces.
 pub(in super::super) fn add_interfaces(
     family: Family,
     table: &str,
@@ -119,7 +119,8 @@ pub(in super::super) fn add_interfaces(
     make(family, &made, named, &set.members.iter().map(padded).collect::<Vec<_>>())
 }
 
-/// Members are each a value and whether a range ends before it.
+/// Creates and fills a set. Each member is a value and whether it is the exclusive end of an
+/// interval.
 fn make(
     family: Family,
     made: &Attributes,
@@ -134,7 +135,7 @@ fn make(
     [change(NEW_SET, CREATE, family, made), change(NEW_ELEMENTS, CREATE, family, &filled)]
 }
 
-/// What is in a set, in the form of the kernel; nothing, if there is no such set.
+/// Returns the raw elements of a set; empty if the set does not exist.
 pub(in super::super) fn elements(
     socket: &mut Netlink,
     family: Family,
@@ -146,7 +147,7 @@ pub(in super::super) fn elements(
     match socket.dump(&Message { kind: GET_ELEMENTS, flags: REQUEST | DUMP, body }) {
         Ok(answers) => {
             let lists = answers.iter().filter_map(|body| attribute(body.get(4..)?, 3));
-            // Interfaces come in an order that changes by itself.
+            // The kernel lists interfaces in an unstable order.
             let mut found: Vec<&[u8]> =
                 lists.flat_map(attributes).map(|(_, element)| element).collect();
             found.sort_unstable();

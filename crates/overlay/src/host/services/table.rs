@@ -1,10 +1,12 @@
-//! What the table of the services has, and how it becomes what it shall be.
+//! The layout of the service table and the changes that update it.
 //!
-//! - `prerouting` and `output` look up where a connection goes: `via-BRIDGE` has the services that containers of a bridge
-//!   reach, `from-host` those that the host reaches. Each service has a chain that picks a ready replica in turn.
-//! - `postrouting` gives the host's address to connections whose answer would otherwise not come back to the host: of a
-//!   replica that got itself, and of containers on a bridge that the firewall does not see.
-//! - `forward` and `own` get what was not translated, as no replica is ready: dropped at first, then refused.
+//! - `prerouting` and `output` look up a connection's destination: `via-BRIDGE` holds the services
+//!   reachable from a bridge, `from-host` those reachable from the host. Each service has a chain
+//!   that picks a ready replica round-robin.
+//! - `postrouting` masquerades connections whose replies would otherwise bypass the host: those of
+//!   a replica to itself, and those on a bridge that the firewall does not filter.
+//! - `forward` and `own` handle packets left untranslated because no replica is ready: they are
+//!   dropped at first, and rejected later.
 
 use std::{
     borrow::Cow,
@@ -24,29 +26,30 @@ use crate::host::{
 const INET: Family = Family::Inet;
 
 const CHAINS: [Chain; 5] = [
-    // In front of everything else that translates, Docker's published ports included.
+    // Before all other NAT, including Docker's published ports.
     Chain { name: "prerouting", kind: "nat", hook: Hook::Prerouting, priority: -102 },
     Chain { name: "output", kind: "nat", hook: Hook::Output, priority: -102 },
     Chain { name: "postrouting", kind: "nat", hook: Hook::Postrouting, priority: 98 },
-    // In front of the overlay's own, which would drop what is for no network that it knows.
+    // Before the overlay's `forward` chain, which would drop packets for unknown networks.
     Chain { name: "forward", kind: "filter", hook: Hook::Forward, priority: -160 },
     Chain { name: "own", kind: "filter", hook: Hook::Output, priority: 0 },
 ];
 
 /// All addresses of services.
 const ADDRESSES: Members = Members::new("addresses", 1, MembersKind::Addresses);
-/// Those without a ready replica whose clients wait.
+/// The addresses of services without a ready replica, while their clients are made to wait.
 const WAITING: Members = Members::new("waiting", 2, MembersKind::Expiring);
-/// Replicas of this host, each with itself.
+/// The local replicas, each paired with itself.
 const THEMSELVES: Members = Members::new("themselves", 3, MembersKind::Pairs);
 /// The chains of all services.
 const FROM_HOST: Members = Members::new("from-host", 4, MembersKind::Chains);
 const VIA: &str = "via-";
-/// Numbers of maps that belong to bridges, and of those that belong to rules.
+/// The first set IDs for per-bridge maps and for per-rule maps.
 const FIRST_BRIDGE: u32 = 16;
 const FIRST_SLOTS: u32 = 1 << 16;
 
-/// What the table has besides the services. Bridges come and go seldom: then the whole table is replaced.
+/// The part of the table that does not depend on the services. Bridges rarely change; when they do,
+/// the whole table is replaced.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Frame {
     bridges: BTreeMap<String, FrameBridge>,
@@ -56,7 +59,7 @@ pub(super) struct Frame {
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct FrameBridge {
     subnets: Vec<Ipv4Net>,
-    /// Containers take each other for the gateway.
+    /// Whether callers on this bridge are masqueraded as the gateway.
     hides_callers: bool,
 }
 
@@ -69,19 +72,19 @@ impl Frame {
         Self { bridges: plan.bridges.iter().map(bridge).collect(), device: plan.device.clone() }
     }
 
-    /// The map of the services that containers of a bridge reach.
+    /// Returns the map of the services reachable from a bridge.
     fn via(&self, bridge: &str) -> Option<Members> {
         let place = (FIRST_BRIDGE..).zip(self.bridges.keys()).find(|(_, name)| *name == bridge);
         let (id, name) = place?;
         Some(Members { name: Cow::Owned(format!("{VIA}{name}")), id, kind: MembersKind::Chains })
     }
 
-    /// The map that a service is in besides [`FROM_HOST`].
+    /// Returns the map that holds a service in addition to [`FROM_HOST`].
     fn via_of(&self, service: &Service) -> Option<Members> {
         service.bridge.as_deref().and_then(|bridge| self.via(bridge))
     }
 
-    /// Replicas that a packet of their own may come back to.
+    /// Returns the local replicas, which may be balanced to themselves.
     fn themselves(&self, services: &BTreeMap<Ipv4Addr, Service>) -> BTreeSet<Ipv4Addr> {
         let local = services.values().flat_map(|service| {
             let bridge = service.bridge.as_ref().and_then(|name| self.bridges.get(name));
@@ -92,7 +95,7 @@ impl Frame {
         local.copied().collect()
     }
 
-    /// The rules that are not a service's: chain, what it does, comment.
+    /// Returns the rules that belong to no single service, as chain, expressions and comment.
     fn rules(&self) -> Vec<(&'static str, Expressions, &'static str)> {
         let mut rules = Vec::new();
         for name in self.bridges.keys() {
@@ -110,7 +113,8 @@ impl Frame {
             let rule = subnets
                 .fold(rule, |rule, subnet| rule.outside(Side::From, IpNet::V4(*subnet)))
                 .begun_to_one_of(&ADDRESSES);
-            // Masqueraded connections would end with the device, which goes with the program of the node.
+            // Use SNAT: masqueraded connections are dropped with the device when the node process
+            // exits.
             rules.push(("postrouting", rule.come_from(*address), "this host enters the overlay"));
         }
         for (name, bridge) in &self.bridges {
@@ -160,12 +164,12 @@ fn octets(address: &Ipv4Addr) -> Vec<u8> {
     address.octets().to_vec()
 }
 
-/// A member of [`THEMSELVES`]: the replica as source and as destination.
+/// Returns an element of [`THEMSELVES`]: the replica as both source and destination.
 fn pair(replica: &Ipv4Addr) -> Vec<u8> {
     [replica.octets(), replica.octets()].concat()
 }
 
-/// The services of `one` that `other` lacks or has differently.
+/// Returns the services in `one` that are missing or different in `other`.
 fn differing(
     one: &BTreeMap<Ipv4Addr, Service>,
     other: &BTreeMap<Ipv4Addr, Service>,
@@ -182,7 +186,7 @@ fn comment(service: &Service) -> String {
     text
 }
 
-/// The table of the services.
+/// The service table.
 #[derive(Debug)]
 pub(super) struct Table {
     pub(super) name: String,
@@ -193,14 +197,14 @@ impl Table {
         Self { name: format!("{tag}-services") }
     }
 
-    /// Everything, in place of what there is.
+    /// Returns the changes that replace the whole table.
     pub(super) fn whole(
         &self,
         frame: &Frame,
         services: &BTreeMap<Ipv4Addr, Service>,
     ) -> Vec<Change> {
         let table = self.name.as_str();
-        // A table that does not exist cannot be deleted, so it is made first.
+        // Deleting a missing table fails, so create it first.
         let mut changes = vec![
             nft::add_table(INET, table),
             nft::delete_table(INET, table),
@@ -216,7 +220,7 @@ impl Table {
         changes
     }
 
-    /// What has to change for `after`, where the table has `before`.
+    /// Returns the changes that update the table from `before` to `after`.
     pub(super) fn changes(
         &self,
         frame: &Frame,
@@ -224,9 +228,10 @@ impl Table {
         after: &BTreeMap<Ipv4Addr, Service>,
     ) -> Vec<Change> {
         let table = self.name.as_str();
-        // A replica may belong to several services, so all of them count for this set.
+        // A replica can belong to several services, so this set is computed from all of them.
         let (local_before, local_after) = (frame.themselves(before), frame.themselves(after));
-        // Most changes concern one service among many: names and comments are made for those alone.
+        // Most updates affect one service among many: build names and comments only for those that
+        // differ.
         let (before, after) = (&differing(before, after), &differing(after, before));
         let new: Vec<&Ipv4Addr> = after.keys().filter(|it| !before.contains_key(it)).collect();
         let gone: Vec<&Ipv4Addr> = before.keys().filter(|it| !after.contains_key(it)).collect();
@@ -275,7 +280,7 @@ impl Table {
         changes
     }
 
-    /// The rule of a service, in place of the one it has.
+    /// Returns the changes that replace a service's rule.
     fn lead(&self, id: u32, address: &Ipv4Addr, service: &Service, is_empty: bool) -> Vec<Change> {
         let (table, chain) = (self.name.as_str(), chain(address));
         let mut changes = Vec::new();
@@ -296,7 +301,7 @@ impl Table {
         changes
     }
 
-    /// Members that are in only one of two states of a set.
+    /// Returns the changes that update the elements of a set from `before` to `after`.
     fn exchange(
         &self,
         set: &Members,
@@ -312,7 +317,7 @@ impl Table {
         changes
     }
 
-    /// Whether the kernel has these rules and no others in the table.
+    /// Returns whether the kernel's table has exactly the expected rules and set elements.
     pub(super) fn is_whole(
         &self,
         socket: &mut Netlink,
@@ -328,7 +333,7 @@ impl Table {
         let rules = nft::rules(socket, INET, table, None)?.into_iter();
         let mut found: Vec<(String, String)> =
             rules.map(|rule| (rule.chain, rule.comment.unwrap_or_default())).collect();
-        // The order inside a chain counts, that of the chains does not.
+        // Order matters within a chain, but not between chains.
         wanted.sort_by(|one, two| one.0.cmp(&two.0));
         found.sort_by(|one, two| one.0.cmp(&two.0));
         if wanted != found {
@@ -353,14 +358,14 @@ impl Table {
         Ok(true)
     }
 
-    /// Names of the bridges that the table has rules for.
+    /// Returns the names of the bridges that the table has rules for.
     pub(super) fn bridges(&self, socket: &mut Netlink) -> io::Result<Vec<String>> {
         let sets = nft::sets(socket, INET, &self.name)?.into_iter();
         Ok(sets.filter_map(|set| set.strip_prefix(VIA).map(str::to_owned)).collect())
     }
 }
 
-/// The services of a map, each with its chain.
+/// Returns the map elements for the matching services: each address with its chain.
 fn chains_of(
     services: &BTreeMap<Ipv4Addr, Service>,
     is_in: impl Fn(&Service) -> bool,
