@@ -31,6 +31,9 @@ const ANSWERED: u32 = 2;
 const TCP: u8 = 6;
 const UDP: u8 = 17;
 
+/// TCP states of a connection that has ended: `TIME_WAIT` and `CLOSE`.
+const CLOSED: [u8; 2] = [7, 8];
+
 /// The maximum number of replicas queried one by one; above it, the whole table is dumped.
 const SINGLE: usize = 8;
 
@@ -54,6 +57,12 @@ struct Connection {
     name: Attributes,
 }
 
+impl Connection {
+    fn is_closed(&self) -> bool {
+        self.protocol == TCP && CLOSED.contains(&self.state)
+    }
+}
+
 fn read(body: &[u8]) -> Option<Connection> {
     let body = body.get(HEADER.len()..)?;
     let tuple = attribute(body, ORIGINAL)?;
@@ -62,14 +71,17 @@ fn read(body: &[u8]) -> Option<Connection> {
         Some(Ipv4Addr::from(bytes))
     };
     let state = attribute(body, PROTOCOL_STATE).and_then(|it| attribute(attribute(it, 1)?, 1));
-    let mut name = Attributes::new().nested(ORIGINAL, Attributes::from_received(tuple));
+    // A client that reuses its port gets the same original tuple, and often the same ID. Only the
+    // reply tuple tells the old connection from a new one to another replica.
+    let reply = attribute(body, REPLY)?;
+    let mut name = Attributes::new().nested(REPLY, Attributes::from_received(reply));
     for kind in [ID, ZONE] {
         name = attribute(body, kind).into_iter().fold(name, |name, value| name.bytes(kind, value));
     }
     Some(Connection {
         protocol: *attribute(attribute(tuple, 2)?, 1)?.first()?,
         address: address(tuple, 2)?,
-        replica: address(attribute(body, REPLY)?, 1)?,
+        replica: address(reply, 1)?,
         is_answered: attribute(body, STATUS).and_then(number).unwrap_or_default() & ANSWERED != 0,
         state: state.and_then(|state| state.first().copied()).unwrap_or_default(),
         timeout: attribute(body, TIMEOUT).and_then(number).unwrap_or_default(),
@@ -150,10 +162,16 @@ impl Connections {
     /// Deletes entries for removed replicas: non-TCP flows, and the `overdue` TCP handshakes that
     /// are still unanswered. Returns the other unanswered handshakes. `replicas` limits the search;
     /// `None` searches all connections.
+    ///
+    /// Also deletes the closed connections of local replicas. Docker flushes the entries of an
+    /// address when a container stops or starts with it: it lists them, then deletes each by its
+    /// original tuple. If a client reuses the port of a closed connection in between, Docker
+    /// deletes the new connection instead, and the client hangs. So they must be gone by then.
     pub(super) fn forget(
         &mut self,
         replicas: Option<&BTreeSet<Ipv4Addr>>,
         has_left: impl Fn(&Ipv4Addr, &Ipv4Addr) -> bool,
+        is_local: impl Fn(&Ipv4Addr) -> bool,
         overdue: &Handshakes,
     ) -> io::Result<Handshakes> {
         let mut found = Vec::new();
@@ -166,8 +184,10 @@ impl Connections {
             None => found = self.list(None)?,
         }
         found.retain(|it| has_left(&it.address, &it.replica));
-        let (stale, pending) = stale_and_pending(found, overdue);
-        for connection in stale {
+        let (closed, open): (Vec<_>, Vec<_>) = found.into_iter().partition(Connection::is_closed);
+        let (stale, pending) = stale_and_pending(open, overdue);
+        let closed = closed.into_iter().filter(|it| is_local(&it.replica));
+        for connection in stale.into_iter().chain(closed) {
             let body = [&HEADER[..], connection.name.as_slice()].concat();
             match self.0.send(&[Message { kind: DELETE, flags: REQUEST | ACK, body }]) {
                 // ENOENT: the entry has already expired.

@@ -143,10 +143,10 @@ impl ServiceRules {
             self.ip.ensure_service_routes(plan.services.keys().copied()).await?;
         }
         if before.as_ref() != Some(&plan.services) {
-            let pending = Self::forget(before.as_ref(), &plan.services, &Handshakes::default());
+            let pending = Self::forget(before.as_ref(), plan, &Handshakes::default());
             if !pending.is_empty() {
                 tokio::time::sleep(HANDSHAKE_TIMEOUT).await;
-                Self::forget(before.as_ref(), &plan.services, &pending);
+                Self::forget(before.as_ref(), plan, &pending);
             }
         }
         self.made = Some((frame, plan.services.clone()));
@@ -157,9 +157,14 @@ impl ServiceRules {
     /// Returns the handshakes that may still be answered.
     fn forget(
         before: Option<&BTreeMap<Ipv4Addr, Service>>,
-        now: &BTreeMap<Ipv4Addr, Service>,
+        plan: &ServiceRouting,
         overdue: &Handshakes,
     ) -> Handshakes {
+        let now = &plan.services;
+        let is_local = |replica: &Ipv4Addr| {
+            let mut subnets = plan.bridges.values().flat_map(|bridge| &bridge.subnets);
+            subnets.any(|subnet| subnet.contains(replica))
+        };
         let serves = |address: &Ipv4Addr, replica: &Ipv4Addr| {
             now.get(address).is_some_and(|service| service.replicas.contains(replica))
         };
@@ -177,7 +182,7 @@ impl ServiceRules {
             let has_left = |address: &Ipv4Addr, replica: &Ipv4Addr| {
                 is_service(address) && !serves(address, replica)
             };
-            connections.forget(left.as_ref(), has_left, overdue)
+            connections.forget(left.as_ref(), has_left, is_local, overdue)
         });
         forgotten.unwrap_or_else(|error| {
             tracing::warn!(%error, "connections to replicas that left are not forgotten");

@@ -208,8 +208,12 @@ fn replicas_come_and_go() {
         assert_eq!(say(), "near 10.10.1.2");
         let busy = || has_busy_connections(&[NEAR.parse::<IpAddr>().unwrap()]).unwrap();
         assert!(busy(), "it has just answered");
+        drop(lab.container.inside(|| ask(SERVICE)).unwrap());
+        let closed = || run(&format!("grep 'TIME_WAIT.* src={NEAR} ' /proc/net/nf_conntrack; :"));
+        eventually("a connection is closed", || !closed().is_empty()).await;
 
         rules.ensure(&plan(&[FAR], Filtered::OnOurs)).await.unwrap();
+        assert_eq!(closed(), "", "Docker's flush of this address finds no port that can be reused");
         assert_eq!(say(), "far 10.10.1.2", "a socket goes on with another replica");
         assert_eq!(lab.container.inside(answers), set(&["far 10.10.1.2"]));
         open.write_all(b"?").unwrap();
