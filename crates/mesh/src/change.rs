@@ -1,4 +1,5 @@
-//! Guards the network's configuration: its range does not change under containers, peers and networks that use it.
+//! Validates changes to the network configuration, so that the range does not change under the
+//! containers, peers and networks that use it.
 
 use std::collections::BTreeSet;
 
@@ -7,7 +8,7 @@ use thiserror::Error;
 
 use crate::{Leases, NetworkConfig, SubnetKey, subnet::overlap};
 
-/// Why the configuration stays as it is.
+/// A rejected configuration change.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 #[error("the network stays `{network}`: {}", reasons.join("; "))]
 pub struct Refused {
@@ -17,29 +18,30 @@ pub struct Refused {
     pub reasons: Vec<String>,
 }
 
-/// Who uses a network.
+/// The current users of the network's addresses.
 #[derive(Debug, Clone, Copy)]
 pub struct Users<'a> {
-    /// Who leases what.
+    /// All subnet leases.
     pub leases: &'a Leases,
-    /// What has addresses of the network `cluster`, each in words: `` `shop/web` (2 containers) ``.
+    /// Descriptions of the objects with addresses in the `cluster` network, such as `` `shop/web`
+    /// (2 containers) ``.
     pub containers: &'a [String],
-    /// Networks of fixed ranges, by name: those that are part of the overlay, and those of a node alone.
+    /// Networks with fixed ranges, both overlay and node-local.
     pub fixed: &'a [Fixed],
 }
 
-/// A network whose range somebody has written down.
+/// A network with an explicitly configured range.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Fixed {
-    /// Its name.
+    /// The network name.
     pub name: String,
-    /// Its range.
+    /// The configured range.
     pub range: Ipv4Net,
-    /// Whether its range has to be part of the overlay's; otherwise it must not be.
+    /// Whether the range must be inside the overlay's range. If false, the two must not overlap.
     pub is_inside: bool,
 }
 
-/// What a change brings.
+/// The effects of an accepted change.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Moves {
     /// Nodes that get another subnet, by id.
@@ -48,12 +50,12 @@ pub struct Moves {
     pub services: bool,
 }
 
-/// Whether `wanted` can replace `current` for these users.
+/// Checks whether `wanted` can replace `current`, and returns what would move.
 ///
-/// A range may grow under anything, as what is leased stays. Nodes move to another range by themselves, but nothing
-/// else does: containers have addresses of it, foreign peers and isolated networks have subnets. Virtual addresses move,
-/// too: names lead to the new ones. The backend may change
-/// only while nobody has a lease, as nodes with different backends do not understand each other.
+/// Growing the range is allowed while it is in use, because existing leases stay valid. Nodes and
+/// virtual addresses move to a new range automatically, and DNS follows. Containers, foreign peers
+/// and isolated networks cannot move, so they block such a change. The backend can change only
+/// while no subnets are leased, because different backends cannot communicate.
 pub fn check_change(
     current: &NetworkConfig,
     wanted: &NetworkConfig,
@@ -71,7 +73,7 @@ pub fn check_change(
     }
     let mut moves = Moves::default();
     let (mut foreign, mut isolated) = (Vec::new(), BTreeSet::new());
-    // A subnet of another length may be inside, and a node gets another one all the same.
+    // A subnet can be inside the range but have the wrong length; its node still has to move.
     for (subnet, lease) in leases.iter().filter(|(subnet, _)| !subnet.fits(wanted)) {
         match (lease.node(), lease.network()) {
             _ if lease.is_of_services() => moves.services = true,
@@ -136,7 +138,7 @@ pub fn check_change(
     if reasons.is_empty() { Ok(moves) } else { Err(Refused { network: current.network, reasons }) }
 }
 
-/// Whether a subnet is part of the network.
+/// Returns whether a subnet is inside the wanted ranges.
 fn stays(subnet: &SubnetKey, wanted: &NetworkConfig) -> bool {
     let networks = wanted.networks();
     subnet.networks().all(|net| networks.iter().any(|network| network.contains(&net)))

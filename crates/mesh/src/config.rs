@@ -1,4 +1,4 @@
-//! The network's configuration: flannel's own JSON at [`CONFIG_KEY`].
+//! The network configuration, stored in flannel's JSON format at [`CONFIG_KEY`].
 
 use std::net::Ipv4Addr;
 
@@ -7,49 +7,49 @@ use serde::{Deserialize, Serialize};
 
 use crate::{CONFIG_KEY, ParseError, PresharedKey};
 
-/// UDP port of WireGuard where nothing else is said; flannel's default too.
+/// The default WireGuard UDP port, the same as flannel's.
 pub const DEFAULT_PORT: u16 = 51820;
 
-/// The address ranges of the overlay and how its packets travel.
+/// The overlay's address ranges and backend.
 ///
-/// Absent fields have flannel's defaults: subnets of `/24` (or one bit longer than a network that is already as
-/// small), the first subnet of the network is not leased.
+/// Missing fields take flannel's defaults: subnets are `/24` (or one bit longer than the network's
+/// prefix if that is `/24` or smaller), and the first subnet is not leased.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct NetworkConfig {
-    /// All IPv4 subnets are parts of it.
+    /// The range that contains all IPv4 subnets.
     pub network: Ipv4Net,
-    /// All IPv6 subnets are parts of it.
+    /// The range that contains all IPv6 subnets.
     #[serde(rename = "IPv6Network", default, skip_serializing_if = "Option::is_none")]
     pub ipv6_network: Option<Ipv6Net>,
     /// Whether subnets have an IPv6 part.
     #[serde(rename = "EnableIPv6", default, skip_serializing_if = "std::ops::Not::not")]
     pub enable_ipv6: bool,
-    /// Length of the prefix of a subnet; 0 is the default.
+    /// The prefix length of a subnet; 0 selects the default.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub subnet_len: u8,
-    /// Length of the prefix of an IPv6 subnet; 0 is 64.
+    /// The prefix length of an IPv6 subnet; 0 selects the default, normally 64.
     #[serde(rename = "IPv6SubnetLen", default, skip_serializing_if = "is_zero")]
     pub ipv6_subnet_len: u8,
-    /// First subnet that is leased.
+    /// The first subnet that can be leased.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub subnet_min: Option<Ipv4Addr>,
-    /// Last subnet that is leased.
+    /// The last subnet that can be leased.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub subnet_max: Option<Ipv4Addr>,
-    /// How packets travel between nodes.
+    /// The transport between nodes.
     #[serde(default)]
     pub backend: Backend,
 }
 
-/// How packets travel between nodes. Fields that flannel knows and we do not are dropped.
+/// The transport between nodes. Flannel fields that smr does not support are dropped.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct Backend {
     /// `wireguard`, `vxlan`, or `host-gw`; see [`family`](Self::family).
     #[serde(rename = "Type")]
     pub kind: String,
-    /// UDP port of WireGuard of peers whose leases do not name one.
+    /// The WireGuard UDP port of peers whose leases specify none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub listen_port: Option<u16>,
     /// Preshared key of all peers.
@@ -73,7 +73,7 @@ impl Default for Backend {
 }
 
 impl Backend {
-    /// A backend of this type with the defaults of everything else.
+    /// Creates a backend of this type with default settings.
     pub fn new(kind: &str) -> Self {
         Self {
             kind: kind.to_owned(),
@@ -86,8 +86,8 @@ impl Backend {
     }
 }
 
-/// The type that stands for all that understand each other: `wireguard` for both of ours, `host-gw` for everything
-/// that sends packets as they are.
+/// Returns the canonical name for a group of compatible backends: `wireguard` for both WireGuard
+/// backends, `host-gw` for all that do not encapsulate.
 pub(crate) fn family(kind: &str) -> &str {
     match kind {
         "wireguard-kernel" => "wireguard",
@@ -97,15 +97,16 @@ pub(crate) fn family(kind: &str) -> &str {
 }
 
 impl Backend {
-    /// The type that stands for all that understand each other: `host-gw` for flannel's `host-gw` and `alloc`, which
-    /// send packets as they are; every other type is its own.
+    /// Returns the canonical name for this backend's group of compatible types: `wireguard` for
+    /// `wireguard-kernel`, and `host-gw` for `none`, `alloc` and an empty type. Other types are
+    /// returned unchanged.
     pub fn family(&self) -> &str {
         family(&self.kind)
     }
 }
 
 impl NetworkConfig {
-    /// A network of this range and length of subnets, without IPv6.
+    /// Creates an IPv4-only configuration with this range and subnet length.
     pub fn new(network: Ipv4Net, subnet_len: u8, backend: &str) -> Self {
         Self {
             network: network.trunc(),
@@ -119,7 +120,7 @@ impl NetworkConfig {
         }
     }
 
-    /// Reads the value at [`CONFIG_KEY`].
+    /// Parses and validates the value at [`CONFIG_KEY`].
     pub fn parse(json: &[u8]) -> Result<Self, ParseError> {
         let config: Self = serde_json::from_slice(json)
             .map_err(|source| ParseError::Json { key: CONFIG_KEY.to_owned(), source })?;
@@ -131,13 +132,13 @@ impl NetworkConfig {
         })
     }
 
-    /// The value to store at [`CONFIG_KEY`].
+    /// Serializes the value to store at [`CONFIG_KEY`].
     pub fn to_json(&self) -> String {
         serde_json::to_string(self)
             .expect("a configuration has no maps with keys that are not text")
     }
 
-    /// Says which field cannot be as it is.
+    /// Validates the configuration. The error names the invalid field.
     pub fn check(&self) -> Result<(), ParseError> {
         let wrong = |field, reason: String| Err(ParseError::field(CONFIG_KEY, field, reason));
         let network = self.network.trunc();
@@ -192,7 +193,7 @@ impl NetworkConfig {
         Ok(())
     }
 
-    /// Length of the prefix of a subnet, with the default applied.
+    /// Returns the prefix length of a subnet, with the default applied.
     pub fn subnet_len(&self) -> u8 {
         match self.subnet_len {
             0 if self.network.prefix_len() < 24 => 24,
@@ -201,7 +202,7 @@ impl NetworkConfig {
         }
     }
 
-    /// Length of the prefix of an IPv6 subnet, with the default applied.
+    /// Returns the prefix length of an IPv6 subnet, with the default applied.
     pub fn ipv6_subnet_len(&self) -> u8 {
         match (self.ipv6_subnet_len, self.ipv6_network) {
             (0, Some(network)) if network.prefix_len() >= 64 => network.prefix_len() + 1,
@@ -210,34 +211,34 @@ impl NetworkConfig {
         }
     }
 
-    /// The ranges of the overlay: the IPv4 one, then the IPv6 one if there is one.
+    /// Returns the overlay's ranges: IPv4, then IPv6 if enabled.
     pub fn networks(&self) -> Vec<ipnet::IpNet> {
         let ipv6 = self.ipv6_network.filter(|_| self.enable_ipv6).map(Into::into);
         std::iter::once(self.network.into()).chain(ipv6).collect()
     }
 
-    /// How many subnets can be leased.
+    /// Returns the number of subnets that can be leased.
     pub fn count(&self) -> u32 {
         (self.last() - self.first()) / self.subnet_size() + 1
     }
 
-    /// UDP port of peers whose leases do not name one.
+    /// Returns the UDP port of peers whose leases specify none.
     pub fn peer_port(&self) -> u16 {
         self.backend.listen_port.unwrap_or(DEFAULT_PORT)
     }
 
-    /// Addresses in one subnet.
+    /// Returns the number of addresses in a subnet.
     pub(crate) fn subnet_size(&self) -> u32 {
         1 << (32 - self.subnet_len())
     }
 
-    /// First address of the first subnet that is leased.
+    /// Returns the first address of the first leasable subnet.
     pub(crate) fn first(&self) -> u32 {
         self.subnet_min
             .map_or_else(|| u32::from(self.network.network()) + self.subnet_size(), u32::from)
     }
 
-    /// First address of the last subnet that is leased.
+    /// Returns the first address of the last leasable subnet.
     pub(crate) fn last(&self) -> u32 {
         self.subnet_max.map_or_else(
             || u32::from(self.network.broadcast()) - (self.subnet_size() - 1),

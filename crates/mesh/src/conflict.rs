@@ -1,4 +1,5 @@
-//! What on a host is in the way of the overlay's address range, in words for its operator.
+//! Detects host networks that conflict with the overlay's range and describes them for the
+//! administrator.
 
 use std::{fmt, net::IpAddr};
 
@@ -6,20 +7,20 @@ use ipnet::IpNet;
 
 use crate::subnet::overlap;
 
-/// A network that the host already knows.
+/// A network that is already configured on the host.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct HostRoute {
     /// The network.
     pub network: IpNet,
-    /// Interface it is behind, if it has one.
+    /// The interface that leads to the network, if any.
     pub interface: Option<String>,
-    /// Router it is behind, if it is not on the link.
+    /// The gateway, if the network is not on-link.
     pub gateway: Option<IpAddr>,
-    /// How the host knows it.
+    /// Whether the network comes from an address or a route.
     pub origin: Origin,
 }
 
-/// How a host knows a network.
+/// The source of a host network.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Origin {
     /// An interface has an address in it.
@@ -28,31 +29,31 @@ pub enum Origin {
     Route,
 }
 
-/// How bad a conflict is.
+/// The severity of a conflict.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Severity {
-    /// A larger network of the host loses the addresses of the overlay: hosts with those addresses are no longer
-    /// reached. Often nobody has them.
+    /// The overlay shadows part of a larger routed network, so machines with those addresses become
+    /// unreachable. Often there are none.
     Shadows,
-    /// The host uses addresses of the overlay itself: both would not work. Nothing is created.
+    /// The host itself uses overlay addresses, which would break both networks. Nothing is created.
     Blocks,
 }
 
-/// One thing that is in the way.
+/// A conflict between the overlay's range and a host network.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Conflict {
     /// The overlay's range.
     pub cidr: IpNet,
-    /// What the host has.
+    /// The conflicting host network.
     pub with: HostRoute,
-    /// Whether it can be lived with.
+    /// Whether the conflict blocks the overlay.
     pub severity: Severity,
 }
 
-/// Compares the overlay's range with what a host knows.
+/// Returns the conflicts between the overlay's range and the host's networks, most severe first.
 ///
-/// `ours` are the interfaces that this software made, which are never in the way. Default routes, loopback,
-/// link-local and multicast networks are passed over. The worst come first.
+/// `ours` are the interfaces that smr created, which never conflict. Default routes and loopback,
+/// link-local and multicast networks are ignored.
 pub fn conflicts(cidr: IpNet, routes: &[HostRoute], ours: &[&str]) -> Vec<Conflict> {
     let foreign = routes.iter().filter(|route| {
         let own =
@@ -68,7 +69,7 @@ pub fn conflicts(cidr: IpNet, routes: &[HostRoute], ours: &[&str]) -> Vec<Confli
         })
         .collect();
     found.sort_by(|one, two| two.severity.cmp(&one.severity).then_with(|| one.with.cmp(&two.with)));
-    // An interface's address brings a route with it: one of the two is enough.
+    // An interface address implies a route: report only the address.
     let addresses: Vec<HostRoute> = found
         .iter()
         .map(|one| one.with.clone())

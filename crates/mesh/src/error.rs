@@ -1,11 +1,11 @@
-//! What can be wrong with a stored configuration, lease or report.
+//! Errors from parsing a stored configuration, lease or report.
 
 use thiserror::Error;
 
-/// A value of the keyspace that is not what its key promises.
+/// An invalid key or value in the keyspace.
 #[derive(Debug, Error)]
 pub enum ParseError {
-    /// The value is no JSON, or a field has the wrong type or value.
+    /// The value is not JSON, or a field has the wrong type or value.
     #[error("`{key}` is not valid: write it again, or delete it")]
     Json {
         /// Key in the keyspace.
@@ -13,14 +13,14 @@ pub enum ParseError {
         /// Names the field and what is wrong with it.
         source: serde_json::Error,
     },
-    /// A field has the right type, but a value that cannot be.
+    /// A field has the right type but an invalid value.
     #[error("`{key}`: field `{field}` {reason}")]
     Field {
         /// Key in the keyspace.
         key: String,
         /// Name of the field as flannel writes it.
         field: &'static str,
-        /// What is wrong, and what would be right.
+        /// The problem and the expected value.
         reason: String,
     },
     /// The key of a lease is not `ADDRESS-LENGTH`.
@@ -32,7 +32,7 @@ pub enum ParseError {
 }
 
 impl ParseError {
-    /// For a field of `key` that cannot be as it is.
+    /// Creates the error for an invalid field of `key`.
     pub(crate) fn field(key: &str, field: &'static str, reason: impl Into<String>) -> Self {
         Self::Field { key: key.to_owned(), field, reason: reason.into() }
     }

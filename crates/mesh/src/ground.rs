@@ -1,4 +1,4 @@
-//! Addresses that hosts have to reach, and whether a network of containers would take the way to them.
+//! Detects container networks that would make essential addresses unreachable from a host.
 
 use std::{fmt, net::IpAddr};
 
@@ -6,50 +6,51 @@ use ipnet::IpNet;
 
 use crate::subnet::overlap;
 
-/// Most addresses that are named at a time.
+/// The maximum number of addresses listed in one message.
 const NAMED: usize = 4;
 
-/// An address that has to stay where it is.
+/// An address that must stay reachable.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Landmark {
-    /// What is there.
+    /// The owner of the address.
     pub what: What,
     /// The address.
     pub address: IpAddr,
 }
 
-/// What is at an address.
+/// The owner of an essential address.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum What {
     /// A node of the cluster, by its name.
     Node(String),
     /// The host itself, by the name of its interface.
     Interface(String),
-    /// A router that a host sends packets to.
+    /// A gateway that a host uses.
     Router,
-    /// A name server that a host asks.
+    /// A DNS server that a host uses.
     Resolver,
 }
 
-/// Why a range of addresses cannot be one of containers.
+/// A range that cannot be used for containers because it contains essential addresses.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Occupied {
     /// The range.
     pub range: IpNet,
-    /// Whose addresses are in it.
+    /// The essential addresses in the range.
     pub by: Vec<Landmark>,
 }
 
-/// Whether hosts would lose the way to one of `landmarks` if there were a network of containers with this range on them.
+/// Returns the `landmarks` that a container network with this range would make unreachable, if any.
 ///
-/// `routes` are the networks that the host has routes to: what a narrower one leads to is reached all the same. Without
-/// them every address in the range counts.
+/// `routes` are the host's routes: an address covered by a more specific route stays reachable. If
+/// `routes` is empty, every address in the range counts.
 pub fn occupied(range: IpNet, landmarks: &[Landmark], routes: &[IpNet]) -> Option<Occupied> {
     let keeps_its_way = |address: IpAddr| {
         let leads = |route: &&IpNet| {
             route.prefix_len() > range.prefix_len()
                 && route.contains(&address)
-                // The one to the host itself says nothing about its neighbours.
+                // A host route, such as the one to the host itself, says nothing about neighbouring
+                // addresses.
                 && route.prefix_len() < route.max_prefix_len()
         };
         routes.iter().any(|route| leads(&route))
@@ -64,7 +65,7 @@ pub fn occupied(range: IpNet, landmarks: &[Landmark], routes: &[IpNet]) -> Optio
     (!by.is_empty()).then_some(Occupied { range, by })
 }
 
-/// Whether an address is part of both ranges.
+/// Returns whether two ranges overlap.
 pub fn overlaps(one: IpNet, two: IpNet) -> bool {
     overlap(one, two)
 }

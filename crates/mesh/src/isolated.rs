@@ -1,7 +1,8 @@
-//! Isolated networks: subnets of their own on every node that has containers of them.
+//! Isolated networks, which have their own subnet on every node that runs their containers.
 //!
-//! Their leases lie among those of the network of all, so that nobody, foreign flannel peers included, leases the
-//! same addresses twice. A network may have an address pool, a part of the overlay's range that nobody else leases from.
+//! Their leases are stored with those of the shared `cluster` network, so that no node or foreign
+//! flannel peer leases the same addresses twice. A network can have an address pool: a part of the
+//! overlay's range reserved for it.
 
 use std::collections::BTreeMap;
 
@@ -13,10 +14,10 @@ use crate::{Exhausted, Lease, Leases, NetworkConfig, SubnetKey, choose_subnet, s
 /// Address pools of isolated networks, by name of the network.
 pub type Pools = BTreeMap<String, Ipv4Net>;
 
-/// Why a isolated network cannot have an address pool.
+/// The reason an address pool is rejected.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum PoolError {
-    /// It is not part of the overlay's range.
+    /// The pool is outside the overlay's range.
     #[error("`{pool}` is not within the overlay's range `{network}`")]
     Outside {
         /// The pool.
@@ -24,37 +25,37 @@ pub enum PoolError {
         /// The overlay's range.
         network: Ipv4Net,
     },
-    /// There is no whole subnet in it.
+    /// The pool contains no whole leasable subnet.
     #[error(
         "`{pool}` has no room for a subnet of /{len}, and each node with containers of the network needs one"
     )]
     TooSmall {
         /// The pool.
         pool: Ipv4Net,
-        /// Length of the prefix of a subnet.
+        /// The prefix length of a subnet.
         len: u8,
     },
-    /// Another network has a pool with the same addresses.
+    /// The pool overlaps that of another network.
     #[error("`{pool}` overlaps `{other_pool}`, the address pool of network `{other}`")]
     Overlaps {
         /// The pool.
         pool: Ipv4Net,
-        /// The other one.
+        /// The other network's pool.
         other_pool: Ipv4Net,
         /// Name of the other network.
         other: String,
     },
-    /// Somebody has leased addresses of it.
+    /// The pool overlaps a subnet that is leased for something else.
     #[error("`{pool}` overlaps subnet `{subnet}`, which {holder} has leased")]
     Leased {
         /// The pool.
         pool: Ipv4Net,
         /// The subnet.
         subnet: Ipv4Net,
-        /// Who has it, in words.
+        /// A description of the lease holder.
         holder: String,
     },
-    /// The network has subnets elsewhere.
+    /// The network already has a subnet outside the pool.
     #[error(
         "the network has subnet `{subnet}`, which is not within `{pool}`, and containers have addresses of it"
     )]
@@ -66,13 +67,13 @@ pub enum PoolError {
     },
 }
 
-/// Why a node has no subnet of a isolated network.
+/// The reason a node cannot lease a subnet for an isolated network.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum NoSubnet {
-    /// The overlay has none left.
+    /// The overlay's range is exhausted.
     #[error("{0}; or remove networks that nobody needs")]
     Exhausted(Exhausted),
-    /// The network's own pool has none left.
+    /// The network's pool is exhausted.
     #[error(
         "all {count} subnets of /{len} in `{pool}`, the address pool of network `{network}`, are leased: remove nodes that \
          are gone with `smrctl node rm`, or make the network again with a larger `ipv4AddressPool`"
@@ -82,9 +83,9 @@ pub enum NoSubnet {
         network: String,
         /// The pool.
         pool: Ipv4Net,
-        /// Length of the prefix of a subnet.
+        /// The prefix length of a subnet.
         len: u8,
-        /// How many subnets there are in it.
+        /// The number of subnets in the pool.
         count: u32,
     },
     /// The pool cannot be used.
@@ -92,7 +93,7 @@ pub enum NoSubnet {
     Pool(#[from] PoolError),
 }
 
-/// The configuration as if only `pool` could be leased from; nothing if no subnet of it can be.
+/// Returns the configuration restricted to `pool`, or `None` if the pool has no leasable subnet.
 fn within(config: &NetworkConfig, pool: Ipv4Net) -> Option<NetworkConfig> {
     if pool.prefix_len() > config.subnet_len() {
         return None;
@@ -106,7 +107,8 @@ fn within(config: &NetworkConfig, pool: Ipv4Net) -> Option<NetworkConfig> {
     })
 }
 
-/// Whether network `name` can have this pool, beside the leases that there are and the pools of `others`.
+/// Checks whether network `name` can use this pool, given the existing leases and the pools in
+/// `others`.
 pub fn check_pool(
     config: &NetworkConfig,
     leases: &Leases,
@@ -148,7 +150,8 @@ fn holder(lease: &Lease) -> String {
     }
 }
 
-/// The leases with the pools of all networks but `except`, so that nothing of them is chosen.
+/// Returns the leases plus a placeholder for the pool of every network but `except`, so that no
+/// subnet is chosen from those pools.
 pub fn reserved(leases: &Leases, pools: &Pools, except: Option<&str>) -> Leases {
     let mut taken = leases.clone();
     for (_, pool) in pools.iter().filter(|(name, _)| Some(name.as_str()) != except) {
@@ -158,10 +161,11 @@ pub fn reserved(leases: &Leases, pools: &Pools, except: Option<&str>) -> Leases 
     taken
 }
 
-/// The subnet that node `node` leases for network `name`.
+/// Chooses the subnet that node `node` leases for network `name`.
 ///
-/// As with [`choose_subnet`] the one it had is kept if it can be. The search begins in the upper half of the range, away
-/// from the subnets that nodes get by their number, at a place that depends on network and node.
+/// As in [`choose_subnet`], the previous subnet is kept if possible. Otherwise the search starts at
+/// an offset derived from network and node. Without a pool, that offset is in the upper half of the
+/// range, away from the subnets that nodes get by ID.
 pub fn choose_isolated(
     config: &NetworkConfig,
     leases: &Leases,
@@ -178,13 +182,13 @@ pub fn choose_isolated(
             within(config, pool).ok_or(PoolError::TooSmall { pool, len: config.subnet_len() })?;
     }
     let taken = reserved(leases, pools, Some(name));
-    // Neither another node's lease nor one for another network is a former one of this.
+    // Ignore `previous` if it is now leased to another node or for another network.
     let is_mine = |lease: &Lease| lease.node() == Some(node) && lease.network() == Some(name);
     let previous = previous.filter(|subnet| leases.get(subnet).is_none_or(is_mine));
     let count = narrowed.count();
     let lower = if pool.is_some() { 0 } else { count / 2 };
     let spread = u64::from(hash(name)).wrapping_add(node) % u64::from(count - lower);
-    // Its first place is one less: nodes are numbered from 1.
+    // Add one: `choose_subnet` subtracts it, because node IDs start at 1.
     let seed = u64::from(lower) + spread + 1;
     let kept = previous.filter(|subnet| subnet.fits(&narrowed) && leases.contains_key(subnet));
     let chosen = match kept {
@@ -202,16 +206,16 @@ pub fn choose_isolated(
     })
 }
 
-/// Longest name of an interface.
+/// The maximum length of an interface name.
 const LONGEST: usize = 15;
 
-/// What the names of the bridges of isolated networks begin with, of the overlay with this interface.
+/// Returns the name prefix of isolated bridges for the overlay with this interface.
 fn bridge_prefix(interface: &str) -> String {
     format!("{}-", interface.chars().take(6).collect::<String>())
 }
 
-/// Name of the bridge of a isolated network: that of the overlay's interface, and that of the network as far
-/// as there is room.
+/// Returns the bridge name of an isolated network: a prefix from the overlay interface, followed by
+/// the network name, or by its hash if the name is too long or has special characters.
 pub fn isolated_bridge(interface: &str, name: &str) -> String {
     let prefix = bridge_prefix(interface);
     let plain = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_');
@@ -221,12 +225,12 @@ pub fn isolated_bridge(interface: &str, name: &str) -> String {
     format!("{prefix}{:08x}", hash(name))
 }
 
-/// Whether a bridge is that of a isolated network, by its name.
+/// Returns whether this is the name of an isolated network's bridge.
 pub fn is_isolated_bridge(interface: &str, bridge: &str) -> bool {
     bridge.starts_with(&bridge_prefix(interface))
 }
 
-/// FNV-1a: the same on all nodes, and of no other use.
+/// Computes FNV-1a, which is stable across nodes. Not for any other use.
 fn hash(text: &str) -> u32 {
     text.bytes().fold(0x811c_9dc5, |hash, byte| (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193))
 }

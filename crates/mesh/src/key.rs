@@ -10,11 +10,12 @@ use zeroize::Zeroizing;
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct PublicKey(pub [u8; 32]);
 
-/// The preshared key of a network (`PSK` in flannel's backend configuration). It is secret: it does not print.
+/// The preshared key of a network (`PSK` in flannel's backend configuration). It is redacted in
+/// debug output.
 #[derive(Clone, PartialEq, Eq)]
 pub struct PresharedKey(Zeroizing<[u8; 32]>);
 
-/// Text that is not 32 bytes in base64. The text itself is not repeated: it might be secret.
+/// The error for text that is not 32 bytes in base64. It omits the text, which may be secret.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error(
     "not a WireGuard key: 32 bytes in base64 are expected, as `wg genkey` and `wg pubkey` print them"
@@ -22,12 +23,12 @@ pub struct PresharedKey(Zeroizing<[u8; 32]>);
 pub struct InvalidKey;
 
 impl PresharedKey {
-    /// Takes the 32 bytes of a key.
+    /// Creates a key from raw bytes.
     pub fn new(bytes: [u8; 32]) -> Self {
         Self(Zeroizing::new(bytes))
     }
 
-    /// The 32 bytes, for the device only.
+    /// Returns the raw bytes. Only for configuring the device.
     pub fn expose(&self) -> &[u8; 32] {
         &self.0
     }

@@ -1,4 +1,4 @@
-//! A lease: who has a subnet, and how it is reached. Flannel's own JSON.
+//! Subnet leases in flannel's JSON format: which node holds a subnet and how to reach it.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
@@ -6,26 +6,28 @@ use serde::{Deserialize, Serialize};
 
 use crate::{NetworkConfig, ParseError, PublicKey, rotation::Announced};
 
-/// What leases of isolated networks have as type: flannel passes over types that are not its own, and takes the
-/// addresses for leased all the same. It would take a second lease of a key for the only one.
+/// The backend type of isolated network leases. Flannel creates no peer for an unknown type but
+/// still treats the subnet as leased. With the normal type, a second lease for the same key would
+/// replace the first.
 const CLOSED: &str = "smr-closed";
 
-/// What the lease of a subnet of virtual addresses has as type.
+/// The backend type of leases for virtual service addresses.
 const SERVICES: &str = "smr-services";
 
-/// The value below [`SUBNETS_PREFIX`](crate::SUBNETS_PREFIX): who has the subnet that the key names.
+/// A value under [`SUBNETS_PREFIX`](crate::SUBNETS_PREFIX): the holder of the subnet named by the
+/// key.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Lease {
     /// Address that the other nodes send to.
     #[serde(rename = "PublicIP")]
     pub public_ip: Ipv4Addr,
-    /// The same for IPv6; it is used when [`public_ip`](Self::public_ip) is `0.0.0.0`.
+    /// The IPv6 address, used when [`public_ip`](Self::public_ip) is `0.0.0.0`.
     #[serde(rename = "PublicIPv6", default)]
     pub public_ipv6: Option<Ipv6Addr>,
     /// `wireguard`, `vxlan`, or `host-gw`.
     #[serde(rename = "BackendType", default, skip_serializing_if = "String::is_empty")]
     pub backend_type: String,
-    /// What the backend needs.
+    /// Backend-specific data.
     #[serde(
         rename = "BackendData",
         default,
@@ -35,26 +37,26 @@ pub struct Lease {
     pub backend_data: BackendData,
 }
 
-/// What a backend stores in a lease. Flannel reads `PublicKey` (wireguard), `VNI` and `VtepMAC` (vxlan), and
-/// passes over the rest, which is ours.
+/// The backend-specific data of a lease. Flannel reads `PublicKey` (wireguard), `VNI` and `VtepMAC`
+/// (vxlan), and ignores the other fields, which are smr extensions.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct BackendData {
     /// WireGuard key of the node.
     #[serde(rename = "PublicKey", default, skip_serializing_if = "Option::is_none")]
     pub public_key: Option<PublicKey>,
-    /// WireGuard key that the node is going to have: accepted already, not used yet.
+    /// The node's next WireGuard key during rotation: already accepted, not yet used.
     #[serde(rename = "NextPublicKey", default, skip_serializing_if = "Option::is_none")]
     pub next_public_key: Option<PublicKey>,
-    /// WireGuard key that the node had before: accepted still.
+    /// The node's previous WireGuard key during rotation: still accepted.
     #[serde(rename = "PreviousPublicKey", default, skip_serializing_if = "Option::is_none")]
     pub previous_public_key: Option<PublicKey>,
     /// UDP port of WireGuard, if it is not the configured one.
     #[serde(rename = "Port", default, skip_serializing_if = "Option::is_none")]
     pub port: Option<u16>,
-    /// Id of our node; a lease without is that of a foreign flannel peer.
+    /// The node ID; absent for a foreign flannel peer.
     #[serde(rename = "Node", default, skip_serializing_if = "Option::is_none")]
     pub node: Option<u64>,
-    /// Name of the isolated network that the subnet is for; a lease without is for the network of all.
+    /// The isolated network that the subnet belongs to; absent for the shared `cluster` network.
     #[serde(rename = "Network", default, skip_serializing_if = "Option::is_none")]
     pub network: Option<String>,
     /// Network identifier of VXLAN.
@@ -70,7 +72,7 @@ impl BackendData {
         *self == Self::default()
     }
 
-    /// The hardware address as bytes, if there is one that can be read.
+    /// Returns the MAC address as bytes, if it is present and valid.
     pub fn vtep_address(&self) -> Option<[u8; 6]> {
         let mut bytes = [0; 6];
         let mut parts = self.vtep_mac.as_deref()?.split(':');
@@ -82,7 +84,7 @@ impl BackendData {
 }
 
 impl Lease {
-    /// The lease of node `node` that is reached at `address` and `port` with WireGuard.
+    /// Creates the lease of a WireGuard node that is reachable at `address` and `port`.
     pub fn wireguard(node: u64, address: IpAddr, port: u16, key: PublicKey) -> Self {
         let data = BackendData {
             public_key: Some(key),
@@ -93,7 +95,7 @@ impl Lease {
         Self::new("wireguard", address, data)
     }
 
-    /// The lease of node `node` whose VXLAN device has this hardware address.
+    /// Creates the lease of a VXLAN node whose device has this MAC address.
     pub fn vxlan(node: u64, address: IpAddr, vni: u32, mac: [u8; 6]) -> Self {
         let text = mac.map(|byte| format!("{byte:02x}")).join(":");
         let data = BackendData {
@@ -105,21 +107,22 @@ impl Lease {
         Self::new("vxlan", address, data)
     }
 
-    /// The lease of node `node` whose packets travel as they are.
+    /// Creates the lease of a `host-gw` node.
     pub fn plain(node: u64, address: IpAddr) -> Self {
         Self::new("host-gw", address, BackendData { node: Some(node), ..BackendData::default() })
     }
 
-    /// The lease of a subnet of virtual addresses. It belongs to no node, and keeps others from leasing the addresses.
+    /// Creates a lease that reserves a subnet for virtual addresses. It belongs to no node.
     ///
-    /// Older versions and flannel must take it for a lease, but send nothing there. So it has an address, which a lease
-    /// without one is refused for, and that is loopback; and it is one of an isolated network, whose name no network has.
+    /// Older versions and flannel must treat the subnet as leased without routing to it. A lease
+    /// without an address is rejected, so this one uses loopback. It also claims to belong to an
+    /// isolated network with an empty name, which no real network has.
     pub fn services() -> Self {
         let data = BackendData { network: Some(String::new()), ..BackendData::default() };
         Self::new(SERVICES, Ipv4Addr::LOCALHOST.into(), data)
     }
 
-    /// Whether the subnet is one of virtual addresses.
+    /// Returns whether the subnet is reserved for virtual addresses.
     pub fn is_of_services(&self) -> bool {
         self.backend_type == SERVICES
     }
@@ -132,7 +135,7 @@ impl Lease {
         Self { public_ip, public_ipv6, backend_type: kind.to_owned(), backend_data }
     }
 
-    /// Reads the value at `key`.
+    /// Parses and validates the value at `key`.
     pub fn parse(key: &str, json: &[u8]) -> Result<Self, ParseError> {
         let lease: Self = serde_json::from_slice(json)
             .map_err(|source| ParseError::Json { key: key.to_owned(), source })?;
@@ -153,23 +156,23 @@ impl Lease {
         }
     }
 
-    /// The value to store.
+    /// Serializes the lease for storage.
     pub fn to_json(&self) -> String {
         serde_json::to_string(self).expect("a lease has no maps with keys that are not text")
     }
 
-    /// Id of our node, or `None` for a foreign flannel peer.
+    /// Returns the node ID, or `None` for a foreign flannel peer.
     pub fn node(&self) -> Option<u64> {
         self.backend_data.node
     }
 
-    /// The isolated network that the subnet is for; nothing for the network of all.
+    /// Returns the isolated network of the subnet, or `None` for the shared `cluster` network.
     pub fn network(&self) -> Option<&str> {
         self.backend_data.network.as_deref()
     }
 
-    /// The same lease for a subnet of a isolated network. A node has one lease for each network that it has
-    /// containers of, all with the same key and address.
+    /// Converts this into a lease for an isolated network. A node has one lease per network that it
+    /// runs containers in, all with the same key and address.
     #[must_use]
     pub fn of_network(mut self, name: &str) -> Self {
         CLOSED.clone_into(&mut self.backend_type);
@@ -177,7 +180,7 @@ impl Lease {
         self
     }
 
-    /// The same lease with these keys.
+    /// Returns the lease with these keys.
     #[must_use]
     pub fn announcing(mut self, keys: &Announced) -> Self {
         self.backend_data.public_key = Some(keys.in_use);
@@ -186,7 +189,7 @@ impl Lease {
         self
     }
 
-    /// The address that the other nodes send to.
+    /// Returns the address that other nodes send to.
     pub fn address(&self) -> IpAddr {
         match self.public_ipv6 {
             Some(ip) if self.public_ip.is_unspecified() => ip.into(),
@@ -194,7 +197,7 @@ impl Lease {
         }
     }
 
-    /// Where the other nodes send WireGuard's packets, unless they know better.
+    /// Returns the advertised WireGuard endpoint, used unless another one was observed.
     pub fn endpoint(&self, config: &NetworkConfig) -> SocketAddr {
         SocketAddr::new(
             self.address(),

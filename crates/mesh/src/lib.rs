@@ -1,17 +1,21 @@
-//! The overlay as plain data: who leases which subnet, and whom a node talks to, through whom.
+//! The overlay's pure planning logic: subnet leases, peers and relay paths.
 //!
-//! Start reading at [`plan()`]: from the leases, the link reports and the health of nodes it makes what one
-//! node's WireGuard device and routing table shall be. [`choose_subnet`] picks the lease of a node, [`choose_isolated`] that
-//! of one of its isolated networks, [`give_addresses`] the virtual addresses of services,
-//! [`LinkReport::observe`] says what a
-//! node tells the others of its links, [`trace`] which way packets go, [`conflicts`] what on a host is in the way,
-//! [`occupied`] what no network of containers may be in the way of, [`check_change`] guards the cluster's address range.
+//! Start reading at [`plan()`], which derives one node's WireGuard peers and routes from the
+//! leases, link reports and node health. The other entry points are:
 //!
-//! Leases and configuration are flannel's own JSON under `/coreos.com/network/`, so that a stock flanneld is a
-//! valid peer. There is no clock, socket or randomness here: the same input gives the same plan on every node,
-//! and two nodes with the same input agree about the path between them.
+//! - [`choose_subnet`] and [`choose_isolated`] choose a node's subnets.
+//! - [`give_addresses`] allocates the virtual addresses of services.
+//! - [`LinkReport::observe`] builds a node's report on its links, and [`trace`] finds the path
+//!   between nodes.
+//! - [`conflicts`] and [`occupied`] detect ranges that clash with host networks or essential
+//!   addresses.
+//! - [`check_change`] validates a change of the cluster's address range.
 //!
-//! Not here: devices, sockets, routes and firewalls (`smr-overlay`).
+//! Leases and configuration use flannel's JSON under `/coreos.com/network/`, so a stock flanneld is
+//! a valid peer. The crate uses no clock, socket or randomness: the same input gives the same plan,
+//! and two nodes with the same input agree on the path between them.
+//!
+//! Devices, sockets, routes and firewalls are in `smr-overlay`.
 
 mod change;
 mod config;
@@ -48,11 +52,11 @@ pub use services::{
 };
 pub use subnet::{Exhausted, SubnetKey, choose_subnet, subnets_of};
 
-/// Where the network's configuration is in the keyspace.
+/// The key of the network configuration.
 pub const CONFIG_KEY: &str = "/coreos.com/network/config";
 
-/// What the keys of all leases begin with.
+/// The key prefix of all leases.
 pub const SUBNETS_PREFIX: &str = "/coreos.com/network/subnets/";
 
-/// What the keys of all link reports begin with; the node's id in decimal follows.
+/// The key prefix of all link reports, followed by the node ID in decimal.
 pub const REPORTS_PREFIX: &str = "/smr/mesh/";

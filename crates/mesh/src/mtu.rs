@@ -1,13 +1,14 @@
-//! How large a packet of the overlay may be.
+//! The overlay's MTU.
 
-/// Every host of the internet takes packets of this size; IPv6 demands it of every link.
+/// The minimum MTU, which IPv6 requires of every link.
 pub const MINIMUM_MTU: u16 = 1280;
 
-/// Largest packet, in bytes, that fits into one packet of a link of `link_mtu` bytes.
+/// Returns the largest overlay packet, in bytes, that fits a link with `link_mtu`.
 ///
-/// WireGuard adds 32 bytes of its own, 8 of UDP and 20 of IPv4 or 40 of IPv6; room for the longer is kept, as an
-/// endpoint may move from one to the other. VXLAN adds 50, or 70 over IPv6. The result is never below
-/// [`MINIMUM_MTU`], except on links that are below it themselves without a backend.
+/// WireGuard adds 32 bytes, UDP 8, and IPv4 20 or IPv6 40. The IPv6 overhead is always reserved,
+/// because an endpoint can roam between the two. VXLAN adds 50 bytes, or 70 over IPv6. The result
+/// is at least [`MINIMUM_MTU`], except that a backend without encapsulation uses the link's MTU
+/// unchanged.
 pub fn mtu(link_mtu: u32, backend: &str) -> u16 {
     let link = u16::try_from(link_mtu).unwrap_or(u16::MAX);
     match backend {

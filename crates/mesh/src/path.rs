@@ -1,23 +1,26 @@
-//! Which node a packet goes to next: directly where that works, else through others.
+//! Next-hop selection: directly where possible, otherwise through relay nodes.
 //!
-//! Every link has a length that both of its ends compute alike: a large number that is the same for all links,
-//! and a small one made from the two ids. So a path over fewer links is always shorter, among those with the same
-//! number of links exactly one is shortest, it is the same in both directions, and every part of it is the
-//! shortest path between its own ends. This is why deciding hop by hop, on each node alone, gives one path, and why
-//! the node that receives relayed packets expects them from the neighbour that sends them.
+//! Each node routes on its own, yet the receiver of a relayed packet must expect it from the
+//! neighbour that actually sends it. All nodes therefore have to agree on one path.
+//!
+//! Every link has a weight that both ends compute identically: a large constant plus a small hash
+//! of the two node IDs. A path with fewer hops is always shorter, and the hash breaks ties. The
+//! shortest path is thus unique and symmetric, and each part of it is also a shortest path, so
+//! hop-by-hop decisions agree.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::Reports;
 
-/// The same for every link, and larger than all small parts of a path together.
+/// The base weight of a link, larger than the sum of all tie-breakers on a path.
 const LINK: u64 = 1 << 48;
 
-/// Pairs of nodes that do not reach each other, the lower id first.
+/// Pairs of nodes that cannot reach each other, lower ID first.
 pub(crate) struct Blocked(BTreeSet<(u64, u64)>);
 
 impl Blocked {
-    /// One side saying so is enough: both sides have to decide alike.
+    /// Collects the blocked pairs. A report from either side blocks the link, so that both decide
+    /// alike.
     pub(crate) fn new(reports: &Reports, nodes: &BTreeSet<u64>) -> Self {
         let pairs =
             reports.iter().filter(|(from, _)| nodes.contains(from)).flat_map(|(from, report)| {
@@ -37,9 +40,9 @@ impl Blocked {
     }
 }
 
-/// The neighbour of `me` that packets for each node go to; a node that is not reached at all is absent.
+/// Returns the next hop from `me` to each node. Unreachable nodes are omitted.
 ///
-/// Packets pass only through `relays`; a node that is not one of them can still be a destination.
+/// Only nodes in `relays` forward packets; other nodes can still be destinations.
 pub(crate) fn next_hops(
     me: u64,
     nodes: &BTreeSet<u64>,
@@ -83,13 +86,13 @@ pub(crate) fn next_hops(
     hops
 }
 
-/// The length of the link between two nodes.
+/// Returns the weight of the link between two nodes.
 fn length(one: u64, two: u64) -> u64 {
     let (low, high) = (one.min(two), one.max(two));
     LINK + (mix(mix(low).wrapping_add(high)) >> 24)
 }
 
-/// Spreads the bits of a number (the finishing steps of SplitMix64).
+/// Mixes the bits of a number (the SplitMix64 finalizer).
 fn mix(value: u64) -> u64 {
     let mut bits = value.wrapping_add(0x9e37_79b9_7f4a_7c15);
     bits = (bits ^ (bits >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);

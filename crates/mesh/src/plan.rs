@@ -1,4 +1,4 @@
-//! What one node's WireGuard device shall be: its peers, where they are, and what may come from them.
+//! The desired WireGuard configuration of one node: peers, endpoints and allowed IPs.
 
 use std::{
     cmp::Reverse,
@@ -14,70 +14,71 @@ use crate::{
     path::{Blocked, next_hops},
 };
 
-/// Seconds between keepalive packets where the configuration says nothing: NAT forgets after 30 at the earliest.
+/// The default keepalive interval in seconds. NAT mappings expire after 30 seconds at the earliest.
 const KEEPALIVE: u16 = 25;
 
-/// What a plan is made from. Everything in it is committed state, so nodes at the same revision agree.
+/// The input of a plan. It is all committed state, so nodes at the same revision agree.
 #[derive(Debug, Clone, Copy)]
 pub struct View<'a> {
     /// Id of the node the plan is for.
     pub me: u64,
-    /// The network.
+    /// The network configuration.
     pub config: &'a NetworkConfig,
-    /// All leases, that of this node among them.
+    /// All leases, including this node's.
     pub leases: &'a Leases,
-    /// What nodes say of their links.
+    /// The nodes' link reports.
     pub reports: &'a Reports,
     /// Nodes that are known to be down: nothing is relayed through them.
     pub down: &'a BTreeSet<u64>,
 }
 
-/// What a node's device and routes shall be.
+/// The desired peers and routes of a node.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Plan {
     /// Peers by their key. Allowed networks of different peers never overlap.
     pub peers: BTreeMap<PublicKey, Peer>,
-    /// Networks that are routed into the device. It is the whole range of the overlay: what no peer has ends in
-    /// the device, and never leaves by another interface.
+    /// The networks routed into the device: the whole overlay range. Packets for unassigned
+    /// addresses are dropped there and never leave through another interface.
     pub routes: Vec<IpNet>,
-    /// Leases that could not be used, and nodes that cannot be reached, for the node's status.
+    /// Unusable leases and unreachable nodes, for the node's status.
     pub problems: Vec<Problem>,
 }
 
 /// One WireGuard peer.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Peer {
-    /// Where to send first. A device that has seen the peer elsewhere goes on with what it saw, as long as this
-    /// does not change.
+    /// The initial endpoint. A device that has seen the peer at another address keeps using that
+    /// until this value changes.
     pub endpoint: Option<SocketAddr>,
-    /// Networks that may come from the peer and are sent to it, sorted: its own and those it relays. Empty for a
-    /// peer that is reached through another: it stays a peer so that its return is noticed. One that is reached in no
-    /// way keeps its own.
+    /// The networks routed to the peer and accepted from it, sorted: its own and those it relays.
+    ///
+    /// Empty for a peer that is reached through a relay; it remains a peer so that recovery of the
+    /// direct link is detected. A peer that is entirely unreachable keeps its own networks.
     pub allowed_ips: Vec<IpNet>,
     /// Seconds between keepalive packets.
     pub keepalive: Option<u16>,
     /// Id of the node; `None` for a foreign flannel peer.
     pub node: Option<u64>,
-    /// Key that both sides know besides.
+    /// The preshared key, if any.
     pub preshared: Option<PresharedKey>,
 }
 
-/// Something in the keyspace that keeps two nodes apart.
+/// A condition in the keyspace that prevents two nodes from communicating.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, thiserror::Error)]
 pub enum Problem {
     /// A lease is not within the network.
     #[error("subnet `{0}` is not within the network: its node is not reached")]
     Outside(SubnetKey),
-    /// Two leases share addresses; the first by name is used.
+    /// Two leases overlap; the one with the lower subnet is used.
     #[error("subnet `{0}` overlaps `{1}`: its node is not reached")]
     Overlap(SubnetKey, SubnetKey),
     /// Two nodes have the same key; the first by subnet is used.
     #[error("subnet `{0}` has the WireGuard key of `{1}`: its node is not reached")]
     SameKey(SubnetKey, SubnetKey),
-    /// Neither directly nor through others.
+    /// A node is reachable neither directly nor through relays.
     #[error("node `{0}` is not reached, neither directly nor through another node")]
     Unreachable(u64),
-    /// A lease is for another backend than the network's.
+    /// A lease is for a different backend than the network's.
     #[error(
         "subnet `{0}` is for the backend `{1}`, which is not the network's: its node is not reached"
     )]
@@ -87,17 +88,18 @@ pub enum Problem {
 /// A peer of a VXLAN device: one route, one neighbour and one forwarding entry.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct VxlanPeer {
-    /// Its subnet.
+    /// The peer's subnet.
     pub subnet: IpNet,
-    /// The address of its device, which is the next hop of the route.
+    /// The address of the peer's device, which is the route's next hop.
     pub gateway: IpAddr,
-    /// Hardware address of its device.
+    /// The MAC address of the peer's device.
     pub mac: [u8; 6],
-    /// Where to send the outer packets.
+    /// The destination of outer packets.
     pub remote: IpAddr,
 }
 
-/// The leases that can be used, and why others cannot. Nobody has those of virtual addresses.
+/// Returns the usable leases and the problems with the others. Leases for virtual addresses have no
+/// holder and are skipped.
 fn usable<'a>(view: &View<'a>) -> (Vec<(SubnetKey, &'a Lease)>, Vec<Problem>) {
     let networks = view.config.networks();
     let mut used: Vec<(SubnetKey, &Lease)> = Vec::new();
@@ -105,7 +107,8 @@ fn usable<'a>(view: &View<'a>) -> (Vec<(SubnetKey, &'a Lease)>, Vec<Problem>) {
     for (subnet, lease) in view.leases.iter().filter(|(_, lease)| !lease.is_of_services()) {
         let inside =
             subnet.networks().all(|net| networks.iter().any(|network| network.contains(&net)));
-        // Leases are sorted by address, so a subnet can only overlap the one before it (IPv4), or any (IPv6).
+        // Leases are sorted by IPv4 address, so an IPv4 subnet can overlap only its predecessor; an
+        // IPv6 subnet can overlap any.
         let rival = match subnet.v6 {
             None => used.last().filter(|(other, _)| other.overlaps(subnet)),
             Some(_) => used.iter().find(|(other, _)| other.overlaps(subnet)),
@@ -119,13 +122,13 @@ fn usable<'a>(view: &View<'a>) -> (Vec<(SubnetKey, &'a Lease)>, Vec<Problem>) {
     (used, problems)
 }
 
-/// Makes the plan of one node.
+/// Computes the plan of one node.
 ///
-/// Every other lease with a WireGuard key is a peer. Where two nodes cannot reach each other (one of them saying so
-/// is enough), a third that both reach relays: its allowed networks include those of the far node, on both ends.
-/// Which third depends on the ids of the nodes only, so both ends choose the same one, and different pairs
-/// use different ones. Nothing is relayed through foreign flannel peers. Where no third one helps, the direct way stays
-/// planned: the two may reach each other before anybody knows.
+/// Every other lease with a WireGuard key is a peer. If either of two nodes reports the other as
+/// unreachable, a third node that both can reach relays: on both ends, its allowed IPs include
+/// those of the far node. The relay depends only on the node IDs, so both ends choose the same one
+/// and different pairs use different ones. Foreign flannel peers never relay. If there is no relay,
+/// the direct route is kept, because the link may recover before any report says so.
 ///
 /// ```
 /// # use std::collections::BTreeSet;
@@ -207,7 +210,8 @@ pub fn plan(view: &View<'_>) -> Plan {
     let mut lost = BTreeSet::new();
     for (subnet, node) in subnets {
         let via = hops.get(&node).copied().unwrap_or_else(|| {
-            // Tried all the same: so it works from the moment on at which it does again.
+            // No path is known. Keep the direct route, so that traffic resumes as soon as the link
+            // recovers.
             lost.insert(node);
             node
         });
@@ -230,8 +234,8 @@ fn hops(view: &View<'_>, from: u64, nodes: &BTreeSet<u64>) -> BTreeMap<u64, u64>
     next_hops(from, nodes, &relays, &Blocked::new(view.reports, nodes))
 }
 
-/// The nodes that packets from this node to `to` pass, both ends included; nothing if it is not reached or
-/// has no lease.
+/// Returns the nodes on the path from this node to `to`, including both ends, or `None` if `to` is
+/// unreachable or has no lease.
 pub fn trace(view: &View<'_>, to: u64) -> Option<Vec<u64>> {
     let nodes: BTreeSet<u64> = usable(view)
         .0
@@ -242,14 +246,18 @@ pub fn trace(view: &View<'_>, to: u64) -> Option<Vec<u64>> {
         .collect();
     let mut path = vec![view.me];
     while let Some(at) = path.last().copied().filter(|at| *at != to) {
-        // The path is the shortest, so it has no more nodes than there are.
+        // A shortest path visits each node at most once.
         path.push(*hops(view, at, &nodes).get(&to).filter(|_| path.len() <= nodes.len())?);
     }
     Some(path)
 }
 
-/// Where to send a peer's packets: what this node saw itself, else what most others see. Who reaches the peer where its
-/// lease says tells nothing of it; who tried that in vain does not count for it, and this node does not try it again.
+/// Chooses a peer's endpoint: the one this node observed, or else a majority vote of the other
+/// nodes.
+///
+/// Reports omit endpoints that match the lease, so a node that reports nothing votes for the leased
+/// endpoint, unless it is down or cannot reach the peer. If this node cannot reach the peer, the
+/// leased endpoint is only a last resort.
 fn endpoint(view: &View<'_>, nodes: &BTreeSet<u64>, lease: &Lease) -> SocketAddr {
     let said = lease.endpoint(view.config);
     let Some(node) = lease.node() else { return said };
@@ -269,14 +277,14 @@ fn endpoint(view: &View<'_>, nodes: &BTreeSet<u64>, lease: &Lease) -> SocketAddr
     if own.is_some_and(|report| report.unreachable.contains(&node)) {
         votes.remove(&said);
     }
-    // Where as many say one thing as another, something else than the lease was really seen. Of several such the lowest
-    // wins, so that all decide alike.
+    // On a tie, prefer an observed endpoint to the leased one, then the lowest, so that all nodes
+    // decide alike.
     let best = votes.into_iter().max_by_key(|(at, count)| (*count, *at != said, Reverse(*at)));
     best.map_or(said, |(at, _)| at)
 }
 
-/// The others' leases for this backend; those for another one are problems. Leases of isolated networks do not name
-/// one: theirs is that of their node.
+/// Returns the other nodes' leases for this backend, and a problem for each lease of another
+/// backend. Leases of isolated networks name no backend and inherit their node's.
 fn others<'a>(view: &View<'a>, backend: &str) -> (Vec<(SubnetKey, &'a Lease)>, Vec<Problem>) {
     let (leases, mut problems) = usable(view);
     let others = leases.into_iter().filter(|(_, lease)| lease.node() != Some(view.me));
@@ -294,8 +302,8 @@ fn others<'a>(view: &View<'a>, backend: &str) -> (Vec<(SubnetKey, &'a Lease)>, V
     (used, problems)
 }
 
-/// The subnets of the others with their nodes' addresses, where packets travel as they are: to be routed there by
-/// whoever is on the same link.
+/// Returns the other nodes' subnets with their addresses, for on-link routes with the `host-gw`
+/// backend.
 pub fn gateways(view: &View<'_>) -> (Vec<(IpNet, IpAddr)>, Vec<Problem>) {
     let (leases, problems) = others(view, "host-gw");
     let gateways = leases.into_iter().flat_map(|(subnet, lease)| {
@@ -306,7 +314,7 @@ pub fn gateways(view: &View<'_>) -> (Vec<(IpNet, IpAddr)>, Vec<Problem>) {
     (gateways.collect(), problems)
 }
 
-/// The peers of a node's VXLAN device.
+/// Returns the peers of a node's VXLAN device.
 pub fn vxlan_peers(view: &View<'_>) -> (Vec<VxlanPeer>, Vec<Problem>) {
     let (leases, problems) = others(view, "vxlan");
     let peers = leases.into_iter().filter_map(|(subnet, lease)| {

@@ -1,4 +1,4 @@
-//! What nodes say of their links, and the maps that plans are made from.
+//! Link reports, and the maps that plans are built from.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -12,35 +12,36 @@ use crate::{Lease, ParseError, SubnetKey, View};
 /// All leases of the network.
 pub type Leases = BTreeMap<SubnetKey, Lease>;
 
-/// What each node says of its links, by node id.
+/// The link report of each node, by node ID.
 pub type Reports = BTreeMap<u64, LinkReport>;
 
-/// What a node's device says about one peer.
+/// The state of one peer as seen by the local device.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Observation {
-    /// Whether it answers; nothing as long as it was not tried.
+    /// Whether the peer replies; `None` until that is known.
     pub alive: Option<bool>,
-    /// Where its last authenticated packet came from.
+    /// The source of the peer's last authenticated packet.
     pub endpoint: Option<SocketAddr>,
 }
 
-/// What one node says of its links; stored below [`REPORTS_PREFIX`](crate::REPORTS_PREFIX), and written on change
-/// only.
+/// One node's report on its links, stored under [`REPORTS_PREFIX`](crate::REPORTS_PREFIX) and
+/// written only on change.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct LinkReport {
-    /// Nodes that did not answer although they are alive.
+    /// Nodes that are up but do not reply.
     #[serde(default)]
     pub unreachable: BTreeSet<u64>,
-    /// Where packets of a node really come from, where that is not what its lease says: it is behind NAT.
+    /// The observed endpoints of nodes that differ from their leases, because of NAT.
     #[serde(default)]
     pub endpoints: BTreeMap<u64, SocketAddr>,
 }
 
 impl LinkReport {
-    /// What a node should say, from what its device saw of the other nodes.
+    /// Builds this node's report from its device's observations.
     ///
-    /// A node that is down is not called unreachable: it is nobody's fault. What was said of a node that was not
-    /// tried since stays said. Where a node was seen is said only if its lease says something else.
+    /// A node that is down is not reported as unreachable, because the link is not at fault. The
+    /// previous entry is kept for a node whose state is not known yet. An endpoint is reported only
+    /// if it differs from the lease.
     pub fn observe(view: &View<'_>, seen: &BTreeMap<u64, Observation>) -> Self {
         let before = view.reports.get(&view.me);
         let mut report = Self::default();
@@ -63,13 +64,13 @@ impl LinkReport {
         report
     }
 
-    /// Reads the value at `key`.
+    /// Parses the value at `key`.
     pub fn parse(key: &str, json: &[u8]) -> Result<Self, ParseError> {
         serde_json::from_slice(json)
             .map_err(|source| ParseError::Json { key: key.to_owned(), source })
     }
 
-    /// The value to store.
+    /// Serializes the report for storage.
     pub fn to_json(&self) -> String {
         serde_json::to_string(self)
             .expect("the keys of the map are numbers, which JSON writes as text")

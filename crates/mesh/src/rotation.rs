@@ -1,18 +1,19 @@
-//! How a node changes its WireGuard key, step by step: no packet is lost, and no instant is one at which a crash
-//! hurts.
+//! WireGuard key rotation that loses no packets and survives a crash at any point.
 //!
-//! A key goes through four announcements of the lease. Only the node itself writes them, each from the one
-//! before:
+//! Peers learn of a new key at different times, so it is introduced in four states of the lease.
+//! Only the node itself writes them, each based on the previous one:
 //!
-//! 1. `PublicKey` alone. The node puts a second key on its disk, and its device accepts it.
-//! 2. `NextPublicKey` beside it: the others make a session with the second key and go on sending by the first.
-//! 3. The second key is `PublicKey`, the first one `PreviousPublicKey`: everybody changes over to the session that is
-//!    there already. Foreign flannel peers read `PublicKey` alone and learn of it now.
-//! 4. The second key alone: the first one is forgotten by the others and by the device, and on the disk the second
-//!    one takes its place, which destroys it.
+//! 1. `PublicKey` only. The node writes a second key to disk, and its device accepts it.
+//! 2. `NextPublicKey` is added. Peers establish a session with the second key but keep sending with
+//!    the first.
+//! 3. The second key becomes `PublicKey` and the first `PreviousPublicKey`. Peers switch to the
+//!    session that already exists. Foreign flannel peers read only `PublicKey` and learn of the key
+//!    now.
+//! 4. The second key only. Peers and the device drop the first key, and the second overwrites it on
+//!    disk.
 //!
-//! What is on disk and in the lease says which step is next ([`step`]); nothing else is remembered, so a node that
-//! crashes goes on where it was.
+//! The keys on disk and the lease determine the next step ([`step`]). There is no other state, so a
+//! node resumes where it was after a crash.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -21,31 +22,31 @@ use std::{
 
 use crate::{Lease, Leases, PublicKey};
 
-/// A node that is said to be alive is not waited for longer than this, at each of the steps.
+/// The maximum time that each step waits for a live node to catch up.
 pub const PATIENCE: Duration = Duration::from_secs(600);
-/// How long the former key is accepted after everybody has changed over: what is under way arrives.
+/// How long the previous key is accepted after all nodes have switched, for packets in flight.
 pub const LINGER: Duration = Duration::from_secs(2);
-/// The same while there are foreign peers, which do not say when they have changed over.
+/// The same period if there are foreign peers, which do not report when they have switched.
 pub const LINGER_FOREIGN: Duration = Duration::from_secs(30);
 
-/// The keys of a node, as its lease names them.
+/// A node's keys as published in its lease.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Announced {
-    /// The key that others send by.
+    /// The key that peers send with.
     pub in_use: PublicKey,
-    /// The key that is going to be in use.
+    /// The key that will be used next.
     pub next: Option<PublicKey>,
-    /// The key that was in use before, and is accepted still.
+    /// The previous key, which is still accepted.
     pub previous: Option<PublicKey>,
 }
 
 impl Announced {
-    /// One key and no other.
+    /// Returns an announcement of a single key.
     pub fn only(key: PublicKey) -> Self {
         Self { in_use: key, next: None, previous: None }
     }
 
-    /// The keys that a lease names; nothing if it is not one of WireGuard.
+    /// Returns the keys in a lease, or `None` if it is not a WireGuard lease.
     pub fn of(lease: &Lease) -> Option<Self> {
         let data = &lease.backend_data;
         Some(Self {
@@ -55,7 +56,7 @@ impl Announced {
         })
     }
 
-    /// Whether the key is being changed.
+    /// Returns whether a rotation is in progress.
     pub fn is_changing(&self) -> bool {
         self.next.is_some() || self.previous.is_some()
     }
@@ -64,14 +65,14 @@ impl Announced {
 /// The keys that are on the node's disk.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct OwnKeys {
-    /// The one that is there always.
+    /// The primary key, which always exists.
     pub first: PublicKey,
-    /// The one that is going to take its place.
+    /// The key that will replace it.
     pub second: Option<PublicKey>,
 }
 
 impl OwnKeys {
-    /// The key that the device has to send by, and the other one it accepts.
+    /// Returns the key that the device must send with, and the other key it must accept.
     pub fn of_device(&self, lease: &Announced) -> (PublicKey, Option<PublicKey>) {
         match self.second {
             Some(second) if lease.in_use == second => {
@@ -81,8 +82,8 @@ impl OwnKeys {
         }
     }
 
-    /// What a lease says that is written for another reason than the change of the key: the same as before, as far
-    /// as these keys are known.
+    /// Returns the keys to announce when the lease is rewritten for another reason: the same as
+    /// before, limited to the keys on disk.
     pub fn kept(&self, lease: Option<&Announced>) -> Announced {
         match (lease, self.second) {
             (Some(lease), Some(second)) if lease.in_use == second => Announced {
@@ -100,32 +101,32 @@ impl OwnKeys {
     }
 }
 
-/// Who has to have heard of the last announcement.
+/// The progress of peers in applying the last announcement.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Audience {
-    /// How many nodes that are alive have not applied it yet.
+    /// The number of live nodes that have not applied it yet.
     pub behind: usize,
-    /// Whether there are peers that do not say what they have applied.
+    /// Whether there are foreign peers, which do not report their progress.
     pub foreign: bool,
-    /// How long ago it was announced, as far as this process knows.
+    /// The time since the announcement, as far as this process knows.
     pub waited: Duration,
 }
 
-/// What to do next.
+/// The next step of a rotation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Step {
-    /// Nothing, until something changes.
+    /// Wait until something changes.
     Rest,
-    /// Put a second key on disk.
+    /// Generate a second key and write it to disk.
     Make,
-    /// Write this into the lease.
+    /// Write these keys to the lease.
     Announce(Announced),
-    /// Let the second key take the place of the first one on disk.
+    /// Replace the first key on disk with the second.
     Finish,
 }
 
-/// The next step of a node with these keys on its disk and this lease. `due` says that the key is old enough, or
-/// that somebody asked for another one.
+/// Returns the next step for these keys on disk and this lease. `due` means that the key has
+/// reached its lifetime or that a rotation was requested.
 pub fn step(keys: &OwnKeys, lease: &Announced, due: bool, audience: &Audience) -> Step {
     let first = keys.first;
     let Some(second) = keys.second else {
@@ -155,18 +156,18 @@ pub fn step(keys: &OwnKeys, lease: &Announced, due: bool, audience: &Audience) -
     }
 }
 
-/// How long a key is used: `interval` give or take a tenth, by the key itself, so that nodes that were made
-/// together do not change their keys together.
+/// Returns the lifetime of a key: `interval` with up to 10% jitter derived from the key, so that
+/// nodes created together do not rotate together.
 pub fn lifetime(interval: Duration, key: &PublicKey) -> Duration {
     const PARTS: u32 = 2000;
     let [.., a, b, c, _] = key.0;
     let share = u32::from_be_bytes([0, a, b, c]) % (PARTS + 1);
-    // Tenths of a tenth of a percent: from 90 % to 110 %.
+    // From 90% to 110%, in steps of 0.01%.
     interval / (PARTS * 5) * (PARTS * 9 / 2 + share)
 }
 
-/// The keys of other nodes that stand in for the keys in use, each with the one it stands in for: whoever has both
-/// is one and the same. A key that is somebody's already stands in for nobody.
+/// Maps each next or previous key of another node to that node's current key. A key that is already
+/// some lease's current key is skipped.
 pub fn stand_ins(leases: &Leases, me: u64) -> BTreeMap<PublicKey, PublicKey> {
     let taken: BTreeSet<PublicKey> =
         leases.values().filter_map(|lease| lease.backend_data.public_key).collect();

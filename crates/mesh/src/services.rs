@@ -1,8 +1,9 @@
-//! Virtual addresses of services: which one each has in each of its networks.
+//! Allocates a virtual address to each service in each of its networks.
 //!
-//! They come from subnets of the overlay's range that are leased for this and belong to no node. A subnet is divided into
-//! blocks, and all addresses of a block are of one network: so a container that is on several networks needs one route
-//! for 16 services, and the block that an address is in says which network it is of.
+//! The addresses come from subnets of the overlay range that are leased for this purpose and belong
+//! to no node. A subnet is divided into blocks, each used by a single network. A container on
+//! several networks thus needs one route per 16 services, and an address's block identifies its
+//! network.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -13,11 +14,11 @@ use ipnet::Ipv4Net;
 
 use crate::{Leases, NetworkConfig, Pools, SubnetKey, choose_subnet, isolated::reserved};
 
-/// Length of the prefix of a block; one is no larger than a subnet.
+/// The prefix length of a block, unless subnets are smaller.
 const BLOCK: u8 = 28;
-/// Addresses that are given of one subnet, however large it is.
+/// The maximum number of addresses allocated from one subnet.
 const MOST: usize = 16_384;
-/// Services get one of so many subnets of the range at most: nodes need some, too.
+/// Services get at most one in this many subnets, which leaves the rest for nodes.
 const SHARE: u32 = 4;
 
 /// Group and name of a service.
@@ -26,55 +27,56 @@ pub type Service = (String, String);
 /// Addresses by name of the network.
 pub type Addresses = BTreeMap<String, Ipv4Addr>;
 
-/// The block that an address is in.
+/// Returns the block that contains an address.
 pub fn service_block(config: &NetworkConfig, address: Ipv4Addr) -> Ipv4Net {
     Ipv4Net::new_assert(address, BLOCK.max(config.subnet_len())).trunc()
 }
 
-/// What addresses are given by.
+/// The input of address allocation.
 #[derive(Debug, Clone, Copy)]
 pub struct ServiceView<'a> {
-    /// The network.
+    /// The network configuration.
     pub config: &'a NetworkConfig,
     /// All leases.
     pub leases: &'a Leases,
-    /// Address pools of isolated networks, which nothing else is leased from.
+    /// The address pools of isolated networks, which are reserved for them.
     pub pools: &'a Pools,
-    /// The services that have addresses, each with its networks.
+    /// The services that need addresses, each with its networks.
     pub services: &'a BTreeMap<Service, BTreeSet<String>>,
-    /// The addresses that they have.
+    /// The current addresses.
     pub present: &'a BTreeMap<Service, Addresses>,
-    /// Addresses of services that are gone, which clients remember.
+    /// The addresses of removed services, which clients may have cached.
     pub former: &'a BTreeMap<Service, FormerAddresses>,
 }
 
-/// The addresses of a service that is gone.
+/// The addresses of a removed service.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct FormerAddresses {
-    /// By name of the network.
+    /// The addresses by network name.
     pub addresses: Addresses,
-    /// Whether it is gone for so long that another service may get them before a further subnet is leased.
+    /// Whether the service was removed so long ago that its addresses are reused before another
+    /// subnet is leased.
     pub is_old: bool,
 }
 
-/// What is to become of them.
+/// The result of address allocation.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ServicePlan {
     /// The addresses of every service.
     pub addresses: BTreeMap<Service, Addresses>,
-    /// Subnets to lease before they are used.
+    /// Subnets to lease before the addresses are used.
     pub lease: Vec<SubnetKey>,
-    /// Subnets to give back after that.
+    /// Subnets to release afterwards.
     pub release: Vec<SubnetKey>,
-    /// Whether there were too few addresses.
+    /// Whether the addresses ran out.
     pub is_full: bool,
 }
 
-/// Gives every service an address in each of its networks.
+/// Allocates an address to every service in each of its networks.
 ///
-/// What a service has stays, unless the range of the overlay has changed. One that was removed and is created again gets
-/// the addresses that it had. Those of others that are gone are left alone for a while: a client that remembers one must
-/// not reach another service.
+/// A service keeps its addresses unless the overlay range has changed, and a recreated service gets
+/// its previous addresses back. Addresses of removed services are not reused for a while, so that a
+/// client that cached one does not reach another service.
 pub fn give_addresses(view: &ServiceView<'_>) -> ServicePlan {
     let mut subnets = Subnets::from_view(view);
     let mut space = Space::new(view.config);
@@ -132,13 +134,13 @@ pub fn give_addresses(view: &ServiceView<'_>) -> ServicePlan {
     plan
 }
 
-/// The subnets that addresses may be of.
+/// The subnets available for virtual addresses.
 struct Subnets<'a> {
     view: &'a ServiceView<'a>,
-    /// Leased for this, the new ones among them.
+    /// The subnets leased for services, including new ones.
     leased: BTreeSet<SubnetKey>,
     new: Vec<SubnetKey>,
-    /// All leases, the new ones and the pools of networks among them.
+    /// All leases, including new ones and the networks' pools.
     taken: Leases,
 }
 
@@ -159,7 +161,8 @@ impl<'a> Subnets<'a> {
         self.leased.range(from..).next().is_some_and(|subnet| subnet.v4 == around)
     }
 
-    /// Whether the address can be kept. A lease that is gone is taken again, if the subnet is still free.
+    /// Returns whether the address can be kept. If its lease is gone, leases the subnet again if it
+    /// is still free.
     fn hold(&mut self, address: Ipv4Addr) -> bool {
         let config = self.view.config;
         if self.has(address) {
@@ -184,7 +187,7 @@ impl<'a> Subnets<'a> {
         true
     }
 
-    /// A further subnet: the last one that is free, away from those that nodes get by their number.
+    /// Leases another subnet: the last free one, away from those that nodes get by ID.
     fn further(&mut self) -> Option<SubnetKey> {
         let config = self.view.config;
         let count = config.count();
@@ -208,11 +211,12 @@ struct Space<'a> {
     /// Blocks that belong to a network.
     blocks: BTreeMap<Ipv4Net, String>,
     taken: BTreeSet<Ipv4Addr>,
-    /// Addresses that are free, by the network that their block belongs to.
+    /// Free addresses, by the network that owns their block.
     free: BTreeMap<String, BTreeSet<Ipv4Addr>>,
-    /// Blocks that belong to none, each with the addresses that can be given.
+    /// Unassigned blocks, each with its usable addresses.
     spare: BTreeMap<Ipv4Net, BTreeSet<Ipv4Addr>>,
-    /// What services have left: whose it was, and whether that is long ago.
+    /// Released addresses by network: the previous service, the address, and whether it may be
+    /// reused.
     left: BTreeMap<String, Vec<(Service, Ipv4Addr, bool)>>,
 }
 
@@ -228,7 +232,8 @@ impl<'a> Space<'a> {
         }
     }
 
-    /// Takes an address for a network, unless it is taken, or its block is another network's.
+    /// Claims an address for a network. Returns false if it is taken or its block belongs to
+    /// another network.
     fn take(&mut self, network: &str, address: Ipv4Addr) -> bool {
         let owner = self
             .blocks
@@ -237,7 +242,7 @@ impl<'a> Space<'a> {
         owner == network && self.taken.insert(address)
     }
 
-    /// Adds what is free of a subnet. Its first and last address are left out: some programs refuse them.
+    /// Adds the free addresses of a subnet, except the first and last, which some programs reject.
     fn add(&mut self, subnet: Ipv4Net) {
         for address in subnet.hosts().take(MOST).filter(|address| !self.taken.contains(address)) {
             let block = service_block(self.config, address);
@@ -248,7 +253,7 @@ impl<'a> Space<'a> {
         }
     }
 
-    /// The address that a service gets on a network.
+    /// Allocates an address for a service on a network, preferring the one it had before.
     fn next(&mut self, service: &Service, network: &str) -> Option<Ipv4Addr> {
         if let Some(left) = self.left.get_mut(network)
             && let Some(own) = left.iter().position(|(former, ..)| former == service)
@@ -265,7 +270,7 @@ impl<'a> Space<'a> {
         address
     }
 
-    /// One that another service has left long ago.
+    /// Takes an address that another service released long enough ago.
     fn oldest(&mut self, network: &str) -> Option<Ipv4Addr> {
         let left = self.left.get_mut(network)?;
         let old = left.iter().position(|(_, _, is_old)| *is_old)?;

@@ -1,4 +1,4 @@
-//! Subnets: their names in the keyspace, and which one a node leases.
+//! Subnet keys in the keyspace, and the choice of a node's subnet.
 
 use std::{
     fmt,
@@ -29,42 +29,42 @@ pub struct SubnetKey {
 pub struct Exhausted {
     /// The range.
     pub network: Ipv4Net,
-    /// Length of the prefix of a subnet.
+    /// The prefix length of a subnet.
     pub len: u8,
-    /// How many subnets there are.
+    /// The number of subnets in the range.
     pub count: u32,
-    /// How many leases there are, of any size.
+    /// The number of leases, of any size.
     pub leases: usize,
 }
 
 impl SubnetKey {
-    /// An IPv4 subnet alone.
+    /// Creates a key for an IPv4-only subnet.
     pub fn new(v4: Ipv4Net) -> Self {
         Self { v4: v4.trunc(), v6: None }
     }
 
-    /// Reads a key with or without [`SUBNETS_PREFIX`].
+    /// Parses a key with or without [`SUBNETS_PREFIX`].
     pub fn parse(key: &str) -> Result<Self, ParseError> {
         key.rsplit('/').next().and_then(read).ok_or_else(|| ParseError::Key { key: key.to_owned() })
     }
 
-    /// The whole key of the lease in the keyspace.
+    /// Returns the full key of the lease in the keyspace.
     pub fn key(&self) -> String {
         format!("{SUBNETS_PREFIX}{self}")
     }
 
-    /// The subnets, IPv4 first.
+    /// Returns the subnets, IPv4 first.
     pub fn networks(&self) -> impl Iterator<Item = IpNet> + use<> {
         std::iter::once(self.v4.into()).chain(self.v6.map(IpNet::from))
     }
 
-    /// Whether an address is part of both.
+    /// Returns whether the subnets overlap.
     pub fn overlaps(&self, other: &Self) -> bool {
         overlap(self.v4.into(), other.v4.into())
             || matches!((self.v6, other.v6), (Some(one), Some(two)) if overlap(one.into(), two.into()))
     }
 
-    /// The address that the overlay device of the node has, as with flannel: the first of the subnet.
+    /// Returns the addresses of the node's overlay device: the first of each subnet, as in flannel.
     pub fn device_addresses(&self) -> Vec<IpNet> {
         let v4 = Ipv4Net::new_assert(self.v4.network(), 32);
         std::iter::once(v4.into())
@@ -72,12 +72,12 @@ impl SubnetKey {
             .collect()
     }
 
-    /// The address that the node's bridge has: the second of the subnet.
+    /// Returns the address of the node's bridge: the second of the subnet.
     pub fn gateway(&self) -> Ipv4Addr {
         Ipv4Addr::from(u32::from(self.v4.network()) + 1)
     }
 
-    /// Whether the configuration could have leased this subnet.
+    /// Returns whether this subnet is leasable under the configuration.
     pub fn fits(&self, config: &NetworkConfig) -> bool {
         let first = u32::from(self.v4.network());
         let v6 = match (config.ipv6_network.filter(|_| config.enable_ipv6), self.v6) {
@@ -93,7 +93,7 @@ impl SubnetKey {
     }
 }
 
-/// Whether an address is part of both networks.
+/// Returns whether two networks overlap.
 pub(crate) fn overlap(one: IpNet, two: IpNet) -> bool {
     one.contains(&two) || two.contains(&one)
 }
@@ -125,7 +125,8 @@ impl fmt::Display for SubnetKey {
     }
 }
 
-/// The subnets of one network on all nodes: of a isolated one by its name, or of the network of all.
+/// Returns the subnets of one network on all nodes: the named isolated network, or the shared
+/// `cluster` network for `None`.
 pub fn subnets_of(leases: &Leases, network: Option<&str>) -> Vec<IpNet> {
     leases
         .iter()
@@ -134,12 +135,12 @@ pub fn subnets_of(leases: &Leases, network: Option<&str>) -> Vec<IpNet> {
         .collect()
 }
 
-/// The subnet that node `node` leases.
+/// Chooses the subnet that node `node` leases.
 ///
-/// The one it had is kept if the configuration still allows it and nobody else has it. Otherwise the search
-/// begins at a place of the node's own, so that nodes that choose at the same time choose differently: node 1
-/// gets the first subnet, node 2 the second. `taken` are the leases of all others; a lease of any length that
-/// overlaps is in the way.
+/// The previous subnet is kept if it is still valid and free. Otherwise the search starts at an
+/// offset given by the node ID, so that concurrent nodes choose differently: node 1 gets the first
+/// subnet, node 2 the second. `taken` holds the existing leases; an overlapping lease of any length
+/// blocks a subnet.
 pub fn choose_subnet(
     config: &NetworkConfig,
     taken: &Leases,
@@ -174,7 +175,7 @@ pub fn choose_subnet(
     Err(Exhausted { network: config.network, len: config.subnet_len(), count, leases: taken.len() })
 }
 
-/// The subnet number `offset` of the network.
+/// Returns the leasable subnet at `offset`.
 fn at(config: &NetworkConfig, offset: u32) -> SubnetKey {
     let v4 = Ipv4Net::new_assert(
         Ipv4Addr::from(config.first() + offset * config.subnet_size()),
@@ -188,13 +189,13 @@ fn at(config: &NetworkConfig, offset: u32) -> SubnetKey {
     SubnetKey { v4, v6 }
 }
 
-/// The number of the subnet, counted from the begin of the network.
+/// Returns the index of a subnet, counted from the first leasable one.
 fn v4_index(config: &NetworkConfig, subnet: Ipv4Net) -> u32 {
     let offset = u32::from(subnet.network()) - config.first();
     offset / config.subnet_size()
 }
 
-/// The leased ranges, sorted and joined.
+/// Returns the leased ranges, sorted and merged.
 fn occupied(taken: &Leases) -> Vec<(u32, u32)> {
     let mut ranges: Vec<(u32, u32)> = taken
         .keys()
@@ -211,7 +212,7 @@ fn occupied(taken: &Leases) -> Vec<(u32, u32)> {
     joined
 }
 
-/// The end of the leased range that overlaps `first..=last`, if there is one.
+/// Returns the end of the leased range that overlaps `first..=last`, if any.
 fn blocked_until(occupied: &[(u32, u32)], first: u32, last: u32) -> Option<u32> {
     let index = occupied.partition_point(|(_, end)| *end < first);
     occupied.get(index).filter(|(begin, _)| *begin <= last).map(|(_, end)| *end)

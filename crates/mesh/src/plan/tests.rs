@@ -1,4 +1,4 @@
-//! Plans of small networks, each with one thing special.
+//! Tests of plans for small networks, one special case each.
 
 use super::*;
 use crate::LinkReport;
@@ -228,7 +228,7 @@ fn gateways_are_the_addresses_of_the_others_and_other_backends_are_told() {
     net.leases.insert(subnet(3), Lease::parse(&key, foreign.as_bytes()).unwrap());
     let other = Lease::vxlan(4, [10, 77, 0, 4].into(), 1, [2, 0, 0, 0, 0, 4]);
     net.leases.insert(subnet(4), other.clone());
-    // Subnets of isolated networks are reached as their nodes are.
+    // Subnets of isolated networks are routed like their nodes.
     let isolated = Lease::plain(2, [10, 77, 0, 2].into()).of_network("back");
     net.leases.extend([(subnet(128), isolated), (subnet(129), other.of_network("back"))]);
     let view = View {
