@@ -1,15 +1,16 @@
-//! Delays between attempts: exponential, bounded, with a spread that needs no randomness.
+//! Retry delays: capped exponential backoff with deterministic jitter.
 
 use std::time::Duration;
 
 const CAP: Duration = Duration::from_secs(300);
-/// Shortest run that ends a crash loop: the first delays are fractions of a second.
+/// Minimum run time that ends a crash loop. Needed because the first delays are below one second.
 const SHORTEST_RECOVERY: Duration = Duration::from_secs(10);
 
-/// Delay before a replica is started again after its `deaths`-th quick death in a row.
+/// Returns the delay before a replica is restarted after `deaths` consecutive quick crashes.
 ///
-/// The first death costs nothing, then 100 ms doubling up to 5 min. `salt` (the replica's name)
-/// moves the delay by up to a tenth, so replicas that die together do not come back together.
+/// The first crash has no delay; after that it starts at 100 ms and doubles up to 5 min. `salt`
+/// (the replica's name) shortens the delay by up to 10%, so that replicas that crash together do
+/// not restart together.
 pub fn crash_delay(deaths: u32, salt: &str) -> Duration {
     match deaths {
         0 | 1 => Duration::ZERO,
@@ -17,14 +18,15 @@ pub fn crash_delay(deaths: u32, salt: &str) -> Duration {
     }
 }
 
-/// How long a replica that has died repeatedly must run to count as recovered: longer than its last delay. Until then
-/// `running` is one phase of a crash loop. `None` after a single death.
+/// Returns how long a repeatedly crashing replica must run to count as recovered: at least its last
+/// delay. Until then, `running` is only a phase of the crash loop. Returns `None` after a single
+/// crash.
 pub fn recovery_period(deaths: u32, salt: &str) -> Option<Duration> {
     (deaths >= 2).then(|| crash_delay(deaths, salt).max(SHORTEST_RECOVERY))
 }
 
-/// Delay before a failed step (pull, create, init container) is tried again; `failures` counts
-/// from 1. Begins at 500 ms, doubles up to 5 min.
+/// Returns the delay before a failed step (pull, create, init container) is retried. It starts at
+/// 500 ms and doubles up to 5 min. `failures` counts from 1.
 pub fn retry_delay(failures: u32, salt: &str) -> Duration {
     spread(exponential(Duration::from_millis(500), failures.saturating_sub(1)), failures, salt)
 }
@@ -33,7 +35,7 @@ fn exponential(first: Duration, doublings: u32) -> Duration {
     first.saturating_mul(1u32.checked_shl(doublings.min(20)).unwrap_or(u32::MAX)).min(CAP)
 }
 
-/// Shortens `delay` by up to a tenth, by a hash of salt and attempt (FNV-1a).
+/// Adds jitter: shortens `delay` by up to 10%, based on an FNV-1a hash of the salt and the attempt.
 fn spread(delay: Duration, attempt: u32, salt: &str) -> Duration {
     let hash = salt
         .bytes()

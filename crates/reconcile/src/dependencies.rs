@@ -1,4 +1,4 @@
-//! Whether the replicas that a replica depends on are ready.
+//! Readiness of a replica's dependencies.
 
 use std::time::Duration;
 
@@ -12,50 +12,50 @@ use crate::handover::RemoteStatus;
 /// A replica that others may wait for.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Peer {
-    /// Which.
+    /// The replica's key.
     pub key: ReplicaKey,
-    /// What the node it is assigned to says of it, where that says something yet.
+    /// The status reported by its assigned node, if there is one yet.
     pub seen: Option<RemoteStatus>,
-    /// Whether what is waited for is its end, see [`is_job`].
+    /// Whether dependents wait for it to complete; see [`is_job`].
     pub is_job: bool,
-    /// Generation it is to run: how an earlier one ended says nothing about this one.
+    /// The desired generation. The result of an earlier generation does not count.
     pub generation: u64,
-    /// Its node, as messages name it, if that is down.
+    /// The display name of its node, if that node is down.
     pub lost: Option<String>,
 }
 
-/// What is known of other replicas.
+/// Access to the state of other replicas.
 pub trait Peers {
-    /// Replicas that should exist in `group`, wherever they run.
+    /// Returns the replicas that should exist in `group`, on any node.
     fn group(&self, group: &str) -> Vec<Peer>;
 }
 
-/// Whether a replica may start, as far as dependencies go.
+/// The state of a replica's dependencies, which decides whether it may start.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum DependencyState {
     /// Every dependency is ready.
     Solved,
-    /// Some are not.
+    /// A dependency is not ready yet.
     Waiting {
-        /// What is waited for, for people.
+        /// Human-readable description of the pending dependency.
         message: String,
-        /// How long before the waiting is called a failure.
+        /// Time after which waiting counts as a failure.
         timeout: Duration,
     },
-    /// One has ended with an error and is not started again: somebody has to do something about it.
+    /// A dependency has failed and will not be restarted. The user must intervene.
     Failed {
-        /// Which, for people.
+        /// Human-readable description of the failed dependency.
         message: String,
     },
 }
 
-/// So many replicas that are waited for are named; the message is in the status of every waiting one.
+/// Maximum number of replicas named in a message, which every waiting replica stores in its status.
 const NAMED: usize = 3;
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(30);
-/// Nobody knows how long a job takes.
+/// Effectively no timeout, because a job may take any amount of time.
 const JOB_TIMEOUT: Duration = Duration::from_hours(24 * 365);
 
-/// How far a replica is, to those that wait for it.
+/// The progress of a replica as seen by its dependents.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Standing {
     Ready,
@@ -63,16 +63,17 @@ enum Standing {
     Failed,
 }
 
-/// Whether replicas of this definition are jobs: they run to their end, and that is what others wait
-/// for. One with readiness checks serves while it runs.
+/// Returns whether replicas of this definition are jobs, whose dependents wait for completion. A
+/// replica with readiness probes is not a job: it serves while it runs.
 pub fn is_job(spec: &ContainersSpec) -> bool {
     spec.restart != RestartPolicy::Always && spec.readiness.is_empty()
 }
 
-/// Checks the dependencies of `this` in their order; the first one that is not ready is reported.
+/// Checks the dependencies of `this` in order and reports the first one that is not ready.
 ///
-/// `*` means every replica of the group, a generated name that replica, any other name every
-/// replica of that object. Nothing to be found keeps waiting, since it may still be applied.
+/// `*` matches every replica of the group, a generated name matches that replica, and any other
+/// name matches every replica of that object. A required dependency without a match keeps the
+/// replica waiting, because it may still be applied.
 pub fn dependencies(
     this: &ReplicaKey,
     wanted: &[Dependency],
@@ -87,7 +88,7 @@ pub fn dependencies(
                     || peer.key.generated_name() == dependency.name
                     || peer.key.name == dependency.name
             })
-            // `*` in one's own group means the others: nobody waits for itself.
+            // A replica never waits for its own object, so `*` in its own group means the others.
             .filter(|peer| (&peer.key.group, &peer.key.name) != (&this.group, &this.name))
             .collect();
         let shown = format!("{}/{}", dependency.group, dependency.name);
@@ -142,7 +143,7 @@ fn standing(peer: &Peer, condition: Condition) -> Standing {
 
 fn is_ready(peer: &Peer, seen: RemoteStatus) -> Standing {
     match seen.state {
-        // A run-once replica that ended well has done what others wait for.
+        // A replica that completed successfully satisfies its dependents.
         ReplicaState::Completed if !peer.is_job || seen.generation >= peer.generation => {
             Standing::Ready
         }
@@ -152,7 +153,7 @@ fn is_ready(peer: &Peer, seen: RemoteStatus) -> Standing {
     }
 }
 
-/// The first few, each with its state.
+/// Lists the first few replicas with their states.
 fn named<'a>(peers: impl Iterator<Item = &'a Peer>) -> String {
     let mut peers = peers;
     let one = |peer: &Peer| {
@@ -297,7 +298,7 @@ mod tests {
         assert_ne!(state(None, Vec::new()), DependencyState::Solved);
     }
 
-    /// What `shop/web` makes of one replica of `shop/db`.
+    /// Returns the dependency state of `shop/web` given one replica of `shop/db`.
     fn about(peer: Peer) -> DependencyState {
         let on = Dependency { group: "shop".into(), name: "db".into(), ..Dependency::default() };
         dependencies(&ReplicaKey::new("shop", "web", 1), &[on], &World(vec![peer]))

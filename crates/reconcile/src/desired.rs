@@ -1,4 +1,4 @@
-//! What one node is to do for one replica: run it, keep what it has, or have nothing of it.
+//! The desired state of one replica on one node: present, unchanged or absent.
 
 use smr_model::{
     Assignment, Definition, Reason, ReplicaKey, ReplicaVolumes, Spec,
@@ -11,50 +11,50 @@ use crate::{
     volumes::{Located, keeps},
 };
 
-/// What the cluster has agreed on about a replica, and what its nodes say of it.
+/// The committed cluster state of a replica and the statuses that nodes report for it.
 pub struct ReplicaView<'a> {
-    /// The node that asks.
+    /// The local node's id.
     pub me: u64,
     /// The replica.
     pub key: &'a ReplicaKey,
-    /// The present definition of its object.
+    /// The current definition of its object.
     pub present: &'a ContainersSpec,
-    /// Its assignment, unless that is one of an earlier object of the same name.
+    /// Its assignment, unless that belongs to an earlier object with the same name.
     pub assignment: Option<&'a Assignment>,
-    /// The definition it is assigned at, as far as that is known.
+    /// The definition of the assigned generation, if known.
     pub assigned: Option<&'a ContainersSpec>,
-    /// What other nodes say of it.
+    /// Statuses reported by other nodes.
     pub others: &'a [OtherNode],
-    /// Where its data are.
+    /// The locations of its volumes.
     pub volumes: &'a ReplicaVolumes,
-    /// A container of it runs here.
+    /// Whether one of its containers runs on this node.
     pub runs_here: bool,
 }
 
-/// What a node is to do for a replica.
+/// The desired state of a replica on a node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Desired {
-    /// Have no container of it.
+    /// The node should have no container of the replica.
     Absent,
-    /// Leave what it has as it is, because of this.
+    /// The node should leave its containers untouched, for the given reason.
     Unchanged(Reason),
-    /// Have a container from the definition of that generation.
+    /// The node should have a container of the given generation.
     Present {
         /// The generation.
         generation: u64,
-        /// How a container from another definition is replaced.
+        /// The order in which an outdated container is replaced.
         order: UpdateOrder,
-        /// Set while another node has to stop it first.
+        /// Set while another node must stop the replica first.
         transfer: Option<Reason>,
     },
 }
 
 impl Desired {
-    /// Decides it. `name` is how messages name a node.
+    /// Computes the desired state. `name` returns a node's display name.
     pub fn of(view: &ReplicaView<'_>, name: impl Fn(u64) -> String) -> Self {
         let ReplicaView { me, key, present, assigned, others, volumes, runs_here, .. } = *view;
         let Some(assignment) = view.assignment else {
-            // An object that has just been made, or is from a time before there were assignments.
+            // The object was just created, or was stored by a version without assignments.
             return if runs_here && !present.is_global() && key.index <= present.replica_count() {
                 Self::Unchanged(Reason::new("Unassigned", "no node has been chosen for it yet"))
             } else {
@@ -87,8 +87,8 @@ impl Desired {
 }
 
 impl Located {
-    /// What node `me` has to know of the data of a replica with this definition; none when its object does
-    /// not exist any more.
+    /// Builds node `me`'s view of a replica's volumes. `definition` is `None` if the object was
+    /// deleted.
     pub fn new(
         me: u64,
         volumes: ReplicaVolumes,

@@ -1,25 +1,30 @@
-//! Whether a node runs a replica, waits for another node to let go of it, or lets go of it.
+//! Handover of a replica between nodes.
+//!
+//! When an assignment changes, the old and the new node act independently. Without coordination the
+//! replica could run twice, or not at all. Each node therefore reads the other's status: with
+//! `stop-first` the new node waits until the old container is gone, and with `start-first` the old
+//! node keeps its container until the new one is ready.
 
 use smr_model::{
     Assignment, EngineState, ReplicaState, ReplicaStatus, ReplicaVolumes, VolumeOrigin,
     spec::{ContainersSpec, RestartPolicy, UpdateOrder, VolumeType},
 };
 
-/// What one node says of a replica, as far as others have to know.
+/// The part of a replica's status that other nodes need.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct RemoteStatus {
     /// Lifecycle state.
     pub state: ReplicaState,
     /// Whether it is ready.
     pub ready: bool,
-    /// Generation it is about.
+    /// The generation that the status refers to.
     pub generation: u64,
-    /// Whether the node has, or may be about to have, a container of it.
+    /// Whether the node has, or may be about to create, a container of the replica.
     pub container: bool,
 }
 
 impl RemoteStatus {
-    /// What has to be known of a status.
+    /// Extracts the relevant fields from a full status.
     pub fn of(status: &ReplicaStatus) -> Self {
         let container = has_container(status.state, status.engine_state, &status.container_id);
         let ReplicaStatus { state, ready, generation, .. } = *status;
@@ -27,8 +32,8 @@ impl RemoteStatus {
     }
 }
 
-/// Whether a node with this status has, or may be about to have, a container. While its engine does
-/// not answer only the id tells.
+/// Returns whether a node with this status has, or may be about to create, a container. While its
+/// engine is unreachable, only the container id shows this.
 pub fn has_container(state: ReplicaState, engine: Option<EngineState>, id: &str) -> bool {
     engine.is_some() || !id.is_empty() || matches!(state, ReplicaState::Init | ReplicaState::Start)
 }
@@ -36,29 +41,29 @@ pub fn has_container(state: ReplicaState, engine: Option<EngineState>, id: &str)
 /// Another node's view of a replica.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct OtherNode {
-    /// Its id.
+    /// The node's id.
     pub node: u64,
-    /// The leader says that it is down: nothing it said counts.
+    /// Whether the leader has marked the node as down, in which case its status is ignored.
     pub down: bool,
-    /// What it says.
+    /// The status that the node reported.
     pub status: RemoteStatus,
 }
 
-/// What a node does about a replica.
+/// A node's role in the handover of a replica.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ReplicaRole {
-    /// Runs it.
+    /// Run the replica.
     Run,
-    /// Is to run it once that node no longer does.
+    /// Run the replica once the given node has stopped it.
     Wait(u64),
-    /// Goes on with the container it has until that node is ready.
+    /// Keep the existing container until the replica is ready on the given node.
     Keep(u64),
-    /// Has nothing to do with it: what is there is removed.
+    /// Remove any local containers of the replica.
     Leave,
 }
 
-/// Decides what node `me` does about a replica, from its assignment, whether a container of it runs
-/// here, and what other nodes say. `order` is that of the definition it is assigned at.
+/// Returns the role of node `me` for a replica, given its assignment, whether it runs locally and
+/// the statuses of other nodes. `order` returns the update order of the assigned definition.
 pub fn handover(
     me: u64,
     assignment: Option<&Assignment>,
@@ -72,7 +77,7 @@ pub fn handover(
     if node == me {
         let has = |other: &&OtherNode| other.node != me && !other.down && other.status.container;
         return match others.iter().find(has) {
-            // What runs already is not stopped for the sake of an order that was missed.
+            // A container that already runs is not stopped just to restore the order.
             Some(other) if !runs_here && order() == UpdateOrder::StopFirst => {
                 ReplicaRole::Wait(other.node)
             }
@@ -82,8 +87,8 @@ pub fn handover(
     if !runs_here {
         return ReplicaRole::Leave;
     }
-    // What a node said before it went down does not count: until the replica gets another node, or
-    // that one is back, this container is all there is.
+    // Ignore the last status of a node that is down. Until it returns or the replica is reassigned,
+    // the local container is the only one.
     let successor = others.iter().find(|other| other.node == node && !other.down);
     let done = successor.is_some_and(|other| {
         (other.status.ready && other.status.generation == assignment.generation)
@@ -96,8 +101,8 @@ pub fn handover(
     }
 }
 
-/// The order in which a replica moves from one node to another: as the definition says, otherwise
-/// `start-first` unless it writes to a volume or runs once.
+/// Returns the order in which a replica moves between nodes. Unless the definition sets one, it is
+/// `start-first`, or `stop-first` for a replica that writes to a volume or runs to completion.
 pub fn handover_order(spec: &ContainersSpec) -> UpdateOrder {
     match ordered(spec) {
         Some(order) => order,
@@ -108,9 +113,11 @@ pub fn handover_order(spec: &ContainersSpec) -> UpdateOrder {
     }
 }
 
-/// The order in which a container is replaced on its node: as [`handover_order`], but `stop-first`
-/// where both at once cannot work, because a port of the host is published, and by default also with
-/// the host's network, or where the image has declared a volume that both would write to.
+/// Returns the order in which a container is replaced on the same node.
+///
+/// This is [`handover_order`] with two exceptions. A published host port forces `stop-first`,
+/// because two containers cannot bind it. The host network, or an image-declared volume that both
+/// containers would write to, makes `stop-first` the default.
 pub fn replacement_mode(spec: &ContainersSpec, known: &ReplicaVolumes) -> UpdateOrder {
     let published = spec.ports.iter().any(|port| !port.host.is_empty());
     let shares = spec.network_mode == "host"
@@ -188,7 +195,7 @@ mod tests {
         check(2, true, &[], StopFirst, ReplicaRole::Leave);
         check(2, true, &[], StartFirst, ReplicaRole::Keep(2));
         check(2, false, &[], StartFirst, ReplicaRole::Leave);
-        // Ready, but with another definition than the one it is assigned at.
+        // Ready, but not at the assigned generation.
         check(2, true, &[other(2, true)], StartFirst, ReplicaRole::Keep(2));
         let mut there = other(2, true);
         there.status.generation = 2;

@@ -1,23 +1,30 @@
-//! Decides what a node does next: pure functions of wanted, seen and now.
+//! The replica planner: pure functions of desired state, observed state and time.
 //!
-//! Start reading at [`plan`]: it compares one replica's wanted and observed state and returns the
-//! next status and the next action. [`render`] turns a definition into what a container is created
-//! from, [`dependencies`] says whether a replica may start, [`handover`] which of the nodes
-//! that know a replica runs it, [`rollout()`] how a change reaches the replicas. There is no clock, no engine, no store and no
-//! randomness here: time is an argument, and planning twice without a change in the world gives no
-//! second action.
+//! Start reading at [`plan`], which compares one replica's desired and observed state and returns
+//! the next status and action. [`render`] turns a definition into container specs, [`dependencies`]
+//! decides whether a replica may start, [`handover`] decides which node runs a replica that moves,
+//! and [`rollout()`] decides how a change reaches the replicas.
+//!
+//! The crate uses no clock, engine, store or randomness. Time is an argument, and planning twice on
+//! the same state does not produce a second action.
 //!
 //! # How it works
 //!
-//! **Rollouts** ([`rollout()`]) move assignments from one generation to the next, a few at a time, gated by readiness; a record in
-//! the keyspace is all they remember, so a new leader goes on. A change of the count alone is none.
+//! **Rollouts** ([`rollout()`]) move assignments from one generation to the next in batches, gated
+//! by readiness. Their only state is a record in the keyspace, so a new leader can continue them.
+//! Changing only the replica count does not start a rollout.
 //!
-//! **What a generation is** (`smr-control`, `mark.rs`): a definition, what it looks up, the digests of its images, and the last restart of all replicas.
+//! **A generation** (`smr-control`, `mark.rs`) consists of a definition, the objects it looks up,
+//! the digests of its images, and the last restart of all replicas.
 //!
-//! **Hand-over** ([`handover`]): the assigned node runs the replica. Stop-first: it waits (`transfering`) while another node that is not down has a
-//! container of it. Start-first: it starts, and the other one removes its container once the new one is ready. Without an assignment: remove. At a start
-//! an agent adopts at once, but waits up to 3 s for the present state before it creates anything, so that a returning node drops what is no longer its
-//! own first; without a quorum it goes on with what it knows.
+//! **Handover** ([`handover`]): the assigned node runs the replica. With stop-first, it waits
+//! (`transfering`) while another node that is not down has a container of the replica. With
+//! start-first, it starts immediately, and the other node removes its container once the new one is
+//! ready. A replica without an assignment is removed.
+//!
+//! At startup an agent adopts existing containers immediately, but waits up to 3 s for current
+//! cluster state before it creates any. This lets a returning node first remove replicas that were
+//! reassigned. Without a quorum it continues with its local state.
 
 mod backoff;
 mod dependencies;

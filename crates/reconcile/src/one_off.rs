@@ -1,5 +1,7 @@
-//! A container for one command beside a replica, such as a migration: the replica's image, variables, files, volumes and
-//! networks, but nothing that would make it part of the service.
+//! One-off containers, which run a single command such as a migration next to a replica.
+//!
+//! They get the replica's image, variables, files, volumes and networks, but nothing that would
+//! make them part of the service.
 
 use std::sync::Arc;
 
@@ -8,11 +10,11 @@ use smr_model::{EngineSpec, HealthCommand, Reason, VolumeClaim};
 
 use crate::{Located, ObservedContainer, Replica, Role, Target};
 
-/// What a one-off container of a replica is created from.
+/// The inputs for creating a one-off container.
 pub struct OneOff {
-    /// The container, still with the replica's name and command.
+    /// The container spec, still with the replica's name and command.
     pub spec: EngineSpec,
-    /// The replica as it is rendered.
+    /// The rendered replica.
     pub target: Arc<Target>,
     /// Generation of the object.
     pub generation: u64,
@@ -20,11 +22,12 @@ pub struct OneOff {
 }
 
 impl OneOff {
-    /// The replica itself need not run: it may be stopped, or crash until the command has been run.
+    /// Derives a one-off container from a replica. The replica need not be running: it may be
+    /// stopped, or keep crashing until the command has run.
     ///
     /// # Errors
     ///
-    /// Why the replica could not start on this node either.
+    /// Returns the reason that would also keep the replica from starting on this node.
     pub fn new(replica: &Replica) -> Result<Self, Reason> {
         let Some(wanted) = &replica.wanted else {
             return Err(Reason::new("NotHere", "it is being removed from this node"));
@@ -37,14 +40,15 @@ impl OneOff {
         let mut spec = target.rendered.main.clone();
         replica.located.prepare(Role::Main, &mut spec);
         spec.ports.clear();
-        // Proxies find their backends by labels.
+        // Proxies discover their backends by label.
         spec.labels.clear();
         spec.networks.iter_mut().for_each(|network| network.aliases.clear());
         spec.healthcheck = Some(HealthCommand::default());
         Ok(Self { spec, target, generation: wanted.generation, located: replica.located.clone() })
     }
 
-    /// What has to be recorded before the container starts: it may be the first to write to the replica's volumes.
+    /// Returns the volume claims to persist before the container starts, since it may be the first
+    /// to write to the replica's volumes.
     pub fn claims(&self, now: Timestamp, container: &ObservedContainer) -> Vec<VolumeClaim> {
         let rendered = &self.target.rendered;
         self.located.unclaimed(now, container, &rendered.main.name, &rendered.volumes)

@@ -1,7 +1,7 @@
-//! One replica: what is it now, and what is to be done next.
+//! The per-replica planner: updates a replica's status and chooses its next action.
 //!
-//! [`plan`] is level-triggered: it looks at the whole of one replica and never asks how it came to
-//! be so. What an action brought is put into the replica by [`settle`], then `plan` looks again.
+//! [`plan`] is level-triggered: it looks at the replica's full state, not at the change that led to
+//! it. [`settle`] records the outcome of an action in the replica, and then `plan` runs again.
 
 mod action;
 mod observe;
@@ -25,24 +25,24 @@ use crate::{
     dependencies::DependencyState, render::Rendered, seen::ObservedContainer, volumes::Located,
 };
 
-/// What a replica should be.
+/// The desired state of a replica.
 #[derive(Clone)]
 pub struct Wanted {
     /// Generation of the object.
     pub generation: u64,
-    /// What to create, or why that cannot be said yet.
+    /// The containers to create, or the reason they cannot be determined yet.
     pub target: Result<Arc<Target>, Reason>,
-    /// Set while another node still runs the replica and has to stop first.
+    /// Set while another node still runs the replica and must stop it first.
     pub transfer: Option<Reason>,
-    /// Set while a network or volume it needs is not there yet.
+    /// Set while a required network or volume does not exist yet.
     pub missing: Option<Reason>,
-    /// Set while a container that runs has no way to a network it should be on.
+    /// Set while the running container is disconnected from one of its networks.
     pub cut_off: Option<Reason>,
-    /// How a container made from another definition is replaced.
+    /// The order in which an outdated container is replaced.
     pub order: UpdateOrder,
-    /// Changes when a restart is asked for.
+    /// A token that changes with every restart request.
     pub restart_token: String,
-    /// Whether it may start.
+    /// The state of its dependencies.
     pub dependencies: DependencyState,
     /// `<group>.<name>` of its dependencies, for tables.
     pub dependency_names: Vec<String>,
@@ -50,7 +50,7 @@ pub struct Wanted {
 
 /// A rendered replica and the digests of its containers.
 pub struct Target {
-    /// What to create.
+    /// The rendered container specs.
     pub rendered: Rendered,
     /// Digest of the main container's specification.
     pub main_hash: String,
@@ -58,78 +58,82 @@ pub struct Target {
     pub init_hash: String,
 }
 
-/// What is remembered of a replica besides its status. Losing it (a restart of smr) costs time,
-/// never correctness.
+/// In-memory planner state of a replica. Losing it when smr restarts can delay progress but does
+/// not affect correctness.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Memory {
-    /// Since when dependencies are being waited for.
+    /// When the replica began waiting for its dependencies.
     pub(crate) depends_since: Option<Timestamp>,
-    /// The engine said it does not have the image.
+    /// Whether the engine reported the image as missing.
     pub(crate) image_missing: bool,
-    /// The image was pulled for the attempt under way.
+    /// Whether the image was pulled during the current attempt.
     pub(crate) pulled: bool,
-    /// Failures in a row of the attempt under way.
+    /// Number of consecutive failed attempts.
     pub(crate) failures: u32,
-    /// Digest the failures are about; another one is tried at once.
+    /// The digest that `failures` refers to. A different digest is tried without delay.
     pub(crate) failed_hash: String,
-    /// Container whose start failed. The engine may keep something of the attempt that makes every
-    /// further start fail, so a new one is made instead.
+    /// Id of a container that failed to start. The engine may keep state that makes every further
+    /// start fail, so the container is recreated.
     pub(crate) start_failed: Option<String>,
-    /// A failure not shown in the status yet.
+    /// A failure that is not yet reflected in the status.
     pub(crate) problem: Option<Reason>,
-    /// The running container has to end, because of this.
+    /// Set when the running container must be stopped, with the state and reason to report.
     pub(crate) kill: Option<(ReplicaState, Reason)>,
-    /// When readiness is checked again after a check that could not be made.
+    /// When to retry the readiness probes after an inconclusive attempt.
     pub(crate) check_at: Option<Timestamp>,
-    /// Container whose readiness checks succeeded.
+    /// Id of the container whose readiness probes succeeded.
     pub(crate) ready_id: Option<String>,
-    /// Container that was not ready yet and that the engine calls unhealthy, with the reason.
+    /// Id of a container that the engine reports as unhealthy before it became ready, and the
+    /// reason.
     pub(crate) unhealthy: Option<(String, Reason)>,
-    /// Liveness failures in a row.
+    /// Number of consecutive liveness failures.
     pub(crate) liveness_failures: u32,
-    /// When liveness is checked next.
+    /// When the next liveness probe is due.
     pub(crate) liveness_at: Option<Timestamp>,
-    /// The wish for whose sake delays were dropped; each does so once, so that a failing removal
-    /// still backs off.
+    /// The last user request that reset the backoff. Each request resets it only once, so that a
+    /// failing removal still backs off.
     pub(crate) wish: String,
-    /// Container that was ready when another definition came: it serves until the next one does.
+    /// Id of the container that was ready when the definition changed. It serves until its
+    /// replacement is ready.
     pub(crate) serves: Option<String>,
-    /// The replica was looked at since smr started. Before, nobody knows whether what runs was ready
-    /// before another definition came.
+    /// Whether the replica has been planned since smr started. Until then it is unknown whether the
+    /// running container was ready before the definition changed.
     pub(crate) looked: bool,
-    /// Digest for whose sake the running container is being replaced.
+    /// Digest of the spec that is replacing the running container.
     pub(crate) replacing: String,
-    /// How often the container from before was started again, and when it may be once more.
+    /// How often the previous container was restarted, and the earliest time for the next restart.
     pub(crate) revived: (u32, Option<Timestamp>),
-    /// Container from before that did not start again.
+    /// Id of a previous container that failed to restart.
     pub(crate) revive_failed: Option<String>,
-    /// When the removal of the container from before is tried again.
+    /// When to retry removing the previous container.
     pub(crate) retire_at: Option<Timestamp>,
-    /// Failures of that in a row.
+    /// Number of consecutive failures to remove the previous container.
     pub(crate) retire_failures: u32,
-    /// The engine was away: deaths found now are not the replica's fault.
+    /// Whether the next exit is attributed to an engine outage instead of counting as a crash.
     pub(crate) forgiven: bool,
-    /// Container that got a signal from outside, or exited while nobody watched it.
+    /// Id of a container that received an external signal, or exited while it was not being
+    /// watched.
     pub(crate) interrupted: Option<String>,
-    /// When it is tried again to write down where the data of the running container are.
+    /// When to retry claiming the volumes of the running container.
     pub(crate) claim_at: Option<Timestamp>,
 }
 
 impl Memory {
-    /// Deaths that are found next do not count towards a crash loop: the engine itself was away.
+    /// Excludes the next observed exit from crash loop detection, because the engine was down.
     pub fn forgive(&mut self) {
         self.forgiven = true;
     }
 
-    /// Notes that the engine has sent a signal to a container, as it does to all of them when it shuts down.
+    /// Records that the engine sent a signal to a container, as it does to all containers when it
+    /// shuts down.
     pub fn signalled(&mut self, container: &str) {
         self.interrupted = Some(container.to_owned());
     }
 }
 
-/// Everything known about one replica.
+/// The desired and observed state of one replica.
 pub struct Replica {
-    /// What it should be; `None` when it should not exist.
+    /// The desired state; `None` if the replica should not exist.
     pub wanted: Option<Wanted>,
     /// Whether a user has stopped it.
     pub is_stopped: bool,
@@ -137,49 +141,50 @@ pub struct Replica {
     pub main: Option<ObservedContainer>,
     /// Its init container.
     pub init: Option<ObservedContainer>,
-    /// The main container from before, set aside while the next one is brought up.
+    /// The previous main container, renamed while its replacement starts.
     pub previous: Option<ObservedContainer>,
-    /// Where its data are.
+    /// The locations of its volumes.
     pub located: Located,
-    /// Its status so far.
+    /// Its current status.
     pub status: ReplicaStatus,
-    /// What else is remembered.
+    /// Planner state that is not persisted.
     pub memory: Memory,
-    /// The action under way, with the digest it was begun for.
+    /// The action in progress and the digest it was started for.
     pub busy: Option<(ActionKind, String)>,
-    /// Why the engine cannot be used, if so.
+    /// The reason the engine is unavailable, if it is.
     pub engine_down: Option<String>,
-    /// Grace time of a stop as last rendered, for when the definition is gone.
+    /// The last rendered stop timeout, used once the definition is deleted.
     pub last_stop_timeout: Option<std::time::Duration>,
 }
 
-/// What to do next.
+/// The result of planning one replica.
 #[derive(Default)]
 pub struct Plan {
-    /// The one action to begin.
+    /// The action to start, if any.
     pub action: Option<Action>,
-    /// The action under way is pointless now.
+    /// Whether the action in progress is obsolete and should be cancelled.
     pub cancel: bool,
     /// States passed through, oldest first; each becomes an event.
     pub passed: Vec<(ReplicaState, Option<Reason>)>,
-    /// When time alone could change the answer.
+    /// When to plan again even if nothing else changes.
     pub wake_at: Option<Timestamp>,
-    /// Nothing is left of the replica: its status can be removed.
+    /// Whether the replica is fully removed, so that its status can be deleted.
     pub gone: bool,
 }
 
-/// Code of a reason that says something referred to does not exist.
+/// Reason code: a referenced object does not exist.
 pub(crate) const MISSING: &str = "MissingObject";
-/// Code of a reason that says that the data are on another node.
+/// Reason code: the replica's data is on another node.
 pub const DATA_ELSEWHERE: &str = "DataElsewhere";
-/// Code of a reason that says that it cannot be written down now where the data are.
+/// Reason code: the volume claim cannot be persisted at the moment.
 pub const NOT_CLAIMED: &str = "VolumeNotClaimed";
-/// Code of a reason that says that something else has a port of the host, and keeps it.
+/// Reason code: something else persistently holds a required host port.
 pub const HOST_PORT_TAKEN: &str = "HostPortTaken";
 
-/// Looks at `replica` at the time `now`, brings its status and memory up to date, and says what to
-/// do next. The same replica at the same time gives the same plan; a replica in which nothing
-/// changed gives no transition and no second action.
+/// Updates the status and memory of `replica` for the time `now` and returns the next step.
+///
+/// The result is deterministic. Planning an unchanged replica again produces no transition and no
+/// second action.
 pub fn plan(now: Timestamp, replica: &mut Replica) -> Plan {
     let mut planner = Planner::new(now, replica);
     planner.observe();
@@ -189,12 +194,12 @@ pub fn plan(now: Timestamp, replica: &mut Replica) -> Plan {
 }
 
 impl Planner<'_> {
-    /// Copies what the engine says into the status.
+    /// Copies the observed container state into the status.
     fn observe(&mut self) {
         let replica = &mut *self.replica;
         let status = &mut replica.status;
         match &replica.main {
-            // Whoever cannot look does not know: what was seen last stays in the status.
+            // The engine is unreachable: keep the last observed state.
             _ if replica.engine_down.is_some() => {}
             Some(main) => {
                 if status.container_id != main.id {
@@ -226,14 +231,14 @@ impl Planner<'_> {
         let has_containers = replica.main.is_some() || replica.previous.is_some();
         match &wanted.target {
             Ok(target) => {
-                // An end is told of the generation that ended, until something is begun for the next.
+                // A terminal state keeps its generation until work on the next one starts.
                 if !status.state.is_end() || status.spec_hash == target.main_hash {
                     status.generation = wanted.generation;
                 }
                 status.image.clone_from(&target.rendered.main.image);
                 status.ports.clone_from(&target.rendered.ports);
             }
-            // What is there is of the generation it was made for.
+            // Existing containers keep the generation they were created for.
             Err(_) if has_containers && status.generation != 0 => {}
             Err(_) => status.generation = wanted.generation,
         }
@@ -271,7 +276,7 @@ impl Planner<'_> {
             return;
         }
         if let Some(problem) = self.replica.memory.problem.take() {
-            // Something it refers to is missing: that is waiting, not a failure.
+            // A missing prerequisite makes the replica pending, not failed.
             let state = match problem.code.as_str() {
                 MISSING | DATA_ELSEWHERE | NOT_CLAIMED => ReplicaState::Pending,
                 _ => ReplicaState::DaemonFailure,
@@ -292,13 +297,13 @@ impl Planner<'_> {
         }
     }
 
-    /// The replica should not exist.
+    /// Plans the removal of a replica that should not exist.
     fn unwanted(&mut self) {
         if let Some((kind, _)) = &self.replica.busy {
             self.plan.cancel = kind.is_cancellable();
             return;
         }
-        // While the engine is away it may have a container nobody has told of.
+        // While the engine is down, it may have containers that were never observed.
         let nothing_left = !self.has_containers() && self.replica.engine_down.is_none();
         let volumes = self.replica.located.image_volumes();
         let discards = self.replica.located.is_removed && !volumes.is_empty();
@@ -335,7 +340,8 @@ impl Planner<'_> {
         true
     }
 
-    /// It cannot be said what to create: what runs goes on, what does not run waits.
+    /// Handles a replica without a target: a running container is kept, otherwise the replica
+    /// waits.
     fn without_target(&mut self, reason: &Reason) {
         if self.replica.runs() {
             let message = format!("{}; the running container is kept", reason.message);
@@ -350,11 +356,11 @@ impl Planner<'_> {
     }
 
     fn towards(&mut self, wanted: &Wanted, target: &Arc<Target>) {
-        // A corrected definition does not sit out the delay of the wrong one.
+        // A corrected definition does not inherit the backoff of the broken one.
         if self.replica.memory.failed_hash != target.main_hash {
             self.replica.memory.failed_hash.clone_from(&target.main_hash);
             self.replica.memory.failures = 0;
-            // What is known of an image is known of that of the other definition.
+            // These flags refer to the previous definition's image.
             self.replica.memory.image_missing = false;
             self.replica.memory.pulled = false;
             if self.replica.status.state == ReplicaState::DaemonFailure {
@@ -397,12 +403,12 @@ impl Planner<'_> {
         }
     }
 
-    /// The main container runs: is it ready, and is it alive?
+    /// Plans readiness and liveness probes for a running main container.
     fn runs(&mut self, wanted: &Wanted, target: &Arc<Target>, main: &ObservedContainer) {
         self.replica.status.image_state = smr_model::ImageState::Pulled;
         self.replica.memory.replacing.clear();
         if let Some((state, reason)) = self.replica.memory.kill.clone() {
-            // The engine may have refused to stop it.
+            // The engine may have rejected an earlier stop.
             if self.waits_for_retry() {
                 return;
             }
@@ -417,7 +423,7 @@ impl Planner<'_> {
         }
         self.replica.status.retry_at = None;
         if let Some(reason) = &wanted.cut_off {
-            // Whoever has found it ready before need not ask again when it is back.
+            // Remember the readiness result, so that no new probe is needed after reconnecting.
             if self.replica.status.ready {
                 self.replica.memory.ready_id = Some(main.id.clone());
             }
@@ -425,7 +431,7 @@ impl Planner<'_> {
             return self.enter(ReplicaState::ReadinessCheck, Some(reason.clone()));
         }
         if main.state == EngineState::Paused {
-            // Somebody froze it. It answers no check, and has not failed for that.
+            // A paused container cannot answer probes, which is not a failure.
             let text = "the container is paused; `docker unpause` lets it go on";
             self.replica.status.reason = Some(Reason::new("Paused", text));
             return;
@@ -435,7 +441,8 @@ impl Planner<'_> {
             || self.replica.memory.ready_id.as_deref() == Some(main.id.as_str());
         if !ready {
             match self.replica.memory.unhealthy.clone().filter(|(id, _)| *id == main.id) {
-                // A rollout fails at once. The container is not killed: a database may need long to recover.
+                // This state fails a rollout immediately. The container is not killed, because a
+                // database may need a long time to recover.
                 Some((_, reason)) => self.enter(ReplicaState::ReadinessFailed, Some(reason)),
                 None => self.enter(ReplicaState::ReadinessCheck, None),
             }
@@ -456,7 +463,7 @@ impl Planner<'_> {
             self.replica.memory.liveness_at = None;
             self.enter(ReplicaState::Running, None);
         }
-        // A reason that no longer holds (a template failed meanwhile) must not stay.
+        // Clear a stale reason, such as an earlier template error.
         self.replica.status.reason = self.crash_loop_reason();
         if self.replica.previous.is_some() && self.retires(target) {
             return;
@@ -477,7 +484,7 @@ impl Planner<'_> {
     }
 }
 
-/// A std duration as a signed one; absurdly long ones are cut.
+/// Converts a std duration to a signed one, falling back to one year on overflow.
 pub(crate) fn span(duration: std::time::Duration) -> SignedDuration {
     SignedDuration::try_from(duration).unwrap_or(SignedDuration::from_hours(24 * 365))
 }

@@ -1,4 +1,4 @@
-//! From a `containers` definition to what one replica's containers are created from.
+//! Renders a `containers` definition into the container specs of one replica.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -18,9 +18,9 @@ use crate::{variables::Scope, volumes::WantedVolume};
 
 mod directories;
 
-/// Finds objects by key; implemented by whoever holds them.
+/// Lookup of objects by key.
 pub trait Objects {
-    /// The definition, with confidential values opened.
+    /// Returns the definition with confidential values decrypted.
     fn get(&self, key: &ObjectKey) -> Option<&Definition>;
 }
 
@@ -30,78 +30,79 @@ impl Objects for BTreeMap<ObjectKey, Definition> {
     }
 }
 
-/// What rendering needs to know of the node.
+/// Node properties that rendering needs.
 #[derive(Debug, Clone, Default)]
 pub struct NodeFacts {
     /// Name of the node, the template variable `node`.
     pub name: String,
-    /// Whether the definition was applied at this node: files of its project are on this host.
+    /// Whether the definition was applied at this node, so that its project files are on this host.
     pub is_origin: bool,
 }
 
-/// How a check is made.
+/// The mechanism of a probe.
 #[derive(Clone, PartialEq, Eq)]
 pub enum ProbeCheck {
-    /// Run in the container; success is exit code 0.
+    /// Run a command in the container. Exit code 0 is success.
     Command(Vec<String>),
-    /// Ask by HTTP; success is a 2xx status.
+    /// Send an HTTP request. A 2xx status is success.
     Url {
-        /// Address; `localhost` means the container.
+        /// The URL; `localhost` refers to the container.
         url: String,
-        /// Method.
+        /// The HTTP method.
         method: HttpMethod,
         /// Fields of the JSON body; no body when empty.
         body: BTreeMap<String, String>,
     },
     /// Connect to a port of the container.
     Tcp(u16),
-    /// Ask the engine what its own check says.
+    /// Use the result of the engine's own health check.
     Healthcheck,
 }
 
-/// A readiness or liveness check, rendered. It may carry secrets, so it has no `Debug`.
+/// A rendered readiness or liveness probe. It may contain secrets, so it does not implement
+/// `Debug`.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Probe {
     /// Name for messages.
     pub name: String,
-    /// How it is made.
+    /// The probe mechanism.
     pub check: ProbeCheck,
-    /// Readiness: window of attempts; liveness: limit of one attempt.
+    /// For readiness, the total time for all attempts. For liveness, the timeout of one attempt.
     pub timeout: Duration,
-    /// Liveness: time between checks.
+    /// Time between liveness probes.
     pub interval: Duration,
-    /// Liveness: failures in a row that restart the replica.
+    /// Number of consecutive liveness failures that restarts the replica.
     pub failures: u32,
 }
 
-/// A replica ready to be carried out. It may carry secrets, so it has no `Debug`.
+/// A fully rendered replica. It may contain secrets, so it does not implement `Debug`.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Rendered {
     /// The main container.
     pub main: EngineSpec,
-    /// The init container, run to its end before the main one.
+    /// The init container, which runs to completion before the main one.
     pub init: Option<EngineSpec>,
     /// Credentials for the main image.
     pub auth: Option<RegistryAuth>,
     /// Credentials for the init image.
     pub init_auth: Option<RegistryAuth>,
-    /// When the main image is pulled.
+    /// Pull policy of the main image.
     pub pull: PullPolicy,
-    /// When the init image is pulled.
+    /// Pull policy of the init image.
     pub init_pull: PullPolicy,
-    /// Readiness checks, in order.
+    /// Readiness probes, in order.
     pub readiness: Vec<Probe>,
-    /// Liveness checks.
+    /// Liveness probes.
     pub liveness: Vec<Probe>,
-    /// What happens when the main process ends.
+    /// Restart policy of the main container.
     pub restart: RestartPolicy,
-    /// Grace time of a stop.
+    /// Grace period for stopping.
     pub stop_timeout: Duration,
-    /// Ports for tables.
+    /// Port mappings, for display.
     pub ports: Vec<PortMapping>,
     /// `network` and `volume` objects that must exist on the engine first.
     pub needs: BTreeSet<ObjectKey>,
-    /// What the definition says about the volumes of both containers.
+    /// Volume settings of both containers.
     pub volumes: Vec<WantedVolume>,
 }
 
@@ -109,19 +110,20 @@ const DEFAULT_STOP: Duration = Duration::from_secs(10);
 const DEFAULT_PROBE_TIMEOUT: Duration = Duration::from_secs(30);
 const DEFAULT_PROBE_INTERVAL: Duration = Duration::from_secs(10);
 const DEFAULT_PROBE_FAILURES: u32 = 3;
-/// Where the init container stands in a definition.
+/// Field path of the init container in a definition.
 const INIT: &str = "initContainer";
-/// Mode of a placed file when none is given.
+/// Default mode of a file copied into a container.
 const DEFAULT_FILE_MODE: u32 = 0o644;
 
-/// Renders replica `key` of `definition` (spec section 3.2), and names every object that was
-/// looked at, so that the caller renders again when one of them changes. `now` is what the
-/// template function `now` returns; give the time of the definition's last change, so that equal
-/// input gives equal containers.
+/// Renders replica `key` of `definition`.
+///
+/// Also returns the keys of all objects that were looked up, so that the caller can render again
+/// when one changes. `now` is the value of the template function `now`. Pass the time of the
+/// definition's last change, so that the same input yields the same containers.
 ///
 /// # Errors
 ///
-/// The reason for which the replica is pending.
+/// Returns the reason the replica is pending.
 pub fn render(
     key: &ReplicaKey,
     definition: &Definition,
@@ -210,7 +212,7 @@ fn rendered(
     })
 }
 
-/// `at` is where `spec` stands in the definition.
+/// Renders one container. `at` is the field path of `spec` in the definition.
 fn container(
     key: &ReplicaKey,
     at: &str,
@@ -279,7 +281,8 @@ fn container(
     })
 }
 
-/// Files and directories of this host of which the definition has copies, by their path in the container.
+/// Returns the host files and directories that the definition holds copies of, keyed by container
+/// path.
 fn originals(
     at: &str,
     spec: &ContainersSpec,
@@ -327,8 +330,8 @@ fn device(device: &spec::DeviceSpec) -> Device {
     }
 }
 
-/// The `volume` object that a mount of this name means: one of the replica's group, named as such or with the group in
-/// front. Without one it is the engine's own name.
+/// Resolves a mount name to a `volume` object in the replica's group. The name may be prefixed with
+/// the group. `None` means that it is a plain engine volume name.
 pub(crate) fn volume_object<'a>(
     group: &str,
     name: &str,
@@ -385,8 +388,8 @@ fn mounts(
     Ok(mounts)
 }
 
-/// User-defined networks, each with the names other containers know this one by. The engine's own
-/// `bridge` is joined by default and has no names.
+/// Returns the user-defined networks to attach, with the container's DNS aliases. The engine's
+/// default `bridge` is joined implicitly and has no aliases.
 fn networks(
     key: &ReplicaKey,
     spec: &ContainersSpec,
@@ -463,7 +466,7 @@ fn registry_auth(scope: &Scope<'_>, at: &str, text: &str) -> Result<Option<Regis
         return Ok(None);
     }
     let mut encoded = scope.text(&format!("{at}.registryAuth"), text)?;
-    // `base64` breaks its lines.
+    // The `base64` tool wraps its output.
     encoded.retain(|c| !c.is_whitespace());
     let auth =
         STANDARD.decode(encoded).ok().and_then(|bytes| String::from_utf8(bytes).ok()).and_then(
@@ -503,7 +506,7 @@ fn rendered_probe(field: &str, probe: &spec::Probe, scope: &Scope<'_>) -> Result
     } else {
         let text = scope.text(&format!("{field}.tcp"), &probe.tcp)?;
         let port = text.trim().parse().map_err(|_| {
-            // What is rendered may be secret: only what is written is shown.
+            // The rendered value may be secret, so show only the template.
             let message = format!("{field}.tcp: `{}` does not give a port", probe.tcp);
             Reason::new("InvalidDefinition", message)
         })?;
@@ -515,7 +518,7 @@ fn rendered_probe(field: &str, probe: &spec::Probe, scope: &Scope<'_>) -> Result
         ProbeCheck::Tcp(_) => "tcp",
         ProbeCheck::Healthcheck => "healthcheck",
     };
-    // What the engine checks has times of its own, and who is slow at it is not stopped.
+    // The engine's health check has its own timing, so do not stop a slow container by default.
     let default = match check {
         ProbeCheck::Healthcheck => Duration::MAX,
         _ => DEFAULT_PROBE_TIMEOUT,

@@ -1,7 +1,12 @@
-//! How a changed definition reaches the replicas: a few at a time, each watched, back on failure.
+//! Rolling updates: changes replicas in batches, monitors them, and pauses or rolls back on
+//! failure.
 //!
-//! [`rollout`] is asked again after every change of the world, and at [`RolloutStep::wake_at`]. All that it
-//! remembers is in the [`Rollout`] record; whatever is in the way costs time, never a replica too many.
+//! Updating all replicas at once would let a bad definition take the whole service down, and the
+//! leader can change in the middle of a rollout. So only a limited number of ready replicas is
+//! changed at a time, and all rollout state is kept in the [`Rollout`] record. A disruption can
+//! delay a rollout but cannot make it exceed that limit.
+//!
+//! Call [`rollout`] after every state change and at [`RolloutStep::wake_at`].
 
 mod judge;
 mod record;
@@ -21,30 +26,30 @@ use smr_model::{
 
 use judge::{Verdict, judge};
 
-/// A `containers` object whose replicas may have to change.
+/// The rollout-related state of one `containers` object.
 #[derive(Debug, Clone)]
 pub struct RolloutInput<'a> {
     /// Uid of the object.
     pub uid: &'a str,
     /// Generation of its current definition.
     pub generation: u64,
-    /// How its changes reach the replicas.
+    /// Its update policy.
     pub policy: &'a UpdatePolicy,
     /// How long after its change a replica may take to become ready.
     pub ready_within: Duration,
-    /// Former generations that differ from the current one in the number of replicas at most.
+    /// Earlier generations that differ from the current one at most in the replica count.
     pub same: &'a BTreeSet<u64>,
-    /// Generations whose definition is still known.
+    /// Generations whose definition is still retained.
     pub known: &'a BTreeSet<u64>,
-    /// The record, if there is one.
+    /// The stored rollout record, if any.
     pub record: Option<&'a Rollout>,
-    /// Wanted replicas that have an assignment, by index.
+    /// Desired replicas that have an assignment, by index.
     pub replicas: &'a BTreeMap<u32, RolloutReplica>,
 }
 
 impl RolloutInput<'_> {
-    /// The status of a replica, if it is about this generation, or one that is the same but for the
-    /// count. While a node has not taken in yet what it was told, there is none.
+    /// Returns a replica's status if it refers to this generation or an equivalent one. Returns
+    /// `None` while the node has not yet processed the assignment.
     fn status<'r>(&self, replica: &'r RolloutReplica, generation: u64) -> Option<&'r RolloutSeen> {
         replica.status.as_ref().filter(|seen| {
             seen.generation == generation
@@ -53,12 +58,12 @@ impl RolloutInput<'_> {
     }
 }
 
-/// What is known of a replica.
+/// The rollout-related state of one replica.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct RolloutReplica {
-    /// Generation it is assigned.
+    /// The assigned generation.
     pub generation: u64,
-    /// When that, or its node, was decided.
+    /// When its generation or node was last assigned.
     pub assigned: Timestamp,
     /// Whether it has a node, and the node is not down.
     pub reachable: bool,
@@ -68,38 +73,39 @@ pub struct RolloutReplica {
     pub status: Option<RolloutSeen>,
 }
 
-/// What a rollout looks at in a status.
+/// The status fields that a rollout needs.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RolloutSeen {
-    /// Generation the status is about.
+    /// The generation that the status refers to.
     pub generation: u64,
     /// Lifecycle state.
     pub state: ReplicaState,
-    /// Since when, by the clock that `now` is from.
+    /// When the state was entered, on the same clock as `now`.
     pub since: Timestamp,
     /// Whether it is ready.
     pub ready: bool,
-    /// Why it has failed, if it has.
+    /// The failure reason, if any.
     pub reason: Option<String>,
 }
 
-/// What to do about a rollout.
+/// The result of evaluating a rollout.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct RolloutStep {
     /// The record to store, if it changed.
     pub record: Option<Rollout>,
-    /// Replicas that get another generation now.
+    /// New generations to assign, by replica index.
     pub assign: BTreeMap<u32, u64>,
-    /// When time alone may change the answer.
+    /// When to evaluate again even if nothing else changes.
     pub wake_at: Option<Timestamp>,
 }
 
-/// The next step of a rollout. Without anything to change, and without a record that is not over, the
-/// answer is empty.
+/// Returns the next step of a rollout. The step is empty if no replica is outdated and no rollout
+/// is in progress.
 ///
-/// Replicas that are not ready anyway are changed first. A ready one is changed only while fewer
-/// than `parallelism` changed ones are not ready; or, where the definition names a monitor time, are ready
-/// for less than that. The rollout ends when the last one was watched for that time, named or not.
+/// Replicas that are not ready are updated first. A ready replica is updated only while fewer than
+/// `parallelism` updated replicas are pending. A replica is pending until it is ready or, if the
+/// definition sets a monitor time, until it has been ready for that long. The rollout ends once the
+/// last replica has been monitored for the configured or default time.
 #[must_use]
 pub fn rollout(now: Timestamp, it: &RolloutInput<'_>) -> RolloutStep {
     let mut step = RolloutStep::default();
@@ -131,8 +137,8 @@ pub fn rollout(now: Timestamp, it: &RolloutInput<'_>) -> RolloutStep {
     course.step
 }
 
-/// The generation a replica gets that has no assignment yet: the current one, unless the current one
-/// is on trial or was given up.
+/// Returns the generation for a replica without an assignment. This is the current generation,
+/// unless that is in a canary phase, paused or rolled back.
 #[must_use]
 pub fn generation_of_new(
     uid: &str,
@@ -155,9 +161,11 @@ pub fn generation_of_new(
     if on_trial && known.contains(&record.from) { record.from } else { generation }
 }
 
-/// Whether the count, or what the name leads to, is all that differs between two generations, so that replicas that
-/// stay need not be touched. Each definition comes with the generation at which something beside the definition
-/// changed last: a restart of all replicas, or what they look up.
+/// Returns whether two generations differ only in the replica count or in what the object's name
+/// resolves to, so that the remaining replicas need no update.
+///
+/// Each definition is paired with the last generation at which an input other than the definition
+/// changed: a restart of all replicas, or a looked-up object.
 #[must_use]
 pub fn is_same_but_for_count(one: (&Definition, u64), other: (&Definition, u64)) -> bool {
     one.1 == other.1 && is_scale_only(one.0, other.0)
@@ -167,7 +175,7 @@ fn canary(policy: &UpdatePolicy) -> Option<usize> {
     policy.canary.filter(|count| *count > 0).map(|count| count as usize)
 }
 
-/// A moment after another one, or the end of time.
+/// Returns `moment + wait`, saturating at the maximum timestamp.
 fn after(moment: Timestamp, wait: Duration) -> Timestamp {
     SignedDuration::try_from(wait)
         .ok()
@@ -175,7 +183,7 @@ fn after(moment: Timestamp, wait: Duration) -> Timestamp {
         .unwrap_or(Timestamp::MAX)
 }
 
-/// A rollout on its way through one evaluation.
+/// The state of one rollout evaluation.
 struct Course<'a> {
     now: Timestamp,
     it: &'a RolloutInput<'a>,
@@ -184,7 +192,7 @@ struct Course<'a> {
 }
 
 impl Course<'_> {
-    /// The generation replicas are brought to.
+    /// Returns the generation that replicas are being moved to.
     fn target(&self) -> u64 {
         match self.record.state {
             RolloutState::RollingBack | RolloutState::RolledBack => self.record.from,
@@ -192,12 +200,13 @@ impl Course<'_> {
         }
     }
 
-    /// The generation a replica has after what is decided so far.
+    /// Returns a replica's generation, including the assignments of this pass.
     fn generation(&self, index: u32) -> u64 {
         self.step.assign.get(&index).copied().unwrap_or(self.it.replicas[&index].generation)
     }
 
-    /// Gives replicas whose definition is the same but for the count the current generation.
+    /// Assigns the current generation to replicas whose definition differs only in the replica
+    /// count.
     fn lift(&mut self) {
         if matches!(self.record.state, RolloutState::RollingBack | RolloutState::RolledBack) {
             return;
@@ -209,7 +218,7 @@ impl Course<'_> {
         }
     }
 
-    /// Changed replicas that are where they should be, with what became of them.
+    /// Returns the updated replicas that are at the target generation, with their verdicts.
     fn changed(&self) -> Vec<(u32, Timestamp, Verdict)> {
         let target = self.target();
         let changed = self.record.changed.iter();
@@ -223,7 +232,7 @@ impl Course<'_> {
         judged.collect()
     }
 
-    /// Looks what became of changed replicas; too many failures end the rollout, for now or for good.
+    /// Records failures of updated replicas. Too many failures pause the rollout or roll it back.
     fn watch(&mut self) {
         if self.record.state == RolloutState::RollingBack {
             return;
@@ -265,7 +274,7 @@ impl Course<'_> {
         record::is_over_limit(&self.record, self.it)
     }
 
-    /// Changes the next replicas, or ends.
+    /// Updates the next batch of replicas, or finishes the rollout.
     fn advance(&mut self) {
         let target = self.target();
         let changed = self.changed();
@@ -273,8 +282,8 @@ impl Course<'_> {
         let (mut settled, mut stuck) = (None, Vec::new());
         for (index, at, verdict) in &changed {
             match verdict {
-                // Going back ends no rollout for good, so that what fails may still recover. It is not followed
-                // by others that are ready.
+                // A replica that fails during a rollback gets time to recover. Until it does, no
+                // further ready replicas are rolled back.
                 Verdict::Failed(why) if self.record.state == RolloutState::RollingBack => {
                     let begin = (*at).max(self.it.replicas[index].assigned);
                     let patience = after(begin, self.it.ready_within);
@@ -304,6 +313,7 @@ impl Course<'_> {
         }
         let open = self.it.replicas.keys().copied();
         let open: Vec<u32> = open.filter(|index| self.generation(*index) != target).collect();
+        // Every replica has the target generation. Finish once none is pending or being monitored.
         if open.is_empty() {
             if waiting + watched == 0 {
                 self.finish();
@@ -316,6 +326,7 @@ impl Course<'_> {
             && self.record.state != RolloutState::RollingBack
         {
             room = canary.saturating_sub(changed.len());
+            // All canaries are updated. Once they have settled, wait for `promote`.
             if room == 0 {
                 if waiting + watched == 0 && self.record.state == RolloutState::Updating {
                     let message = format!("{} replicas changed, `promote` goes on", changed.len());
@@ -330,6 +341,7 @@ impl Course<'_> {
             replica.reachable && status.is_some_and(|status| status.ready)
         };
         let (ready, unready): (Vec<u32>, Vec<u32>) = open.into_iter().partition(serves);
+        // These replicas serve no traffic, so `parallelism` does not limit their update.
         for index in unready.into_iter().take(room) {
             room -= 1;
             waiting += usize::from(self.it.replicas[&index].reachable);
@@ -339,12 +351,14 @@ impl Course<'_> {
             0 => usize::MAX,
             count => (count as usize).saturating_sub(waiting + stuck.len()),
         };
+        // Only replicas that failed to roll back occupy the slots, so waiting longer cannot help.
         if slots == 0 && waiting == 0 && !ready.is_empty() {
             let (before, why) = (&self.record.message, stuck.join(", "));
             let message = format!("{before}; going back to generation {target} failed too: {why}");
             self.enter(RolloutState::Paused, message);
             return;
         }
+        // Wait for the configured delay between batches.
         let pause = self.it.policy.delay.map_or(Duration::ZERO, |delay| delay.0);
         if let Some(settled) = settled
             && slots.min(room) > 0

@@ -1,36 +1,36 @@
-//! What the engine reports about one container of ours.
+//! The observed state of a managed container.
 
 use jiff::Timestamp;
 use smr_model::{EngineState, Mount};
 
-/// One container, as far as planning needs it.
+/// The container state that planning needs.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ObservedContainer {
     /// Container id.
     pub id: String,
-    /// State.
+    /// The state reported by the engine.
     pub state: EngineState,
     /// Exit code of the last run.
     pub exit_code: Option<i64>,
-    /// Whether the kernel killed it for want of memory.
+    /// Whether it was OOM-killed.
     pub oom_killed: bool,
     /// Start of the last run.
     pub started_at: Option<Timestamp>,
     /// End of the last run.
     pub finished_at: Option<Timestamp>,
-    /// Digest of the specification it was made from.
+    /// Digest of the spec it was created from.
     pub spec_hash: String,
-    /// Volumes and directories of the host that are mounted into it.
+    /// Its volume and bind mounts.
     pub mounts: Vec<Mount>,
 }
 
 impl ObservedContainer {
-    /// Whether the main process has ended.
+    /// Returns whether the main process has exited.
     pub fn ended(&self) -> bool {
         matches!(self.state, EngineState::Exited | EngineState::Dead)
     }
 
-    /// Whether the main process exists.
+    /// Returns whether the container is running, paused or restarting.
     pub fn runs(&self) -> bool {
         matches!(self.state, EngineState::Running | EngineState::Paused | EngineState::Restarting)
     }

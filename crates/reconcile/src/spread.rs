@@ -1,11 +1,12 @@
-//! Which replica indexes a node runs (spec section 5).
+//! Distribution of replica indexes across nodes.
 
 use smr_model::spec::{ContainersSpec, SpreadKind};
 
-/// The indexes of `spec` that the node with id `node` runs, ascending. `nodes` are the ids of all
-/// nodes, ascending; `home` is the node that runs everything when there is no `spread`.
+/// Returns the replica indexes of `spec` that `node` runs, in ascending order. `nodes` holds all
+/// node ids in ascending order; `home` runs all replicas if there is no `spread`.
 ///
-/// Contiguous chunks: the first `replicas mod targets` targets get one more.
+/// Indexes are split into contiguous chunks. The first `replicas mod targets` targets get one
+/// extra.
 pub fn local_indexes(spec: &ContainersSpec, node: u64, nodes: &[u64], home: u64) -> Vec<u32> {
     let mut targets: Vec<u64> = match &spec.spread {
         None => vec![home],

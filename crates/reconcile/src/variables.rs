@@ -12,10 +12,10 @@ use smr_template::{Context, Delimiters, Lookup, LookupError, ObjectKind, Referen
 
 use crate::render::Objects;
 
-/// How deep a looked-up value may be a template that looks up another one.
+/// Maximum nesting depth of looked-up values that are themselves templates with lookups.
 const MAX_DEPTH: usize = 4;
 
-/// Renders texts of one replica and remembers which objects they needed.
+/// The template context of one replica. It tracks which objects were looked up.
 pub(crate) struct Scope<'a> {
     objects: &'a dyn Objects,
     now: Timestamp,
@@ -32,7 +32,7 @@ impl<'a> Scope<'a> {
         Self { objects, now, variables, used: RefCell::default() }
     }
 
-    /// The objects needed so far, whether they exist or not.
+    /// Returns the keys of all objects looked up, including missing ones.
     pub(crate) fn into_used(self) -> BTreeSet<ObjectKey> {
         self.used.into_inner()
     }
@@ -43,7 +43,7 @@ impl<'a> Scope<'a> {
         found
     }
 
-    /// Renders `text`, which stands in `field`.
+    /// Renders `text`. `field` is its path for error messages.
     pub(crate) fn text(&self, field: &str, text: &str) -> Result<String, Reason> {
         self.text_with(field, text, &self.variables)
     }
@@ -68,8 +68,8 @@ impl<'a> Scope<'a> {
         smr_template::render(text, Delimiters::Object, &context).map(|rendered| rendered.text)
     }
 
-    /// Renders `texts` into variables. They may use one another: each is rendered when everything
-    /// it uses is known, so their order does not matter.
+    /// Renders `texts` and defines them as variables. They may refer to each other in any order:
+    /// each is rendered once its inputs are known.
     pub(crate) fn define(
         &mut self,
         field: &str,
@@ -82,7 +82,7 @@ impl<'a> Scope<'a> {
             let mut progress = Vec::new();
             let mut failure = None;
             for (name, text) in &open {
-                // In its own text a name means what it meant before.
+                // A variable that refers to itself sees its previous value.
                 let mut visible = Cow::Borrowed(&known);
                 if let Some(before) = self.variables.get(*name) {
                     visible.to_mut().insert((*name).clone(), before.clone());
@@ -104,7 +104,7 @@ impl<'a> Scope<'a> {
     }
 }
 
-/// A lookup made at some depth of nesting.
+/// An object lookup that tracks its nesting depth.
 struct At<'a, 'b> {
     scope: &'b Scope<'a>,
     variables: &'b BTreeMap<String, String>,
@@ -142,7 +142,7 @@ impl Lookup for At<'_, '_> {
     }
 }
 
-/// The reason a replica is pending when rendering `field` failed.
+/// Converts a template error in `field` to the reason the replica is pending.
 fn reason(field: &str, err: &smr_template::Error) -> Reason {
     let code = if err.missing_object().is_some() { "MissingObject" } else { "TemplateFailed" };
     let mut message = format!("{field}: {err}");

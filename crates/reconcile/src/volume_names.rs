@@ -1,4 +1,4 @@
-//! Which volumes of the engine a replica would use, as far as the leader can tell.
+//! The engine volumes that a replica would use, as far as the leader can determine them.
 
 use std::collections::BTreeMap;
 
@@ -13,27 +13,29 @@ use crate::{
     variables::Scope,
 };
 
-/// A named volume whose data keep a replica on a node.
+/// A named volume whose data pins a replica to a node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NamedVolume {
     /// Its name on the engine.
     pub source: String,
-    /// How the definition names it, before templates are rendered.
+    /// Its name in the definition, before templates are rendered.
     pub name: String,
-    /// Where it is in the container.
+    /// Its path in the container.
     pub mount_point: String,
-    /// It has to exist already.
+    /// Whether it must already exist.
     pub is_external: bool,
-    /// All replicas of the object use the same one.
+    /// Whether all replicas of the object share it.
     pub is_shared: bool,
-    /// Its name contains a template: each replica has one of its own.
+    /// Whether its name contains a template, so that each replica has its own.
     pub is_own: bool,
-    /// It is a directory of the host, which no engine tells of.
+    /// Whether it is backed by a host directory, which the engine does not report.
     pub is_directory: bool,
 }
 
-/// The named volumes of a replica whose data matter to where it runs. Not among them: those that may be left behind, those
-/// with a server behind them, and those whose names depend on the node or on other objects, which only the node knows.
+/// Returns the named volumes that constrain a replica's placement.
+///
+/// Excludes movable volumes, network-backed volumes, and volumes whose name depends on the node or
+/// on other objects, which only the node can render.
 pub fn named_volumes(
     key: &ReplicaKey,
     definition: &Definition,
@@ -50,7 +52,7 @@ pub fn named_volumes(
     let mut scope = Scope::new(objects, Timestamp::UNIX_EPOCH, variables);
     let volumes: Vec<&Volume> = volumes(spec, init.as_deref()).collect();
     if volumes.iter().any(|volume| volume.name.contains("((")) {
-        // Those that can be rendered are known afterwards.
+        // Ignore errors: the variables that do render are still defined.
         let _ = scope.define("spec.configuration", &spec.configuration);
     }
     let mut found: Vec<NamedVolume> = Vec::new();
@@ -81,7 +83,7 @@ pub fn named_volumes(
     found
 }
 
-/// Whether a definition has such volumes at all.
+/// Returns whether a definition has named volumes that may constrain placement.
 pub fn has_named_volumes(definition: &Definition) -> bool {
     match &definition.spec {
         Spec::Containers(spec, init) => volumes(spec, init.as_deref()).next().is_some(),

@@ -1,5 +1,8 @@
-//! Where the data of a replica keep it: which volumes it writes to, which node has them, and what a node
-//! has to write down before it starts a container with them.
+//! Volume locality: which volumes pin a replica to a node, and which claims a node must persist.
+//!
+//! Volumes are local to a node, so a replica that started elsewhere would silently get empty ones.
+//! A node therefore claims the volumes before it starts a container with them, and the replica then
+//! starts only on that node.
 
 use std::borrow::Cow;
 
@@ -12,32 +15,32 @@ use smr_model::{
 
 use crate::{plan::Role, seen::ObservedContainer};
 
-/// What a definition says about one of its volumes, beside what is mounted.
+/// Settings of a volume that are not part of its mount.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct WantedVolume {
-    /// Where it is in the container.
+    /// Its path in the container.
     pub mount_point: String,
-    /// How the definition names it, before templates are rendered.
+    /// Its name in the definition, before templates are rendered.
     pub name: String,
-    /// Whether its data may be left behind.
+    /// Whether the replica may move and leave the data behind.
     pub movable: bool,
 }
 
-/// What is known of the data of one replica, on one node.
+/// One node's view of a replica's volume locations.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Located {
-    /// The node that plans.
+    /// The local node's id.
     pub node: u64,
-    /// The volumes of the replica, wherever they are.
+    /// The replica's volumes on all nodes.
     pub volumes: ReplicaVolumes,
-    /// Set while its data are on another node: it does not start here.
+    /// Set while its data is on another node, which prevents it from starting here.
     pub elsewhere: Option<Reason>,
-    /// The object does not exist any more: volumes that its image declared go with it.
+    /// Whether the object was deleted, so that its image-declared volumes are removed too.
     pub is_removed: bool,
 }
 
 impl WantedVolume {
-    /// Those of the main and the init container.
+    /// Returns the data volumes of the main and the init container.
     pub(crate) fn of(spec: &ContainersSpec, init: Option<&ContainersSpec>) -> Vec<Self> {
         let both = spec.volumes.iter().chain(init.iter().flat_map(|init| &init.volumes));
         let wanted = |volume: &Volume| Self {
@@ -49,7 +52,7 @@ impl WantedVolume {
     }
 }
 
-/// The volume that keeps a replica of this definition where it is, if one does.
+/// Returns the volume that pins a replica of this definition to a node, if any.
 pub fn keeps<'v>(
     known: &'v ReplicaVolumes,
     spec: &ContainersSpec,
@@ -57,7 +60,7 @@ pub fn keeps<'v>(
 ) -> Option<&'v LocatedVolume> {
     let volumes = || spec.volumes.iter().chain(init.iter().flat_map(|init| &init.volumes));
     let keeps = |known: &&LocatedVolume| match known.kind {
-        // Unless the definition puts something else there.
+        // Pins the replica unless the definition mounts something else at that path.
         VolumeOrigin::Image => {
             volumes().all(|volume| volume.mount_point != known.mount_point)
                 && !spec.tmpfs.contains_key(&known.mount_point)
@@ -74,8 +77,8 @@ pub fn keeps<'v>(
     known.volumes.iter().filter(keeps).max_by_key(|volume| volume.since)
 }
 
-/// The volumes that bind a replica to their nodes. One that only its image declares does so until its node is removed: no
-/// definition asks for it, so the replica then starts elsewhere with an empty one.
+/// Returns the volumes that pin a replica. An image-declared volume stops counting once its node is
+/// removed: the definition does not ask for it, so the replica starts elsewhere with an empty one.
 pub fn binding_volumes(
     known: &ReplicaVolumes,
     is_removed: impl Fn(u64) -> bool,
@@ -89,9 +92,9 @@ pub fn binding_volumes(
     Cow::Owned(ReplicaVolumes { volumes: kept.cloned().collect() })
 }
 
-/// The node that has the data of a replica, if its definition keeps it there. `container_on` tells which node
-/// has a container of it: that counts as long as nothing is written down, as with what an older version has
-/// started.
+/// Returns the node that has a replica's data, if the definition pins the replica to it. Without a
+/// claim, as for containers started by an older smr version, it falls back to `container_on`, the
+/// node that has a container of the replica.
 pub fn data_on(
     known: Option<&ReplicaVolumes>,
     definition: &Definition,
@@ -105,7 +108,7 @@ pub fn data_on(
     if spec.volumes.iter().any(pins) { container_on() } else { None }
 }
 
-/// Whether two definitions have a volume in common that keeps a replica where it is.
+/// Returns whether two definitions share a volume that pins a replica.
 pub fn shares_volumes(one: &Definition, other: &Definition) -> bool {
     let pins = |definition: &'_ Definition| -> Vec<(VolumeType, String)> {
         let Spec::Containers(spec, _) = &definition.spec else { return Vec::new() };
@@ -116,7 +119,7 @@ pub fn shares_volumes(one: &Definition, other: &Definition) -> bool {
     pins(other).iter().any(|volume| one.contains(volume))
 }
 
-/// Whether a replica writes to it, or depends on what the host has there.
+/// Returns whether the replica writes to the volume or depends on host content in it.
 fn holds_data(volume: &Volume) -> bool {
     match volume.kind {
         VolumeType::Bind => true,
@@ -132,8 +135,8 @@ fn name(volume: &Volume) -> &str {
     }
 }
 
-/// The name on the engine of a volume that an image declares at `mount_point`: the same for every container
-/// of a replica, so that each goes on with what the last one wrote.
+/// Returns the engine name of the volume that an image declares at `mount_point`. All containers of
+/// a replica get the same name, so the data survives recreation.
 pub fn image_volume(container: &str, mount_point: &str) -> String {
     let path = mount_point.trim_matches('/');
     let path: String =
@@ -142,8 +145,8 @@ pub fn image_volume(container: &str, mount_point: &str) -> String {
 }
 
 impl Located {
-    /// Completes what a container is made from: what its image declared before is mounted again, and what was
-    /// used before has to be there.
+    /// Adds local volume state to a container spec: remounts earlier image-declared volumes, and
+    /// marks previously used volumes as required to exist.
     pub(crate) fn prepare(&self, role: Role, spec: &mut EngineSpec) {
         let here = self.volumes.volumes.iter().filter(|volume| volume.node == self.node);
         for volume in here {
@@ -171,8 +174,8 @@ impl Located {
         }
     }
 
-    /// What has to be written down before this container may run: volumes of which it is not known yet that
-    /// this node has them.
+    /// Returns the claims to persist before this container may run: its volumes that are not yet
+    /// recorded on this node.
     pub(crate) fn unclaimed(
         &self,
         now: Timestamp,
@@ -185,7 +188,7 @@ impl Located {
             let kind = match (origin(mount.kind)?, asked) {
                 (kind, Some(_)) => kind,
                 (VolumeOrigin::Volume, None) if is_of_image(mount, name) => VolumeOrigin::Image,
-                // Read only, or for something else than data.
+                // Read-only, or not a data volume.
                 _ => return None,
             };
             let source = plain(mount).to_owned();
@@ -206,7 +209,7 @@ impl Located {
         container.mounts.iter().filter_map(claim).collect()
     }
 
-    /// They are gone.
+    /// Forgets this node's image-declared volumes after their removal.
     pub(crate) fn discarded(&mut self) {
         let node = self.node;
         self.volumes
@@ -214,7 +217,7 @@ impl Located {
             .retain(|volume| volume.kind != VolumeOrigin::Image || volume.node != node);
     }
 
-    /// Names of the volumes here that exist only because the image declares them.
+    /// Returns the names of the image-declared volumes on this node.
     pub(crate) fn image_volumes(&self) -> Vec<String> {
         let mine = |volume: &&LocatedVolume| {
             volume.kind == VolumeOrigin::Image && volume.node == self.node
@@ -223,14 +226,14 @@ impl Located {
     }
 }
 
-/// Whether nobody but the image asked for this volume of a container: it has the name we give to such, or
-/// the engine has made one up.
+/// Returns whether a volume is image-declared: its name was generated by [`image_volume`] or by the
+/// engine.
 fn is_of_image(mount: &Mount, container: &str) -> bool {
     let made_up = mount.source.len() == 64 && mount.source.chars().all(|c| c.is_ascii_hexdigit());
     made_up || mount.source == image_volume(container, &mount.target)
 }
 
-/// The source as engines tell it: without a slash at the end.
+/// Returns the mount source as engines report it, without a trailing slash.
 fn plain(mount: &Mount) -> &str {
     let path = mount.source.trim_end_matches('/');
     if path.is_empty() { &mount.source } else { path }

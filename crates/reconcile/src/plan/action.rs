@@ -1,4 +1,4 @@
-//! The actions a plan may ask for, and what comes of them.
+//! Actions that a plan can request, and their outcomes.
 
 use std::{fmt, sync::Arc, time::Duration};
 
@@ -7,119 +7,119 @@ use smr_model::{EngineSpec, RegistryAuth, ReplicaVolumes, VolumeClaim};
 use super::Target;
 use crate::seen::ObservedContainer;
 
-/// Which of a replica's containers.
+/// The role of a container in a replica.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Role {
-    /// The container users mean.
+    /// The application container.
     Main,
-    /// The one that runs to its end before.
+    /// The container that runs to completion before the main one.
     Init,
 }
 
-/// One thing to do. Everything it needs is in it: the executor has no decision left.
+/// A single operation. It carries all its inputs, so the executor makes no decisions.
 pub enum Action {
-    /// Get an image.
+    /// Pull an image.
     Pull {
-        /// For which container.
+        /// The container that needs the image.
         role: Role,
-        /// Reference.
+        /// The image reference.
         image: String,
-        /// Credentials.
+        /// Registry credentials.
         auth: Option<RegistryAuth>,
-        /// Whether it may come from a registry, and not only from other nodes.
+        /// Whether a registry may be used. If not, the image can only come from other nodes.
         from_registry: bool,
     },
-    /// Make a container with its networks and files.
+    /// Create a container with its networks and files.
     Create {
-        /// Which.
+        /// The container's role.
         role: Role,
-        /// From what.
+        /// The container spec.
         spec: Box<EngineSpec>,
         /// Digest of `spec`.
         hash: String,
         /// Generation of the object.
         generation: u64,
     },
-    /// Start a container that was made or has ended.
+    /// Start a created or exited container.
     Start {
-        /// Which.
+        /// The container's role.
         role: Role,
-        /// Its id.
+        /// Container id.
         id: String,
     },
-    /// End a container; it is not removed.
+    /// Stop a container without removing it.
     Stop {
-        /// Its id.
+        /// Container id.
         id: String,
-        /// Signal unless empty.
+        /// The stop signal; empty for the default.
         signal: String,
-        /// Time until it is killed.
+        /// Grace period before the container is killed.
         timeout: Duration,
     },
-    /// Give the running container another name, so that one made from another definition can have
-    /// its own. Not before the image of that one is on the node.
+    /// Rename the running container to free its name for the replacement. Requires the
+    /// replacement's image to be on the node.
     SetAside {
-        /// Its id.
+        /// Container id.
         id: String,
-        /// The other name.
+        /// The new name.
         name: String,
-        /// Image of the next container.
+        /// The replacement's image.
         image: String,
     },
-    /// Give a container that was set aside its name back.
+    /// Restore the original name of the previous container.
     TakeBack {
-        /// Its id.
+        /// Container id.
         id: String,
-        /// The name.
+        /// The original name.
         name: String,
     },
-    /// Start a container that was set aside and has ended before the next one was ready.
+    /// Restart a previous container that exited before its replacement was ready.
     Revive {
-        /// Its id.
+        /// Container id.
         id: String,
     },
-    /// End and remove a container that was set aside.
+    /// Stop and remove the previous container.
     Retire {
-        /// Its id.
+        /// Container id.
         id: String,
-        /// Signal unless empty.
+        /// The stop signal; empty for the default.
         signal: String,
-        /// Time until it is killed.
+        /// Grace period before the container is killed.
         timeout: Duration,
     },
-    /// End and remove containers.
+    /// Stop and remove containers.
     Remove {
-        /// Their ids.
+        /// Container ids.
         ids: Vec<String>,
-        /// The one of them whose unnamed volumes go with it.
+        /// The init container among them, whose anonymous volumes are removed too.
         init: Option<String>,
-        /// Signal unless empty.
+        /// The stop signal; empty for the default.
         signal: String,
-        /// Time until each is killed.
+        /// Grace period before each container is killed.
         timeout: Duration,
     },
-    /// Write down that this node has these volumes, before anything is written to them.
+    /// Persist that these volumes are on this node, before anything writes to them.
     Claim {
         /// The volumes.
         claims: Vec<VolumeClaim>,
     },
-    /// Remove volumes that existed only because the image declared them, if the object is still gone.
+    /// Remove image-declared volumes, provided that the object has not been recreated.
     Discard {
         /// Their names on the engine.
         volumes: Vec<String>,
     },
-    /// Make the readiness checks until all succeeded or one ran out of time.
+    /// Run the readiness probes until all succeed or one times out.
     Readiness {
         /// Container id.
         id: String,
-        /// The checks are in here.
+        /// The rendered replica, which contains the probes.
         target: Arc<Target>,
     },
-    /// Make each liveness check once.
+    /// Run each liveness probe once.
     Liveness {
         /// Container id.
         id: String,
-        /// The checks are in here.
+        /// The rendered replica, which contains the probes.
         target: Arc<Target>,
     },
 }
@@ -156,7 +156,7 @@ pub enum ActionKind {
 }
 
 impl ActionKind {
-    /// Whether it may be dropped half-way without leaving anything undone on the engine.
+    /// Returns whether the action can be cancelled without leaving partial changes on the engine.
     pub fn is_cancellable(self) -> bool {
         match self {
             Self::Pull(_) | Self::Readiness | Self::Liveness => true,
@@ -175,7 +175,7 @@ impl ActionKind {
 }
 
 impl Action {
-    /// The action without its data.
+    /// Returns the kind of this action.
     pub fn kind(&self) -> ActionKind {
         match self {
             Self::Pull { role, .. } => ActionKind::Pull(*role),
@@ -222,53 +222,53 @@ impl fmt::Display for Action {
     }
 }
 
-/// What kind of failure it was; decides what happens next.
+/// The category of a failure, which determines how the planner reacts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ProblemKind {
-    /// The engine does not answer: nothing is known, try again when it does.
+    /// The engine is unreachable, so the result is unknown. Retry when it is back.
     Unavailable,
     /// The engine does not have the image.
     ImageMissing,
     /// The image could not be pulled.
     PullFailed,
-    /// The container is not there (any more).
+    /// The container does not exist.
     NotFound,
-    /// A check did not succeed.
+    /// A probe failed.
     CheckFailed,
-    /// The engine calls the container unhealthy. It keeps running, and may recover.
+    /// The engine reports the container as unhealthy. It keeps running and may recover.
     Unhealthy,
-    /// The action was dropped half-way because it had become pointless.
+    /// The action became obsolete and was cancelled.
     Cancelled,
-    /// The engine refused.
+    /// The engine rejected the request.
     Refused,
 }
 
-/// Why an action failed.
+/// The error of a failed action.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Problem {
-    /// What kind of failure.
+    /// The category of the failure.
     pub kind: ProblemKind,
     /// Stable code, see [`smr_model::Reason`].
     pub code: String,
-    /// For people; free of secrets.
+    /// Human-readable message. Contains no secrets.
     pub message: String,
 }
 
-/// What came of an action.
+/// The result of an action.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Outcome {
-    /// A container was made.
+    /// The container was created.
     Created(ObservedContainer),
-    /// A container runs now.
+    /// The container was started.
     Started,
-    /// What the engine says of a container after it was stopped; `None` when it is gone.
+    /// The container was stopped. Holds its observed state, or `None` if it no longer exists.
     Stopped(Option<ObservedContainer>),
-    /// These containers are gone.
+    /// These containers were removed.
     Removed(Vec<String>),
-    /// It is written down; this is all that is known of the replica's volumes now.
+    /// The claims were persisted. Holds the replica's complete, updated volume locations.
     Claimed(ReplicaVolumes),
-    /// Done.
+    /// The action succeeded.
     Done,
-    /// Not done.
+    /// The action failed.
     Failed(Problem),
 }

@@ -1,4 +1,4 @@
-//! Takes what the engine says of its containers into a replica.
+//! Applies the container state reported by the engine to a replica.
 
 use smr_model::{Reason, ReplicaStatus, spec::UpdateOrder};
 
@@ -7,22 +7,22 @@ use super::{
 };
 use crate::{dependencies::DependencyState, seen::ObservedContainer, volumes::Located};
 
-/// Which of a replica's containers.
+/// One of the containers that a replica can have.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Part {
     /// The main container.
     Main,
     /// The init container.
     Init,
-    /// The main container from before.
+    /// The previous main container.
     Previous,
 }
 
 impl Part {
-    /// All of them.
+    /// All variants.
     pub const ALL: [Self; 3] = [Self::Main, Self::Init, Self::Previous];
 
-    /// Which one a container with this role and name is.
+    /// Classifies a container by its role and name.
     pub fn of(role: Role, name: &str) -> Self {
         match role {
             Role::Init => Self::Init,
@@ -33,7 +33,7 @@ impl Part {
 }
 
 impl Replica {
-    /// One of which nothing but its status is known.
+    /// Creates a replica from its status alone.
     pub fn new(status: ReplicaStatus) -> Self {
         Self {
             wanted: None,
@@ -50,7 +50,8 @@ impl Replica {
         }
     }
 
-    /// What is asked of it while nobody can say what it should be: to stay as it is.
+    /// Returns a desired state that leaves the replica untouched, for use while the real one is
+    /// unknown.
     pub fn unchanged(&self, reason: Reason) -> Wanted {
         Wanted {
             generation: self.status.generation,
@@ -65,7 +66,7 @@ impl Replica {
         }
     }
 
-    /// One of its containers.
+    /// Returns one of the replica's containers.
     pub fn part(&self, which: Part) -> Option<&ObservedContainer> {
         match which {
             Part::Main => self.main.as_ref(),
@@ -74,7 +75,7 @@ impl Replica {
         }
     }
 
-    /// One of its containers, to be changed.
+    /// Returns a mutable reference to one of the replica's containers.
     pub fn part_mut(&mut self, which: Part) -> &mut Option<ObservedContainer> {
         match which {
             Part::Main => &mut self.main,
@@ -83,8 +84,8 @@ impl Replica {
         }
     }
 
-    /// An action is under way that makes, renames or removes containers: its outcome tells what is there, and a
-    /// list of the engine's is older or newer than that.
+    /// Returns whether an action that modifies containers is in progress. A container list races
+    /// with such an action, so only the action's outcome is reliable.
     pub fn is_changing(&self) -> bool {
         self.busy.as_ref().is_some_and(|(kind, _)| match kind {
             ActionKind::Create(_)
@@ -103,8 +104,9 @@ impl Replica {
         })
     }
 
-    /// The engine has listed this container, or none, for one of the parts. `was_down` says that the engine was
-    /// away since the last list: what has ended is not the replica's fault then. Tells whether that is news.
+    /// Applies the listed container, or its absence, to one part and returns whether the part
+    /// changed. `was_down` means that the engine was down since the last list, so an exit does not
+    /// count as a crash.
     pub fn listed(
         &mut self,
         which: Part,
@@ -115,7 +117,8 @@ impl Replica {
         if which == Part::Main && was_down && has_ended {
             self.memory.forgive();
         }
-        // After a power cut the first list has only exited containers. If one has crashed instead, it will do so again.
+        // After a power cut, the first list has only exited containers. One that really crashed
+        // will crash again.
         if which == Part::Main && has_ended && (was_down || !self.memory.looked) {
             self.memory.interrupted = found.as_ref().map(|main| main.id.clone());
         }
@@ -126,8 +129,8 @@ impl Replica {
     }
 }
 
-/// Whether the containers have to be listed after an action ended like this: one may be there that no event
-/// told of, or be gone, or have the other name in spite of the answer.
+/// Returns whether this outcome requires listing the containers again. A container may have
+/// appeared or vanished without an event, or been renamed despite the error.
 pub fn is_doubtful(kind: ActionKind, outcome: &Outcome) -> bool {
     let Outcome::Failed(problem) = outcome else { return false };
     let is_rename = matches!(kind, ActionKind::SetAside | ActionKind::TakeBack);

@@ -1,8 +1,8 @@
-//! Replacing a container by one made from another definition without a gap: the next one is brought
-//! up beside it, and it goes only when the next one is ready.
+//! Start-first replacement of a container without downtime.
 //!
-//! Which of two containers is which is told by their names: the one that was set aside is called
-//! `<name>.previous`. So a crash of smr at any point leaves nothing that has to be remembered.
+//! The new container needs the old one's name, but the old one must serve until the new one is
+//! ready. So the old container is renamed to `<name>.previous` and removed afterwards. The names
+//! alone tell the two apart, so smr can crash at any point without losing track of them.
 
 use std::sync::Arc;
 
@@ -14,25 +14,25 @@ use smr_model::{
 use super::{Action, Replica, Target, Wanted, span, steps::Planner};
 use crate::{backoff::crash_delay, seen::ObservedContainer};
 
-/// What the name of a container that was set aside ends with.
+/// Name suffix of a previous container.
 pub const PREVIOUS: &str = ".previous";
-/// Code of the reason that tells that the container from before serves.
+/// Reason code: the previous container is still serving.
 const SERVES: &str = "PreviousServes";
 const TOLD: &str = "the container from before goes on until the new one is ready";
 
-/// Whether a container of this name was set aside.
+/// Returns whether this is the name of a previous container.
 pub fn is_previous(name: &str) -> bool {
     name.ends_with(PREVIOUS)
 }
 
 impl Replica {
-    /// Whether a container of the replica runs, the one from before included.
+    /// Returns whether the main or the previous container is running.
     pub fn runs(&self) -> bool {
         [&self.main, &self.previous].into_iter().flatten().any(ObservedContainer::runs)
     }
 
-    /// Id of the container that answers for the replica: the one that is ready, or the one from before
-    /// that goes on until the next one is.
+    /// Returns the id of the container that serves the replica's traffic: the ready one, or the
+    /// previous one until its replacement is ready.
     pub fn serving(&self) -> Option<&str> {
         let runs = |seen: &&ObservedContainer| seen.runs();
         if self.status.ready {
@@ -49,8 +49,8 @@ impl Replica {
 }
 
 impl Planner<'_> {
-    /// Another definition is wanted than the running container was made from: what was ready is not
-    /// what is wanted.
+    /// Marks the replica as not ready if its container is outdated, and remembers whether that
+    /// container was serving.
     pub(super) fn look_at_former(&mut self) {
         let Replica { wanted, main, status, memory, engine_down, .. } = &mut *self.replica;
         if engine_down.is_some() {
@@ -60,7 +60,7 @@ impl Planner<'_> {
             && let Some(main) = main
             && main.spec_hash != target.main_hash
         {
-            // After a restart of smr only the stored status tells whether clients were led to this container.
+            // After smr restarts, only the stored status shows whether this container was serving.
             let was_serving = !memory.looked && main.runs() && status.serving == status.addresses;
             if status.ready || was_serving {
                 memory.serves = Some(main.id.clone());
@@ -70,7 +70,7 @@ impl Planner<'_> {
         memory.looked = true;
     }
 
-    /// Whether the next container is to be ready before this one goes.
+    /// Returns whether the replacement must be ready before this container is removed.
     pub(super) fn starts_first(&self, wanted: &Wanted, main: &ObservedContainer) -> bool {
         let memory = &self.replica.memory;
         wanted.order == UpdateOrder::StartFirst
@@ -80,13 +80,14 @@ impl Planner<'_> {
             && self.replica.previous.is_none()
     }
 
-    /// Brings up the next container while the running one keeps its place.
+    /// Starts the replacement while the running container keeps serving.
     pub(super) fn replace_later(&mut self, wanted: &Wanted, target: &Arc<Target>) {
         self.expect_replacement(target);
         self.create(wanted, target);
     }
 
-    /// The running container is no longer the one that is wanted, and nobody is to take it for that.
+    /// Resets the status once per replacement, so that the outdated container is not mistaken for
+    /// the desired one.
     pub(super) fn expect_replacement(&mut self, target: &Arc<Target>) {
         let is_former = |main: &ObservedContainer| main.spec_hash != target.main_hash;
         if self.replica.memory.replacing != target.main_hash
@@ -98,15 +99,15 @@ impl Planner<'_> {
         }
     }
 
-    /// Whether the container from before stays when the others are removed.
+    /// Returns whether the previous container stays when the others are removed.
     pub(super) fn keeps_previous(&self) -> bool {
         let first = |wanted: &Wanted| wanted.order == UpdateOrder::StartFirst;
         self.replica.wanted.as_ref().is_some_and(first)
             && self.replica.previous.as_ref().is_some_and(ObservedContainer::runs)
     }
 
-    /// Does what has to be done about a container from before at once. Whether nothing else is to be
-    /// done now.
+    /// Restores, restarts or removes the previous container if that is due. Returns whether
+    /// planning ends here.
     pub(super) fn settles_previous(&mut self, wanted: &Wanted, target: &Arc<Target>) -> bool {
         let Some(previous) = self.replica.previous.clone() else { return false };
         let has_main = self.replica.main.is_some();
@@ -129,7 +130,8 @@ impl Planner<'_> {
         false
     }
 
-    /// Whether the container from before has ended although nothing else is ready.
+    /// Returns whether the previous container should be restarted: it exited and its replacement is
+    /// not ready.
     fn can_revive(&self, previous: &ObservedContainer, target: &Target) -> bool {
         previous.state == EngineState::Exited
             && !self.replica.status.ready
@@ -137,8 +139,8 @@ impl Planner<'_> {
             && self.replica.memory.revive_failed.as_ref() != Some(&previous.id)
     }
 
-    /// Starts the container from before again, with the delays of any container that dies. Whether it
-    /// does now.
+    /// Restarts the previous container with the usual crash backoff. Returns whether an action was
+    /// planned.
     fn revives(&mut self, previous: &ObservedContainer, target: &Arc<Target>) -> bool {
         let name = self.replica.status.key.generated_name();
         let (count, at) = &mut self.replica.memory.revived;
@@ -152,7 +154,7 @@ impl Planner<'_> {
         true
     }
 
-    /// The definition from before is wanted again and its container still runs.
+    /// Switches back to the still running previous container, whose definition is desired again.
     fn take_back(&mut self, previous: ObservedContainer, target: &Arc<Target>) {
         self.forget_delays_once(&format!("back to {}", target.main_hash));
         if self.waits_for_retry() {
@@ -174,7 +176,8 @@ impl Planner<'_> {
         self.act(Action::Remove { ids, init, signal, timeout }, &target.main_hash);
     }
 
-    /// Removes the container from before, unless that failed a moment ago. Whether it does.
+    /// Removes the previous container unless a retry delay is pending. Returns whether an action
+    /// was planned.
     pub(super) fn retires(&mut self, target: &Arc<Target>) -> bool {
         let Some(previous) = self.replica.previous.clone() else { return false };
         if let Some(at) = self.replica.memory.retire_at.filter(|at| *at > self.now) {
@@ -186,7 +189,7 @@ impl Planner<'_> {
         true
     }
 
-    /// While the container from before serves, the status says so.
+    /// Notes in the status reason whether the previous container is still serving.
     pub(super) fn tell_what_serves(&mut self) {
         let replica = &mut *self.replica;
         let former = |seen: &ObservedContainer| {

@@ -1,4 +1,4 @@
-//! Puts what came of an action into the replica.
+//! Records the outcome of an action in the replica.
 
 use jiff::{SignedDuration, Timestamp};
 use smr_model::{EngineState, ImageState, Reason, ReplicaState};
@@ -10,25 +10,25 @@ use super::{
 };
 use crate::{backoff::retry_delay, seen::ObservedContainer};
 
-/// Pause after a check that could not be made, for example of a paused container.
+/// Delay before retrying a probe that could not run, for example on a paused container.
 const CHECK_AGAIN: SignedDuration = SignedDuration::from_secs(1);
-/// Pause before an unhealthy container is checked again.
+/// Delay before an unhealthy container is probed again.
 const UNHEALTHY_AGAIN: SignedDuration = SignedDuration::from_secs(2);
 
-/// Pause before it is tried again to write down where the data of a running container are.
+/// Delay before retrying the volume claim of a running container.
 const CLAIM_AGAIN: SignedDuration = SignedDuration::from_secs(10);
-/// So many failures in a row tell that a port does not get free by itself.
+/// Number of consecutive failures after which a host port counts as permanently taken.
 const PORT_ATTEMPTS: u32 = 3;
 
-/// Liveness that fails less often than this in a row is only counted.
+/// Returns the number of consecutive liveness failures at which the container is stopped.
 fn liveness_limit(replica: &Replica) -> u32 {
     let target = replica.wanted.as_ref().and_then(|w| w.target.as_ref().ok());
     target.and_then(|t| t.rendered.liveness.iter().map(|p| p.failures).min()).unwrap_or(3)
 }
 
 impl Replica {
-    /// Something its containers are made from has changed or appeared: the delay after a failed
-    /// step is over, for the next attempt may succeed.
+    /// Resets the backoff of a failed step. Called when an input of the containers changed or
+    /// appeared, because the next attempt may succeed.
     pub fn try_again(&mut self) {
         if matches!(
             self.status.state,
@@ -40,7 +40,8 @@ impl Replica {
     }
 }
 
-/// Records the `outcome` of the action of `kind` that was under way. Plan again afterwards.
+/// Records the `outcome` of the finished action of type `kind`. The caller must plan again
+/// afterwards.
 pub fn record_outcome(now: Timestamp, replica: &mut Replica, kind: ActionKind, outcome: Outcome) {
     replica.busy = None;
     match outcome {
@@ -50,12 +51,12 @@ pub fn record_outcome(now: Timestamp, replica: &mut Replica, kind: ActionKind, o
             match kind {
                 ActionKind::Create(Role::Init) => {
                     replica.init = Some(seen);
-                    // The main image has to be looked at for itself.
+                    // The flag referred to the init image, not the main image.
                     replica.memory.pulled = false;
                 }
                 _ => {
                     replica.status.image_state = ImageState::Pulled;
-                    // What is forgiven, and what has to end, is the container before this one.
+                    // Both fields referred to the container that this one replaces.
                     replica.memory.forgiven = false;
                     replica.memory.kill = None;
                     replica.main = Some(seen);
@@ -73,7 +74,7 @@ pub fn record_outcome(now: Timestamp, replica: &mut Replica, kind: ActionKind, o
                 ActionKind::Start(Role::Init) => &mut replica.init,
                 _ => &mut replica.main,
             };
-            // An event may have told more already, even that it ended.
+            // An event may already have reported a later state, even an exit.
             if let Some(seen) = slot.as_mut().filter(|seen| seen.state == EngineState::Created) {
                 seen.state = EngineState::Running;
                 seen.started_at = Some(now);
@@ -111,7 +112,7 @@ fn done(replica: &mut Replica, kind: ActionKind) {
         ActionKind::SetAside => replica.previous = replica.main.take(),
         ActionKind::TakeBack => replica.main = replica.previous.take(),
         ActionKind::Discard => replica.located.discarded(),
-        // These have outcomes of their own.
+        // These have dedicated outcome variants.
         ActionKind::Stop
         | ActionKind::Remove
         | ActionKind::Revive
@@ -139,20 +140,20 @@ fn failed(now: Timestamp, replica: &mut Replica, kind: ActionKind, problem: Prob
         (ProblemKind::CheckFailed, _) => {
             replica.memory.kill = Some((ReplicaState::ReadinessFailed, reason));
         }
-        // Whoever could not check does not know: the engine's own report decides.
+        // The probe could not run, so the result is unknown. Rely on the engine's container state.
         (
             ProblemKind::NotFound | ProblemKind::Unavailable,
             ActionKind::Readiness | ActionKind::Liveness,
         ) => replica.memory.check_at = Some(now + CHECK_AGAIN),
         (ProblemKind::NotFound, ActionKind::Stop) => replica.main = None,
-        // What runs goes on: its data are where they are, whether that is written down or not.
+        // Keep the container running: its data is here whether or not the claim is persisted.
         (_, ActionKind::Claim) if replica.main.as_ref().is_some_and(ObservedContainer::runs) => {
             replica.memory.claim_at = Some(now + CLAIM_AGAIN);
         }
         (_, ActionKind::Revive) => {
             replica.memory.revive_failed = replica.previous.as_ref().map(|seen| seen.id.clone());
         }
-        // What serves is not to blame for what was before it.
+        // Failing to remove the previous container is not a failure of the current one.
         (_, ActionKind::Retire) => {
             replica.memory.retire_failures += 1;
             let salt = replica.status.key.generated_name();
@@ -180,7 +181,7 @@ fn failed(now: Timestamp, replica: &mut Replica, kind: ActionKind, problem: Prob
                 }
                 _ => {}
             }
-            // A creation finds nothing missing but networks and the like, which may yet appear.
+            // On create, `NotFound` refers to a network or similar resource that may still appear.
             let mut reason = reason;
             if problem_kind == ProblemKind::NotFound && matches!(kind, ActionKind::Create(_)) {
                 MISSING.clone_into(&mut reason.code);
@@ -190,10 +191,10 @@ fn failed(now: Timestamp, replica: &mut Replica, kind: ActionKind, problem: Prob
                 replica.status.image_state = ImageState::Failed;
             }
             replica.memory.pulled = false;
-            // By the next attempt somebody may have put the image there.
+            // The image may be on the node by the next attempt.
             replica.memory.image_missing = false;
             replica.memory.failures += 1;
-            // A container that was just stopped may have had it until a moment ago.
+            // A container that was just stopped may still have held the port.
             if reason.code == HOST_PORT_TAKEN && replica.memory.failures < PORT_ATTEMPTS {
                 "Conflict".clone_into(&mut reason.code);
             }

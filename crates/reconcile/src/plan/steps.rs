@@ -1,4 +1,4 @@
-//! The steps between nothing and a running container, and what follows a death.
+//! Planner steps that bring a container up and handle its exit.
 
 use std::sync::Arc;
 
@@ -15,14 +15,14 @@ use crate::{
     seen::ObservedContainer,
 };
 
-/// A run this long counts as healthy: the next death starts the count anew.
+/// Run time after which a container counts as healthy, so that its next crash resets the count.
 const HEALTHY_RUN: SignedDuration = SignedDuration::from_mins(10);
 /// Exit code of a process that was killed.
 const KILLED: i64 = 137;
-/// This many quick deaths in a row are called a crash loop.
+/// Number of consecutive quick crashes that counts as a crash loop.
 const CRASH_LOOP: u32 = 6;
 
-/// The states between acceptance and start, in their order.
+/// The startup states, in order.
 const LADDER: [ReplicaState; 7] = [
     ReplicaState::Created,
     ReplicaState::Clean,
@@ -34,7 +34,7 @@ const LADDER: [ReplicaState; 7] = [
 ];
 const PREPARE: usize = 2;
 
-/// A plan in the making.
+/// The state of one planning pass.
 pub(super) struct Planner<'a> {
     pub(super) now: Timestamp,
     pub(super) replica: &'a mut Replica,
@@ -50,7 +50,7 @@ impl<'a> Planner<'a> {
         self.plan
     }
 
-    /// Goes into a state. Being there already changes nothing but the reason.
+    /// Transitions to a state. If the replica is already in it, only the reason is updated.
     pub(super) fn enter(&mut self, state: ReplicaState, reason: Option<Reason>) {
         let Replica { status, wanted, .. } = &mut *self.replica;
         if status.state != state {
@@ -69,7 +69,7 @@ impl<'a> Planner<'a> {
         self.enter(state, reason);
     }
 
-    /// Goes up the ladder to `target`, telling every rung on the way.
+    /// Advances through the startup states up to `target`, recording each transition.
     pub(super) fn climb(&mut self, target: ReplicaState) {
         let rung = |state| LADDER.iter().position(|&s| s == state);
         let top = rung(target).expect("only states of the ladder are climbed to");
@@ -94,7 +94,7 @@ impl<'a> Planner<'a> {
         self.plan.action = Some(action);
     }
 
-    /// Whether a delay after a failure is still running.
+    /// Returns whether a retry delay is still pending, and schedules a wakeup if so.
     pub(super) fn waits_for_retry(&mut self) -> bool {
         match self.replica.status.retry_at {
             Some(at) if at > self.now => {
@@ -109,7 +109,7 @@ impl<'a> Planner<'a> {
         }
     }
 
-    /// A wish of the user does not sit out the delays of what went wrong before it.
+    /// Resets the backoff once per user request, so that earlier failures do not delay the request.
     pub(super) fn forget_delays_once(&mut self, wish: &str) {
         if self.replica.memory.wish != wish {
             wish.clone_into(&mut self.replica.memory.wish);
@@ -124,7 +124,8 @@ impl<'a> Planner<'a> {
         main.is_some() || init.is_some() || previous.is_some()
     }
 
-    /// Ends and removes the containers of the replica; one from before that serves meanwhile stays.
+    /// Stops and removes the replica's containers, except a previous container that is still
+    /// serving.
     pub(super) fn remove_all(&mut self, clean: bool) {
         if self.waits_for_retry() {
             return;
@@ -137,8 +138,8 @@ impl<'a> Planner<'a> {
         let init = self.replica.init.as_ref().map(|init| init.id.clone());
         let ids = containers.into_iter().flatten().map(|seen| seen.id.clone()).collect();
         let target = self.replica.wanted.as_ref().and_then(|w| w.target.as_ref().ok()).cloned();
-        // A replica that is not wanted has no rendered form any more: its container's own stop
-        // settings, which the engine knows, apply.
+        // A deleted replica has no rendered spec. Use the last known timeout and the container's
+        // own stop signal.
         let timeout =
             target.as_ref().map_or(self.replica.stop_timeout(), |t| t.rendered.stop_timeout);
         let signal = target.map(|t| t.rendered.main.stop_signal.clone()).unwrap_or_default();
@@ -161,7 +162,7 @@ impl<'a> Planner<'a> {
         target.map(|t| t.main_hash.clone()).unwrap_or_default()
     }
 
-    /// The old containers are gone: the restart that was asked for is done, counters begin anew.
+    /// Completes a requested restart once the old containers are gone, and resets the counters.
     pub(super) fn restart_done(&mut self, token: &str) {
         token.clone_into(&mut self.replica.status.restart_token);
         self.replica.status.retry_at = None;
@@ -170,7 +171,7 @@ impl<'a> Planner<'a> {
         self.enter(ReplicaState::Restarting, None);
     }
 
-    /// There is no main container yet.
+    /// Plans the next step towards creating the main container.
     pub(super) fn create(&mut self, wanted: &Wanted, target: &Arc<Target>) {
         let rests =
             matches!(self.replica.status.state, ReplicaState::Completed | ReplicaState::Failed);
@@ -232,8 +233,8 @@ impl<'a> Planner<'a> {
         self.act(create, &target.main_hash);
     }
 
-    /// Before a container may write to volumes it is written down that this node has them. Whether that is to
-    /// be done now.
+    /// Claims the container's volumes for this node, which must happen before it writes to them.
+    /// Returns whether an action was planned.
     pub(super) fn claims(
         &mut self,
         target: &Arc<Target>,
@@ -248,7 +249,7 @@ impl<'a> Planner<'a> {
         let mut claims =
             self.replica.located.unclaimed(self.now, container, name, &rendered.volumes);
         if role == Role::Init {
-            // What its image declares goes with it.
+            // The init container's image-declared volumes are removed with it.
             claims.retain(|claim| claim.volume.kind != VolumeOrigin::Image);
         }
         let has = !claims.is_empty();
@@ -258,7 +259,7 @@ impl<'a> Planner<'a> {
         has
     }
 
-    /// The same for a container that runs already, which an older version has started.
+    /// Claims the volumes of a running container that an older smr version started without a claim.
     pub(super) fn claims_late(&mut self, target: &Arc<Target>, main: &ObservedContainer) -> bool {
         if let Some(at) = self.replica.memory.claim_at.filter(|at| *at > self.now) {
             self.wake_at(at);
@@ -267,7 +268,7 @@ impl<'a> Planner<'a> {
         self.replica.located.elsewhere.is_none() && self.claims(target, Role::Main, main)
     }
 
-    /// Waits for something that is not there; waiting already only renews the reason.
+    /// Enters `Pending`, or only updates the reason if the replica is already pending.
     pub(super) fn pend(&mut self, reason: &Reason) {
         self.wait_in(ReplicaState::Pending, reason);
     }
@@ -299,7 +300,7 @@ impl<'a> Planner<'a> {
         self.enter(ReplicaState::DependsFailed, Some(reason));
     }
 
-    /// Whether the image has to be fetched before the container can be created.
+    /// Returns whether the image must be pulled before the container is created.
     fn has_to_pull(&mut self, policy: PullPolicy, role: Role) -> bool {
         let memory = &self.replica.memory;
         let needed = match policy {
@@ -312,7 +313,7 @@ impl<'a> Planner<'a> {
         needed
     }
 
-    /// Brings the init container to its end. Whether it has ended well.
+    /// Drives the init container to completion. Returns whether it has exited successfully.
     fn init_is_done(
         &mut self,
         target: &Arc<Target>,
@@ -364,7 +365,7 @@ impl<'a> Planner<'a> {
             return true;
         }
         if self.replica.status.state == ReplicaState::InitFailed {
-            // The delay is over: once more, from the beginning.
+            // The retry delay has elapsed: start over with a new init container.
             self.remove_init(init.id, &target.main_hash);
         } else {
             self.climb(ReplicaState::Init);
@@ -379,7 +380,7 @@ impl<'a> Planner<'a> {
         false
     }
 
-    /// The main process has ended.
+    /// Handles the exit of the main process.
     pub(super) fn ended(&mut self, target: &Arc<Target>, main: &ObservedContainer) {
         let state = self.replica.status.state;
         let accounted = matches!(
@@ -402,7 +403,8 @@ impl<'a> Planner<'a> {
         self.remove_all(false);
     }
 
-    /// Keeps a ready replica that has died repeatedly from looking well before it has recovered.
+    /// Returns a crash loop reason for a ready replica that has not yet run long enough to count as
+    /// recovered.
     pub(super) fn crash_loop_reason(&mut self) -> Option<Reason> {
         let status = &self.replica.status;
         let deaths = status.quick_deaths;
@@ -461,7 +463,7 @@ impl<'a> Planner<'a> {
 }
 
 impl Replica {
-    /// Grace time of a stop when the definition is not at hand any more.
+    /// Returns the stop timeout to use when the definition is no longer available.
     pub(super) fn stop_timeout(&self) -> std::time::Duration {
         self.last_stop_timeout.unwrap_or(std::time::Duration::from_secs(10))
     }
@@ -475,7 +477,7 @@ fn exit_text(seen: &ObservedContainer) -> String {
         Some(code) => format!("ended with exit code {code}"),
         None => "ended".to_owned(),
     };
-    // Any process of the container may have been the one that was killed.
+    // The OOM killer may have hit any process in the container, not just the main one.
     if seen.oom_killed {
         format!("{text}, after a process was killed for want of memory")
     } else {

@@ -1,18 +1,19 @@
-//! A replica that a user has stopped. It keeps its node and its exited container, whose log can still be read.
+//! Planning for replicas that a user has stopped. Such a replica keeps its node and its exited
+//! container, so its log stays readable.
 
 use smr_model::{Reason, ReplicaState};
 
 use super::{Action, Wanted, steps::Planner};
 
-/// Code of the reason while the container is being stopped for a user.
+/// Reason code: the container is being stopped at a user's request.
 const STOPPING: &str = "Stopping";
 
 impl Planner<'_> {
-    /// Ends whatever runs.
+    /// Stops all running containers of the replica.
     pub(super) fn stop(&mut self, wanted: &Wanted) {
         let target = wanted.target.as_ref().ok();
         let status = &self.replica.status;
-        // A job that has ended stays ended: the start that follows must not run it again.
+        // A finished job keeps its state, so that a later start does not run it again.
         let has_ended = matches!(status.state, ReplicaState::Completed | ReplicaState::Failed)
             && target.is_none_or(|target| target.main_hash == status.spec_hash);
         if has_ended && !self.replica.runs() {
@@ -32,7 +33,7 @@ impl Planner<'_> {
             None => Action::Remove { ids, init: init.map(|it| it.id.clone()), signal, timeout },
         };
         self.replica.status.ready = false;
-        // The engine may have refused the last attempt.
+        // The engine may have rejected the last attempt.
         let problem = self.replica.memory.problem.as_ref().map(|it| format!(": {}", it.message));
         let message = format!("is being stopped{}", problem.unwrap_or_default());
         self.enter(ReplicaState::Kill, Some(Reason::new(STOPPING, message)));
@@ -48,7 +49,8 @@ impl Planner<'_> {
         (status.quick_deaths, status.retry_at) = (0, None);
     }
 
-    /// Removes the container of a replica that is started again, whose exit was no death. Returns whether it does.
+    /// Removes the stopped container when the user starts the replica again, so that its exit does
+    /// not count as a crash. Returns whether the removal is still pending.
     pub(super) fn clears_stopped_container(&mut self) -> bool {
         let status = &self.replica.status;
         let is_stopping = status.reason.as_ref().is_some_and(|reason| reason.code == STOPPING);
@@ -58,7 +60,7 @@ impl Planner<'_> {
         self.forget_delays_once("start");
         self.replica.memory.depends_since = None;
         if self.replica.main.as_ref().is_some_and(|main| main.ended()) {
-            // The state stays until the container is gone, also across a restart of smr.
+            // Keep the state until the container is gone, so that it survives a restart of smr.
             self.remove_all(false);
             return true;
         }

@@ -1,4 +1,4 @@
-//! Stories of single replicas.
+//! Scenario tests for single replicas.
 
 use std::time::Duration;
 
@@ -16,7 +16,7 @@ use crate::render::{Probe, ProbeCheck, Rendered};
 
 use smr_model::spec::{PullPolicy, RestartPolicy};
 
-/// A replica and an engine that does what it is told.
+/// A replica and a fake engine on which every action succeeds.
 struct Story {
     replica: Replica,
     now: Timestamp,
@@ -142,7 +142,7 @@ impl Story {
         record_outcome(self.now, &mut self.replica, action.kind(), outcome);
     }
 
-    /// Carries plans out until one asks for nothing; init containers end well.
+    /// Executes plans until one has no action. Init containers exit successfully.
     fn run(&mut self) -> Plan {
         for _ in 0..50 {
             if let Some(init) = self.replica.init.as_mut().filter(|i| i.runs()) {
@@ -207,7 +207,8 @@ fn planning_again_changes_nothing() {
 fn a_matching_running_container_is_adopted_untouched() {
     let mut story = Story::new(rendered("a"));
     story.run();
-    // A restart of smr: status from the store, memory lost, container listed anew.
+    // Simulate an smr restart: the status is reloaded, the memory is lost, the container is listed
+    // again.
     story.replica.memory = Memory::default();
     let plan = story.plan();
     assert!(plan.action.is_none() && plan.passed.is_empty());
@@ -320,7 +321,7 @@ fn run_once_rests_when_done_and_fails_when_not() {
         story.die(code);
         assert!(story.run().wake_at.is_none());
         story.check(state);
-        // The container may be pruned; the result stays.
+        // The result survives pruning the container.
         story.replica.main = None;
         story.run();
         story.check(state);
@@ -514,7 +515,7 @@ fn a_failed_job_is_the_reason_at_once_and_its_success_lets_others_go_on() {
     story.check(ReplicaState::Running);
 }
 
-/// Waiting is one transition, however often it is looked at.
+/// Waiting causes one transition, no matter how often the replica is planned.
 #[test]
 fn waiting_replicas_do_not_tell_the_same_again() {
     let still = |story: &mut Story, state| {

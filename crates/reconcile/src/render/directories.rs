@@ -8,7 +8,7 @@ use smr_model::{
 use super::DEFAULT_FILE_MODE;
 use crate::variables::Scope;
 
-/// Those that hold nothing else.
+/// Renders the directories of `files` volumes, which contain only the resource's files.
 pub(super) fn of(
     key: &ReplicaKey,
     at: &str,
@@ -23,7 +23,7 @@ pub(super) fn of(
         .collect()
 }
 
-/// What volumes begin with.
+/// Renders the seeds, which are the initial contents of volumes.
 pub(super) fn seeds(
     key: &ReplicaKey,
     at: &str,

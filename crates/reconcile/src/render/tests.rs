@@ -1,4 +1,4 @@
-//! What one replica's containers are made from, and what is said when that cannot be told.
+//! Tests of rendered container specs and rendering errors.
 
 use smr_model::{SourceName, canonical_json, parse};
 
@@ -33,7 +33,7 @@ impl World {
         self.try_render(1).0.unwrap_or_else(|reason| panic!("{reason:?}"))
     }
 
-    /// The reason for which nothing can be rendered.
+    /// Returns the reason that rendering fails.
     #[track_caller]
     fn reason(&self) -> Reason {
         let reason = self.try_render(1).0.err().expect("cannot be rendered");
@@ -42,7 +42,7 @@ impl World {
     }
 }
 
-/// A `containers` object with these lines in its `spec`.
+/// Returns a `containers` object with these lines in its `spec`.
 fn containers(spec: &str) -> String {
     let lines = spec.replace('\n', "\n  ");
     format!(
@@ -231,7 +231,7 @@ fn reasons_about_the_init_container_name_its_fields() {
     assert!(reason.message.starts_with("initContainer.envs[0]"), "{}", reason.message);
 }
 
-/// A decoded secret goes through functions that refuse it; none may repeat it. `reason` checks.
+/// Template functions that reject a decoded secret must not echo it. `reason` asserts this.
 #[test]
 fn no_reason_contains_a_secret() {
     let value = r#"lookup "secret/shop/db:password""#;
@@ -329,7 +329,8 @@ fn networks_give_names_and_are_needed_when_they_are_objects() {
     };
     assert_eq!(told, [("front", aliases("front")), ("theirs", aliases("theirs"))]);
     assert_eq!(rendered.needs.len(), 1);
-    // The one that is no object yet is looked at again when it becomes one.
+    // A network without an object is tracked too, so that creating the object triggers a new
+    // rendering.
     assert!(world.try_render(1).1.contains(&ObjectKey::new(Kind::Network, "x", "theirs")));
 }
 
@@ -396,7 +397,7 @@ fn equal_input_gives_equal_containers() {
     let (one, two) = (world(&text).render(), world(&text).render());
     assert_eq!(one.main.env[0], format!("T={}", at("2026-01-02T03:04:05Z").as_second()));
     assert_eq!(canonical_json(&one.main), canonical_json(&two.main));
-    // The grace time of a stop does not make a container another one.
+    // The stop timeout is not part of the container spec.
     let other = world(&containers(&format!("{spec}\nstopTimeout: 3s"))).render();
     assert_eq!(other.stop_timeout, Duration::from_secs(3));
     assert_eq!(canonical_json(&one.main), canonical_json(&other.main));
@@ -408,7 +409,7 @@ mod properties {
 
     use super::*;
 
-    /// Texts that are templates often enough.
+    /// Generates strings that are often valid templates.
     fn text() -> impl Strategy<Value = String> {
         prop_oneof![
             "[ -~]{0,12}",
@@ -455,7 +456,7 @@ mod properties {
     }
 
     proptest! {
-        /// Any definition over any data gives containers or a reason, the same ones each time.
+        /// Any definition and data deterministically yield either containers or a reason.
         #[test]
         fn rendering_never_panics_and_is_stable(spec in spec(), a in data(), b in data(), c in data()) {
             let mut objects = world(

@@ -1,27 +1,28 @@
-//! What became of a changed replica.
+//! Evaluates the health of a replica that a rollout has updated.
 
 use jiff::Timestamp;
 use smr_model::ReplicaState;
 
 use super::{RolloutInput, RolloutReplica, after};
 
-/// What became of a changed replica.
+/// The health of an updated replica.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Verdict {
-    /// It was ready for the monitor time, since then.
+    /// It stayed ready for the monitor time, or finished, as of the given time.
     Good(Timestamp),
-    /// It is ready since the first time and is watched until the second; others need not wait for that.
+    /// It has been ready since the first time and is monitored until the second. It does not block
+    /// other replicas.
     Watched(Timestamp, Timestamp),
-    /// It is on its way; time alone may change that then.
+    /// Its update is in progress. Evaluate again at the given time, if any.
     Waiting(Option<Timestamp>),
-    /// It died or did not become ready in time.
+    /// It crashed or did not become ready in time.
     Failed(String),
-    /// It has no node that answers.
+    /// It has no reachable node, or was moved after its monitoring ended.
     Away,
 }
 
-/// Judges a replica that was changed at `changed`. What happened before `since`, when the rollout took
-/// its state or was resumed, was judged before.
+/// Evaluates a replica that was updated at `changed`. `since` is when the rollout entered its state
+/// or was resumed; earlier events were already evaluated.
 pub(super) fn judge(
     now: Timestamp,
     it: &RolloutInput<'_>,
@@ -34,12 +35,13 @@ pub(super) fn judge(
         return Verdict::Away;
     }
     let monitor = it.policy.monitor_time();
-    // What happens to a replica later, or after a move, is not the work of the rollout.
+    // Failures after this window, or after a later move, are not attributed to the rollout.
     let end = after(begin, it.ready_within.saturating_add(monitor));
     let was_judged = replica.assigned > end;
     let deadline = after(begin.max(replica.assigned).max(replica.available_since), it.ready_within);
     let late = || {
-        // Nor does the rollout wait for it: it may never become ready, and moves are the scheduler's.
+        // Do not wait for a moved replica either: it may never become ready, and moves are the
+        // scheduler's concern.
         if was_judged {
             return Verdict::Away;
         }
@@ -57,7 +59,7 @@ pub(super) fn judge(
         let good = after(ready, monitor);
         return match it.policy.monitor {
             _ if now >= good => Verdict::Good(good),
-            // Whoever asks for a time wants it to be waited for.
+            // An explicit monitor time blocks the next batch.
             Some(_) => Verdict::Waiting(Some(good)),
             None => Verdict::Watched(ready, good),
         };
@@ -69,15 +71,15 @@ pub(super) fn judge(
     if now < deadline {
         Verdict::Waiting(Some(deadline))
     } else if status.since <= deadline || status.state.is_trouble() {
-        // One that is tried again and again changes its state all the time, also after the deadline.
+        // A replica that is being retried keeps changing state, even after the deadline.
         late()
     } else {
         Verdict::Waiting(None)
     }
 }
 
-/// Whether a state after a change says that the definition is no good. Trouble of the engine or of other
-/// replicas counts only once the time to become ready is over.
+/// Returns whether this state after an update indicates a bad definition. Problems with the engine
+/// or with other replicas count only after the readiness deadline.
 fn is_failure(state: ReplicaState) -> bool {
     matches!(
         state,

@@ -1,4 +1,4 @@
-//! Which record an evaluation starts from.
+//! Selects the rollout record that an evaluation starts from.
 
 use std::collections::BTreeMap;
 
@@ -7,14 +7,14 @@ use smr_model::{Rollout, RolloutState};
 
 use super::RolloutInput;
 
-/// The record that is about the current generation; `None` when there is nothing to roll out.
+/// Returns the record for the current generation, or `None` if there is nothing to roll out.
 pub(super) fn current(now: Timestamp, it: &RolloutInput<'_>) -> Option<Rollout> {
     let stored = it.record.filter(|record| record.uid == it.uid);
     let behind = |generation: u64| generation != it.generation && !it.same.contains(&generation);
     let oldest_known = it.replicas.values().map(|it| it.generation).filter(|it| behind(*it)).max();
     let mut record = match stored {
         Some(stored) if stored.to == it.generation => stored.clone(),
-        // Scaled meanwhile: the same change under another number.
+        // The object was scaled: this is the same rollout with a new generation number.
         Some(stored) if it.same.contains(&stored.to) => {
             Rollout { to: it.generation, ..stored.clone() }
         }
@@ -36,7 +36,7 @@ pub(super) fn current(now: Timestamp, it: &RolloutInput<'_>) -> Option<Rollout> 
     Some(record)
 }
 
-/// A rollout from its beginning.
+/// Creates the record of a new rollout.
 fn begin(now: Timestamp, it: &RolloutInput<'_>, from: u64) -> Rollout {
     Rollout {
         uid: it.uid.to_owned(),
@@ -52,8 +52,8 @@ fn begin(now: Timestamp, it: &RolloutInput<'_>, from: u64) -> Rollout {
     }
 }
 
-/// A rollout to a still newer definition, from where the replicas are. What it would go back to is
-/// the last definition that all had. A person who paused has to resume; failures are forgiven.
+/// Replaces an unfinished rollout with one to a newer definition. The rollback target stays the
+/// last generation that all replicas had. Failures are reset, but a manual pause remains in effect.
 fn newer(now: Timestamp, it: &RolloutInput<'_>, stored: &Rollout) -> Rollout {
     let mut record = begin(now, it, stored.from);
     if stored.state == RolloutState::Paused && !is_over_limit(stored, it) {
@@ -64,7 +64,7 @@ fn newer(now: Timestamp, it: &RolloutInput<'_>, stored: &Rollout) -> Rollout {
     record
 }
 
-/// Whether more replicas failed than may.
+/// Returns whether the failures exceed the allowed ratio.
 pub(super) fn is_over_limit(record: &Rollout, it: &RolloutInput<'_>) -> bool {
     let limit = it.policy.max_failure_ratio.unwrap_or(0.0) * it.replicas.len() as f64;
     record.failed.len() as f64 > limit

@@ -1,4 +1,4 @@
-//! Rollouts, told evaluation by evaluation.
+//! Step-by-step tests of rollouts.
 
 use proptest::prelude::*;
 use smr_model::GoDuration;
@@ -9,7 +9,7 @@ mod random;
 
 const NONE: [u32; 0] = [];
 
-/// An object with its replicas, an obedient world around it, and a clock.
+/// An object with its replicas, simulated nodes and a clock.
 pub(super) struct Story {
     pub(super) now: Timestamp,
     pub(super) generation: u64,
@@ -18,12 +18,12 @@ pub(super) struct Story {
     pub(super) known: BTreeSet<u64>,
     pub(super) record: Option<Rollout>,
     pub(super) replicas: BTreeMap<u32, RolloutReplica>,
-    /// Generations whose replicas die.
+    /// Generations whose replicas crash.
     pub(super) bad: BTreeSet<u64>,
 }
 
 impl Story {
-    /// So many replicas of generation 1, ready for long, and a definition of generation 2.
+    /// Creates `count` long-ready replicas of generation 1 and a definition of generation 2.
     pub(super) fn new(count: u32) -> Self {
         let now: Timestamp = "2026-01-01T12:00:00Z".parse().unwrap();
         let long_ago = after_seconds(now, -1000);
@@ -57,7 +57,7 @@ impl Story {
         self.known.insert(self.generation);
     }
 
-    /// One evaluation, carried out. Returns which replicas changed.
+    /// Runs and applies one evaluation. Returns the indexes of the updated replicas.
     pub(super) fn step(&mut self) -> Vec<u32> {
         let it = RolloutInput {
             uid: "uid",
@@ -83,7 +83,7 @@ impl Story {
         step.assign.keys().copied().collect()
     }
 
-    /// Nodes do what they are told.
+    /// Simulates nodes applying their assignments.
     pub(super) fn obey(&mut self) {
         for index in self.replicas.keys().copied().collect::<Vec<_>>() {
             let (generation, status) =
@@ -102,7 +102,7 @@ impl Story {
         self.replicas.get_mut(&index).unwrap().status = Some(status);
     }
 
-    /// A person resumes the rollout.
+    /// Simulates a user resuming the rollout.
     pub(super) fn resume(&mut self) {
         let now = self.now;
         let paused = |record: &&mut Rollout| record.state == RolloutState::Paused;
@@ -117,7 +117,8 @@ impl Story {
         self.now = after_seconds(self.now, seconds);
     }
 
-    /// Steps, obedience and time, until nothing changes any more. Returns the order of changes.
+    /// Evaluates, applies assignments and advances time until nothing changes. Returns the order of
+    /// updates.
     fn run(&mut self) -> Vec<Vec<u32>> {
         let mut order = Vec::new();
         for _ in 0..500 {
@@ -264,8 +265,8 @@ fn a_replica_that_never_gets_ready_is_a_failure() {
     assert_eq!(it.record.unwrap().message, "replica 1 was not ready within 60 s");
 }
 
-/// A bad image: every try changes the state, and nobody looked at the very moment of the deadline (a new
-/// leader, for example).
+/// With a bad image every retry changes the state. It must count as failed even if no evaluation
+/// ran at the deadline, for example during a leader change.
 #[test]
 fn a_replica_that_is_tried_again_and_again_is_a_failure_whenever_it_is_looked_at() {
     let mut it = Story::new(2);
@@ -343,7 +344,7 @@ fn a_rollback_that_fails_too_leaves_what_is_ready_alone() {
         it.pass(5);
     }
     assert_eq!(it.generations(), [2, 2, 1, 1]);
-    // Neither definition works any more for what is made from now on.
+    // From now on, new containers fail with both definitions.
     it.bad.extend([1, 2]);
     let began = it.now;
     assert_eq!(it.run(), [[3], [3]]);
@@ -503,7 +504,7 @@ fn what_has_no_node_does_not_hold_up_the_others() {
 fn what_was_moved_after_its_time_does_not_hold_up_the_end() {
     let mut it = Story::new(1);
     assert_eq!(it.step(), [1]);
-    // Nobody led for a while; whoever leads then moves it first.
+    // There was no leader for a while, and the new leader first moves the replica.
     it.pass(600);
     it.replicas.get_mut(&1).unwrap().assigned = it.now;
     it.pass(120);

@@ -1,4 +1,4 @@
-//! What fails at once is not tried again at once, whatever it is.
+//! Every action that fails immediately is retried with a delay.
 
 use super::*;
 
@@ -6,7 +6,7 @@ fn problem(kind: ProblemKind) -> Outcome {
     Outcome::Failed(Problem { kind, code: "Code".into(), message: "no".into() })
 }
 
-/// Fails `action` and checks that the next one has to wait; gives the plan that waits.
+/// Fails `action`, asserts that the retry is delayed, and returns the waiting plan.
 #[track_caller]
 fn waits_after(story: &mut Story, action: &Action, kind: ProblemKind) -> Plan {
     story.record_outcome(action, problem(kind));
@@ -96,7 +96,7 @@ fn whatever_fails_while_one_is_made_or_removed_waits() {
     assert!(story.run().gone);
 }
 
-/// The check of a container fails after that one has vanished: the next one is not to blame.
+/// A probe that fails after its container vanished must not affect the next container.
 #[test]
 fn a_failed_check_ends_no_other_container() {
     let mut with_probe = rendered("a");
@@ -115,7 +115,7 @@ fn a_failed_check_ends_no_other_container() {
     assert_eq!(story.made, 2);
 }
 
-/// A wrong image name leaves nothing behind that the right one would stumble over.
+/// State about a wrong image name does not affect the corrected one.
 #[test]
 fn what_is_known_of_an_image_is_not_said_of_another() {
     let mut story = Story::new(rendered("wrong"));
@@ -128,7 +128,7 @@ fn what_is_known_of_an_image_is_not_said_of_another() {
     story.record_outcome(&pull, problem(ProblemKind::Cancelled));
     let create = story.plan().action.unwrap();
     assert_eq!(create.kind(), ActionKind::Create(Role::Main));
-    // And an image that could not be pulled may have come some other way.
+    // An image that failed to pull may have arrived by other means.
     story.record_outcome(&create, problem(ProblemKind::ImageMissing));
     let pull = story.plan().action.unwrap();
     let plan = waits_after(&mut story, &pull, ProblemKind::PullFailed);
@@ -136,7 +136,7 @@ fn what_is_known_of_an_image_is_not_said_of_another() {
     assert_eq!(story.plan().action.unwrap().kind(), ActionKind::Create(Role::Main));
 }
 
-/// The engine may keep something of a start that was cut short: the same container would fail for ever.
+/// The engine may keep state from an interrupted start, so the same container would fail forever.
 #[test]
 fn a_container_whose_start_failed_is_made_anew_after_a_delay() {
     for kind in [ProblemKind::Refused, ProblemKind::Unavailable] {
@@ -180,7 +180,7 @@ fn an_init_container_whose_start_failed_is_made_anew_after_a_delay() {
     assert_eq!(story.replica.init.as_ref().unwrap().id, "id1");
 }
 
-/// One that was made before smr was restarted, and a start that did succeed in spite of its answer.
+/// Covers a container created before smr restarted, and a start that succeeded despite an error.
 #[test]
 fn a_made_container_is_started_and_a_running_one_kept_whatever_its_start_answered() {
     let mut story = Story::new(rendered("a"));

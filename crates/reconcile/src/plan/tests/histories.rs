@@ -1,10 +1,10 @@
-//! Whatever happens to a replica, it settles once the world is quiet.
+//! Property test: a replica converges after any sequence of events.
 
 use proptest::prelude::*;
 
 use super::*;
 
-/// What may happen to a replica from outside.
+/// An external event that affects a replica.
 #[derive(Debug, Clone)]
 enum Shock {
     Missing(bool),
@@ -81,7 +81,7 @@ fn suffer(story: &mut Story, shock: &Shock) {
                     spec.init = Some(EngineSpec { image: "i".into(), ..Default::default() });
                     spec.readiness.push(probe());
                 }
-                // The last one stops what is there before it starts.
+                // The last definition is stop-first.
                 let order = match i {
                     0 | 1 => UpdateOrder::StartFirst,
                     _ => UpdateOrder::StopFirst,
@@ -123,8 +123,8 @@ fn suffer(story: &mut Story, shock: &Shock) {
 }
 
 proptest! {
-    /// Whatever happened before: once the world is quiet, the replica settles where it is wanted,
-    /// within a bounded number of steps, and planning again is empty.
+    /// Once the events stop, the replica reaches its desired state within a bounded number of
+    /// steps, and planning again yields nothing.
     #[test]
     fn every_history_settles(shocks in shocks()) {
         let mut story = Story::new(rendered("0"));

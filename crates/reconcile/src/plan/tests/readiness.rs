@@ -1,4 +1,4 @@
-//! What a status says about containers that run and are not well, and about exits from outside.
+//! Statuses of running but unhealthy containers, and of externally caused exits.
 
 use super::*;
 

@@ -1,14 +1,15 @@
-//! The next container is ready before the one from before goes, whatever happens in between.
+//! Start-first replacement: the previous container stays until the new one is ready, even across
+//! failures.
 
 use super::*;
 
-/// A wish whose replacement starts first.
+/// Returns a desired state with start-first replacement.
 pub(super) fn start_first(image: &str) -> Wanted {
     Wanted { order: UpdateOrder::StartFirst, ..wanted(rendered(image)) }
 }
 
 impl Story {
-    /// A replica that runs, and whose definition has changed.
+    /// Returns a running replica whose definition has changed.
     fn changed() -> Self {
         let mut story = Self::new(rendered("a"));
         story.run();
@@ -17,8 +18,8 @@ impl Story {
         story
     }
 
-    /// smr ends in the middle of the next action, which had its effect or not, and the status of
-    /// before was or was not stored.
+    /// Simulates an smr crash during the next action. `effect` is whether the action took effect,
+    /// and `stored` whether the status was persisted.
     pub(super) fn crash(&mut self, effect: bool, stored: bool) {
         let before = self.replica.status.clone();
         if let Some(action) = self.plan().action
@@ -34,7 +35,7 @@ impl Story {
         }
     }
 
-    /// Carries out the next action. Whether there was one.
+    /// Executes the next action and returns whether there was one.
     fn step(&mut self) -> bool {
         let Some(action) = self.plan().action else { return false };
         let outcome = self.good_outcome(&action);
@@ -132,17 +133,18 @@ fn when_the_next_one_fails_the_one_from_before_serves_and_the_status_says_so() {
         let reason = status.reason.as_ref().unwrap();
         assert!(reason.message.ends_with("goes on until the new one is ready"), "{reason:?}");
         story.advance(Duration::from_secs(5));
-        // Removed and made anew, the one from before untouched.
+        // The new container is recreated; the previous one is untouched.
         assert!(story.step() && story.step());
         assert_eq!(story.replica.previous, Some(old));
     }
-    // It has died three times: the status says so until it has run for a while.
+    // It has crashed three times, which the status shows until it has run for a while.
     story.now = story.run().wake_at.unwrap();
     story.run();
     story.check_replaced("hash of b");
 }
 
-/// The engine was restarted, or it crashed: as long as nothing better is ready, it is started again.
+/// A previous container that exits, for example in an engine restart, is restarted until its
+/// replacement is ready.
 #[test]
 fn the_one_from_before_is_started_again_while_the_next_one_is_not_ready() {
     let mut story = Story::changed();
@@ -155,7 +157,7 @@ fn the_one_from_before_is_started_again_while_the_next_one_is_not_ready() {
         assert_eq!(revive.kind(), ActionKind::Revive, "death {death}");
         story.record_outcome(&revive, Outcome::Started);
         assert_eq!(story.replica.previous.as_ref().unwrap().id, old);
-        // At once it would be too soon, and the next one is not held up.
+        // The second restart is delayed, and does not block the replacement.
         story.replica.previous.as_mut().unwrap().state = EngineState::Exited;
         let plan = story.plan();
         assert_eq!(plan.action.unwrap().kind(), ActionKind::Create(Role::Main));
@@ -238,7 +240,7 @@ fn the_one_from_before_is_taken_back_when_it_is_wanted_again() {
             assert!(story.step());
         }
         let old = story.replica.previous.as_ref().unwrap().id.clone();
-        // Whatever order the definition from before has.
+        // This works regardless of the previous definition's update order.
         story.replica.wanted = Some(wanted(rendered("a")));
         while story.step() {
             assert!(story.runs());
@@ -246,7 +248,7 @@ fn the_one_from_before_is_taken_back_when_it_is_wanted_again() {
         story.check_replaced("hash of a");
         assert_eq!(story.replica.main.as_ref().unwrap().id, old);
     }
-    // Before anything was done there is nothing to take back.
+    // Reverting before the first action needs no rollback.
     let mut story = Story::changed();
     story.plan();
     story.replica.busy = None;
@@ -255,12 +257,13 @@ fn the_one_from_before_is_taken_back_when_it_is_wanted_again() {
     story.check_replaced("hash of a");
 }
 
-/// A rollout judges a generation by its status: the death of a container made for another is none of its own.
+/// A rollout judges a generation by its status, so the crash of an older container must not be
+/// attributed to it.
 #[test]
 fn a_death_is_not_told_of_the_generation_that_mends_it() {
     let again = |wanted: Wanted| Wanted { generation: 3, ..wanted };
     for next in [wanted(rendered("a")), start_first("a"), start_first("c")] {
-        // The new definition comes before the death was seen, while the dead one is removed, and after that.
+        // The new definition arrives before the crash is observed, during the cleanup, or after it.
         for steps in 0..3 {
             let mut story = Story::changed();
             story.replica.wanted = Some(Wanted { generation: 2, ..start_first("b") });
@@ -329,7 +332,7 @@ fn one_that_cannot_be_removed_does_not_disturb_the_next() {
     story.check_replaced("hash of b");
 }
 
-/// The removal of the one from before takes its time; another change in it is told at once.
+/// A change during the slow removal of the previous container shows in the status immediately.
 #[test]
 fn what_runs_is_not_taken_for_what_is_wanted_while_the_one_from_before_is_removed() {
     let mut story = Story::changed();
@@ -355,7 +358,7 @@ fn an_unwanted_replica_leaves_nothing_from_before() {
     assert!(story.replica.previous.is_none() && story.replica.main.is_none());
 }
 
-/// What has to stop first does so, also when something was set aside by a definition in between.
+/// Stop-first also applies to a previous container left by an intermediate definition.
 #[test]
 fn a_target_that_stops_first_does_not_start_beside_another() {
     let mut story = Story::changed();

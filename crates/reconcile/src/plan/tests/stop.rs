@@ -17,7 +17,7 @@ fn a_stopped_replica_keeps_its_container_and_starts_without_a_death() {
         let mut story = stopped(Rendered { restart, ..rendered("a") });
         assert_eq!(story.passed, ["kill", "stopped"]);
         assert!(story.replica.main.as_ref().is_some_and(ObservedContainer::ended));
-        // A restart of smr.
+        // Simulate an smr restart.
         story.replica.memory = Memory::default();
         assert!(story.plan().action.is_none());
         story.replica.is_stopped = false;

@@ -1,4 +1,4 @@
-//! Data stay where they are: what a replica has to do with its volumes.
+//! Volume handling that keeps a replica on the node with its data.
 
 use smr_model::{
     LocatedVolume, Mount, MountKind, ReplicaVolumes, VolumeOrigin,
@@ -115,7 +115,7 @@ fn the_volume_an_image_declares_goes_on_to_the_next_container_and_ends_with_the_
     assert_eq!(name, "shop-db-1.data");
     let mut story = Story::new(image_only);
     let create = story.plan().action.unwrap();
-    // The engine's driver mounts what the image declares.
+    // The engine driver mounts image-declared volumes.
     let Outcome::Created(seen) = story.good_outcome(&create) else { panic!() };
     let mounts = vec![mount(MountKind::Volume, &name)];
     story.record_outcome(&create, Outcome::Created(ObservedContainer { mounts, ..seen }));

@@ -1,5 +1,5 @@
-//! Whatever happens to statuses, no more ready replicas are given up than allowed; in a healthy world
-//! every rollout ends.
+//! Property tests: a rollout never takes down more ready replicas than allowed, and always finishes
+//! in a healthy cluster.
 
 use super::*;
 
@@ -58,20 +58,20 @@ fn policy() -> impl Strategy<Value = UpdatePolicy> {
     })
 }
 
-/// Whether a replica is ready under the definition it is assigned.
+/// Returns whether a replica is ready at its assigned generation.
 fn serves(replica: &RolloutReplica) -> bool {
     let status = replica.status.as_ref();
     status.is_some_and(|status| status.ready && status.generation == replica.generation)
 }
 
-/// Whether a replica did under the definition it is assigned what it was there for, and ended.
+/// Returns whether a replica completed at its assigned generation.
 fn is_done(replica: &RolloutReplica) -> bool {
     replica.status.as_ref().is_some_and(|status| {
         status.state == ReplicaState::Completed && status.generation == replica.generation
     })
 }
 
-/// Replicas that the rollout took from service and that are not back yet.
+/// Counts the replicas that the rollout took out of service and that are not back yet.
 fn given_up(it: &Story, taken: &BTreeSet<u32>) -> usize {
     let failed = |index: &u32| it.record.as_ref().is_some_and(|r| r.failed.contains(index));
     let is_missed =
@@ -91,7 +91,7 @@ proptest! {
         let mut it = Story::new(count);
         it.policy = policy;
         let limit = it.policy.parallelism.unwrap_or(1) as usize;
-        // Ready replicas taken out of service since they were last ready again.
+        // Replicas that were taken out of service and have not been ready since.
         let mut taken = BTreeSet::new();
         for happening in happenings {
             match happening {
@@ -139,7 +139,7 @@ proptest! {
                 Happening::Obey(_) | Happening::State(..) | Happening::Node(..) => {}
             }
         }
-        // In the end all is well, and whatever was left of the rollout completes.
+        // Once everything is healthy, the rest of the rollout completes.
         for index in 1..=count {
             it.replicas.get_mut(&index).unwrap().reachable = true;
             let generation = it.replicas[&index].generation;
