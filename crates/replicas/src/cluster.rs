@@ -1,5 +1,4 @@
-//! What a node knows of the rest of the cluster: who is to run what, who is down, and how far
-//! replicas on other nodes are.
+//! A node's view of the cluster: assignments, node health and the statuses of remote replicas.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,7 +10,7 @@ use smr_model::{
 use smr_reconcile::{OtherNode, RemoteStatus, has_container};
 use smr_state::{Event, EventKind, KeyRange, KeyValue};
 
-/// The part of a status that is of interest to other nodes.
+/// The status fields that other nodes need.
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct Brief {
@@ -24,46 +23,46 @@ struct Brief {
     container_id: String,
 }
 
-/// The part of a member or node record that is of interest here.
+/// The name field of a member or node record.
 #[derive(Deserialize)]
 struct Named {
     name: String,
 }
 
-/// The rest of the cluster.
+/// The cached state of the rest of the cluster.
 #[derive(Default)]
 pub(crate) struct Cluster {
     me: u64,
-    /// Every assignment, of whatever node.
+    /// The assignments of all nodes.
     pub(crate) assignments: BTreeMap<ReplicaKey, Assignment>,
-    /// What other nodes say of replicas.
+    /// Replica statuses reported by other nodes.
     statuses: BTreeMap<ReplicaKey, BTreeMap<u64, RemoteStatus>>,
-    /// Where the data of replicas are.
+    /// Volume locations by replica.
     located: BTreeMap<ReplicaKey, ReplicaVolumes>,
-    /// The revision at which each was written.
+    /// The revision at which each assignment was written.
     assigned_at: BTreeMap<ReplicaKey, u64>,
     down: BTreeSet<u64>,
     names: BTreeMap<u64, String>,
-    /// A search for volumes began or ended.
+    /// Whether a volume search started or ended.
     searches_changed: bool,
 }
 
-/// What a change of the keyspace means to this node.
+/// The effect of a keyspace change on this node.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Effect {
-    /// Nothing.
+    /// No effect.
     Nothing,
-    /// Another node, or another generation.
+    /// The replica's assignment changed.
     Assigned(ReplicaKey),
-    /// Another node says something new; whether that matters to those that depend on the replica.
+    /// Another node reported a new status. The flag is whether the change affects dependents.
     Reported(ReplicaKey, bool),
-    /// Its data are somewhere else, or nowhere any more.
+    /// The replica's volume locations changed or were deleted.
     Located(ReplicaKey),
-    /// A node went down or came back: what it says of these replicas counts otherwise now.
+    /// A node went down or came back, which changes whether its statuses for these replicas count.
     Node(Vec<ReplicaKey>),
 }
 
-/// Prefixes of the keys that the controller is told of.
+/// The key prefixes that the controller needs.
 pub const PREFIXES: [&str; 9] = [
     keyspace::OBJECTS,
     keyspace::STOPS,
@@ -76,17 +75,17 @@ pub const PREFIXES: [&str; 9] = [
     keyspace::LOCATIONS,
 ];
 
-/// One range with all of [`PREFIXES`], so that changes come in the order in which they were made. What else lies there
-/// changes rarely.
+/// Returns a single range that covers all of [`PREFIXES`], so that changes arrive in commit order.
+/// The other keys in the range rarely change.
 pub fn watched() -> KeyRange {
     let after = format!("{}0", keyspace::STATUSES.trim_end_matches('/'));
     KeyRange::Range { start: keyspace::HEALTH.to_owned(), end: after }
 }
 
 impl Cluster {
-    /// One that knows nothing yet, of node `me`.
+    /// Creates an empty view for node `me`.
     pub(crate) fn new(me: u64) -> Self {
-        // The node says which volumes it has whether one is searched or not.
+        // The node reports its volumes once even if no search is active.
         Self { me, searches_changed: true, ..Self::default() }
     }
 
@@ -101,7 +100,7 @@ impl Cluster {
     /// Applies a key that was written.
     pub(crate) fn put(&mut self, kv: &KeyValue) -> Effect {
         if let Some((replica, node)) = keyspace::parse_status(&kv.key) {
-            // This node knows what it says itself.
+            // This node already has its own statuses.
             if node == self.me {
                 return Effect::Nothing;
             }
@@ -176,30 +175,30 @@ impl Cluster {
         Effect::Nothing
     }
 
-    /// The replicas `node` says something of.
+    /// Returns an effect that lists the replicas `node` has a status for.
     fn on(&self, node: u64) -> Effect {
         let seen = self.statuses.iter().filter(|(_, by)| by.contains_key(&node));
         Effect::Node(seen.map(|(replica, _)| replica.clone()).collect())
     }
 
-    /// The volumes that are searched, if that changed since the last call.
+    /// Returns the volumes being searched for, if they changed since the last call.
     pub(crate) fn take_searches(&mut self) -> Option<BTreeSet<String>> {
         let searches = || self.assignments.values().filter_map(|it| it.search.as_ref());
         std::mem::take(&mut self.searches_changed)
             .then(|| searches().flat_map(|it| it.volumes.iter().cloned()).collect())
     }
 
-    /// What is known of the volumes of a replica.
+    /// Returns the recorded volume locations of a replica.
     pub(crate) fn volumes(&self, replica: &ReplicaKey) -> ReplicaVolumes {
         self.located.get(replica).cloned().unwrap_or_default()
     }
 
-    /// Applies what this node has just written down, before it comes back.
+    /// Applies volume locations that this node just wrote, ahead of the watch event.
     pub(crate) fn locate(&mut self, replica: &ReplicaKey, volumes: ReplicaVolumes) {
         self.located.insert(replica.clone(), volumes);
     }
 
-    /// The replicas that have a volume of this name on a node.
+    /// Returns the replicas that have a volume with this name on `node`.
     pub(crate) fn with_volume(&self, node: u64, source: &str) -> Vec<ReplicaKey> {
         let has = |volumes: &ReplicaVolumes| {
             volumes.volumes.iter().any(|it| is_volume(it, source) && it.node == node)
@@ -208,34 +207,34 @@ impl Cluster {
         found.map(|(replica, _)| replica.clone()).collect()
     }
 
-    /// What other nodes say of a replica.
+    /// Returns the statuses that other nodes report for a replica.
     pub(crate) fn others(&self, replica: &ReplicaKey) -> Vec<OtherNode> {
         let Some(of_replica) = self.statuses.get(replica) else { return Vec::new() };
         let other = |(&node, &status)| OtherNode { node, down: self.down.contains(&node), status };
         of_replica.iter().map(other).collect()
     }
 
-    /// What that node says of a replica.
+    /// Returns the status that `node` reports for a replica.
     pub(crate) fn status(&self, replica: &ReplicaKey, node: u64) -> Option<RemoteStatus> {
         self.statuses.get(replica)?.get(&node).copied()
     }
 
-    /// The generation a replica is to run, of an object that is at `current` since `revision`. An
-    /// assignment from before that change is about to follow it; a later one may stay behind on
-    /// purpose, as after a rollback.
+    /// Returns the desired generation of a replica whose object has been at `current` since
+    /// `revision`. An older assignment is about to be updated. A newer one may lag on purpose, for
+    /// example after a rollback.
     pub(crate) fn generation(&self, replica: &ReplicaKey, current: u64, revision: u64) -> u64 {
         let follows = self.assigned_at.get(replica).is_some_and(|at| *at > revision);
         let assigned = self.assignments.get(replica).filter(|_| follows);
         assigned.map_or(current, |assignment| assignment.generation)
     }
 
-    /// The node of a replica, if that is another one and down.
+    /// Returns the display name of a replica's node if that is another node and it is down.
     pub(crate) fn lost(&self, replica: &ReplicaKey) -> Option<String> {
         let node = self.assignments.get(replica)?.node?;
         (node != self.me && self.down.contains(&node)).then(|| self.name(node))
     }
 
-    /// The indexes of an object's replicas that have an assignment.
+    /// Returns the assignments of an object's replicas.
     pub(crate) fn assigned(
         &self,
         group: &str,
@@ -245,7 +244,7 @@ impl Cluster {
         self.assignments.range(range)
     }
 
-    /// The node as messages name it.
+    /// Returns a node's display name.
     pub(crate) fn name(&self, node: u64) -> String {
         match self.names.get(&node) {
             Some(name) => format!("node `{name}`"),
@@ -254,13 +253,13 @@ impl Cluster {
     }
 }
 
-/// Whether this is the volume of that name, not a directory of the host.
+/// Returns whether this is the engine volume called `name`, as opposed to a bind mount.
 pub fn is_volume(volume: &LocatedVolume, name: &str) -> bool {
     volume.kind != VolumeOrigin::Bind && volume.source == name
 }
 
-/// As much of a replica's status as matters to those that depend on it: the steps on its way up do
-/// not. Of what has ended it matters by which definition.
+/// Reduces a status to the parts that affect dependents. Intermediate startup states are dropped,
+/// and the generation is kept only for finished replicas.
 pub(crate) fn as_dependency(it: &RemoteStatus) -> (bool, Option<ReplicaState>, Option<u64>) {
     let state = it.state;
     let matters = state.is_trouble() || state.is_done() || state == ReplicaState::Pending;

@@ -1,74 +1,77 @@
-//! What the controller asks of whoever drives it.
+//! Commands from the controller to its driver.
 
 use std::{collections::BTreeSet, time::Duration};
 
 use smr_model::{EngineSpec, Event, ReplicaKey, ReplicaStatus};
 use smr_reconcile::Action;
 
-/// Something to do. Commands are carried out in their order: a container is stopped after it was reported that it answers no
-/// more.
+/// A command for the driver. Commands must run in order, so that a container is reported as no
+/// longer serving before it is stopped.
 pub enum Command {
-    /// Carry out an action for a replica; what came of it goes to [`ended`](crate::Controller::ended).
+    /// Run an action for a replica and pass the outcome to [`ended`](crate::Controller::ended).
     Run {
-        /// For which.
+        /// The replica.
         key: ReplicaKey,
-        /// What.
+        /// The action to run.
         action: Action,
     },
-    /// Drop the action under way for a replica. That is an end of it, too.
+    /// Cancel a replica's action in progress. Its outcome must still be reported.
     Cancel(ReplicaKey),
     /// Store a status and events.
     Report(Report),
-    /// List all containers, after this time at the latest; the answer goes to [`listed`](crate::Controller::listed).
+    /// List all containers within this time and pass the result to
+    /// [`listed`](crate::Controller::listed).
     List(Duration),
-    /// Everything up to this revision was taken in, and what follows from it for statuses was reported before.
+    /// All changes up to this revision are processed, and the resulting status reports precede this
+    /// command.
     Settled(u64),
-    /// Join a running container to networks that it should be on.
+    /// Reconnect a running container to its networks.
     Join {
-        /// Whose it is.
+        /// The replica.
         key: ReplicaKey,
-        /// Its id.
+        /// Container id.
         container: String,
-        /// What it was made from.
+        /// The container's spec.
         spec: Box<EngineSpec>,
         /// Names of the networks.
         networks: Vec<String>,
     },
-    /// Bring files in volumes of a running replica up to date that were copied there and that it has not changed. What came of it
-    /// goes to [`seeds_synced`](crate::Controller::seeds_synced).
+    /// Update the seeded files in a running replica's volumes, except those it has modified. Pass
+    /// the result to [`seeds_synced`](crate::Controller::seeds_synced).
     SyncSeeds {
-        /// Whose volumes they are.
+        /// The replica.
         key: ReplicaKey,
-        /// What it was made from, with the files as they are now.
+        /// The container's spec, with the current file contents.
         spec: Box<EngineSpec>,
     },
-    /// Make the routes inside of a container: somebody else has started it, or joined it to a network.
+    /// Set up the routes in a container that another client started or connected to a network.
     MakeRoutes(String),
-    /// Forget which routes a container has: its networks changed.
+    /// Invalidate a container's cached routes because its networks changed.
     ForgetRoutes(String),
-    /// Make the networks and volumes that objects ask for now.
+    /// Create the networks and volumes that the current objects require.
     UpdateInfrastructure,
-    /// Look at networks and volumes again: one may have been removed by somebody else.
+    /// Verify networks and volumes, because one may have been removed externally.
     CheckInfrastructure,
-    /// Replicas here need these networks that span nodes.
+    /// Local replicas need these overlay networks.
     NeedNetworks(BTreeSet<String>),
-    /// Say which volumes the engine has, and whether these are among them and have data: a replica waits for that
-    /// ([`VolumeSearch`](smr_model::VolumeSearch)).
+    /// Report the engine's volumes, and whether the given ones exist and contain data. A replica is
+    /// waiting for the result ([`VolumeSearch`](smr_model::VolumeSearch)).
     FindVolumes {
         /// Names on the engine.
         volumes: BTreeSet<String>,
-        /// Revision of the keyspace up to which searches are answered by a look from now on.
+        /// A volume listing that starts after this command answers all searches up to this
+        /// revision.
         revision: u64,
     },
 }
 
-/// News of one replica.
+/// A status update of one replica.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Report {
-    /// Which.
+    /// The replica.
     pub key: ReplicaKey,
-    /// Its new status; `None` when it is gone.
+    /// Its new status; `None` if the replica was removed.
     pub status: Option<Box<ReplicaStatus>>,
-    /// What happened, oldest first.
+    /// Its events, oldest first.
     pub events: Vec<Event>,
 }

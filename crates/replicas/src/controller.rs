@@ -1,4 +1,4 @@
-//! Which replicas the news concern, what is done about each, and when it is looked at again.
+//! The controller: maps changes to the affected replicas, plans each one and schedules wakeups.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -23,47 +23,49 @@ use crate::{
     world::World,
 };
 
-/// Addresses are read once for a burst of starts.
+/// Delay before listing containers, so that one list reads the addresses for a burst of starts.
 pub(crate) const LIST_SOON: Duration = Duration::from_millis(200);
-/// When a list came too late for some containers, or too early, they are listed again after this.
+/// Delay before listing again when a list raced with changes to some containers.
 pub(crate) const LIST_AGAIN: Duration = Duration::from_secs(2);
 
-/// Decides what one node does about its replicas.
+/// The replica controller of one node.
 pub struct Controller<R: Records> {
     pub(crate) world: World<R>,
-    /// Replicas to look at.
+    /// Replicas that need reconciling.
     pub(crate) dirty: BTreeSet<ReplicaKey>,
-    /// When time alone could change something about a replica.
+    /// Scheduled wakeups of replicas.
     wakes: BTreeSet<(Timestamp, ReplicaKey)>,
     pub(crate) commands: Vec<Command>,
-    /// Replicas whose containers have other addresses than before.
+    /// Replicas whose container addresses changed.
     pub(crate) moved: BTreeSet<ReplicaKey>,
-    /// Revision of the last change that definitions or assignments had.
+    /// Revision of the last change to definitions or assignments.
     changed: u64,
-    /// Revision that was said to be settled.
+    /// The last revision reported as settled.
     settled: u64,
-    /// Replicas whose action under way was cancelled and has not ended yet.
+    /// Replicas whose action was cancelled but has not finished yet.
     cancelled: BTreeSet<ReplicaKey>,
     /// Revision of the last change of a network or volume.
     infrastructure_revision: u64,
-    /// Counts changes by actions and events, so that a stale list is recognised.
+    /// Counter of changes from actions and events, used to detect a stale container list.
     pub(crate) touched: u64,
-    /// Why the engine cannot be used. Nothing is planned before the first list.
+    /// The reason the engine is unavailable. Set until the first list, so that no action is planned
+    /// before it.
     pub(crate) engine_down: Option<String>,
-    /// The engine went away since the last list.
+    /// Whether the engine was down at any time since the last list.
     pub(crate) was_down: bool,
-    /// The node's copy may be older than what the cluster has agreed on since this node was last
-    /// there: nothing is begun on its word.
+    /// Whether the local keyspace copy may still be stale after startup. No action is started while
+    /// this is set.
     is_behind: bool,
 }
 
 impl<R: Records> Controller<R> {
-    /// The controller of node `id`. `kvs` is everything under [`PREFIXES`](crate::PREFIXES), as it is at `revision`.
+    /// Creates the controller of node `id`. `kvs` holds all keys under
+    /// [`PREFIXES`](crate::PREFIXES) at `revision`.
     pub fn new(id: u64, name: &str, revision: u64, kvs: &[KeyValue], records: &R) -> Self {
         let mut world = World::new(id, name);
         world.load(revision, kvs, records);
         world.load_statuses(kvs);
-        // Of those with a status there is no news until the engine answers.
+        // Replicas with a stored status have nothing to report until the engine responds.
         let mut dirty = world.all_replicas();
         dirty.retain(|key| !world.slots.contains_key(key));
         Self {
@@ -83,47 +85,49 @@ impl<R: Records> Controller<R> {
         }
     }
 
-    /// Revision up to which the keyspace is known.
+    /// Returns the last keyspace revision applied.
     pub fn revision(&self) -> u64 {
         self.world.revision
     }
 
-    /// The statuses of the replicas of this node.
+    /// Returns the statuses of this node's replicas.
     pub fn statuses(&self) -> impl Iterator<Item = (&ReplicaKey, &ReplicaStatus)> {
         self.world.slots.iter().map(|(key, slot)| (key, &slot.replica.status))
     }
 
-    /// Definitions of all objects that can be read.
+    /// Returns the definitions of all readable objects.
     pub fn definitions(&self) -> impl Iterator<Item = &Definition> {
         self.world.objects.values().map(|object| R::view(object).definition)
     }
 
-    /// Objects that exist and cannot be read.
+    /// Returns the keys of objects that exist but cannot be decoded.
     pub fn unreadable(&self) -> &BTreeSet<ObjectKey> {
         &self.world.unreadable
     }
 
-    /// `volume` objects that replicas of this node have needed: on other nodes there is nothing to make.
+    /// Returns the `volume` objects that local replicas have needed. Only these are created on this
+    /// node.
     pub fn needed_volumes(&self) -> &BTreeSet<ObjectKey> {
         &self.world.needed_volumes.0
     }
 
-    /// Revision of the last change of a network or volume.
+    /// Returns the revision of the last change to a network or volume.
     pub fn infrastructure_revision(&self) -> u64 {
         self.infrastructure_revision
     }
 
-    /// Whether it is not known yet how old the node's copy is.
+    /// Returns whether the local keyspace copy may still be stale.
     pub fn is_behind(&self) -> bool {
         self.is_behind
     }
 
-    /// What is to be done, in this order.
+    /// Takes the pending commands, in execution order.
     pub fn take_commands(&mut self) -> Vec<Command> {
         std::mem::take(&mut self.commands)
     }
 
-    /// The addresses of the containers of replicas, ready or not, by network, where they changed since the last call.
+    /// Takes the replicas whose addresses changed since the last call, with each container's
+    /// addresses by network, ready or not.
     pub fn take_moved(&mut self) -> Vec<(ReplicaKey, Vec<BTreeMap<String, String>>)> {
         let addresses = |key: &ReplicaKey| {
             let slot = self.world.slots.get(key);
@@ -133,13 +137,15 @@ impl<R: Records> Controller<R> {
         moved.map(|key| (key.clone(), addresses(&key))).collect()
     }
 
-    /// The node's copy is as new as the cluster's, or nobody can tell: from now on something is done.
+    /// Lets the controller start acting. Call it once the local copy has caught up, or when that
+    /// cannot be confirmed.
     pub fn begin(&mut self) {
         self.is_behind = false;
         self.commands.push(Command::UpdateInfrastructure);
     }
 
-    /// Changes were missed: everything under [`PREFIXES`](crate::PREFIXES) is `kvs`, as it is at `revision`.
+    /// Reloads the state after missed changes. `kvs` holds all keys under
+    /// [`PREFIXES`](crate::PREFIXES) at `revision`.
     pub fn load(&mut self, revision: u64, kvs: &[KeyValue], records: &R) {
         self.world.load(revision, kvs, records);
         self.changed = self.world.revision;
@@ -150,16 +156,17 @@ impl<R: Records> Controller<R> {
         }
     }
 
-    /// The safety net below all news: looks at every replica, also at those of which only one of these statuses is left.
+    /// Marks all replicas for reconciling, including those that only have a leftover entry in
+    /// `statuses`. This is the fallback for lost notifications.
     pub fn resync(&mut self, statuses: &[KeyValue]) {
         self.world.load_statuses(statuses);
         self.dirty.extend(self.world.all_replicas());
     }
 
-    /// The keyspace changed.
+    /// Applies the keyspace events of one revision.
     pub fn changed(&mut self, revision: u64, events: &[smr_state::Event], records: &R) {
         if revision <= self.world.revision {
-            // Everything was read meanwhile: this tells of the past.
+            // A reload already included these events.
             return;
         }
         self.world.revision = revision;
@@ -209,10 +216,10 @@ impl<R: Records> Controller<R> {
         }
     }
 
-    /// Whether networks or volumes have to be looked at.
+    /// Applies a change to an object. Returns whether networks or volumes need updating.
     fn object_changed(&mut self, key: &ObjectKey, event: &smr_state::Event, records: &R) -> bool {
         self.world.waits.clear();
-        // Those that used the object before the change, and those that use it after.
+        // Mark the affected replicas both before and after applying the change.
         self.dirty.extend(self.world.affected_by(key));
         match event.kind {
             EventKind::Delete => {
@@ -242,7 +249,7 @@ impl<R: Records> Controller<R> {
         match event.kind {
             EventKind::Delete => {
                 self.world.restarts.remove(&key);
-                // A request that is gone asks for nothing.
+                // Deleting a request must not trigger a restart.
                 if let Some(slot) = self.world.slots.get_mut(&key) {
                     slot.replica.status.restart_token.clear();
                 }
@@ -255,7 +262,7 @@ impl<R: Records> Controller<R> {
         }
     }
 
-    /// What became of networks and volumes.
+    /// Applies the current state of networks and volumes.
     pub fn infrastructure_changed(&mut self, infrastructure: Infrastructure) {
         let before = &self.world.infrastructure;
         let changed = infrastructure.iter().filter(|(key, it)| before.get(*key) != Some(*it));
@@ -263,7 +270,7 @@ impl<R: Records> Controller<R> {
         self.world.infrastructure = infrastructure;
     }
 
-    /// The action of this kind that was under way for a replica has ended.
+    /// Records the outcome of a replica's action.
     pub fn ended(&mut self, now: Timestamp, key: &ReplicaKey, kind: ActionKind, outcome: Outcome) {
         self.touched += 1;
         self.cancelled.remove(key);
@@ -291,12 +298,12 @@ impl<R: Records> Controller<R> {
         self.dirty.insert(key.clone());
     }
 
-    /// When time alone could change something.
+    /// Returns the time of the next scheduled wakeup.
     pub fn wake_at(&self) -> Option<Timestamp> {
         self.wakes.first().map(|(at, _)| *at).filter(|_| !self.is_behind)
     }
 
-    /// Looks at every replica that something was heard of, or whose time has come.
+    /// Reconciles every replica that is dirty or due.
     pub fn reconcile(&mut self, now: Timestamp, records: &R) {
         if self.is_behind {
             return;
@@ -308,7 +315,7 @@ impl<R: Records> Controller<R> {
             }
             self.dirty.insert(key);
         }
-        // A look at one may make others worth one.
+        // Reconciling one replica may mark others as dirty.
         while !self.dirty.is_empty() {
             for key in std::mem::take(&mut self.dirty) {
                 self.visit(&key, now, records);
@@ -323,14 +330,15 @@ impl<R: Records> Controller<R> {
         if std::mem::take(&mut self.world.needed.1) {
             self.commands.push(Command::NeedNetworks(self.world.needed.0.clone()));
         }
-        // A replica whose action was cancelled because of the change is looked at again when the action has ended.
+        // A change is not settled until the actions it cancelled have finished and their replicas
+        // have been planned again.
         if self.settled < self.changed && self.cancelled.is_empty() {
             self.settled = self.changed;
             self.commands.push(Command::Settled(self.settled));
         }
     }
 
-    /// Looks at one replica and asks for what its plan says.
+    /// Plans one replica and queues the resulting commands.
     fn visit(&mut self, key: &ReplicaKey, now: Timestamp, records: &R) {
         if !self.world.is_wanted(key) && !self.world.slots.contains_key(key) {
             return;
@@ -392,7 +400,7 @@ impl<R: Records> Controller<R> {
         if is_news {
             self.report(key, events);
         }
-        // After the report, for which a stop waits.
+        // Queue the action after the report, because a stop waits for that report.
         match action {
             Some(action) => self.commands.push(Command::Run { key: key.clone(), action }),
             None => self.sync_seeds(key),
@@ -405,7 +413,7 @@ impl<R: Records> Controller<R> {
         }
     }
 
-    /// Has the status of a replica stored as it is now.
+    /// Queues a report of the replica's current status.
     pub(crate) fn report(&mut self, key: &ReplicaKey, events: Vec<Event>) {
         let Some(slot) = self.world.slots.get_mut(key) else { return };
         let status = slot.replica.status.clone();
@@ -414,14 +422,14 @@ impl<R: Records> Controller<R> {
         self.commands.push(Command::Report(Report { key: key.clone(), status, events }));
     }
 
-    /// Those that wait for something in a group have to be looked at.
+    /// Marks the replicas that wait for a dependency in `group` as dirty.
     fn wake_dependents(&mut self, group: &str) {
         self.world.waits.clear();
         self.dirty.extend(self.world.dependents_of(group));
     }
 
-    /// The node is being stopped: drops actions that leave nothing undone. After the last action has ended comes
-    /// [`finish`](Self::finish).
+    /// Begins shutdown by cancelling all cancellable actions. Call [`finish`](Self::finish) after
+    /// the last action has finished.
     pub fn stop(&mut self) {
         let busy = self.world.slots.iter().filter(|(_, slot)| {
             slot.replica.busy.as_ref().is_some_and(|(kind, _)| kind.is_cancellable())
@@ -429,7 +437,7 @@ impl<R: Records> Controller<R> {
         self.commands.extend(busy.map(|(key, _)| Command::Cancel(key.clone())));
     }
 
-    /// The last reports, of what the last actions have changed.
+    /// Returns the final reports, for statuses that the last actions changed.
     pub fn finish(&mut self) -> Vec<Report> {
         let is_news = |slot: &Slot| {
             slot.reported.as_ref().is_some_and(|reported| *reported != slot.replica.status)

@@ -1,4 +1,4 @@
-//! What the engine says of containers, applied to the replicas they belong to.
+//! Applies the engine's container lists and events to replicas.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,17 +12,17 @@ use crate::{
     slot::Slot,
 };
 
-/// Code of the reason that tells how far a pull is.
+/// Reason code for image pull progress.
 pub(crate) const PULLING: &str = "Pulling";
 
-/// A container of ours, as the engine lists it.
+/// A managed container from the engine's list.
 #[derive(Debug, Clone)]
 pub struct ListedContainer {
     /// The replica it belongs to.
     pub replica: ReplicaKey,
-    /// Which of its containers.
+    /// Its role in the replica.
     pub part: Part,
-    /// What planning needs of it.
+    /// Its observed state.
     pub seen: ObservedContainer,
     /// Addresses by network name.
     pub addresses: BTreeMap<String, String>,
@@ -35,30 +35,30 @@ pub struct ListedContainer {
 pub struct ContainerEvent {
     /// Id of the container.
     pub container: String,
-    /// The replica it belongs to, where the engine tells.
+    /// The replica it belongs to, if the event says so.
     pub replica: Option<ReplicaKey>,
-    /// When, by the engine's clock.
+    /// The time of the event on the engine's clock.
     pub time: Timestamp,
-    /// What happened.
+    /// The type of event.
     pub change: ContainerChange,
 }
 
-/// What happened to a container.
+/// The type of a container event.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ContainerChange {
-    /// Its main process runs.
+    /// Its main process started.
     Started,
     /// The engine sent a signal to its main process.
     Signalled,
-    /// Its main process ended with this exit code.
+    /// Its main process exited with this code.
     Died(i64),
-    /// The kernel killed a process of it for lack of memory.
+    /// One of its processes was OOM-killed.
     OutOfMemory,
-    /// It is gone.
+    /// It was removed.
     Removed,
-    /// It was frozen.
+    /// It was paused.
     Paused,
-    /// It was unfrozen.
+    /// It was unpaused.
     Unpaused,
     /// It joined a network.
     Connected,
@@ -67,23 +67,25 @@ pub enum ContainerChange {
 }
 
 impl<R: Records> Controller<R> {
-    /// The engine does not answer, because of this.
+    /// Marks the engine as unavailable for the given reason.
     pub fn engine_down(&mut self, why: &str) {
         self.was_down = true;
-        // Being told the same again, as happens while it is away, changes nothing.
+        // The same reason is reported repeatedly during an outage; ignore the repeats.
         if self.engine_down.as_deref() != Some(why) {
             self.engine_down = Some(why.to_owned());
             self.dirty.extend(self.world.all_replicas());
         }
     }
 
-    /// The count of changes. Whoever lists containers reads it before.
+    /// Returns the change counter. Read it before listing containers and pass it to
+    /// [`listed`](Self::listed).
     pub fn touched(&self) -> u64 {
         self.touched
     }
 
-    /// All containers as they were when `touched` was the count of changes: replicas that changed since know
-    /// better. Returns whether the engine was not usable before.
+    /// Applies a full container list that was requested when the change counter was `touched`.
+    /// Replicas that changed since then keep their newer state. Returns whether the engine was
+    /// unavailable before.
     pub fn listed(&mut self, now: Timestamp, touched: u64, containers: &[ListedContainer]) -> bool {
         self.rejoin(containers);
         let mut is_partial = false;
@@ -135,14 +137,14 @@ impl<R: Records> Controller<R> {
         self.was_down = false;
         let is_back = self.engine_down.take().is_some();
         if is_back {
-            // Containers may have ended while nothing was heard of them.
+            // Containers may have exited during the outage.
             self.moved.extend(self.world.slots.keys().cloned());
             self.dirty.extend(self.world.all_replicas());
         }
         is_back
     }
 
-    /// Something happened to a container.
+    /// Applies a container event.
     pub fn container_changed(&mut self, event: &ContainerEvent) {
         let Some((key, part)) = self.find(event) else { return };
         self.touched += 1;
@@ -152,7 +154,8 @@ impl<R: Records> Controller<R> {
         let Some(seen) = slot.replica.part_mut(part).as_mut() else { return };
         match event.change {
             ContainerChange::Started => {
-                // Whoever has looked meanwhile knows better.
+                // If the container is already known to be running, keep the more accurate observed
+                // data.
                 if seen.state != EngineState::Running {
                     seen.started_at = Some(event.time);
                     seen.oom_killed = false;
@@ -168,7 +171,7 @@ impl<R: Records> Controller<R> {
                 seen.state = EngineState::Exited;
                 seen.exit_code = Some(code);
                 seen.finished_at = Some(event.time);
-                // The engine may give them to others from now on.
+                // The engine may now reassign these addresses.
                 slot.addresses.remove(id);
             }
             ContainerChange::Signalled => {
@@ -198,7 +201,8 @@ impl<R: Records> Controller<R> {
         self.dirty.insert(key);
     }
 
-    /// Whose event it is; network events carry only an id, and no name is as it was for ever.
+    /// Finds the replica and part that an event refers to. It matches by container id, because
+    /// network events carry nothing else and containers get renamed.
     fn find(&self, event: &ContainerEvent) -> Option<(ReplicaKey, Part)> {
         let part_of = |slot: &Slot| {
             let is_it =
@@ -213,14 +217,14 @@ impl<R: Records> Controller<R> {
         slots.find_map(|(key, slot)| Some((key.clone(), part_of(slot)?)))
     }
 
-    /// A container that was started is like this; its start has not ended yet.
+    /// Applies the state of a newly started container before its start action finishes.
     pub fn container_started(&mut self, container: &ListedContainer) {
         if let Some(slot) = self.world.slots.get_mut(&container.replica) {
             slot.started(container);
         }
     }
 
-    /// Shows how far a pull is, as long as it is under way.
+    /// Reports the progress of a pull, if it is still in progress.
     pub fn pulling(&mut self, key: &ReplicaKey, progress: String) {
         let Some(slot) = self.world.slots.get_mut(key) else { return };
         if !slot.replica.busy.as_ref().is_some_and(|(kind, _)| matches!(kind, ActionKind::Pull(_)))
@@ -231,7 +235,7 @@ impl<R: Records> Controller<R> {
         self.report(key, Vec::new());
     }
 
-    /// The engine had something to say about a container it made, or nothing any more.
+    /// Sets or clears the warnings that the engine returned when it created a container.
     pub fn warned(&mut self, now: Timestamp, key: &ReplicaKey, warnings: Vec<String>) {
         let Some(slot) = self.world.slots.get_mut(key) else { return };
         if slot.replica.status.warnings == warnings {
@@ -242,17 +246,18 @@ impl<R: Records> Controller<R> {
         self.report(key, events);
     }
 
-    /// What a container for one command beside a replica is created from.
+    /// Returns the inputs for a one-off container of a replica.
     ///
     /// # Errors
     ///
-    /// Why there can be none now.
+    /// Returns the reason that such a container cannot run now.
     pub fn one_off(&self, key: &ReplicaKey) -> Result<OneOff, Reason> {
         let slot = self.world.slots.get(key);
         OneOff::new(&slot.ok_or_else(|| Reason::new("NotHere", "no node runs it"))?.replica)
     }
 
-    /// Sets the addresses of such a container, or forgets them: names are resolved for it as for the replica.
+    /// Sets or clears the addresses of a one-off container, so that it resolves names like the
+    /// replica does.
     pub fn one_off_addresses(
         &mut self,
         key: &ReplicaKey,
@@ -267,7 +272,7 @@ impl<R: Records> Controller<R> {
         self.dirty.insert(key.clone());
     }
 
-    /// The replicas that have a volume of this name on this node.
+    /// Returns the replicas that have a volume with this name on this node.
     pub fn with_volume(&self, name: &str) -> Vec<ReplicaKey> {
         self.world.cluster.with_volume(self.world.node_id, name)
     }

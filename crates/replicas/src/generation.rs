@@ -1,4 +1,5 @@
-//! What a generation of a `containers` object looks up: what is stored now, or what it has instead.
+//! Object lookups for one generation of a `containers` object, which may be pinned to older
+//! versions.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,10 +8,10 @@ use smr_reconcile::Objects;
 
 use crate::{Records, world::World};
 
-/// The objects as a generation sees them.
+/// The objects as seen by one generation.
 pub(crate) struct Generation<'a, R: Records> {
     world: &'a World<R>,
-    /// Versions other than what is stored now; `None` where they are not there.
+    /// Pinned versions that override the current ones; `None` if the version is unavailable.
     own: BTreeMap<ObjectKey, Option<Definition>>,
 }
 
@@ -24,12 +25,12 @@ impl<R: Records> Objects for Generation<'_, R> {
 }
 
 impl<'a, R: Records> Generation<'a, R> {
-    /// What `object` sees, or why nobody can tell.
+    /// Builds the view for `object`'s generation, or returns the reason it cannot be determined.
     pub(crate) fn of(world: &'a World<R>, records: &R, object: &R::Object) -> Result<Self, Reason> {
         Ok(Self { world, own: records.lookups_at(object)? })
     }
 
-    /// Why nothing can be made, if something that was used is not there in its version.
+    /// Returns a reason if the pinned version of an object in `used` is unavailable.
     pub(crate) fn missing(&self, used: &BTreeSet<ObjectKey>) -> Option<Reason> {
         let missing = used.iter().find(|key| matches!(self.own.get(*key), Some(None)))?;
         let message = format!("`{missing}` is not known as it was looked up at this generation");

@@ -1,4 +1,5 @@
-//! Which image a replica runs: the one of its generation, whatever the tag means by now.
+//! Image pinning: a replica runs the image digest of its generation, even if the tag has moved
+//! since.
 
 use std::collections::BTreeMap;
 
@@ -7,8 +8,8 @@ use smr_reconcile::Rendered;
 
 use crate::{Records, slot::Slot, world::World};
 
-/// Has images whose digests are known run by them. What is there by its digest need not be pulled
-/// again. Whether there are any.
+/// Pins images to their known digests and returns whether any was pinned. A pinned image that is
+/// already present is not pulled again.
 pub(crate) fn pin(rendered: &mut Rendered, digests: &BTreeMap<String, String>) -> bool {
     let pin = |spec: &mut EngineSpec, pull: &mut PullPolicy| {
         let Some(digest) = digests.get(&spec.image) else { return false };
@@ -23,13 +24,14 @@ pub(crate) fn pin(rendered: &mut Rendered, digests: &BTreeMap<String, String>) -
     main || init
 }
 
-/// The digest in `repository@sha256:...`.
+/// Returns the digest part of `repository@sha256:...`.
 fn digest(reference: &str) -> Option<&str> {
     reference.split_once('@').map(|(_, digest)| digest)
 }
 
 impl<R: Records> World<R> {
-    /// Another try for every image that did not come, without a pause: the credentials of a registry are others now.
+    /// Resets the backoff of all failed pulls after registry credentials changed. Returns the
+    /// affected replicas.
     pub(crate) fn pull_again(&mut self) -> Vec<ReplicaKey> {
         let failed = |slot: &Slot| slot.replica.status.image_state == ImageState::Failed;
         let slots = self.slots.iter_mut().filter(|(_, slot)| failed(slot));
@@ -42,7 +44,7 @@ impl<R: Records> World<R> {
 }
 
 impl Slot {
-    /// Sets the digests of a container's image; whether they are other ones.
+    /// Sets the digests of a container's image and returns whether they changed.
     pub(crate) fn set_image(&mut self, container: &str, digests: Vec<String>) -> bool {
         let parts = [&self.replica.main, &self.replica.init, &self.replica.previous];
         let ids: Vec<&str> = parts.into_iter().flatten().map(|seen| seen.id.as_str()).collect();
@@ -50,15 +52,15 @@ impl Slot {
         self.images.insert(container.to_owned(), digests.clone()) != Some(digests)
     }
 
-    /// A container from before anybody asked for the digest of its image is the one that is wanted, if it
-    /// runs that very image.
+    /// Adopts a container that was created before its image was pinned, if it runs the pinned
+    /// image.
     pub(crate) fn recognise(&mut self) {
         let Some(rendering) = &self.rendering else { return };
         let (Ok(target), Some(plain)) = (&rendering.target, &rendering.plain_hash) else { return };
         let wanted = digest(&target.rendered.main.image);
         for seen in [&mut self.replica.main, &mut self.replica.previous].into_iter().flatten() {
             let images = self.images.get(&seen.id);
-            // As long as nobody knows what it runs, it stays.
+            // Keep the container while its image is unknown.
             let runs = images.is_none_or(|images| images.iter().any(|it| digest(it) == wanted));
             if seen.spec_hash == *plain && (runs || wanted.is_none()) {
                 seen.spec_hash.clone_from(&target.main_hash);
@@ -66,7 +68,7 @@ impl Slot {
         }
     }
 
-    /// Puts reference and digest of the image into the status, each for itself.
+    /// Stores the image reference and its digest in separate status fields.
     pub(crate) fn update_image(&mut self) {
         let target = self.rendering.as_ref().and_then(|it| {
             let target = it.target.as_ref().ok()?;
@@ -117,7 +119,7 @@ mod tests {
         }
     }
 
-    /// A replica whose container was made without a digest, and runs an image with these.
+    /// Returns a replica whose container was created unpinned and whose image has these digests.
     fn slot(images: Option<&[&str]>) -> Slot {
         let now = Timestamp::UNIX_EPOCH;
         let mut slot = Slot::new(ReplicaStatus::new(ReplicaKey::new("g", "n", 1), "n1", 1, now));

@@ -1,15 +1,19 @@
-//! The replica controller of a node: what changed in, actions and statuses out.
+//! The replica controller of a node: turns state changes into actions and status reports.
 //!
-//! Start reading at [`Controller`]. It is told of changes of the keyspace, of containers, of ended actions and of the time; it
-//! knows which replicas each of them concerns, looks at those with the planner of `smr-reconcile`, and answers with
-//! [`Command`]s: run this action, drop that one, report this status. Whatever the news is, a replica is looked at in full, so
-//! that a lost notification costs time and nothing else. The agent of a node (`smr-agent`) and the simulator drive the same one.
+//! Start reading at [`Controller`]. Its inputs are keyspace changes, container events, action
+//! outcomes and the time. It plans the affected replicas with `smr-reconcile` and emits
+//! [`Command`]s to run or cancel actions and to report statuses. It is level-triggered: every pass
+//! looks at a replica's full state, so a lost notification only causes a delay. The node agent
+//! (`smr-agent`) and the simulator drive the same controller.
 //!
-//! Not here: containers, networks and files (`smr-agent`, `smr-engine`), what is stored where (`smr-control`), and what to do next
-//! with one replica (`smr-reconcile`).
+//! Other crates handle containers, networks and files (`smr-agent`, `smr-engine`), storage
+//! (`smr-control`), and the choice of a replica's next action (`smr-reconcile`).
 //!
-//! Invariants: one action per replica at a time; nothing is begun before the state of the cluster is known, or nobody can tell;
-//! what is known is never replaced by something older.
+//! Invariants:
+//!
+//! - Each replica has at most one action in progress.
+//! - No action starts until the node has caught up with the cluster, or has failed to confirm that.
+//! - State is never replaced by older state.
 
 mod cluster;
 mod command;

@@ -1,4 +1,4 @@
-//! Reads objects as the keyspace has them.
+//! Read access to stored objects.
 
 use std::collections::BTreeMap;
 
@@ -6,52 +6,53 @@ use jiff::Timestamp;
 use smr_model::{Definition, EngineSpec, ObjectKey, Reason, Spec, spec::ContainersSpec};
 use smr_state::KeyValue;
 
-/// The node's copy of objects. Nothing here waits.
+/// The node's local copy of the objects. No method blocks.
 pub trait Records {
-    /// An object with its bookkeeping, confidential values open.
+    /// An object with its metadata and decrypted confidential values.
     type Object;
 
-    /// What matters here of an object.
+    /// Returns the fields of an object that the controller needs.
     fn view(object: &Self::Object) -> ObjectView<'_>;
 
-    /// Reads the record of an object; `None`, and a line in the log, when it cannot be read.
+    /// Decodes a stored object. Logs the error and returns `None` if it is unreadable.
     fn decode(&self, kv: &KeyValue) -> Option<Self::Object>;
 
-    /// An object as it was at a generation, if that is kept.
+    /// Returns an object at an earlier generation, if that is retained.
     fn former(&self, key: &ObjectKey, generation: u64) -> Option<Self::Object>;
 
-    /// What an object looks up at its generation that is not what is stored now; `None` for a version that is not there.
+    /// Returns the looked-up objects whose version at `object`'s generation differs from the
+    /// current one. A value of `None` means that the version is unavailable.
     ///
     /// # Errors
     ///
-    /// Why nobody can tell.
+    /// Returns the reason that the versions cannot be determined.
     fn lookups_at(
         &self,
         object: &Self::Object,
     ) -> Result<BTreeMap<ObjectKey, Option<Definition>>, Reason>;
 
-    /// A digest that tells containers apart that are made from something else.
+    /// Returns a digest that identifies a container spec.
     fn fingerprint(&self, spec: &EngineSpec) -> String;
 }
 
-/// What matters of an object.
+/// The fields of an object that the controller needs.
 #[derive(Debug, Clone, Copy)]
 pub struct ObjectView<'a> {
-    /// What the user wrote.
+    /// The user's definition.
     pub definition: &'a Definition,
-    /// Tells objects apart that had the same key one after the other.
+    /// Unique id that distinguishes a recreated object from its predecessor.
     pub uid: &'a str,
-    /// Counts changes.
+    /// The generation, incremented on every change.
     pub generation: u64,
-    /// Revision that began its generation.
+    /// The revision at which the generation began.
     pub revision: u64,
-    /// When it was changed last.
+    /// Time of the last change.
     pub updated: Timestamp,
-    /// Id of the node that it was applied at; 0 when nobody knows.
+    /// Id of the node it was applied at; 0 if unknown.
     pub applied_at: u64,
-    /// Generation at which a restart of all replicas was asked for last.
+    /// The generation at which a restart of all replicas was last requested.
     pub restart: u64,
-    /// Digests of its images by reference, as far as they are known.
+    /// Known image digests, by reference.
     pub images: &'a BTreeMap<String, String>,
 }
 

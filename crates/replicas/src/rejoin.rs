@@ -1,4 +1,4 @@
-//! Containers that somebody took from a network they should be on are joined to it again.
+//! Reconnects containers that were externally disconnected from one of their networks.
 
 use std::collections::BTreeSet;
 
@@ -8,7 +8,7 @@ use smr_reconcile::{Part, Target};
 use crate::{Command, Controller, ListedContainer, Records, controller::LIST_AGAIN, world::World};
 
 impl<R: Records> Controller<R> {
-    /// Looks at all containers, as the engine has just listed them.
+    /// Queues a reconnect for each listed container that is missing from a network.
     pub(crate) fn rejoin(&mut self, containers: &[ListedContainer]) {
         let mut is_any_disconnected = false;
         for container in containers.iter().filter(|it| it.part != Part::Init) {
@@ -48,7 +48,7 @@ impl<R: Records> Controller<R> {
         }
     }
 
-    /// These networks have lost their bridge, and no others: replicas on them reach nobody.
+    /// Sets the networks whose bridge has disappeared. Replicas on them have no connectivity.
     pub fn networks_lost(&mut self, lost: &BTreeSet<ObjectKey>) {
         if self.world.lost == *lost {
             return;
@@ -62,14 +62,14 @@ impl<R: Records> Controller<R> {
 }
 
 impl<R: Records> World<R> {
-    /// Networks of ours that a running container should be on, and is not.
+    /// Returns the managed networks that a running container should be connected to but is not.
     fn left_networks(&self, container: &ListedContainer, target: &Target) -> Vec<String> {
         let mode = target.rendered.main.network_mode.as_str();
         let is_plain = !matches!(mode, "host" | "none") && !mode.starts_with("container:");
         if container.seen.state != EngineState::Running || !is_plain {
             return Vec::new();
         }
-        // On others a container may well have no address.
+        // With other drivers, a connected container may have no address.
         let has_addresses = |key: &ObjectKey| match self.object(key).map(|it| &it.definition.spec) {
             Some(Spec::Network(spec)) => matches!(spec.driver.as_str(), "" | "bridge" | "overlay"),
             _ => false,

@@ -1,7 +1,7 @@
-//! Files that were copied into volumes follow their `resource` objects.
+//! Keeps seeded files in volumes in sync with their `resource` objects.
 //!
-//! They make no container different, so no plan sees that they changed: whenever a running replica has been rendered again, its
-//! volumes are compared once.
+//! Seeds are not part of a container's digest, so the planner does not notice when they change.
+//! Instead, a running replica's volumes are synced once after each new rendering.
 
 use std::sync::Arc;
 
@@ -11,7 +11,8 @@ use smr_model::{EngineState, ReplicaKey};
 use crate::{Command, Controller, Records, controller::event};
 
 impl<R: Records> Controller<R> {
-    /// Has the volumes of a replica compared with what it was rendered from, unless they were.
+    /// Queues a sync of the replica's seeds, unless they were already synced for the current
+    /// rendering.
     pub(crate) fn sync_seeds(&mut self, key: &ReplicaKey) {
         let Some(slot) = self.world.slots.get_mut(key) else { return };
         let Some(target) = slot.replica.wanted.as_ref().and_then(|it| it.target.as_ref().ok())
@@ -30,8 +31,9 @@ impl<R: Records> Controller<R> {
         self.commands.push(Command::SyncSeeds { key: key.clone(), spec });
     }
 
-    /// Volumes of a replica were compared: `kept` says what was left as it is. `None` when that failed; it is tried again with the
-    /// next look at the replica.
+    /// Records the result of a seed sync. `kept` holds warnings about files that were left
+    /// unchanged. `None` means that the sync failed; it is retried when the replica is next
+    /// reconciled.
     pub fn seeds_synced(&mut self, now: Timestamp, key: &ReplicaKey, kept: Option<Vec<String>>) {
         let Some(slot) = self.world.slots.get_mut(key) else { return };
         match kept {

@@ -1,4 +1,4 @@
-//! One replica, with what planning does not need.
+//! A replica together with controller state that the planner does not need.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -16,27 +16,28 @@ pub(crate) type Addresses = BTreeMap<String, String>;
 
 pub(crate) struct Slot {
     pub(crate) replica: Replica,
-    /// The rendered form and what it was made from.
+    /// The cached rendering and its inputs.
     pub(crate) rendering: Option<Rendering>,
-    /// When time alone could change the plan.
+    /// The scheduled wakeup.
     pub(crate) wake_at: Option<Timestamp>,
     /// Status as last reported.
     pub(crate) reported: Option<ReplicaStatus>,
-    /// Count of the last change by an action or an event; a list from before it is stale.
+    /// The change counter at the last action or event. Container lists from before it are stale.
     pub(crate) touched: u64,
-    /// Groups it waits for replicas of before it starts.
+    /// The groups that contain its dependencies.
     pub(crate) depends: BTreeSet<String>,
     /// Addresses of its containers, by id.
     pub(crate) addresses: BTreeMap<String, Addresses>,
-    /// The same as [`Controller::take_moved`](crate::Controller::take_moved) said last.
+    /// The addresses last published through
+    /// [`Controller::take_moved`](crate::Controller::take_moved).
     pub(crate) told_addresses: BTreeMap<String, Addresses>,
-    /// Digests of the images of its containers, by id of the container.
+    /// Image digests, by container id.
     pub(crate) images: BTreeMap<String, Vec<String>>,
-    /// Containers that the action under way ends.
+    /// Containers that the action in progress is stopping.
     pub(crate) ending: BTreeSet<String>,
-    /// What to say of a running container that somebody took from a network.
+    /// The status message for a running container that was disconnected from a network.
     pub(crate) disconnected: Option<String>,
-    /// What the files of its volumes were compared with last.
+    /// The target that its seeds were last synced with.
     pub(crate) seeded: Option<Arc<Target>>,
 }
 
@@ -45,7 +46,7 @@ pub(crate) struct Rendering {
     pub(crate) generation: u64,
     pub(crate) used: BTreeSet<ObjectKey>,
     pub(crate) target: Result<Arc<Target>, Reason>,
-    /// Digest of the container without those of its images, if it has any.
+    /// The container's digest without image pinning; `None` if no image is pinned.
     pub(crate) plain_hash: Option<String>,
 }
 
@@ -67,9 +68,9 @@ impl Slot {
         }
     }
 
-    /// Puts the addresses of the container that answers for the replica into its status.
+    /// Copies the serving container's addresses into the status.
     pub(crate) fn update_serving(&mut self) {
-        // Whoever cannot look does not know: what was seen last stays.
+        // The engine is unreachable: keep the last known addresses.
         if self.replica.engine_down.is_some() {
             return;
         }
@@ -78,7 +79,7 @@ impl Slot {
         self.replica.status.serving = addresses.cloned().unwrap_or_default();
     }
 
-    /// Applies what the engine says of a container that was started, before the outcome of the start.
+    /// Applies the observed state of a started container before the start's outcome arrives.
     pub(crate) fn started(&mut self, container: &ListedContainer) {
         let seen = &container.seen;
         self.set_addresses(&seen.id, container.addresses.clone());
@@ -92,7 +93,7 @@ impl Slot {
         }
     }
 
-    /// Sets the addresses of a container; whether they are other ones.
+    /// Sets a container's addresses and returns whether they changed.
     pub(crate) fn set_addresses(&mut self, id: &str, addresses: Addresses) -> bool {
         if self.replica.main.as_ref().is_some_and(|main| main.id == id) {
             self.replica.status.addresses.clone_from(&addresses);
@@ -101,7 +102,7 @@ impl Slot {
     }
 }
 
-/// The containers an action ends.
+/// Returns the ids of the containers that an action stops.
 pub(crate) fn ended_by(action: &Action) -> BTreeSet<String> {
     match action {
         Action::Stop { id, .. } | Action::Retire { id, .. } => BTreeSet::from([id.clone()]),

@@ -1,4 +1,4 @@
-//! What is asked of a replica on this node, from everything that is known.
+//! Computes the desired state of a replica on this node.
 
 use std::{borrow::Cow, sync::Arc};
 
@@ -11,7 +11,7 @@ use smr_reconcile::{
 use crate::{ObjectView, Records, generation::Generation, image, slot::Rendering, world::World};
 
 impl<R: Records> World<R> {
-    /// Brings the wish for a replica, and where its data are, up to date in its slot, if there is a slot.
+    /// Updates the desired state and volume locations in a replica's slot, if it has one.
     pub(crate) fn refresh_wanted(&mut self, records: &R, key: &ReplicaKey) {
         let wanted = self.wanted(records, key);
         let located = self.located(key);
@@ -23,7 +23,7 @@ impl<R: Records> World<R> {
         }
     }
 
-    /// Where the data of a replica are, as this node has to know it.
+    /// Returns this node's view of a replica's volume locations.
     fn located(&self, key: &ReplicaKey) -> Located {
         let owner = key.object();
         let volumes = self.cluster.volumes(key);
@@ -39,19 +39,19 @@ impl<R: Records> World<R> {
         located
     }
 
-    /// Whether this node should run the replica, now or later.
+    /// Returns whether the replica is assigned to this node.
     pub(crate) fn is_wanted(&self, key: &ReplicaKey) -> bool {
         let Some(object) = self.object(&key.object()) else { return false };
         let assignment = self.cluster.assignments.get(key);
         assignment.is_some_and(|a| a.node == Some(self.node_id) && a.uid == object.uid)
     }
 
-    /// What is asked of a replica that cannot be decided about: nothing, and to stay.
+    /// Returns a desired state that leaves the replica untouched, for when the real one is unknown.
     fn held(&self, key: &ReplicaKey, reason: Reason) -> Option<Wanted> {
         Some(self.slots.get(key)?.replica.unchanged(reason))
     }
 
-    /// Reads the definition of a generation, if it is not the present one and not known already.
+    /// Loads the definition of a generation unless it is current or already cached.
     fn fetch(&mut self, records: &R, owner: &ObjectKey, generation: u64) {
         let is_present = self.object(owner).is_some_and(|it| it.generation == generation);
         let id = (owner.clone(), generation);
@@ -63,7 +63,7 @@ impl<R: Records> World<R> {
         }
     }
 
-    /// An object as it is, or was, at a generation, as far as that is known.
+    /// Returns an object at a generation, if it is current or cached.
     fn version(&self, owner: &ObjectKey, uid: &str, generation: u64) -> Option<&R::Object> {
         let present = self.objects.get(owner).filter(|it| R::view(it).generation == generation);
         let found = present.or_else(|| self.former.get(&(owner.clone(), generation)))?;
@@ -121,8 +121,8 @@ impl<R: Records> World<R> {
         })
     }
 
-    /// What the replica waits for: the same for all replicas of the object at a generation, since
-    /// none waits for its own kind.
+    /// Returns the state of a replica's dependencies. It is cached per object and generation, which
+    /// is valid because replicas never wait for their own object.
     fn dependency_state(
         &mut self,
         key: &ReplicaKey,
@@ -141,7 +141,7 @@ impl<R: Records> World<R> {
         found
     }
 
-    /// The rendered form: kept as long as nothing it was made from changed.
+    /// Returns the rendered replica, cached until one of its inputs changes.
     fn target(
         &mut self,
         records: &R,
@@ -164,7 +164,8 @@ impl<R: Records> World<R> {
         let object = R::view(object);
         let node = NodeFacts { is_origin: object.applied_at == self.node_id, ..self.node.clone() };
         let (rendered, used) = render(key, object.definition, &known, &node, object.updated);
-        // What was rendered as if it did not exist, such as a volume, would be another container.
+        // Rendering treats an unreadable object, such as a volume, as absent, which would yield a
+        // different container.
         let unreadable = used.iter().find(|key| self.unreadable.contains(key));
         let rendered = match (unreadable, known.missing(&used)) {
             (Some(unreadable), _) => Err(unreadable_object(unreadable)),
@@ -183,7 +184,8 @@ impl<R: Records> World<R> {
             if let Ok(target) = &target {
                 slot.replica.last_stop_timeout = Some(target.rendered.stop_timeout);
             }
-            // Credentials and pull policy are in no digest of a container, but may be what was corrected.
+            // The user may have fixed the credentials or pull policy, which are not part of the
+            // digest.
             if slot.rendering.is_some() {
                 slot.replica.try_again();
             }
@@ -194,13 +196,14 @@ impl<R: Records> World<R> {
         Some(target)
     }
 
-    /// Drops former definitions of an object that was removed or made anew.
+    /// Evicts the cached generations of an object that was deleted or recreated.
     pub(crate) fn forget_former(&mut self, object: &ObjectKey) {
         let uid = self.objects.get(object).map(|object| R::view(object).uid);
         self.former.retain(|(key, _), former| key != object || Some(R::view(former).uid) == uid);
     }
 
-    /// Takes note of volumes that this node makes, and of networks that it needs a subnet of.
+    /// Records the volumes that this node must create and the overlay networks it needs a subnet
+    /// in.
     fn note_needs(&mut self, target: &Target) {
         for key in &target.rendered.needs {
             if key.kind == Kind::Volume && !self.needed_volumes.0.contains(key) {
@@ -217,7 +220,7 @@ impl<R: Records> World<R> {
         }
     }
 
-    /// Why the running container does not reach a network it should be on, if so.
+    /// Returns the reason that the running container is disconnected from a network, if it is.
     fn cut_off(&self, key: &ReplicaKey, target: &Target) -> Option<Reason> {
         let lost = target.rendered.needs.iter().find(|object| self.lost.contains(*object));
         let lost = lost.map(|object| format!("the host has lost the bridge of `{object}`"));
@@ -226,7 +229,7 @@ impl<R: Records> World<R> {
         Some(Reason::new("NetworkLost", format!("{why}; it is being connected again")))
     }
 
-    /// Why a needed network or volume is not there, if so.
+    /// Returns the reason that a required network or volume is missing, if one is.
     fn missing(&self, target: &Target) -> Option<Reason> {
         target.rendered.needs.iter().find_map(|object| match self.infrastructure.get(object) {
             Some(Ok(())) => None,
@@ -242,9 +245,10 @@ fn unreadable_object(key: &ObjectKey) -> Reason {
     Reason::new("UnreadableObject", format!("the stored object `{key}` cannot be read"))
 }
 
-/// Digests of the main and the init container. A main container is also what ran before it: another
-/// init container is another one. So is one from before the last restart of all replicas, which was
-/// asked for at generation `restart`.
+/// Returns the digests of the main and the init container.
+///
+/// Changing the init container must recreate the main one, so the main digest includes the init
+/// digest. Both include `restart`, the generation of the last restart of all replicas.
 fn digests<R: Records>(records: &R, rendered: &Rendered, restart: u64) -> (String, String) {
     let fingerprint = |spec: &EngineSpec, init: &str| {
         let mut spec = Cow::Borrowed(spec);

@@ -1,4 +1,5 @@
-//! Everything the controller knows: objects, restart requests, the rest of the cluster, and one slot for each replica.
+//! The controller's state: objects, restart requests, the rest of the cluster, and one slot per
+//! replica.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,37 +17,37 @@ use crate::{
     slot::Slot,
 };
 
-/// What became of each object that is a network or a volume: there, or why not.
+/// The state of each network and volume object: `Ok` if it exists on the engine, otherwise the
+/// error.
 pub type Infrastructure = BTreeMap<ObjectKey, Result<(), String>>;
 
-/// The world of one node.
+/// The controller state of one node.
 pub(crate) struct World<R: Records> {
     pub(crate) node_id: u64,
     pub(crate) node: NodeFacts,
     pub(crate) objects: BTreeMap<ObjectKey, R::Object>,
-    /// Objects that exist but cannot be read: what was made for them stays as it is.
+    /// Objects that exist but cannot be decoded. Their containers and resources are left untouched.
     pub(crate) unreadable: BTreeSet<ObjectKey>,
-    /// The last request to restart, by replica.
+    /// The last restart request, by replica.
     pub(crate) restarts: BTreeMap<ReplicaKey, String>,
-    /// The stopped replicas of objects that have some.
+    /// Stopped replicas, by object.
     stops: BTreeMap<ObjectKey, StoppedReplicas>,
-    /// Assignments, and what other nodes say.
+    /// Assignments and the statuses of other nodes.
     pub(crate) cluster: Cluster,
-    /// Former definitions that replicas here are, or were, assigned at.
+    /// Cached earlier generations that local replicas are or were assigned.
     pub(crate) former: BTreeMap<(ObjectKey, u64), R::Object>,
     pub(crate) slots: BTreeMap<ReplicaKey, Slot>,
-    /// What the replicas of an object wait for at a generation, as long as nothing changed that matters
-    /// to it.
+    /// Cached dependency states by object and generation. Cleared on every relevant change.
     pub(crate) waits: BTreeMap<(ObjectKey, u64), DependencyState>,
-    /// Networks and volumes: there, or why not.
+    /// The state of networks and volumes.
     pub(crate) infrastructure: Infrastructure,
-    /// Networks whose bridge the host has lost.
+    /// Networks whose bridge has disappeared from the host.
     pub(crate) lost: BTreeSet<ObjectKey>,
-    /// Names of networks that span nodes and that replicas here have needed, and whether there are new ones.
+    /// Names of the overlay networks that local replicas have needed, and whether the set changed.
     pub(crate) needed: (BTreeSet<String>, bool),
-    /// `volume` objects that replicas here have needed, and whether there are new ones.
+    /// `volume` objects that local replicas have needed, and whether any were added.
     pub(crate) needed_volumes: (BTreeSet<ObjectKey>, bool),
-    /// Revision up to which the keyspace is in here.
+    /// The last keyspace revision applied.
     pub(crate) revision: u64,
 }
 
@@ -87,7 +88,7 @@ impl<R: Records> Peers for World<R> {
 }
 
 impl<R: Records> World<R> {
-    /// One that knows nothing yet.
+    /// Creates an empty state.
     pub(crate) fn new(node_id: u64, name: &str) -> Self {
         Self {
             node_id,
@@ -108,8 +109,8 @@ impl<R: Records> World<R> {
         }
     }
 
-    /// Knows everything but the statuses of this node from `kvs`, as it is at `revision`. What is known is never
-    /// replaced by something older.
+    /// Loads everything except this node's statuses from `kvs`, a snapshot at `revision`. A
+    /// snapshot older than the current state is ignored.
     pub(crate) fn load(&mut self, revision: u64, kvs: &[KeyValue], records: &R) {
         if revision < self.revision {
             tracing::error!(
@@ -142,7 +143,7 @@ impl<R: Records> World<R> {
                 self.cluster.put(kv);
             }
         }
-        // Which objects changed in between is not known.
+        // Any object may have changed, so invalidate all renderings.
         for slot in self.slots.values_mut() {
             slot.rendering = None;
             if !self.restarts.contains_key(&slot.replica.status.key) {
@@ -151,8 +152,8 @@ impl<R: Records> World<R> {
         }
     }
 
-    /// Gives every stored status of this node a slot if it has none, so that those of replicas
-    /// that are gone are removed.
+    /// Creates missing slots for this node's stored statuses, so that the statuses of deleted
+    /// replicas get cleaned up.
     pub(crate) fn load_statuses(&mut self, kvs: &[KeyValue]) {
         for kv in kvs {
             let Some((key, node)) = keyspace::parse_status(&kv.key) else { continue };
@@ -170,7 +171,7 @@ impl<R: Records> World<R> {
         }
     }
 
-    /// Takes in which replicas of an object are stopped; without a record none is.
+    /// Sets the stopped replicas of an object. Without a record, none is stopped.
     pub(crate) fn set_stopped(&mut self, object: ObjectKey, record: Option<&KeyValue>) {
         match record.and_then(read) {
             Some(stopped) => drop(self.stops.insert(object, stopped)),
@@ -186,7 +187,7 @@ impl<R: Records> World<R> {
         self.objects.get(key).map(R::view)
     }
 
-    /// Every replica this node should run, and every one it has.
+    /// Returns all replicas that are assigned to this node or have a slot.
     pub(crate) fn all_replicas(&self) -> BTreeSet<ReplicaKey> {
         let mut keys: BTreeSet<_> = self.slots.keys().cloned().collect();
         let here = self.cluster.assignments.iter().filter(|(_, a)| a.node == Some(self.node_id));
@@ -194,14 +195,14 @@ impl<R: Records> World<R> {
         keys
     }
 
-    /// The replicas of `object` this node should run.
+    /// Returns the replicas of `object` that are assigned to this node.
     pub(crate) fn replicas_of(&self, object: &ObjectKey) -> Vec<ReplicaKey> {
         let assigned = self.cluster.assigned(&object.group, &object.name);
         let here = assigned.filter(|(_, a)| a.node == Some(self.node_id));
         here.map(|(key, _)| key.clone()).collect()
     }
 
-    /// What is known of a replica, wherever it runs.
+    /// Returns a replica's status on its assigned node.
     fn status(&self, key: &ReplicaKey) -> Option<RemoteStatus> {
         let node = self.cluster.assignments.get(key)?.node?;
         if node == self.node_id {
@@ -210,7 +211,7 @@ impl<R: Records> World<R> {
         self.cluster.status(key, node)
     }
 
-    /// The replicas that have to be looked at because `object` changed.
+    /// Returns the replicas to reconcile when `object` changes.
     pub(crate) fn affected_by(&self, object: &ObjectKey) -> BTreeSet<ReplicaKey> {
         let mut keys = BTreeSet::new();
         if object.kind == Kind::Containers {
@@ -226,7 +227,8 @@ impl<R: Records> World<R> {
         keys
     }
 
-    /// The replicas that wait for something in `group`. Others ask when they come to it.
+    /// Returns the replicas that are waiting for a dependency in `group`. Others check their
+    /// dependencies when they reach that step.
     pub(crate) fn dependents_of(&self, group: &str) -> Vec<ReplicaKey> {
         let waits = |slot: &Slot| {
             matches!(
@@ -241,7 +243,7 @@ impl<R: Records> World<R> {
             .collect()
     }
 
-    /// Forgets rendered forms that were made from `object`.
+    /// Invalidates the renderings that used `object`.
     pub(crate) fn forget_renderings(&mut self, object: &ObjectKey) {
         for slot in self.slots.values_mut() {
             if slot.rendering.as_ref().is_some_and(|r| r.used.contains(object)) {
@@ -251,12 +253,12 @@ impl<R: Records> World<R> {
         }
     }
 
-    /// The slot of a replica, made if there is none. Tells whether it was made.
+    /// Returns a replica's slot, creating it if needed, and whether it was created.
     pub(crate) fn slot(&mut self, key: &ReplicaKey, now: Timestamp) -> (&mut Slot, bool) {
         let fresh = !self.slots.contains_key(key);
         if fresh {
             let mut status = ReplicaStatus::new(key.clone(), &self.node.name, self.node_id, now);
-            // Requests from before the replica existed are not for it.
+            // Ignore restart requests that predate the replica.
             status.restart_token = self.restarts.get(key).cloned().unwrap_or_default();
             self.slots.insert(key.clone(), Slot::new(status));
         }

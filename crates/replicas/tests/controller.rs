@@ -1,4 +1,4 @@
-//! The controller of one node without an engine, a store or a clock: what is told to it, and what it says.
+//! Input and output tests of one node's controller, without an engine, store or clock.
 
 #![expect(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
 
@@ -61,7 +61,8 @@ fn kv(key: String, value: &impl Serialize) -> KeyValue {
     KeyValue { key, value: serde_json::to_vec(value).unwrap(), ..KeyValue::default() }
 }
 
-/// The records of the definitions in `text` at a generation, and of the assignment of `g-web-1` to node 1.
+/// Returns the stored definitions in `text` at a generation, and the assignment of `g-web-1` to
+/// node 1.
 fn stored(text: &str, generation: u64) -> Vec<KeyValue> {
     let documents = parse(text, &SourceName::new("test")).documents;
     let mut kvs: Vec<KeyValue> = documents
@@ -98,7 +99,7 @@ struct Node {
 }
 
 impl Node {
-    /// A node whose engine has answered, and that knows the state of the cluster.
+    /// Returns a node whose engine has responded and that has caught up with the cluster.
     fn ready(text: &str) -> Self {
         let mut node = Self::starting(text);
         assert!(node.controller.listed(node.now, 0, &[]), "the engine was not usable before");
@@ -126,7 +127,7 @@ impl Node {
         self.ended(kind, Outcome::Failed(Problem { kind: problem, code, message }));
     }
 
-    /// What it says of actions, reports and revisions.
+    /// Reconciles and returns the resulting actions, reports and settled revisions as text.
     fn says(&mut self) -> Vec<String> {
         self.controller.reconcile(self.now, &Plain);
         let line = |command| match command {
@@ -178,7 +179,7 @@ fn nothing_is_begun_before_the_state_of_the_cluster_is_known() {
     node.check(&["start", "create container `g-web-1`", "settled 11"]);
 }
 
-/// Changes were missed and everything was read: what the watch still tells of before must not bring back what is over.
+/// After a full reload, late watch events must not restore older state.
 #[test]
 fn what_is_older_than_what_is_known_changes_nothing() {
     let mut node = Node::ready(&definition("1"));
@@ -207,7 +208,8 @@ fn what_was_removed_while_nobody_watched_is_not_used_any_more() {
     node.check(&["pending (MissingObject)", "settled 20"]);
 }
 
-/// Neither credentials nor pull policy change the container; who corrects them waits for nothing all the same.
+/// Correcting the credentials or pull policy resets the backoff, although neither changes the
+/// container.
 #[test]
 fn corrected_credentials_do_not_sit_out_the_delay_of_the_wrong_ones() {
     for correction in ["registryAuth: dXNlcjpwYXNzd29yZA==", "pullPolicy: Always"] {
@@ -243,7 +245,7 @@ fn what_failed_is_tried_again_when_its_time_has_come_and_not_before() {
     assert_eq!(node.controller.wake_at(), None);
 }
 
-/// Being told again and again that the engine is away is no work.
+/// Repeated notifications of the same engine outage cause no work.
 #[test]
 fn an_engine_that_stays_away_wakes_nobody() {
     let mut node = Node::ready(&definition("1"));
@@ -256,7 +258,7 @@ fn an_engine_that_stays_away_wakes_nobody() {
     node.check(&[]);
 }
 
-/// Whoever waits until a change has arrived must not be told so while the action of before is still ending.
+/// A change must not be reported as settled while the action it cancelled is still running.
 #[test]
 fn a_change_is_settled_when_the_action_it_has_cancelled_has_ended() {
     let mut node = Node::ready(&definition("1"));
@@ -273,7 +275,7 @@ fn a_change_is_settled_when_the_action_it_has_cancelled_has_ended() {
     assert!(says.contains(&"create container `g-web-1`".to_owned()), "{says:?}");
 }
 
-/// The list was on its way while a container was made: that it does not have it says nothing.
+/// A list that raced with the creation of a container does not prove that the container is absent.
 #[test]
 fn a_list_from_before_an_action_ended_removes_nothing() {
     let mut node = Node::ready(&definition("1"));
@@ -290,7 +292,7 @@ fn a_list_from_before_an_action_ended_removes_nothing() {
     assert!(says.contains(&"create container `g-web-1`".to_owned()), "{says:?}");
 }
 
-/// A container without an assignment is one too many, whoever has started it.
+/// A managed container without an assignment is removed, regardless of who started it.
 #[test]
 fn a_container_that_nobody_wants_is_removed() {
     let mut node = Node::ready(&definition("1"));
