@@ -1,4 +1,4 @@
-//! Carries one action out on the engine.
+//! Executes planned actions on the engine.
 
 use std::{
     sync::{Arc, Mutex, PoisonError},
@@ -24,31 +24,31 @@ use crate::{
     volumes,
 };
 
-/// Least time between two words about a pull.
+/// Minimum interval between pull progress reports.
 pub(crate) const PROGRESS_PAUSE: Duration = Duration::from_secs(1);
 
-/// How long a creation waits until the node's resolver is there.
+/// How long container creation waits for the node's DNS resolver.
 const RESOLVER_PATIENCE: Duration = Duration::from_secs(3);
 
-/// What actions share.
+/// The action executor, with the dependencies and concurrency limits that all actions share.
 pub(crate) struct Executor {
-    /// Where it is written down which node has which data.
+    /// The object API, used to persist volume claims.
     control: Control,
     engine: Arc<dyn ContainerEngine>,
     images: Arc<ImageSource>,
-    /// What containers get of the node's network.
+    /// The node's network settings for containers.
     network: watch::Receiver<NodeNetwork>,
-    /// Short operations the engine spends processor time on.
+    /// Limits short operations that are CPU-bound in the engine.
     work: Semaphore,
-    /// Pulls: a few at once fill the line.
+    /// Limits pulls; a few are enough to saturate the link.
     pulls: Semaphore,
-    /// Stops mostly wait for the process to end.
+    /// Limits stops, which mostly wait for the process to exit.
     stops: Semaphore,
-    /// Checks.
+    /// Limits probes.
     checks: Semaphore,
-    /// Where the words of a container go that is removed.
+    /// Storage for the logs of removed containers.
     past_logs: PastLogs,
-    /// What was copied into volumes.
+    /// Records of the files seeded into volumes.
     volume_seeds: VolumeSeeds,
 }
 
@@ -76,15 +76,15 @@ impl Executor {
         }
     }
 
-    /// Begins nothing more; what is under way goes on.
+    /// Rejects new actions. Actions in progress continue.
     pub(crate) fn close(&self) {
         for semaphore in [&self.work, &self.pulls, &self.stops, &self.checks] {
             semaphore.close();
         }
     }
 
-    /// Carries `action` out for the replica `key`.
-    /// `pulling` is told how far a pull is, at most once a second.
+    /// Executes `action` for the replica `key`. `pulling` receives pull progress at most once per
+    /// second.
     pub(crate) async fn run(
         &self,
         key: &ReplicaKey,
@@ -94,18 +94,18 @@ impl Executor {
         self.carry_out(key, action, pulling).await.unwrap_or_else(Outcome::Failed)
     }
 
-    /// A container as it is; `None` when nobody can tell now.
+    /// Inspects a container. Returns `None` if it is missing or the engine fails.
     pub(crate) async fn inspect(&self, id: &str) -> Option<Container> {
         self.engine.inspect(id).await.ok()?
     }
 
-    /// What there was to say when the container of a replica was made.
+    /// Takes the warnings from the creation of a replica's container.
     pub(crate) fn warnings(&self, key: &ReplicaKey, id: &str) -> Vec<String> {
         let of_image = self.images.take_warning(key);
         of_image.into_iter().chain(self.engine.take_warnings(id)).collect()
     }
 
-    /// Ends and removes a container, perhaps with its volumes that have no name.
+    /// Stops and removes a container, optionally with its anonymous volumes.
     async fn remove(
         &self,
         key: &ReplicaKey,
@@ -128,7 +128,7 @@ impl Executor {
         removed.map_err(|error| problem(&error))
     }
 
-    /// Creates a container of a replica, with what the node's network adds.
+    /// Creates a container of a replica with the node's network settings applied.
     pub(crate) async fn create(
         &self,
         key: &ReplicaKey,
@@ -256,7 +256,7 @@ impl Executor {
     }
 }
 
-/// Waits for its turn; once the executor is closed there are no more turns.
+/// Waits for a permit. Fails as cancelled once the executor is closed.
 async fn turn(semaphore: &Semaphore) -> Result<SemaphorePermit<'_>, Problem> {
     semaphore.acquire().await.map_err(|_| Problem {
         kind: ProblemKind::Cancelled,

@@ -1,4 +1,4 @@
-//! Starting and stopping the agent.
+//! Agent startup and shutdown.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -34,39 +34,39 @@ use crate::{
     volume_seeds::VolumeSeeds,
 };
 
-/// What the agent works with.
+/// The agent's dependencies and settings.
 pub struct Options {
     /// The object API of this node.
     pub control: Control,
     /// The engine of this node.
     pub engine: Arc<dyn ContainerEngine>,
-    /// Container operations under way at once.
+    /// Maximum number of concurrent container operations.
     pub parallelism: usize,
-    /// What containers get of the node's network; changes take effect on the next container.
+    /// The node's network settings. Changes apply to containers created afterwards.
     pub network: watch::Receiver<NodeNetwork>,
-    /// Asked before a container that answers for a replica is stopped.
+    /// Awaited before a serving container is stopped.
     pub drain_barrier: Option<Arc<dyn DrainBarrier>>,
-    /// Makes routes inside of containers.
+    /// Installs routes inside containers.
     pub interior: Option<Arc<dyn Interior>>,
-    /// Says which networks the host cannot have.
+    /// Detects network ranges that conflict with the host's.
     pub host: Option<Arc<dyn Host>>,
-    /// What former containers wrote.
+    /// Storage for the logs of removed containers.
     pub past_logs: PastLogs,
-    /// Which files were copied into volumes.
+    /// Records of the files seeded into volumes.
     pub volume_seeds: VolumeSeeds,
-    /// Images of other nodes, for those that no registry gives.
+    /// Access to other nodes' images, the fallback when no registry provides one.
     pub images: Option<Arc<dyn OtherNodesImages>>,
 }
 
-/// Whether the engine answers.
+/// The availability of the container engine.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub enum EngineStatus {
-    /// Not asked yet.
+    /// The engine has not been contacted yet.
     #[default]
     Unknown,
-    /// It does.
+    /// The engine is reachable.
     Ready,
-    /// It does not, because of this.
+    /// The engine is unreachable, for the given reason.
     Down(String),
 }
 
@@ -85,16 +85,16 @@ pub struct Agent {
     host_ports: watch::Receiver<HostPorts>,
 }
 
-/// The networks of the engine a node works with: its own ones and the engine's `bridge`, by name.
+/// The node's managed networks and the engine's default `bridge`, by name.
 pub type Networks = BTreeMap<String, Network>;
 
 impl Agent {
-    /// Loads the state of the node and begins to reconcile. Returns at once; an engine that does
-    /// not answer is waited for in the background.
+    /// Loads the node's state and starts reconciling. Returns without waiting for the engine; if it
+    /// is unreachable, the agent retries in the background.
     ///
     /// # Errors
     ///
-    /// When the local state cannot be read.
+    /// Fails if the local state cannot be read.
     pub async fn start(options: Options) -> Result<Self, smr_control::Error> {
         let Options {
             control,
@@ -181,50 +181,50 @@ impl Agent {
         })
     }
 
-    /// The reconciler's own log about each replica.
+    /// Returns the reconciler's per-replica debug log.
     pub fn debug_log(&self) -> &DebugLog {
         &self.debug
     }
 
-    /// Starts containers for single commands.
+    /// Returns a handle for starting one-off containers.
     pub fn one_offs(&self) -> OneOffs {
         self.one_offs.clone()
     }
 
-    /// Whether the engine answers; changes wake the receiver.
+    /// Subscribes to the engine's availability.
     pub fn engine_status(&self) -> watch::Receiver<EngineStatus> {
         self.engine.clone()
     }
 
-    /// The revision up to which the objects of the keyspace are known and what follows from them is
-    /// stored in statuses; changes wake the receiver.
+    /// Subscribes to the settled revision. All object changes up to it are processed and the
+    /// resulting statuses are stored.
     pub fn settled(&self) -> watch::Receiver<u64> {
         self.settled.clone()
     }
 
-    /// The replicas of this node with the containers that answer for them; changes wake the receiver.
+    /// Subscribes to the endpoints of this node's replicas.
     pub fn own(&self) -> watch::Receiver<Arc<LocalEndpoints>> {
         self.own.clone()
     }
 
-    /// The networks of the engine, as they were after the last look; changes wake the receiver.
+    /// Subscribes to the engine's networks as last listed.
     pub fn networks(&self) -> watch::Receiver<Networks> {
         self.networks.clone()
     }
 
-    /// Names of the networks with driver `overlay` that replicas of this node have needed since it started;
-    /// changes wake the receiver.
+    /// Subscribes to the names of the `overlay` networks that local replicas have needed since
+    /// startup.
     pub fn needed_networks(&self) -> watch::Receiver<BTreeSet<String>> {
         self.needed_networks.clone()
     }
 
-    /// The ports of the host that replicas of this node publish; changes wake the receiver.
+    /// Subscribes to the host ports that local replicas publish.
     pub fn published_ports(&self) -> watch::Receiver<HostPorts> {
         self.host_ports.clone()
     }
 
-    /// Resolves when a part of the agent has ended though nobody asked it to: a mistake in the
-    /// program. The node cannot do its work any more then and should end, to be started anew.
+    /// Resolves when an agent task exits unexpectedly, which indicates a bug. The node cannot work
+    /// after that and should exit so that it gets restarted.
     pub async fn ended(&mut self) {
         let (ended, index, _) = futures_util::future::select_all(&mut self.tasks).await;
         // A finished task must not be awaited again.
@@ -234,8 +234,8 @@ impl Agent {
         }
     }
 
-    /// Stops planning, lets actions that must not be cut short finish, stores the last statuses.
-    /// No container is stopped.
+    /// Stops planning, waits for non-cancellable actions and stores the final statuses. Containers
+    /// keep running.
     pub async fn shutdown(self) {
         self.stop.cancel();
         for task in self.tasks {
@@ -243,7 +243,7 @@ impl Agent {
                 tracing::error!(%error, "a task of the agent panicked");
             }
         }
-        // The loop is gone and with it the only sender: the reporter ends when all is stored.
+        // The loop held the only sender, so the reporter exits once everything is stored.
         if let Err(error) = self.reporter.await {
             tracing::error!(%error, "the reporter panicked");
         }

@@ -1,4 +1,7 @@
-//! Sees to it that containers have a way to other nodes, whoever started them.
+//! Routes from inside containers to other nodes.
+//!
+//! A container on several networks may have its default route on one that does not reach other
+//! nodes. It therefore needs explicit routes, also when a client other than smr starts it.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -13,32 +16,32 @@ use tokio::sync::watch;
 
 use crate::network::{CLUSTER, NodeNetwork};
 
-/// A route that a container needs: the engine may have given the default route to another network.
+/// A route that a container needs because its default route may use another network.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Way {
     /// Name of the container.
     pub container: String,
-    /// Number of its first process.
+    /// PID of its init process.
     pub process: u32,
     /// Its address on the network.
     pub address: IpAddr,
-    /// Addresses of other nodes' containers on it.
+    /// The destination range, which holds the addresses of other nodes' containers on the network.
     pub range: IpNet,
     /// The host's address on the network.
     pub gateway: IpAddr,
 }
 
-/// Whoever makes routes inside of containers.
+/// An installer of routes in container network namespaces.
 #[async_trait::async_trait]
 pub trait Interior: Send + Sync {
-    /// Makes routes, the same again if they are there; what went wrong with each, in order.
+    /// Installs routes idempotently. Returns one result per route, in order.
     async fn ensure(&self, ways: Vec<Way>) -> Vec<Result<(), String>>;
 
-    /// What is wrong with all containers now, a sentence each, instead of what was wrong before.
+    /// Replaces the list of current route problems, one message each.
     fn problems(&self, problems: Vec<String>);
 }
 
-/// What was done inside of containers.
+/// The tracker of routes installed in containers.
 pub(crate) struct ContainerRoutes {
     interior: Option<Arc<dyn Interior>>,
     network: watch::Receiver<NodeNetwork>,
@@ -47,11 +50,11 @@ pub(crate) struct ContainerRoutes {
 
 #[derive(Default)]
 struct State {
-    /// By id of the container.
+    /// Installed routes, by container id.
     done: BTreeMap<String, Vec<Way>>,
     failed: BTreeMap<String, String>,
-    /// Whose routes are being made, and by which of the calls. Those of one that is forgotten meanwhile are perhaps
-    /// routes of before.
+    /// The latest call in progress, by container id. If a container is invalidated during a call,
+    /// that call's routes may be stale and are not recorded.
     under_way: BTreeMap<String, u64>,
     calls: u64,
 }
@@ -64,12 +67,13 @@ impl ContainerRoutes {
         Self { interior, network, state: Mutex::default() }
     }
 
-    /// A container was started.
+    /// Installs the routes of a newly started container.
     pub(crate) async fn started(&self, container: &Container) {
         self.ensure(std::slice::from_ref(container)).await;
     }
 
-    /// Somebody else than this agent may have started a container.
+    /// Reinstalls, in the background, the routes of a container that another client may have
+    /// started.
     pub(crate) fn check(self: &Arc<Self>, engine: &Arc<dyn ContainerEngine>, id: &str) {
         self.forget(id);
         if self.interior.is_none() || self.network.borrow().ranges.is_empty() {
@@ -77,14 +81,14 @@ impl ContainerRoutes {
         }
         let (this, engine, id) = (Arc::clone(self), Arc::clone(engine), id.to_owned());
         tokio::spawn(async move {
-            // One that cannot be asked for is found with all others.
+            // If the inspection fails, the next full list covers the container.
             if let Ok(Some(container)) = engine.inspect(&id).await {
                 this.started(&container).await;
             }
         });
     }
 
-    /// These are all containers.
+    /// Reconciles routes against the full container list.
     pub(crate) fn check_all(self: &Arc<Self>, containers: &[Container]) {
         if self.interior.is_none() {
             return;
@@ -108,21 +112,21 @@ impl ContainerRoutes {
         }
     }
 
-    /// It has to be looked at again.
+    /// Invalidates a container's recorded routes.
     pub(crate) fn forget(&self, id: &str) {
         let mut state = self.state();
         state.done.remove(id);
         state.under_way.remove(id);
     }
 
-    /// All have to be looked at again.
+    /// Invalidates all recorded routes.
     pub(crate) fn forget_all(&self) {
         let mut state = self.state();
         state.done.clear();
         state.under_way.clear();
     }
 
-    /// The routes of a container, unless they were made already.
+    /// Returns the routes that a container needs, or none if they are already installed.
     fn missing(&self, container: &Container) -> Vec<Way> {
         let ways = ways(container, &self.network.borrow());
         if self.state().done.get(&container.id) == Some(&ways) { Vec::new() } else { ways }
@@ -186,7 +190,7 @@ impl ContainerRoutes {
     }
 }
 
-/// The routes that a running container needs. On one network alone it has none but that network's.
+/// Returns the routes that a running container needs. A container on a single network needs none.
 fn ways(container: &Container, node: &NodeNetwork) -> Vec<Way> {
     let runs = matches!(container.state, EngineState::Running | EngineState::Paused);
     let Some(process) = container.pid.filter(|_| runs && container.addresses.len() > 1) else {
@@ -195,7 +199,8 @@ fn ways(container: &Container, node: &NodeNetwork) -> Vec<Way> {
     let mut ways = Vec::new();
     for (network, ranges) in &node.ranges {
         let address = container.addresses.get(network).copied();
-        // One of a subnet that the node had before has no way. Other networks have addresses of the engine's choice.
+        // Skip addresses from a subnet that the node no longer has. On node-local networks the
+        // engine picks addresses, so any is valid.
         let spans_nodes = network == CLUSTER || node.overlays.contains_key(network);
         let address =
             address.filter(|it| !spans_nodes || ranges.iter().any(|range| range.contains(it)));
@@ -263,9 +268,9 @@ mod tests {
         assert_eq!(ways(&container(&[BRIDGE, ("inner", "172.20.0.5", "")]), &node()), []);
         let back = ("back", "10.10.128.5", "10.10.128.1");
         assert_eq!(ways(&container(&[CLUSTER, back]), &node()).len(), 3);
-        // Of a subnet the node had before.
+        // An address from the node's previous subnet.
         assert_eq!(ways(&container(&[BRIDGE, ("cluster", "10.9.1.5", "10.9.1.1")]), &node()), []);
-        // Virtual addresses of a network that only this node has.
+        // Virtual addresses on a node-local network.
         let mut with_services = node();
         let block: IpNet = "10.10.255.0/28".parse().unwrap();
         with_services.ranges.insert("bridge".to_owned(), BTreeSet::from([block]));

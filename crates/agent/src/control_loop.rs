@@ -1,4 +1,4 @@
-//! The loop that drives the node's replica controller: tells it what happened, and carries out what it says.
+//! The event loop that drives the replica controller: feeds it events and executes its commands.
 
 mod catch_up;
 mod commands;
@@ -44,54 +44,55 @@ use crate::{
     volume_seeds::VolumeSeeds,
 };
 
-/// Something happened.
+/// An input to the control loop.
 pub(crate) enum Message {
-    /// The engine answers; everything from here on comes as an event.
+    /// The engine is reachable, and the event stream covers all changes from now on.
     EngineUp,
-    /// The engine does not answer.
+    /// The engine is unreachable.
     EngineDown(String),
-    /// The engine says something.
+    /// An engine event.
     Engine(Box<EngineEvent>),
-    /// All containers of the node, listed when `touched` was the count of changes.
+    /// All containers of the node, listed when the change counter was `touched`.
     Listed { touched: u64, containers: Result<Vec<Container>, EngineError> },
-    /// What became of networks and volumes.
+    /// The current state of networks and volumes.
     Infrastructure(Infrastructure),
-    /// A container was started, and is like this.
+    /// The observed state of a newly started container.
     Started(Box<Container>),
-    /// What the engine had to say when it made a container.
+    /// Warnings from the creation of a container.
     Warned { key: ReplicaKey, warnings: Vec<String> },
-    /// Files in the volumes of a replica were brought up to date, but for these; `None` when that failed.
+    /// A seed sync finished. `kept` holds warnings about skipped files, or is `None` if the sync
+    /// failed.
     SeedsSynced { key: ReplicaKey, kept: Option<Vec<String>> },
-    /// How far a pull is.
+    /// Pull progress.
     Pulling { key: ReplicaKey, progress: String },
-    /// A user wants to run a command beside a replica.
+    /// A user's request for a one-off container.
     OneOff(Box<one_offs::Request>),
-    /// The container of such a command has these addresses; `None` when it is gone.
+    /// The addresses of a one-off container; `None` once it is removed.
     OneOffAddresses { key: ReplicaKey, id: String, addresses: Option<BTreeMap<String, String>> },
-    /// An action ended.
+    /// An action finished.
     Ended { key: ReplicaKey, kind: ActionKind, outcome: Outcome },
 }
 
-/// The safety net below the events.
+/// Interval of the full resync, which covers lost events.
 const RESYNC: Duration = Duration::from_secs(300);
-/// Pause before a failed reading of the keyspace or the engine is tried again.
+/// Delay before retrying a failed read of the keyspace or the engine.
 const RETRY: Duration = Duration::from_millis(500);
 
-/// What the loop works with.
+/// The control loop's dependencies and output channels.
 pub(crate) struct Parts {
     pub(crate) control: Control,
     pub(crate) engine: Arc<dyn ContainerEngine>,
     pub(crate) images: Arc<ImageSource>,
-    /// Container operations under way at once.
+    /// Maximum number of concurrent container operations.
     pub(crate) parallelism: usize,
     pub(crate) messages: mpsc::UnboundedSender<Message>,
     pub(crate) reports: mpsc::UnboundedSender<Item>,
-    /// The networks and volumes there should be.
+    /// The desired networks and volumes.
     pub(crate) desired: watch::Sender<Desired>,
     pub(crate) status: watch::Sender<EngineStatus>,
-    /// Names of networks that span nodes and that replicas here have needed.
+    /// Names of the overlay networks that local replicas have needed.
     pub(crate) needed: watch::Sender<BTreeSet<String>>,
-    /// What is asked about the volumes of the engine.
+    /// The current query for the volume lister.
     pub(crate) volumes: watch::Sender<VolumeQuestion>,
     pub(crate) debug: DebugLog,
     pub(crate) network: watch::Receiver<NodeNetwork>,
@@ -102,7 +103,7 @@ pub(crate) struct Parts {
     pub(crate) volume_seeds: VolumeSeeds,
 }
 
-/// The one owner of the [`Controller`].
+/// The sole owner of the [`Controller`].
 pub(crate) struct ControlLoop {
     controller: Controller<Records>,
     records: Records,
@@ -110,11 +111,11 @@ pub(crate) struct ControlLoop {
     executor: Arc<Executor>,
     images: Arc<Images>,
     actions: JoinSet<()>,
-    /// Each drops the action under way for a replica.
+    /// Cancellation tokens of the actions in progress, by replica.
     cancels: BTreeMap<ReplicaKey, CancellationToken>,
-    /// Containers are being listed, and are to be listed again then.
+    /// `Some` while containers are being listed; `Some(true)` if another list must follow.
     listing: Option<bool>,
-    /// When they are listed next.
+    /// When to list containers next.
     list_at: Option<Instant>,
 }
 
@@ -142,7 +143,7 @@ impl ControlLoop {
         }
     }
 
-    /// Runs until `stop`; then lets actions that must not be cut short finish.
+    /// Runs until `stop` is cancelled, then waits for non-cancellable actions.
     pub(crate) async fn run(
         mut self,
         mut inbox: mpsc::UnboundedReceiver<Message>,
@@ -152,7 +153,7 @@ impl ControlLoop {
         let mut caught_up = std::pin::pin!(caught_up(self.parts.control.store().clone()));
         let mut resync = tokio::time::interval_at(Instant::now() + RESYNC, RESYNC);
         loop {
-            // Everything that has happened already is known before anything is planned.
+            // Apply all queued messages before planning.
             while let Ok(message) = inbox.try_recv() {
                 self.handle(message);
             }
@@ -168,7 +169,7 @@ impl ControlLoop {
                 revision = &mut caught_up, if self.controller.is_behind() => {
                     self.begin(revision, &mut changes);
                 }
-                // The sender lives as long as the node; one that is gone changes nothing.
+                // The sender lives as long as the node, and a closed channel needs no handling.
                 Ok(()) = self.parts.network.changed() => if !self.controller.is_behind() {
                     self.update_infrastructure();
                     self.list_within(LIST_SOON);
@@ -189,7 +190,7 @@ impl ControlLoop {
         self.finish(inbox).await;
     }
 
-    /// Has the controller look at what has changed, and does what it says.
+    /// Runs the controller and executes its commands until it emits no more.
     fn reconcile(&mut self) {
         loop {
             self.controller.reconcile(Timestamp::now(), &self.records);
@@ -211,7 +212,7 @@ impl ControlLoop {
         Some(Instant::now() + Duration::try_from(left).unwrap_or_default())
     }
 
-    /// Cancels what may be cancelled, waits for the rest and reports what came of it.
+    /// Cancels the cancellable actions, waits for the rest and reports the outcomes.
     async fn finish(mut self, mut inbox: mpsc::UnboundedReceiver<Message>) {
         self.executor.close();
         self.controller.stop();
@@ -235,7 +236,8 @@ impl ControlLoop {
         Reflector::since(self.parts.control.store(), watched(), self.controller.revision())
     }
 
-    /// The local copy is as new as `revision`, or nobody could tell: knows that and begins to plan.
+    /// Catches the controller up to `revision` and lets it start planning. `None` means that the
+    /// cluster did not respond.
     fn begin(&mut self, revision: Option<u64>, changes: &mut Reflector) {
         match revision {
             Some(revision) if revision > self.controller.revision() => self.reload(changes),
@@ -247,7 +249,7 @@ impl ControlLoop {
         self.controller.begin();
     }
 
-    /// Reads everything.
+    /// Reloads the controller's state from the local store.
     fn reload(&mut self, changes: &mut Reflector) {
         match read_all(&self.parts.control) {
             Ok((revision, kvs)) => self.controller.load(revision, &kvs, &self.records),
@@ -258,7 +260,7 @@ impl ControlLoop {
         }
     }
 
-    /// The keyspace changed.
+    /// Passes a batch of keyspace events to the controller.
     fn changed(&mut self, batch: &WatchBatch) {
         self.controller.changed(batch.revision, &batch.events, &self.records);
     }
@@ -293,7 +295,7 @@ impl ControlLoop {
                 self.controller.one_off_addresses(&key, &id, addresses);
             }
             Message::Infrastructure(made) => self.controller.infrastructure_changed(made),
-            // What happened before is in the list.
+            // The list covers changes from before the event stream opened.
             Message::EngineUp => self.list(),
             Message::EngineDown(why) => self.engine_down(&why),
             Message::Engine(event) => self.engine_event(&event),
@@ -316,7 +318,7 @@ impl ControlLoop {
         self.controller.ended(now, key, kind, outcome);
     }
 
-    /// Hands a report on.
+    /// Publishes a report locally and queues it for the reporter.
     fn report(&mut self, report: Report) {
         self.parts.published_ports.update(&report.key, report.status.as_deref());
         let number = self.parts.publisher.publish(&report.key, report.status.as_deref());
@@ -326,7 +328,7 @@ impl ControlLoop {
     }
 }
 
-/// Addresses are read once for a burst of changes.
+/// Delay before listing containers, so that one list covers a burst of changes.
 const LIST_SOON: Duration = Duration::from_millis(200);
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! The reconciler's own log about each replica: the last lines of each, and a feed of new ones.
+//! The reconciler's per-replica debug log: a buffer of recent lines and a live feed.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -11,7 +11,7 @@ use tokio::sync::broadcast;
 
 /// Lines kept for each replica.
 const LINES: usize = 200;
-/// Replicas whose lines are kept; those without news for longest are forgotten first.
+/// Maximum number of replicas kept. The least recently updated is evicted first.
 const REPLICAS: usize = 4096;
 
 /// Lines by replica. Clones share them.
@@ -28,9 +28,10 @@ impl Default for DebugLog {
 }
 
 impl DebugLog {
-    /// Adds a line; the time is put before it.
+    /// Adds a line, prefixed with the time.
     pub(crate) fn add(&self, key: &ReplicaKey, time: Timestamp, text: &str) {
-        // What people name things and what engines say ends up in terminals.
+        // Strip control characters, because user-chosen names and engine messages end up in
+        // terminals.
         let text = text.replace(|c: char| c.is_control(), " ");
         let line = format!("{time:.3} {text}");
         let mut lines = self.inner.lock().unwrap_or_else(PoisonError::into_inner);
@@ -46,11 +47,12 @@ impl DebugLog {
             of_replica.pop_front();
         }
         of_replica.push_back(line.clone());
-        // Nobody listening is fine. Sent under the lock, so that `read` misses and doubles nothing.
+        // Having no receivers is fine. Send under the lock, so that `read` neither misses nor
+        // duplicates a line.
         let _ = self.feed.send((key.clone(), line));
     }
 
-    /// The lines of a replica, oldest first, and a feed of the lines of all replicas from now on.
+    /// Returns a replica's lines, oldest first, and a feed of new lines from all replicas.
     pub fn read(
         &self,
         key: &ReplicaKey,

@@ -1,4 +1,8 @@
-//! Which containers answer for replicas, and how one is taken out of all answers before it is stopped.
+//! Publishes the serving containers of replicas and drains them before they stop.
+//!
+//! Clients would get connection errors if a container stopped while DNS or load-balancing rules
+//! still pointed to it. So its addresses are withdrawn first, and the stop waits, with a timeout,
+//! until the withdrawal has propagated.
 
 use std::{collections::BTreeMap, net::IpAddr, sync::Arc, time::Duration};
 
@@ -9,40 +13,42 @@ use tokio::sync::watch;
 
 use crate::reporter::Stored;
 
-/// How long a stop waits until its announcement is stored. Without a quorum it is not.
+/// How long a stop waits for the withdrawal to be stored, which cannot happen without a quorum.
 const PATIENCE: Duration = Duration::from_secs(1);
 
-/// A container that is about to be stopped. Names and rules of this node no longer lead to it.
+/// A container that is about to stop and has been removed from this node's endpoints.
 #[derive(Debug, Clone)]
 pub struct Withdrawn {
     /// The replica.
     pub replica: ReplicaKey,
-    /// The addresses that it answered at.
+    /// The addresses it was serving on.
     pub addresses: Vec<IpAddr>,
-    /// The change of [`LocalEndpoints`] since which they are not in there.
+    /// The number of the [`LocalEndpoints`] update that removed them.
     pub number: u64,
-    /// The revision of the keyspace in which other nodes find that; `None` when it could not be stored.
+    /// The keyspace revision at which other nodes see the withdrawal; `None` if it could not be
+    /// stored.
     pub revision: Option<u64>,
 }
 
-/// The network, which leads clients to containers.
+/// A hook into the network layer that waits for a withdrawal to propagate.
 #[async_trait::async_trait]
 pub trait DrainBarrier: Send + Sync {
-    /// Resolves when no client is led to the container any more, or when that takes too long.
+    /// Resolves when no client is directed to the container any more, or after a timeout.
     async fn drained(&self, withdrawn: Withdrawn);
 }
 
-/// Publishes which containers answer for the replicas of this node.
+/// The publisher of this node's replica endpoints.
 pub(crate) struct EndpointPublisher {
     own: watch::Sender<Arc<LocalEndpoints>>,
     drain_barrier: Option<Arc<dyn DrainBarrier>>,
     stored: watch::Sender<Stored>,
     number: u64,
-    /// Number of the last report that took addresses away which clients may still be led to, and these, by replica.
+    /// By replica, the number of the last report that withdrew addresses, and those addresses.
+    /// Clients may still be directed to them.
     withdrawn: BTreeMap<ReplicaKey, (u64, Vec<IpAddr>)>,
 }
 
-/// What a stop has to wait for.
+/// A pending drain that a stop must wait for.
 pub(crate) struct Drain {
     drain_barrier: Arc<dyn DrainBarrier>,
     stored: watch::Receiver<Stored>,
@@ -50,7 +56,7 @@ pub(crate) struct Drain {
 }
 
 impl Drain {
-    /// Waits until nobody is told of the container any more.
+    /// Waits until the container's addresses are no longer advertised.
     pub(crate) async fn wait(mut self) {
         let number = self.withdrawn.number;
         let is_stored = self.stored.wait_for(|(stored, _)| *stored >= number);
@@ -63,7 +69,7 @@ impl Drain {
 }
 
 impl EndpointPublisher {
-    /// As the statuses tell that were stored last.
+    /// Creates a publisher from the last stored statuses.
     pub(crate) fn new<'a>(
         statuses: impl Iterator<Item = (&'a ReplicaKey, &'a ReplicaStatus)>,
         drain_barrier: Option<Arc<dyn DrainBarrier>>,
@@ -86,7 +92,8 @@ impl EndpointPublisher {
         self.own.subscribe()
     }
 
-    /// Publishes what a status on its way to the reporter says; returns the number of the report.
+    /// Publishes the endpoints of a status before it is stored, and returns the report's sequence
+    /// number.
     pub(crate) fn publish(&mut self, key: &ReplicaKey, status: Option<&ReplicaStatus>) -> u64 {
         self.number += 1;
         let number = self.number;
@@ -136,7 +143,8 @@ impl EndpointPublisher {
         });
     }
 
-    /// What has to be waited for before this action is begun, if it ends containers.
+    /// Returns the drain that must finish before this action starts, if the action stops
+    /// containers.
     pub(crate) fn drain(&self, key: &ReplicaKey, action: &Action) -> Option<Drain> {
         let found = self.withdrawn.get(key).filter(|_| ends_containers(action.kind()));
         let (number, addresses) = found?.clone();
@@ -145,7 +153,7 @@ impl EndpointPublisher {
         Some(Drain { drain_barrier, stored: self.stored.subscribe(), withdrawn })
     }
 
-    /// An action of a replica has ended.
+    /// Clears the withdrawal once an action that stops containers has finished.
     pub(crate) fn ended(&mut self, key: &ReplicaKey, kind: ActionKind) {
         if ends_containers(kind) {
             self.withdrawn.remove(key);

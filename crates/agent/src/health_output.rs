@@ -1,17 +1,18 @@
-//! The output of a failing health check, as it goes into a status.
+//! Formats the output of a failing health check for a status.
 //!
-//! A check often prints its arguments or its environment, and statuses are stored unencrypted and sent with alerts. So
-//! everything that the container was given is masked in it.
+//! A check often prints its arguments or environment, and statuses are stored unencrypted and sent
+//! with alerts. So the container's environment values, file contents and check arguments are
+//! masked.
 
 use smr_model::EngineSpec;
 
-/// Characters of the output that are shown.
+/// Maximum number of output characters shown.
 const LONGEST: usize = 200;
-/// Shorter values are no secrets, and masking them would leave nothing to read.
+/// Minimum length of a masked value. Masking shorter ones would make the output unreadable.
 const SHORTEST_SECRET: usize = 4;
 const MASK: &str = "******";
 
-/// Says that the health check of a container fails, with the last line of its output.
+/// Returns a failure message with the last line of the health check's output.
 pub(crate) fn describe(output: &str, spec: &EngineSpec) -> String {
     let Some(line) = output.lines().map(str::trim).rfind(|line| !line.is_empty()) else {
         return "the health check fails without output".to_owned();

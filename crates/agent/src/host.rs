@@ -1,15 +1,15 @@
-//! What the agent asks the node about its host, and of it.
+//! The agent's interface to the host's network configuration.
 
 use ipnet::IpNet;
 
-/// Whoever knows the host's own addresses and routes, and may change its interfaces.
+/// Access to the host's addresses, routes and interfaces.
 #[async_trait::async_trait]
 pub trait Host: Send + Sync {
-    /// Why containers cannot have this range here: the host would lose the way to somebody it needs. What the interface
-    /// `besides` has is not counted, it is that of the same network.
+    /// Returns the reason that containers cannot use `range`, if it would cut the host off from an
+    /// address it needs. The interface `besides` is ignored because it belongs to the same network.
     async fn objection(&self, range: IpNet, besides: Option<&str>) -> Option<String>;
 
-    /// Makes a bridge again that somebody has deleted, while the engine still has the network of it. `gateway` is the
-    /// host's address there. One that exists stays as it is.
+    /// Recreates a deleted bridge whose network still exists in the engine. `gateway` is the host's
+    /// address on it. An existing bridge is left unchanged.
     async fn restore_bridge(&self, name: &str, gateway: IpNet) -> Result<(), String>;
 }

@@ -1,4 +1,4 @@
-//! Where images come from: registries, and other nodes when no registry gives them.
+//! Fetches images from registries, or from other nodes if no registry provides them.
 
 mod choice;
 mod offers;
@@ -28,19 +28,19 @@ use crate::seen::{chain, problem};
 /// A node that has images.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Holder {
-    /// Its id.
+    /// The node's id.
     pub id: u64,
-    /// Its name.
+    /// The node's name.
     pub name: String,
 }
 
-/// The images of other nodes.
+/// Access to the images of other nodes.
 #[async_trait]
 pub trait OtherNodesImages: Send + Sync {
-    /// What the nodes that answer have.
+    /// Returns the matching images of all nodes that respond.
     async fn find(&self, question: &ImageQuestion) -> Vec<(Holder, Vec<ImageOffer>)>;
 
-    /// An image of a node, as an archive.
+    /// Streams an image from a node as an archive.
     async fn open(&self, node: u64, request: &ImageRequest) -> Result<Archive<io::Error>, String>;
 }
 
@@ -48,20 +48,20 @@ pub trait OtherNodesImages: Send + Sync {
 pub(crate) struct Wanted<'a> {
     pub(crate) replica: &'a ReplicaKey,
     pub(crate) image: &'a str,
-    /// Credentials of the definition.
+    /// Credentials from the definition.
     pub(crate) auth: Option<RegistryAuth>,
-    /// Whether a registry may be asked.
+    /// Whether pulling from a registry is allowed.
     pub(crate) from_registry: bool,
 }
 
-/// Gets images for replicas.
+/// The image fetcher of a node.
 pub(crate) struct ImageSource {
     control: Control,
     engine: Arc<dyn ContainerEngine>,
     others: Option<Arc<dyn OtherNodesImages>>,
-    /// One image at a time: replicas of one object need the same.
+    /// Serializes copies, because the replicas of an object all need the same image.
     turn: tokio::sync::Mutex<()>,
-    /// What people should know about the image of a replica, until its container is made.
+    /// Image warnings by replica, kept until the container is created.
     warnings: Mutex<BTreeMap<ReplicaKey, String>>,
 }
 
@@ -75,12 +75,12 @@ impl ImageSource {
         Self { control, engine, others, turn, warnings }
     }
 
-    /// What there is to say about the image of a replica; once.
+    /// Takes the pending image warning, if any.
     pub(crate) fn take_warning(&self, replica: &ReplicaKey) -> Option<String> {
         self.warnings.lock().unwrap_or_else(PoisonError::into_inner).remove(replica)
     }
 
-    /// Brings an image to this node.
+    /// Fetches an image onto this node.
     pub(crate) async fn get(
         &self,
         wanted: &Wanted<'_>,
@@ -96,7 +96,8 @@ impl ImageSource {
         if wanted.from_registry && pushed.is_none() {
             match self.pull(wanted, progress).await {
                 Ok(()) => return Ok(()),
-                // It is here, and somebody wants to know whether there is a newer one.
+                // Do not try other nodes if this pull only checked for a newer version, or if the
+                // error rules it out.
                 Err(error) if had.is_some() || !may_be_elsewhere(image, &error) => {
                     return Err(problem(&error));
                 }
@@ -126,7 +127,7 @@ impl ImageSource {
         self.engine.pull(wanted.image, auth.as_ref(), progress).await
     }
 
-    /// Copies an image from a node that has it. Whether there is one.
+    /// Copies an image from another node. Returns `false` if no node has it.
     async fn copy(
         &self,
         wanted: &Wanted<'_>,
@@ -176,13 +177,13 @@ impl ImageSource {
     ) -> Result<String, String> {
         let failed = |error: Error| chain(&error);
         let engine = &*self.engine;
-        // It may be here without its name.
+        // The image may already be here under another name, or none.
         if let Some(here) = engine.image_content(&offer.id).await.map_err(failed)? {
             return Ok(here.id);
         }
         let present = engine.layers_present(&offer.layers).await.map_err(failed)?;
         match self.transfer(others, holder, offer, present, progress).await {
-            // A layer may have been taken away meanwhile, or is not where the engine looks.
+            // A skipped layer may have been deleted, or be stored where the engine does not look.
             Err(why) if present > 0 => {
                 tracing::debug!(image = %offer.id, %why, "the whole image is copied");
                 self.transfer(others, holder, offer, 0, progress).await
@@ -191,7 +192,7 @@ impl ImageSource {
         }
     }
 
-    /// Streams an image from there into the engine; its id here.
+    /// Streams an image from `holder` into the engine and returns its local id.
     async fn transfer(
         &self,
         others: &dyn OtherNodesImages,
@@ -234,19 +235,20 @@ impl ImageSource {
             }
         };
         loaded.map_err(|error| {
-            // What the engine says of an archive that broke off is beside the point.
+            // If the stream broke, report that instead of the engine's resulting error.
             let broken = broken.lock().unwrap_or_else(PoisonError::into_inner).take();
             broken.unwrap_or_else(|| chain(&error))
         })
     }
 
-    /// Gives an image that came from elsewhere the names by which it is found here.
+    /// Tags a copied image with the names it is looked up by.
     async fn name(&self, id: &str, image: &str, pushed: Option<&str>) -> Result<(), Error> {
         let (name, digest) = match image.split_once('@') {
             Some((name, digest)) => (name, Some(digest)),
             None => (image, None),
         };
-        // With a digest, the tag may mean another image here; what was pushed last has it everywhere.
+        // For a pinned image, keep an existing local tag, which may refer to another image. The
+        // last pushed image always gets the tag.
         let has_tag = digest.is_none() || digest == pushed;
         if has_tag || !self.engine.image_present(name).await? {
             self.engine.tag_image(id, name).await?;
@@ -260,8 +262,8 @@ impl ImageSource {
     }
 }
 
-/// The name by which the engine has an image; `None` when it has not. Images that came from other nodes are not known
-/// by the digests of registries.
+/// Returns the name under which the engine has an image, or `None`. Images copied from other nodes
+/// cannot be found by their registry digest.
 pub(crate) async fn local_name(
     engine: &dyn ContainerEngine,
     image: &str,
@@ -281,8 +283,9 @@ pub(crate) async fn local_name(
     Ok(None)
 }
 
-/// Whether another node may be asked for an image that a registry did not give. What a registry refuses to this cluster
-/// is not passed on behind its back; but Docker Hub refuses everything that it does not have.
+/// Returns whether other nodes may be asked for an image after this pull error. Copying must not
+/// bypass a registry's access denial, except for Docker Hub, which also denies access to images
+/// that do not exist.
 fn may_be_elsewhere(image: &str, error: &Error) -> bool {
     match error {
         Error::PullFailed { failure, .. } => match failure {
@@ -294,7 +297,7 @@ fn may_be_elsewhere(image: &str, error: &Error) -> bool {
     }
 }
 
-/// No node has it, and no registry.
+/// Returns the error for an image that no node or registry provides.
 fn missing(image: &str, pushed: Option<&PushedImage>, why: &str) -> Problem {
     let message = match pushed {
         Some(pushed) => format!(

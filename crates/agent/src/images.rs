@@ -1,4 +1,4 @@
-//! Which digests the images on this node have.
+//! A cache of the digests of local images.
 
 use std::{
     collections::BTreeMap,
@@ -7,12 +7,12 @@ use std::{
 
 use smr_engine::{Container, ContainerEngine};
 
-/// Digests of images as `repository@sha256:...`, by id of the image. An id stands for the same for ever.
+/// Digests (`repository@sha256:...`) by image id. An id always refers to the same content.
 #[derive(Default)]
 pub(crate) struct Images(Mutex<BTreeMap<String, Vec<String>>>);
 
 impl Images {
-    /// Asks the engine about images of containers that nobody asked about before.
+    /// Fetches the digests from the engine if any container's image is not cached yet.
     pub(crate) async fn fetch_digests(
         &self,
         engine: &dyn ContainerEngine,
@@ -22,11 +22,11 @@ impl Images {
         if !containers.iter().any(is_new) {
             return;
         }
-        // One that fails is made up for by the next listing.
+        // On failure, the next container list retries.
         let Ok(images) = engine.images().await else { return };
         let images = images.into_iter().map(|image| {
             let mut digests = image.digests;
-            // What came from no registry is known by its id.
+            // An image that did not come from a registry is identified by its id.
             if image.id.starts_with("sha256:") {
                 digests.push(format!("@{}", image.id));
             }
@@ -35,12 +35,12 @@ impl Images {
         let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         known.extend(images);
         for container in containers {
-            // Its image was taken away behind its back.
+            // The container's image may have been deleted; cache an empty entry.
             known.entry(container.image_id.clone()).or_default();
         }
     }
 
-    /// The digests of an image; `None` where nobody knows yet.
+    /// Returns an image's digests, or `None` if they have not been fetched yet.
     pub(crate) fn of(&self, id: &str) -> Option<Vec<String>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).get(id).cloned()
     }

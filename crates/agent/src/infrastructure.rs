@@ -1,4 +1,4 @@
-//! Networks and volumes: what objects say exists, what nobody wants any more is removed.
+//! Reconciles networks and volumes: creates those that objects define and removes obsolete ones.
 
 mod inventory_reporter;
 mod make;
@@ -14,45 +14,46 @@ pub(crate) use reconciler::Reconciler;
 
 use crate::network::{ClusterNetwork, NodeNetwork, cluster_network};
 
-/// What should exist on the engine. A new value is a new look at everything.
+/// The desired networks and volumes. Every new value triggers a reconciliation.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Desired {
-    /// By the object that asks for it.
+    /// Networks, by object key.
     pub(crate) networks: BTreeMap<ObjectKey, NetworkRequest>,
-    /// Those of them that span nodes: their address ranges are what the node has leased.
+    /// The networks that span nodes and use the subnets leased by this node.
     pub(crate) overlays: BTreeSet<ObjectKey>,
-    /// By the object that asks for it.
+    /// Volumes, by object key.
     pub(crate) volumes: BTreeMap<ObjectKey, VolumeRequest>,
-    /// Those of them that replicas here use; others are not made.
+    /// The volumes that local replicas use. Only these are created.
     pub(crate) used_volumes: BTreeSet<ObjectKey>,
-    /// Those whose bridge the host has lost.
+    /// The networks whose bridge has disappeared from the host.
     pub(crate) lost: BTreeSet<ObjectKey>,
-    /// Networks that cannot be made now, and why; what is there of them stays.
+    /// Networks that cannot be created yet, with the reason. Existing ones are kept.
     pub(crate) waiting: BTreeMap<ObjectKey, String>,
-    /// Those of them that no replica here needs.
+    /// The waiting networks that no local replica needs.
     pub(crate) unused: BTreeSet<ObjectKey>,
-    /// Names of networks whose objects cannot be read: not to be made, not to be removed.
+    /// Names of networks to neither create nor remove, because they are waiting or their objects
+    /// are unreadable.
     pub(crate) left_alone: BTreeSet<String>,
-    /// Volumes whose objects cannot be read: what they are called on the engine is not known, so none is removed that
-    /// may be one of them.
+    /// Unreadable volume objects. Their engine names are unknown, so no volume that might belong to
+    /// one is removed.
     pub(crate) unreadable: BTreeSet<ObjectKey>,
     /// Revision of the last change of a network or volume.
     pub(crate) revision: u64,
-    /// Counts the times the engine came back; everything is looked at again then.
+    /// Incremented to force a full check, for example when the engine comes back.
     pub(crate) engine_epoch: u64,
-    /// Whether the engine answers.
+    /// Whether the engine is reachable.
     pub(crate) engine_up: bool,
-    /// Whether objects were looked at: before, nothing of what is there is known to be unwanted.
+    /// Whether the objects have been loaded. Until then nothing may be removed as obsolete.
     pub(crate) known: bool,
 }
 
-/// Engine name of a volume object.
+/// Returns the default engine name of a volume object.
 pub(crate) fn volume_name(key: &ObjectKey) -> String {
     format!("{}-{}", key.group, key.name)
 }
 
 impl Desired {
-    /// The networks and volumes of `definitions`, and of objects that cannot be read.
+    /// Builds the desired state from `definitions` and the keys of unreadable objects.
     pub(crate) fn of<'a>(
         definitions: impl Iterator<Item = &'a Definition>,
         unreadable: &BTreeSet<ObjectKey>,
@@ -65,7 +66,7 @@ impl Desired {
         for key in unreadable {
             match key.kind {
                 Kind::Network => drop(desired.left_alone.insert(key.name.clone())),
-                // Its definition may say another name.
+                // Its definition may set a custom engine name.
                 Kind::Volume => drop(desired.unreadable.insert(key.clone())),
                 _ => {}
             }

@@ -1,10 +1,10 @@
-//! What a node does about the objects in the keyspace: looks at full state, plans, acts on the
-//! engine, reports.
+//! The node agent: reconciles the local container engine with the objects in the keyspace and
+//! reports statuses.
 //!
-//! Start reading at [`Agent`], then `control_loop.rs`, the one loop that drives the replica controller. Which replicas the news
-//! concern and what is done about them is decided there, in `smr-replicas` and `smr-reconcile`; this crate tells it what
-//! happened, fetches what it needs and carries out what it says. Every wake-up leads to the same look at full
-//! state, so a lost notification costs time and nothing else.
+//! Start reading at [`Agent`], then `control_loop.rs`, the loop that drives the replica controller.
+//! The decisions are made in `smr-replicas` and `smr-reconcile`; this crate feeds them events,
+//! fetches their inputs and executes their commands. Reconciliation is level-triggered, so a lost
+//! notification only causes a delay.
 
 mod actions;
 mod agent;

@@ -1,4 +1,4 @@
-//! Lines of a log in which something is found, chosen before they travel.
+//! Filters log lines by regular expression on the node, before they are sent.
 
 use bytes::{Bytes, BytesMut};
 use futures_util::{StreamExt as _, stream, stream::BoxStream};
@@ -6,22 +6,24 @@ use regex::bytes::{Regex, RegexBuilder};
 use smr_engine::{Channel, Chunk, Error};
 use smr_wire::{ApiError, Code, Parameter};
 
-/// Memory that an expression may take.
+/// Memory limit for a compiled expression, in bytes.
 const EXPRESSION: usize = 1 << 20;
-/// A line that is longer is looked at in parts.
+/// Maximum buffered line length. Longer lines are matched in parts.
 const LINE: usize = 1 << 20;
 
-/// Chooses lines; each channel has its own.
+/// A line filter with separate buffers for stdout and stderr.
 pub(crate) struct LogFilter {
     find: Regex,
-    /// Whether each line begins with its time, in which nothing is looked for.
+    /// Whether each line starts with a timestamp, which is excluded from matching.
     timestamps: bool,
     rest: [BytesMut; 2],
 }
 
 impl LogFilter {
+    /// Compiles a filter.
+    ///
     /// # Errors
-    /// When `find` is no regular expression, or one that is too large.
+    /// Fails if `find` is not a valid regular expression or is too large.
     pub(crate) fn new(find: &str, timestamps: bool) -> Result<Self, ApiError> {
         let find = RegexBuilder::new(find)
             .size_limit(EXPRESSION)
@@ -31,7 +33,7 @@ impl LogFilter {
         Ok(Self { find, timestamps, rest: Default::default() })
     }
 
-    /// The lines of a log that are wanted.
+    /// Filters a log stream down to the matching lines.
     pub(crate) fn choose(
         self,
         chunks: BoxStream<'static, Result<Chunk, Error>>,
@@ -50,7 +52,7 @@ impl LogFilter {
         found.flat_map(stream::iter).filter(is_something).boxed()
     }
 
-    /// The wanted ones of the lines that are whole with this piece.
+    /// Buffers a chunk and returns the matching lines that it completes.
     fn push(&mut self, Chunk { channel, bytes }: Chunk) -> Chunk {
         let rest = &mut self.rest[usize::from(channel == Channel::Stderr)];
         rest.extend_from_slice(&bytes);
@@ -63,7 +65,7 @@ impl LogFilter {
         Chunk { channel, bytes: self.wanted(&lines) }
     }
 
-    /// What was written without the end of a line, if it is wanted.
+    /// Returns the unterminated last line of each channel, if it matches.
     fn finish(&mut self) -> [Chunk; 2] {
         let rest = std::mem::take(&mut self.rest);
         let [out, err] = rest.map(|rest| self.wanted(&rest));
@@ -91,7 +93,7 @@ impl LogFilter {
     }
 }
 
-/// Says what is wrong with an expression, and where.
+/// Builds an API error that says what is wrong with an expression, and where.
 fn refusal(find: &str, error: &regex::Error) -> ApiError {
     let place = |what: String, column: usize| {
         format!("{what} at character {column}; `\\` before a character takes it as it is")
@@ -116,7 +118,7 @@ fn refusal(find: &str, error: &regex::Error) -> ApiError {
     }
 }
 
-/// Which character begins at a byte, from 1.
+/// Converts a byte offset to a 1-based character position.
 fn character(text: &str, offset: usize) -> usize {
     text.char_indices().take_while(|(at, _)| *at < offset).count() + 1
 }

@@ -1,4 +1,4 @@
-//! Watches the engine: says when it comes and goes, and passes its events on.
+//! Monitors the engine's availability and forwards its events.
 
 use std::{sync::Arc, time::Duration};
 
@@ -12,8 +12,8 @@ use crate::{control_loop::Message, seen::chain};
 const FIRST_RETRY: Duration = Duration::from_millis(100);
 const LAST_RETRY: Duration = Duration::from_secs(2);
 
-/// Keeps an event stream open. [`Message::EngineUp`] follows every opening: whatever happened
-/// before is found by listing, whatever happens after comes as an event.
+/// Keeps an event stream open and sends [`Message::EngineUp`] after each connect. The receiver then
+/// lists containers to cover earlier changes; later ones arrive as events.
 pub(crate) async fn run(
     engine: Arc<dyn ContainerEngine>,
     messages: UnboundedSender<Message>,

@@ -1,4 +1,4 @@
-//! What the node's network gives to containers: the network `cluster`, and a resolver.
+//! The node's network settings for containers: the `cluster` network and the DNS resolver.
 
 mod overlays;
 
@@ -11,61 +11,63 @@ use ipnet::IpNet;
 use smr_engine::{Network, NetworkRequest};
 use smr_model::{EngineSpec, Kind, ObjectKey, ReplicaKey};
 
-/// Name of the network between containers of all nodes.
+/// Name of the network that connects the containers of all nodes.
 pub use smr_endpoints::CLUSTER;
-/// Group of the object of that network.
+/// Group of the `cluster` network's object.
 pub const CLUSTER_GROUP: &str = "internal";
-/// The engine's own network, which containers join unless told otherwise.
+/// The engine's default network.
 pub(crate) const BRIDGE: &str = "bridge";
-/// Option of Docker's bridges with the largest packet.
+/// Docker bridge option for the MTU.
 const MTU: &str = "com.docker.network.driver.mtu";
-/// Option of Docker's bridges with the name of the interface.
+/// Docker bridge option for the interface name.
 pub(crate) const INTERFACE: &str = "com.docker.network.bridge.name";
-/// More resolvers than this are ignored by most programs.
+/// Maximum number of name servers that most programs use.
 const SERVERS: usize = 3;
 
-/// The key of the object of the network `cluster`.
+/// Returns the key of the `cluster` network's object.
 pub fn cluster_network() -> ObjectKey {
     ObjectKey::new(Kind::Network, CLUSTER_GROUP, CLUSTER)
 }
 
-/// What the node has for its containers right now.
+/// The node's current network settings for containers.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct NodeNetwork {
     /// The network `cluster` on this node.
     pub cluster: ClusterNetwork,
-    /// Networks with driver `overlay` on this node, by name: those that have, or need, a subnet here.
+    /// The `overlay` networks that have or need a subnet on this node, by name.
     pub overlays: BTreeMap<String, ClusterNetwork>,
     /// The node's resolver, if containers get one.
     pub resolver: Option<Resolver>,
-    /// Whether it is not known yet if there is a resolver: a container made now would never have one.
+    /// Whether the resolver's availability is still unknown. A container created now would never
+    /// use it.
     pub resolver_pending: bool,
-    /// Networks with what their addresses are of, as far as that is not on the bridge itself: those of other nodes, and
-    /// virtual ones. Containers that are on other networks besides get routes to it.
+    /// By network, the address ranges beyond its local bridge: other nodes' subnets and virtual
+    /// addresses. Containers on several networks get routes to them.
     pub ranges: BTreeMap<String, BTreeSet<IpNet>>,
-    /// Bridges of these networks that the host does not have.
+    /// Names of these networks' bridges that are missing from the host.
     pub lost_bridges: BTreeSet<String>,
 }
 
 impl NodeNetwork {
-    /// Completes what a container is made from: none of it is part of what the container is compared
-    /// by, so a node whose network changes replaces nothing.
+    /// Applies the node's network settings to a container spec. They are not part of the
+    /// container's digest, so changing them recreates no container.
     pub(crate) fn configure(&self, replica: &ReplicaKey, spec: &mut EngineSpec) {
         self.enclose(spec);
         if spec.networks.iter().any(|it| it.network == CLUSTER)
             && matches!(self.cluster, ClusterNetwork::Here { .. })
         {
-            // Through any other, what it sends to other nodes in its first moment, before it has a route of
-            // its own to them, would come from an address of this node.
+            // Make `cluster` the default gateway. Otherwise, traffic sent to other nodes before the
+            // container has its routes would carry this node's source address.
             CLUSTER.clone_into(&mut spec.gateway);
         }
         let has_own_dns = !spec.dns.is_empty() || !spec.dns_search.is_empty();
         if let Some(resolver) = &self.resolver {
             resolver.configure(replica, spec);
         }
-        // The engine's resolver forwards no name without a dot where `ndots` is set, so programs that ask it themselves
-        // would not find `web`. Where it is not set, the C library of Alpine leaves search domains out. The node's
-        // resolver then looks in them, but it does not know those of a definition.
+        // With `ndots` set, the engine's resolver does not forward single-label names, so programs
+        // that query it directly would not resolve `web`. Without it, Alpine's C library skips
+        // search domains. The node's resolver then applies them itself, but does not know a
+        // definition's custom ones.
         let options = &mut spec.options.dns_options;
         let is_said = options.iter().any(|option| option.starts_with("ndots:"));
         if has_own_dns && !spec.dns_search.is_empty() && !is_said {
@@ -77,24 +79,24 @@ impl NodeNetwork {
 /// The network `cluster` on one node.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub enum ClusterNetwork {
-    /// The node makes none: an object of that name is a network like any other.
+    /// The node does not manage the network, and an object with that name is an ordinary network.
     #[default]
     Off,
-    /// It cannot be made yet, because of this.
+    /// The network cannot be created yet, for the given reason.
     Missing(String),
-    /// It is, or is to be, like this.
+    /// The network exists, or should exist, with these settings.
     Here {
-        /// Addresses of this node's containers, `10.10.3.0/24`.
+        /// The subnet of this node's containers, such as `10.10.3.0/24`.
         subnet: String,
         /// Name of the bridge.
         bridge: String,
-        /// Largest packet, bytes.
+        /// MTU in bytes.
         mtu: u16,
     },
 }
 
 impl ClusterNetwork {
-    /// What the engine is asked for.
+    /// Builds the engine request that creates the network.
     pub(crate) fn request(
         subnet: &str,
         bridge: &str,
@@ -118,18 +120,19 @@ impl ClusterNetwork {
 /// The resolver of a node, as containers see it.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Resolver {
-    /// Where it answers, by network.
+    /// Its listen addresses, by network.
     pub listens: BTreeMap<String, IpAddr>,
-    /// Last label of its names, `private`.
+    /// The top-level domain of its names, such as `private`.
     pub domain: String,
-    /// Domains in which the host looks for short names.
+    /// The host's search domains.
     pub search: Vec<String>,
-    /// Resolvers of the host that containers reach, for the time this node's does not answer.
+    /// Host name servers that containers can reach, used while the node's resolver is down.
     pub fallback: Vec<IpAddr>,
 }
 
 impl Resolver {
-    /// Domains in which names are short on a network: `name` of the same group, `name.group` of others.
+    /// Returns a network's search domains, which resolve `name` in the same group and `name.group`
+    /// in others.
     fn search_domains(&self, group: &str, network: &str) -> [String; 2] {
         let domain = &self.domain;
         [format!("{group}.{network}.svc.{domain}"), format!("{network}.svc.{domain}")]
@@ -150,8 +153,9 @@ impl Resolver {
         let Some(own) = networks.iter().find_map(|network| self.listens.get(network)) else {
             return;
         };
-        // The engine's resolver, which asks these one after the other, answers in such containers. In
-        // others programs ask themselves, some all at once, and believe whoever is first.
+        // On user-defined networks, the engine's resolver tries the servers in order. Elsewhere
+        // programs query them directly, some in parallel, and accept the first answer, so fallbacks
+        // are unsafe there.
         let is_serial = networks.iter().any(|network| network != BRIDGE);
         let mut servers = vec![own.to_string()];
         let fallback = self.fallback.iter().filter(|_| is_serial).map(IpAddr::to_string);
@@ -162,20 +166,20 @@ impl Resolver {
         }
         servers.truncate(SERVERS.max(spec.dns.len() + 1));
         spec.dns = servers;
-        // What can be reached from elsewhere is preferred.
+        // Prefer networks that are reachable from other nodes.
         networks.sort_by_key(|network| (network != CLUSTER, network == BRIDGE));
         let short = |network: &String| self.search_domains(&replica.group, network);
         let domains = networks.iter().flat_map(short).chain(self.search.iter().cloned());
         spec.dns_search.extend(domains);
-        // The engine would answer for containers that are not ready.
+        // Drop these aliases, because the engine would resolve them even for unready containers.
         for attachment in &mut spec.networks {
             attachment.aliases.retain(|alias| !alias.ends_with(&format!(".{}", self.domain)));
         }
     }
 }
 
-/// The address of the host on a bridge, at which containers reach it. Engines that do not tell it give
-/// the first one of the range.
+/// Returns the host's address on a bridge network. If the engine reports no gateway, this is the
+/// first address of the subnet.
 pub fn bridge_address(network: &Network) -> Option<Ipv4Addr> {
     if network.driver != BRIDGE {
         return None;
@@ -187,7 +191,7 @@ pub fn bridge_address(network: &Network) -> Option<Ipv4Addr> {
     told.or_else(|| network.subnets.iter().find_map(|subnet| first_of(subnet)))
 }
 
-/// The first address that a machine can have in an IPv4 range.
+/// Returns the first host address of an IPv4 subnet.
 fn first_of(subnet: &str) -> Option<Ipv4Addr> {
     let (address, length) = subnet.split_once('/')?;
     let (address, length): (Ipv4Addr, u32) = (address.parse().ok()?, length.parse().ok()?);

@@ -1,7 +1,7 @@
-//! Containers for one command beside a replica (`smrctl run`).
+//! One-off containers, which run a single command next to a replica (`smrctl run`).
 //!
-//! Such a container lives as long as the session of its user. The planner does not know it: it has a role of its own in its
-//! labels, and those that an earlier process of the node has left are removed.
+//! Such a container lives as long as its user's session. Its labels carry a separate role, so the
+//! planner ignores it. Leftovers from an earlier smr process are removed.
 
 use std::{
     sync::{
@@ -28,15 +28,15 @@ use crate::{
     seen::{chain, problem},
 };
 
-/// Tells the containers of this process from those of an earlier one. It stands in the label of the digest.
+/// Identifies this process's containers. Stored in the digest label.
 static PROCESS: LazyLock<String> =
     LazyLock::new(|| format!("{:x}", Timestamp::now().as_millisecond()));
 static COUNT: AtomicU64 = AtomicU64::new(1);
 
-/// Grace time of a container that an earlier process has left.
+/// Grace period for stopping a leftover container.
 const LEFTOVER_STOP: Duration = Duration::from_secs(10);
 
-/// A command that a user wants to run beside a replica.
+/// A user's request for a one-off container.
 pub(crate) struct Request {
     pub(crate) key: ReplicaKey,
     command: ExecRequest,
@@ -50,7 +50,7 @@ impl Request {
     }
 }
 
-/// Starts one-off containers on this node.
+/// A handle for starting one-off containers on this node.
 #[derive(Clone)]
 pub struct OneOffs(pub(crate) mpsc::UnboundedSender<Message>);
 
@@ -69,7 +69,7 @@ impl OneOffs {
     }
 }
 
-/// Takes one container from its creation to its removal.
+/// Runs one container from creation to removal.
 pub(crate) struct Runner {
     pub(crate) executor: Arc<Executor>,
     pub(crate) engine: Arc<dyn ContainerEngine>,
@@ -152,7 +152,8 @@ impl Runner {
         }
         let session =
             self.engine.attach(id, request.command.stdin).await.map_err(|it| problem(&it))?;
-        // A user who has given up during a long pull believes that the command did not run.
+        // Do not start if the user gave up, for example during a long pull: they assume the command
+        // did not run.
         if request.reply.is_closed() {
             return Err(cancelled());
         }
@@ -179,7 +180,8 @@ impl Runner {
     }
 }
 
-/// Removes one-off containers of earlier processes, in the background: their users are gone.
+/// Removes one-off containers of earlier processes in the background, since their sessions are
+/// gone.
 pub(crate) fn remove_leftovers(engine: &Arc<dyn ContainerEngine>, containers: &[Container]) {
     let is_left = |it: &&Container| {
         it.ownership
@@ -207,7 +209,7 @@ fn cancelled() -> Problem {
     Problem { kind: ProblemKind::Cancelled, code, message }
 }
 
-/// The control of a session, whose drop ends the container.
+/// A session control that stops the container when dropped.
 struct Guarded {
     control: Box<dyn ExecControl>,
     _guard: DropGuard,

@@ -1,7 +1,7 @@
-//! What the container before the present one wrote: kept in a file per replica when a container is
-//! removed, until the replica is gone.
+//! Logs of each replica's previous container, saved to a file on removal and kept until the replica
+//! is deleted.
 //!
-//! The log is kept and not the container, which would hold on to its name, image and volumes.
+//! Keeping the container itself would tie up its name, image and volumes.
 
 use std::{collections::VecDeque, io, path::PathBuf, time::Duration};
 
@@ -13,29 +13,29 @@ use smr_model::{EngineState, ReplicaKey};
 
 use crate::{replica_files::ReplicaFiles, seen::chain};
 
-/// Lines that are kept, and the bytes they may have.
+/// Maximum number of lines and bytes kept.
 const LINES: u64 = 5000;
 const SIZE: usize = 1 << 20;
-/// The longest time that a removal waits for the log.
+/// How long a removal waits for the log.
 const PATIENCE: Duration = Duration::from_secs(5);
 
-/// The logs of former containers of a node; clones share them.
+/// The saved logs of a node's removed containers. Clones share them.
 #[derive(Debug, Clone, Default)]
 pub struct PastLogs {
     files: ReplicaFiles,
 }
 
 impl PastLogs {
-    /// Logs in this directory, which is made if there is none.
+    /// Opens the log directory, creating it if needed.
     ///
     /// # Errors
-    /// When it cannot be made.
+    /// Fails if the directory cannot be created.
     pub fn open(directory: PathBuf) -> io::Result<Self> {
         Ok(Self { files: ReplicaFiles::open(directory)? })
     }
 
-    /// Keeps what a container wrote, if it is the main one of a replica and has run. Failing that is no
-    /// reason not to remove it.
+    /// Saves the log of a replica's main container if it has run. Errors are only logged, so that
+    /// they do not block the removal.
     pub(crate) async fn keep(&self, engine: &dyn ContainerEngine, replica: &ReplicaKey, id: &str) {
         let Some(path) = self.files.path(replica) else { return };
         let Ok(Some(container)) = engine.inspect(id).await else { return };
@@ -70,10 +70,11 @@ impl PastLogs {
         tracing::debug!(%replica, why, "what its container wrote is not kept");
     }
 
-    /// What the container before the present one wrote; `None` when nothing is kept. Follows nothing.
+    /// Reads the log of the previous container, or returns `None` if there is none. Ignores
+    /// `follow`.
     ///
     /// # Errors
-    /// When it cannot be read.
+    /// Fails if the file cannot be read.
     pub async fn read(
         &self,
         replica: &ReplicaKey,
@@ -87,18 +88,18 @@ impl PastLogs {
         }
     }
 
-    /// Forgets a replica.
+    /// Deletes a replica's saved log.
     pub(crate) fn forget(&self, replica: &ReplicaKey) {
         self.files.forget(replica);
     }
 
-    /// Forgets all replicas but these.
+    /// Deletes the saved logs of all replicas except these.
     pub(crate) fn retain<'a>(&self, replicas: impl Iterator<Item = &'a ReplicaKey>) {
         self.files.retain(replicas);
     }
 }
 
-/// Each chunk with its channel and length before it.
+/// Encodes each chunk with a channel and length prefix.
 fn encode(chunks: &VecDeque<Chunk>) -> BytesMut {
     let mut bytes = BytesMut::new();
     for chunk in chunks {
@@ -109,7 +110,7 @@ fn encode(chunks: &VecDeque<Chunk>) -> BytesMut {
     bytes
 }
 
-/// What was written to the end; a file that was cut short ends earlier.
+/// Decodes chunks, tolerating a truncated file.
 fn decode(mut bytes: Bytes) -> Vec<Chunk> {
     let mut chunks = Vec::new();
     while bytes.remaining() > 5 {
@@ -120,7 +121,7 @@ fn decode(mut bytes: Bytes) -> Vec<Chunk> {
     chunks
 }
 
-/// The part that was asked for. Every line begins with its time.
+/// Selects the requested lines. Every stored line starts with a timestamp.
 fn select(mut chunks: Vec<Chunk>, request: &LogRequest) -> Vec<Chunk> {
     let time_of = |chunk: &Chunk| {
         let end = chunk.bytes.iter().position(|byte| *byte == b' ')?;

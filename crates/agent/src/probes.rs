@@ -1,4 +1,4 @@
-//! Readiness and liveness checks, made from the node.
+//! Readiness and liveness probes, run from the node.
 
 use std::{net::IpAddr, time::Duration};
 
@@ -12,34 +12,34 @@ use crate::{
     seen::{chain, problem},
 };
 
-/// First pause between two attempts, and how it grows (spec 4.4).
+/// Initial and maximum delay between attempts.
 const FIRST_PAUSE: Duration = Duration::from_millis(100);
 const LAST_PAUSE: Duration = Duration::from_secs(5);
-/// Longer than anybody waits, and short enough to be added to a time.
+/// An effectively infinite timeout that can be added to an instant without overflow.
 const LONGEST: Duration = Duration::from_hours(24 * 365);
-/// One attempt of a readiness check never takes longer.
+/// Timeout of a single readiness attempt.
 const ATTEMPT: Duration = Duration::from_secs(10);
 
-/// Why a check did not succeed this time.
+/// The reason that a probe attempt did not succeed.
 enum Miss {
     /// The replica is not ready; try again.
     NotYet(String),
-    /// The engine's own check fails, with this output.
+    /// The engine's health check is failing, with this output.
     Unhealthy(String),
-    /// It cannot become ready as it is: another try is of no use.
+    /// The probe can never succeed, so it is not retried.
     Never(String),
-    /// The container has ended, or the engine is away.
+    /// The container has exited, or the engine is unreachable.
     Over(Problem),
 }
 
-/// Makes the checks one after the other, each repeated until it succeeds or its time is over.
+/// Runs the readiness probes in order, retrying each until it succeeds or times out.
 pub(crate) async fn readiness(
     engine: &dyn ContainerEngine,
     id: &str,
     replica: &Rendered,
 ) -> Outcome {
     for probe in &replica.readiness {
-        // No timeout is as long as it takes.
+        // `Duration::MAX` means no timeout and would overflow.
         let deadline = Instant::now() + probe.timeout.min(LONGEST);
         let mut pause = FIRST_PAUSE;
         let mut last = "was not answered".to_owned();
@@ -57,7 +57,7 @@ pub(crate) async fn readiness(
                 Err(Miss::NotYet(why)) => last = why,
                 Err(Miss::Unhealthy(output)) => {
                     last = health_output::describe(&output, &replica.main);
-                    // A written timeout says how long to wait for a recovery.
+                    // With an explicit timeout, keep waiting for a recovery instead.
                     if probe.timeout == Duration::MAX {
                         let (kind, code) = (ProblemKind::Unhealthy, "Unhealthy".to_owned());
                         return Outcome::Failed(Problem { kind, code, message: last });
@@ -75,7 +75,7 @@ pub(crate) async fn readiness(
     Outcome::Done
 }
 
-/// Makes each check once.
+/// Runs each liveness probe once.
 pub(crate) async fn liveness(engine: &dyn ContainerEngine, id: &str, probes: &[Probe]) -> Outcome {
     for probe in probes {
         match attempt(engine, id, probe, probe.timeout).await {
@@ -131,7 +131,7 @@ async fn attempt(
         ProbeCheck::Healthcheck => health(engine, id).await,
         ProbeCheck::Url { url, method, body } => {
             let url = url_of_container(engine, id, url).await?;
-            // Addresses may carry what templates put into them: only the status is told.
+            // The URL may contain rendered secrets, so errors omit it.
             ask(&url, *method, body, limit).await.map_err(Miss::NotYet)
         }
     }
@@ -148,7 +148,7 @@ async fn run_command(
             Err(Miss::NotYet(format!("command did not end within {limit:?}")))
         }
         Ok(outcome) if outcome.exit_code == 0 => Ok(()),
-        // What the command prints may repeat its arguments, and they may be secret.
+        // Omit the output, which may echo secret arguments.
         Ok(outcome) => Err(Miss::NotYet(format!("command ended with {}", outcome.exit_code))),
         Err(error) => Err(match error.class() {
             ErrorClass::Unavailable | ErrorClass::NotFound | ErrorClass::Conflict => {
@@ -159,7 +159,7 @@ async fn run_command(
     }
 }
 
-/// What the engine's own check says.
+/// Checks the status of the engine's own health check.
 async fn health(engine: &dyn ContainerEngine, id: &str) -> Result<(), Miss> {
     let container = running(engine, id).await?;
     match container.health {
@@ -185,7 +185,7 @@ async fn running(engine: &dyn ContainerEngine, id: &str) -> Result<Container, Mi
     }
 }
 
-/// The container's address as seen from the node; loopback for one in the node's own network.
+/// Returns the container's address as seen from the node, or loopback if it uses the host network.
 async fn address(engine: &dyn ContainerEngine, id: &str) -> Result<IpAddr, Miss> {
     running(engine, id).await.map(|container| node_side_address(&container))
 }
@@ -196,7 +196,8 @@ fn node_side_address(container: &Container) -> IpAddr {
     any.copied().unwrap_or(IpAddr::V4(std::net::Ipv4Addr::LOCALHOST))
 }
 
-/// `localhost` and names only the cluster knows mean the container.
+/// Parses a probe URL, replacing `localhost` and cluster-internal names with the container's
+/// address.
 async fn url_of_container(
     engine: &dyn ContainerEngine,
     id: &str,
@@ -223,7 +224,7 @@ async fn ask(
     let client = reqwest::Client::builder()
         .timeout(limit)
         .redirect(reqwest::redirect::Policy::none())
-        // Checks go to containers by address; their certificates are not made for that.
+        // Probes connect by IP address, which container certificates are not issued for.
         .tls_danger_accept_invalid_certs(true)
         .tls_certs_only(std::iter::empty())
         .no_proxy()

@@ -1,14 +1,16 @@
-//! The ports of the host that replicas of this node publish, so that the node's own listeners can move out of their way.
+//! Tracks the host ports that local replicas publish, so that the node's own listeners can release
+//! them.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use smr_model::{PortMapping, Protocol, ReplicaKey, ReplicaStatus};
 use tokio::sync::watch;
 
-/// Ports of the host with their protocol.
+/// Host ports with their protocol.
 pub type HostPorts = BTreeSet<(u16, Protocol)>;
 
-/// Follows the statuses of this node. A status lists its ports before the container is created, and until it is gone.
+/// The published ports, derived from local statuses. A status lists its ports from before the
+/// container is created until it is removed.
 #[derive(Default)]
 pub(crate) struct PublishedPorts {
     by_replica: BTreeMap<ReplicaKey, HostPorts>,
@@ -28,7 +30,7 @@ impl PublishedPorts {
         self.all.subscribe()
     }
 
-    /// Takes in the status of a replica; `None` when it is gone.
+    /// Applies a replica's status; `None` if the replica was removed.
     pub(crate) fn update(&mut self, key: &ReplicaKey, status: Option<&ReplicaStatus>) {
         let ports: HostPorts =
             status.iter().flat_map(|it| &it.ports).flat_map(host_ports).collect();

@@ -1,4 +1,4 @@
-//! What the replica controller reads of objects: this node's copy of them.
+//! The replica controller's read access to the local store.
 
 use std::collections::BTreeMap;
 
@@ -7,15 +7,16 @@ use smr_model::{Definition, EngineSpec, ObjectKey, Reason};
 use smr_replicas::{ObjectView, PREFIXES};
 use smr_store::{KeyValue, RangeQuery};
 
-/// The objects of the local copy, confidential values open.
+/// The objects in the local store, with confidential values decrypted.
 pub(crate) struct Records(pub(crate) Control);
 
-/// Everything the controller has to know, and the revision of that.
+/// Reads all keys that the controller needs and returns them with their revision.
 pub(crate) fn read_all(control: &Control) -> Result<(u64, Vec<KeyValue>), Error> {
     let store = control.store();
     let first = store.range(&RangeQuery::prefix(PREFIXES[0]))?;
     let (revision, mut kvs) = (first.revision, first.kvs);
-    // Of the same revision: what is newer would come again with the watch, behind what is older.
+    // Read all prefixes at one revision. Otherwise the watch would replay older changes on top of
+    // newer data.
     for prefix in &PREFIXES[1..] {
         kvs.extend(store.range(&RangeQuery::prefix(*prefix).at(revision))?.kvs);
     }

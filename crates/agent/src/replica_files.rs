@@ -1,4 +1,4 @@
-//! A directory with one file per replica, as former logs and records of volumes are kept.
+//! A directory with one file per replica, used for saved logs and seed records.
 
 use std::{
     collections::BTreeSet,
@@ -9,20 +9,20 @@ use std::{
 
 use smr_model::ReplicaKey;
 
-/// The files; clones share the directory. By default there is none, and nothing is kept.
+/// A handle to the directory, shared by clones. The default has no directory and stores nothing.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct ReplicaFiles {
     directory: Option<Arc<PathBuf>>,
 }
 
 impl ReplicaFiles {
-    /// Files in this directory, which is created if it does not exist.
+    /// Opens the directory, creating it if needed.
     pub(crate) fn open(directory: PathBuf) -> io::Result<Self> {
         std::fs::create_dir_all(&directory)?;
         Ok(Self { directory: Some(Arc::new(directory)) })
     }
 
-    /// The file of a replica. No part of its name has a dot, so two replicas never share one.
+    /// Returns the path of a replica's file. The name parts contain no dots, so paths are unique.
     pub(crate) fn path(&self, replica: &ReplicaKey) -> Option<PathBuf> {
         let name = format!("{}.{}.{}", replica.group, replica.name, replica.index);
         self.directory.as_ref().map(|directory| directory.join(name))
@@ -35,7 +35,7 @@ impl ReplicaFiles {
         }
     }
 
-    /// Removes the files of all replicas but these.
+    /// Removes the files of all replicas except these.
     pub(crate) fn retain<'a>(&self, replicas: impl Iterator<Item = &'a ReplicaKey>) {
         let Some(directory) = &self.directory else { return };
         let kept: BTreeSet<PathBuf> = replicas.filter_map(|replica| self.path(replica)).collect();

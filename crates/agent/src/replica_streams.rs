@@ -1,4 +1,4 @@
-//! What the containers of this node write, and commands in them, for the fronts.
+//! Log and exec streams of local containers, for the API frontends.
 
 use std::sync::Arc;
 
@@ -18,15 +18,15 @@ use crate::{DebugLog, OneOffs, PastLogs, log_filter::LogFilter};
 
 /// The replicas of this node.
 pub struct LocalReplicas {
-    /// The keyspace.
+    /// The object API.
     pub control: Control,
-    /// Where their containers are.
+    /// The container engine.
     pub engine: Arc<dyn ContainerEngine>,
-    /// What the reconciler did.
+    /// The reconciler's debug log.
     pub debug: DebugLog,
-    /// Logs of containers that are gone.
+    /// Logs of removed containers.
     pub past_logs: PastLogs,
-    /// Starts containers for single commands.
+    /// The handle for starting one-off containers.
     pub one_offs: OneOffs,
 }
 
@@ -49,7 +49,7 @@ fn engine_error(error: &smr_engine::Error) -> ApiError {
 }
 
 impl LocalReplicas {
-    /// The id of a replica's container on this node.
+    /// Returns the id of the local managed container with this name.
     async fn container(&self, name: &str) -> Result<String, ApiError> {
         let found = self.engine.inspect(name).await.map_err(|e| engine_error(&e))?;
         let owner = self.engine.owner();
@@ -62,8 +62,8 @@ impl LocalReplicas {
         }
     }
 
-    /// What the replica's last container that ended wrote. One that has died and waits to be replaced is
-    /// still there; of one before it the log was kept.
+    /// Returns the log of the replica's last exited container. A crashed container that awaits
+    /// replacement is read directly; otherwise the saved log is used.
     async fn previous_logs(
         &self,
         replica: &ReplicaKey,
@@ -209,7 +209,7 @@ fn exec_request(query: &ExecQuery) -> Result<ExecRequest, ApiError> {
     })
 }
 
-/// Joins the engine's session to the channels the API works with.
+/// Adapts an engine exec session to the API's channels.
 fn bridge(session: smr_engine::ExecSession) -> ExecSession {
     let smr_engine::ExecSession { input, output, control } = session;
     let (sender, mut inbox) = mpsc::channel::<ExecInput>(16);

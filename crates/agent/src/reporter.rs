@@ -1,4 +1,5 @@
-//! Stores statuses and events: what piles up while one transaction is under way goes into the next.
+//! Persists statuses and events in batches. Reports that arrive during one transaction go into the
+//! next.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -10,22 +11,21 @@ use tokio::{
     task::JoinHandle,
 };
 
-/// Number of the last report that is stored, and the revision of the last status.
+/// The sequence number of the last stored report, and the revision of the last stored status.
 pub(crate) type Stored = (u64, u64);
 
-/// What the reporter is handed.
+/// An input to the reporter.
 pub(crate) enum Item {
-    /// Something to store. The number grows with every report.
+    /// A report to store, with an increasing sequence number.
     Report { report: ReplicaReport, number: u64 },
-    /// Everything in the keyspace up to this revision is known, and what follows from it for statuses was
-    /// reported before.
+    /// All changes up to this revision are processed, and the resulting reports precede this item.
     Settled(u64),
 }
 
-/// Gathering a burst costs this much time and saves most of its transactions.
+/// How long to collect a burst of reports, which saves most of its transactions.
 const LINGER: Duration = Duration::from_millis(15);
-/// Statuses, and events, of one transaction: far below what one may carry, since one that is
-/// refused for its size would be refused for ever.
+/// Maximum number of statuses, and of events, per transaction. It is far below the store's limit,
+/// because an oversized transaction would be retried forever.
 const CHUNK: usize = 256;
 const FIRST_RETRY: Duration = Duration::from_millis(100);
 const LAST_RETRY: Duration = Duration::from_secs(5);
@@ -34,9 +34,9 @@ const LAST_RETRY: Duration = Duration::from_secs(5);
 struct Batch {
     statuses: BTreeMap<ReplicaKey, Option<Box<ReplicaStatus>>>,
     events: Vec<Event>,
-    /// The last revision that is settled once all is stored.
+    /// The revision that is settled once the batch is stored.
     settled: u64,
-    /// The last report in it.
+    /// Sequence number of the last report in the batch.
     number: u64,
 }
 
@@ -52,7 +52,7 @@ impl Batch {
         }
     }
 
-    /// Removes and returns what goes into the next transaction; `None` when nothing is left.
+    /// Takes the contents of the next transaction, or returns `None` if the batch is empty.
     fn next(&mut self) -> Option<Report> {
         let mut report = Report::default();
         report.events.extend(self.events.drain(..self.events.len().min(CHUNK)));
@@ -72,8 +72,8 @@ impl Batch {
 pub(crate) struct Reporter;
 
 impl Reporter {
-    /// Starts the task. It ends when the sender is dropped and everything is stored. `settled`
-    /// is the revision whose consequences are stored.
+    /// Starts the task, which exits once the sender is dropped and everything is stored. `settled`
+    /// receives the revision whose resulting statuses are stored.
     pub(crate) fn start(
         control: Control,
         settled: watch::Sender<u64>,
@@ -108,8 +108,8 @@ impl Reporter {
     }
 }
 
-/// Stores the batch, however long it takes; gives up, and says so, only when the node is being
-/// stopped. The revision of its last status; 0 when there was none.
+/// Stores the batch, retrying until it succeeds. Returns the revision of its last status, or 0 if
+/// it had none. Returns `None` if it gave up because the node is shutting down.
 async fn store(
     control: &Control,
     batch: &mut Batch,
@@ -138,7 +138,7 @@ async fn store(
                 }
             }
         }
-        // What came meanwhile may replace what is not stored yet.
+        // Newer reports may replace statuses that are still in the batch.
         while let Ok(item) = inbox.try_recv() {
             batch.add(item);
         }

@@ -1,13 +1,13 @@
-//! From the engine's words to the planner's.
+//! Converts engine types to planner types.
 
 use smr_engine::{Conflict, Container, Error, ErrorClass};
 use smr_listener::PortHolder;
 use smr_reconcile::{HOST_PORT_TAKEN, ObservedContainer, Problem, ProblemKind};
 
-/// The engine's own helper, which holds published ports.
+/// Docker's helper process that binds published ports.
 const PROXY: &str = "docker-proxy";
 
-/// What planning needs of a container; its labels are ours, so they are there.
+/// Converts a managed container, which always has ownership labels, to its observed state.
 pub(crate) fn seen(container: &Container) -> ObservedContainer {
     ObservedContainer {
         id: container.id.clone(),
@@ -21,7 +21,7 @@ pub(crate) fn seen(container: &Container) -> ObservedContainer {
     }
 }
 
-/// What planning needs of an error. The whole chain is in the message: it goes into a status.
+/// Converts an engine error. The message includes all causes, because it is shown in a status.
 pub(crate) fn problem(error: &Error) -> Problem {
     let (kind, code) = match error.class() {
         ErrorClass::Unavailable => (ProblemKind::Unavailable, "EngineUnavailable"),
@@ -29,7 +29,7 @@ pub(crate) fn problem(error: &Error) -> Problem {
         ErrorClass::Conflict => (ProblemKind::Refused, "Conflict"),
         ErrorClass::ImageMissing => (ProblemKind::ImageMissing, "ImageMissing"),
         ErrorClass::PullFailed => (ProblemKind::PullFailed, "ImagePullFailed"),
-        // Another pull may bring the right one.
+        // Another pull may fetch the right platform.
         ErrorClass::WrongPlatform => (ProblemKind::ImageMissing, "WrongPlatform"),
         ErrorClass::Refused => (ProblemKind::Refused, "EngineRefused"),
         ErrorClass::NotOurs => (ProblemKind::Refused, "NotOurs"),
@@ -46,7 +46,7 @@ pub(crate) fn problem(error: &Error) -> Problem {
     problem
 }
 
-/// The process that has a port of the host, in words; `port` may have an address before it.
+/// Describes the process that holds a host port. `port` may be prefixed with an address.
 fn holder(port: &str) -> Option<String> {
     let PortHolder { name, process } = PortHolder::of(port.rsplit(':').next()?.parse().ok()?)?;
     Some(match name.as_str() {
@@ -55,7 +55,7 @@ fn holder(port: &str) -> Option<String> {
     })
 }
 
-/// An error with its causes, in one line.
+/// Formats an error and its causes on one line.
 pub(crate) fn chain(error: &dyn std::error::Error) -> String {
     let mut text = error.to_string();
     let mut cause = error.source();

@@ -1,4 +1,4 @@
-//! Says which named volumes the engine of this node has, and answers searches for them.
+//! Publishes the named volumes of this node's engine and answers the leader's volume searches.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -17,50 +17,50 @@ use crate::seen::chain;
 
 /// Maximum number of volumes in a list. Searched volumes come first, so that every search is answered.
 const MOST: usize = 2000;
-/// How long the engine may take to say whether a volume is empty; then it counts as full.
+/// Timeout for checking whether a volume is empty. After it, the volume counts as non-empty.
 const LOOK: Duration = Duration::from_secs(5);
-/// So many volumes are looked into at once: each look makes a container.
+/// Maximum number of concurrent emptiness checks, each of which creates a container.
 const AT_ONCE: usize = 4;
-/// What nobody waits for is written down once in a while.
+/// Minimum interval between updates that no search is waiting for.
 const CALM: Duration = Duration::from_secs(2);
-/// Pause before engine or keyspace are tried again.
+/// Delay before retrying after an engine or store error.
 const RETRY: Duration = Duration::from_millis(500);
 
-/// What is asked about the volumes of the engine. A new value is a new look.
+/// The current query about the engine's volumes. Every new value triggers a listing.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct VolumeQuestion {
     /// Volumes that replicas wait for, by their names on the engine.
     searched: BTreeSet<String>,
-    /// Revision of the keyspace that was known when it was asked: the answer counts up to there.
+    /// The keyspace revision at the time of the query. The answer is valid for searches up to it.
     revision: u64,
-    /// Counts searches that began or ended.
+    /// Incremented when a search starts or ends.
     searches: u64,
-    /// Counts other reasons to look.
+    /// Incremented for any other reason to list again.
     changes: u64,
 }
 
 impl VolumeQuestion {
-    /// These are searched now.
+    /// Sets the volumes to search for.
     pub(crate) fn search(&mut self, volumes: BTreeSet<String>, revision: u64) {
         (self.searched, self.revision) = (volumes, revision);
         self.searches += 1;
     }
 
-    /// The engine may have others than before.
+    /// Requests a new listing because the engine's volumes may have changed.
     pub(crate) fn look_again(&mut self, revision: u64) {
         self.revision = self.revision.max(revision);
         self.changes += 1;
     }
 }
 
-/// Follows the volumes of one engine.
+/// The task that tracks the engine's volumes.
 pub(crate) struct VolumeLister {
     pub(crate) engine: Arc<dyn ContainerEngine>,
     pub(crate) control: Control,
 }
 
 impl VolumeLister {
-    /// Answers until `stop`.
+    /// Answers queries until `stop` is cancelled.
     pub(crate) async fn run(
         self,
         mut questions: watch::Receiver<VolumeQuestion>,
@@ -90,14 +90,14 @@ impl VolumeLister {
             }
             answered = question;
             if !is_search {
-                // A burst of changes is one, but a search does not wait for its end.
+                // Coalesce a burst of changes, but answer a search immediately.
                 let begins = questions.wait_for(|it| it.searches != answered.searches);
                 let _ = timeout(CALM, begins).await;
             }
         }
     }
 
-    /// Looks, and writes down what is there.
+    /// Lists the volumes and stores the result.
     async fn answer(&self, question: &VolumeQuestion, is_search: bool) -> Result<(), String> {
         let found = self.look(question).await.map_err(|error| chain(&error))?;
         let is_asked = is_search && !question.searched.is_empty();
@@ -122,7 +122,8 @@ impl VolumeLister {
         Ok(NodeVolumes { revision: question.revision, volumes })
     }
 
-    /// Whether there is anything in a volume. Who cannot tell says yes: nobody begins anew beside data.
+    /// Checks whether a volume contains data. If the check fails it assumes so, to keep a replica
+    /// from starting empty while its data exists.
     async fn look_into(&self, name: String) -> (String, bool) {
         let has_data = match timeout(LOOK, self.engine.volume_is_empty(&name)).await {
             Ok(Ok(is_empty)) => !is_empty,

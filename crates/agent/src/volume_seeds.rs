@@ -1,9 +1,11 @@
-//! Files that were copied into volumes follow the `resource` objects they came from, as long as only smr has written them.
+//! Keeps seeded files in volumes in sync with their `resource` objects, unless the application has
+//! modified them.
 //!
-//! The engine copies them when a volume is used for the first time. To tell later what the application wrote from what is only
-//! outdated, a record per replica says which files were given last, by their digests. It is in the data directory, where no
-//! container sees it. A replica without a record, as after an upgrade from a version that kept none, gets one of the files it has
-//! now, and follows from the next change on.
+//! The engine copies the files when a volume is first used. Later, a file that differs from its
+//! resource may be outdated or may have been written by the application. To tell these apart, a
+//! per-replica record holds the digests of the files last seeded. It is stored in the data
+//! directory, out of reach of containers. A replica without a record, for example after an upgrade,
+//! gets one for its current seeds and is synced from the next change on.
 
 mod changes;
 
@@ -21,32 +23,33 @@ use tokio::sync::Mutex;
 use self::changes::{Changes, Given};
 use crate::{replica_files::ReplicaFiles, seen::chain};
 
-/// So many files are named when they are left as they are.
+/// Maximum number of skipped files named in a warning.
 const NAMED: usize = 3;
 
-/// What replicas of a node were given into their volumes; clones share it.
+/// The seed records of a node's replicas. Clones share them.
 #[derive(Debug, Clone, Default)]
 pub struct VolumeSeeds {
-    /// Without records nothing follows.
+    /// The record files. Without a directory, nothing is synced.
     files: ReplicaFiles,
-    /// Replicas may share a volume: one looks and writes at a time.
+    /// Serializes syncs, because replicas may share a volume.
     turn: Arc<Mutex<()>>,
 }
 
-/// What a replica was given, by the path in the container where the volume is mounted.
+/// A replica's seeded files, by the volume's mount point.
 type Record = BTreeMap<String, Given>;
 
 impl VolumeSeeds {
-    /// Records in this directory, which is made if there is none.
+    /// Opens the record directory, creating it if needed.
     ///
     /// # Errors
-    /// When it cannot be made.
+    /// Fails if the directory cannot be created.
     pub fn open(directory: PathBuf) -> io::Result<Self> {
         Ok(Self { files: ReplicaFiles::open(directory)?, ..Self::default() })
     }
 
-    /// Before a container is made: the volumes that it had already get what has changed, so that it starts with that. A failure is
-    /// no reason not to start; it is tried again when the container runs.
+    /// Syncs a replica's existing volumes before its container is created, so that it starts with
+    /// current files. A failure does not block the start; the sync is retried once the container
+    /// runs.
     pub(crate) async fn sync_before_start(
         &self,
         engine: &dyn ContainerEngine,
@@ -68,13 +71,15 @@ impl VolumeSeeds {
         if let Err(error) = self.sync(engine, replica, spec, is_known).await {
             tracing::warn!(%replica, error = %chain(&error), "files in its volumes are not up to date");
         }
-        // The engine fills an empty volume for who only reads it each time. If it is empty now, others have emptied it.
+        // The engine would refill an empty read-only volume every time. A volume that was seeded
+        // before and is empty now was emptied by others, so leave it.
         for seed in spec.seeds.iter_mut().filter(|seed| known.contains(&seed.target)) {
             seed.files.clear();
         }
     }
 
-    /// Brings the volumes of a replica up to date that `concerns` names. Returns what was left as it is, in words.
+    /// Syncs the replica's volumes that `concerns` selects. Returns warnings about files that were
+    /// left unchanged.
     pub(crate) async fn sync(
         &self,
         engine: &dyn ContainerEngine,
@@ -116,12 +121,12 @@ impl VolumeSeeds {
         Ok(kept)
     }
 
-    /// Forgets a replica.
+    /// Deletes a replica's record.
     pub(crate) fn forget(&self, replica: &ReplicaKey) {
         self.files.forget(replica);
     }
 
-    /// Forgets all replicas but these.
+    /// Deletes the records of all replicas except these.
     pub(crate) fn retain<'a>(&self, replicas: impl Iterator<Item = &'a ReplicaKey>) {
         self.files.retain(replicas);
     }
@@ -130,13 +135,13 @@ impl VolumeSeeds {
 struct Volume<'a> {
     engine: &'a dyn ContainerEngine,
     name: &'a str,
-    /// One that the engine has.
+    /// An image that is present on the engine, for the helper container.
     image: &'a str,
 }
 
 impl Volume<'_> {
-    /// Brings the files that have changed since `last` up to date. A file that is only partly written when the node stops would
-    /// later look like a change of the application, so `before_write` gets the paths first and records them.
+    /// Updates the files that changed since `last`. A file left half-written by a crash would later
+    /// look like an application change, so `before_write` first receives the paths to record them.
     async fn update(
         &self,
         seed: &FileDirectory,
@@ -180,13 +185,13 @@ impl Volume<'_> {
     }
 }
 
-/// A record that cannot be read is none.
+/// Reads a record. A missing or unreadable one counts as empty.
 async fn read(path: &Path) -> Record {
     let bytes = tokio::fs::read(path).await.unwrap_or_default();
     serde_json::from_slice(&bytes).unwrap_or_default()
 }
 
-/// Written whole or not at all.
+/// Writes a record atomically.
 fn write(path: &Path, record: &Record) {
     let mut unfinished = path.as_os_str().to_owned();
     unfinished.push(".part");

@@ -1,5 +1,7 @@
-//! What carrying out an action has to do with volumes: those an image declares get a name, so that the next
-//! container of the replica has them too; what held data before is never made anew, empty.
+//! Volume handling for actions.
+//!
+//! Image-declared volumes get a stable name, so that the replica's next container reuses them. A
+//! volume that held data is never silently recreated empty.
 
 use smr_control::{ClaimError, Control};
 use smr_engine::{ContainerEngine, Error, ErrorClass};
@@ -8,7 +10,7 @@ use smr_reconcile::{DATA_ELSEWHERE, NOT_CLAIMED, Outcome, Problem, ProblemKind, 
 
 use crate::seen::{chain, problem};
 
-/// Gives names to the volumes that the image declares and nothing is mounted at yet.
+/// Adds named mounts for image-declared volume paths that have no mount yet.
 pub(crate) async fn mount_declared(
     engine: &dyn ContainerEngine,
     spec: &mut EngineSpec,
@@ -30,7 +32,7 @@ fn is_same_path(one: &str, other: &str) -> bool {
     one.trim_end_matches('/') == other.trim_end_matches('/')
 }
 
-/// Volumes that held data before have to be there: the engine would make empty ones.
+/// Verifies that previously used volumes still exist, because the engine would create empty ones.
 pub(crate) async fn check_known(
     engine: &dyn ContainerEngine,
     key: &ReplicaKey,
@@ -46,7 +48,8 @@ pub(crate) async fn check_known(
     Ok(())
 }
 
-/// Why a container could not be made; a missing directory that held data before is waited for.
+/// Converts a creation error. If a bind directory that held data is missing, the replica waits for
+/// it.
 pub(crate) fn missing(key: &ReplicaKey, spec: &EngineSpec, error: Error) -> Problem {
     let held_data = spec.mounts.iter().any(|it| it.is_known && it.kind == MountKind::Bind);
     match &error {
@@ -69,13 +72,13 @@ fn gone(key: &ReplicaKey, what: &str) -> Problem {
     }
 }
 
-/// Mounts that may hold data.
+/// Returns the mounts that may hold data.
 pub(crate) fn with_data(mounts: Vec<Mount>) -> Vec<Mount> {
     let holds = |mount: &Mount| mount.kind != MountKind::Tmpfs;
     mounts.into_iter().filter(holds).map(|mount| Mount { is_known: false, ..mount }).collect()
 }
 
-/// Writes down that this node has volumes of a replica.
+/// Persists this node's claims on a replica's volumes.
 pub(crate) async fn claim(
     control: &Control,
     key: &ReplicaKey,
@@ -96,7 +99,7 @@ pub(crate) async fn claim(
     })
 }
 
-/// Removes volumes that existed only for an object that is gone.
+/// Removes the image-declared volumes of a deleted object.
 pub(crate) async fn discard(
     control: &Control,
     engine: &dyn ContainerEngine,
@@ -105,7 +108,8 @@ pub(crate) async fn discard(
 ) -> Result<Outcome, Problem> {
     let refused =
         |message| Problem { kind: ProblemKind::Refused, code: NOT_CLAIMED.to_owned(), message };
-    // First the record: a replica that comes back meanwhile must not wait for what is about to go.
+    // Release the claims first, so that a recreated replica does not wait for volumes that are
+    // being removed.
     let of_image = |volume: &smr_model::LocatedVolume| volume.kind == VolumeOrigin::Image;
     let gone = control.release_volumes(key, of_image, true).await;
     if !gone.map_err(|error| refused(chain(&error)))? {

@@ -1,4 +1,4 @@
-//! What two hundred replicas cost: counted, not timed.
+//! The cost of 200 replicas, measured in operations instead of time.
 
 #![expect(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
 
@@ -22,7 +22,7 @@ use tracing::{Level, Metadata, span};
 #[path = "suite/assign.rs"]
 mod assign;
 
-/// Counts the planner's visits; everything else is dropped.
+/// A subscriber that counts planner visits and ignores all other events.
 struct Visits(Arc<AtomicU64>);
 
 impl tracing::Subscriber for Visits {
@@ -74,7 +74,7 @@ async fn two_hundred_replicas_cost_a_bounded_number_of_visits() {
     let engine = MemoryEngine::new(Owner { cluster: "test".into(), node: "node-1".into() });
     engine.add_image("web:1");
     engine.add_image("web:2");
-    // A little time for each call, so that not everything happens in one turn.
+    // Add some latency, so that the calls do not all finish in one loop iteration.
     engine.set_latency(Operation::Create, Duration::from_millis(2));
     engine.set_latency(Operation::Start, Duration::from_millis(2));
     let options = Options {
@@ -92,7 +92,7 @@ async fn two_hundred_replicas_cost_a_bounded_number_of_visits() {
     let agent = Agent::start(options).await.unwrap();
     let actor = Actor { name: "kim".to_owned(), role: smr_pki::Role::Admin };
     for (generation, tag) in ["1", "2"].into_iter().enumerate() {
-        // Half of them depend on the other half: the worst case for who has to be looked at.
+        // Half of them depend on the other half, which is the worst case for wakeups.
         let documents: Vec<String> = (0..COUNT / 10)
             .map(|n| {
                 let (group, depends) = match n % 2 {
@@ -119,12 +119,12 @@ async fn two_hundred_replicas_cost_a_bounded_number_of_visits() {
         println!("tag {tag}: {visits} visits, {written} transactions, calls {calls:?}");
         assert_eq!((calls["Create"], calls["Start"]), (COUNT, COUNT));
         assert!(calls.get("List").copied().unwrap_or(0) <= 100, "{calls:?}");
-        // Each replica changes about ten times; dependents are looked at for each change of the
-        // group they wait for, a burst of changes at a time.
+        // Each replica changes about ten times. Dependents are visited once per burst of changes in
+        // the group they wait for.
         assert!(visits <= 40 * COUNT as u64, "{visits} visits");
         assert!(written <= COUNT as u64, "{written} transactions");
     }
-    // Those from before go when the new ones are ready.
+    // The previous containers are removed once the new ones are ready.
     let alone = engine.until(|engine| engine.names().len() == COUNT);
     tokio::time::timeout(Duration::from_secs(60), alone).await.expect("nothing is left over");
     elsewhere(&control, &agent, &visits).await;
@@ -132,7 +132,7 @@ async fn two_hundred_replicas_cost_a_bounded_number_of_visits() {
     assert_eq!(engine.names().len(), COUNT);
 }
 
-/// What happens on other nodes concerns those that wait for it, and nobody else.
+/// Asserts that changes on other nodes wake only the replicas that wait for them.
 async fn elsewhere(control: &Control, agent: &Agent, visits: &AtomicU64) {
     let actor = Actor { name: "kim".to_owned(), role: smr_pki::Role::Admin };
     let far = "kind: containers\nmeta: {group: back, name: far}\nspec: {image: web, tag: '1', replicas: 100}\n";
@@ -159,6 +159,6 @@ async fn elsewhere(control: &Control, agent: &Agent, visits: &AtomicU64) {
     let taken_in = settled.wait_for(|revision| *revision >= done.revision);
     tokio::time::timeout(Duration::from_secs(60), taken_in).await.expect("in time").unwrap();
     let visits = visits.load(Ordering::Relaxed) - seen;
-    // Addresses of what was started last may still be read, once for each.
+    // Each recently started replica may still get one visit for its addresses.
     assert!(visits <= 200, "{visits} visits for 1000 changes on another node");
 }

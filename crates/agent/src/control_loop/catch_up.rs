@@ -1,4 +1,4 @@
-//! What the loop waits for.
+//! Startup catch-up and timers of the control loop.
 
 use std::time::Duration;
 
@@ -6,12 +6,12 @@ use smr_store::Store;
 
 use super::RETRY;
 
-/// How long a node that starts waits for the present state of the cluster. Without quorum it goes on
-/// with what it has.
+/// How long a starting node waits to catch up with the cluster. Without a quorum it then continues
+/// with its local state.
 pub(super) const CATCH_UP: Duration = Duration::from_secs(3);
 
-/// The revision up to which the local copy has everything that was committed; `None` when the cluster
-/// does not tell in time.
+/// Waits until the local copy has everything that was committed and returns that revision. Returns
+/// `None` on timeout.
 pub(super) async fn caught_up(store: Store) -> Option<u64> {
     let ask = async {
         loop {

@@ -1,4 +1,4 @@
-//! Carries out what the controller says.
+//! Executes the controller's commands.
 
 use std::{panic::AssertUnwindSafe, sync::Arc};
 
@@ -31,7 +31,7 @@ impl ControlLoop {
             }
             Command::List(delay) => self.list_within(delay),
             Command::Settled(revision) => {
-                // A reporter that is gone is noticed with the next report.
+                // If the reporter has exited, the next report logs it.
                 let _ = self.parts.reports.send(Item::Settled(revision));
             }
             Command::Join { key, container, spec, networks } => {
@@ -59,7 +59,7 @@ impl ControlLoop {
         }
     }
 
-    /// Has the networks and volumes made that objects ask for.
+    /// Publishes the desired networks and volumes to the infrastructure reconciler.
     pub(super) fn update_infrastructure(&mut self) {
         let (definitions, unreadable) =
             (self.controller.definitions(), self.controller.unreadable());
@@ -76,7 +76,7 @@ impl ControlLoop {
         });
     }
 
-    /// Carries an action out in the background.
+    /// Executes an action in the background.
     fn run_action(&mut self, key: ReplicaKey, action: Action) {
         let drain = self.parts.publisher.drain(&key, &action);
         tracing::debug!(replica = %key, %action, "begins");
@@ -98,7 +98,7 @@ impl ControlLoop {
                 let (key, progress) = (key.clone(), progress.to_string());
                 let _ = messages.send(Message::Pulling { key, progress });
             };
-            // A replica whose action panicked would stay busy for ever.
+            // Catch panics, or the replica would stay busy forever.
             let run = AssertUnwindSafe(executor.run(&key, action, &report)).catch_unwind();
             let outcome = tokio::select! {
                 outcome = run => outcome.unwrap_or_else(|_| Outcome::Failed(Problem {
@@ -115,7 +115,7 @@ impl ControlLoop {
             if let (Some(id), Outcome::Started) = (started, &outcome)
                 && let Some(container) = executor.inspect(&id).await
             {
-                // Before anybody is told of it.
+                // Install the routes before the container's address is published.
                 routes.started(&container).await;
                 let _ = messages.send(Message::Started(Box::new(container)));
             }
@@ -127,7 +127,7 @@ impl ControlLoop {
         });
     }
 
-    /// Runs a command in a container of its own beside a replica, in the background.
+    /// Runs a one-off container in the background.
     pub(super) fn run_one_off(&self, request: one_offs::Request) {
         match self.controller.one_off(&request.key) {
             Ok(one_off) => {
@@ -145,7 +145,7 @@ impl ControlLoop {
         }
     }
 
-    /// Brings files in the volumes of a replica up to date, in the background.
+    /// Syncs the seeded files in a replica's volumes in the background.
     fn sync_seeds(&self, key: ReplicaKey, spec: EngineSpec) {
         let (engine, seeds) = (Arc::clone(&self.parts.engine), self.parts.volume_seeds.clone());
         let messages = self.parts.messages.clone();
@@ -159,11 +159,11 @@ impl ControlLoop {
         });
     }
 
-    /// Joins a container to networks that somebody took it from.
+    /// Reconnects a container to networks that it was disconnected from.
     fn join(&self, key: ReplicaKey, id: String, mut spec: EngineSpec, networks: Vec<String>) {
         self.parts.network.borrow().configure(&key, &mut spec);
         let engine = Arc::clone(&self.parts.engine);
-        // The engine tells of it when it is done.
+        // Completion arrives as an engine event.
         tokio::spawn(async move {
             for network in networks {
                 match engine.join(&id, &spec, &network).await {

@@ -1,4 +1,4 @@
-//! What the engine says, in the controller's words.
+//! Translates the engine's events and container lists for the controller.
 
 use std::{sync::Arc, time::Duration};
 
@@ -16,7 +16,7 @@ use crate::{
 };
 
 impl ControlLoop {
-    /// Has all containers listed, after `delay` at the latest.
+    /// Schedules a container list within `delay`.
     pub(super) fn list_within(&mut self, delay: Duration) {
         if delay.is_zero() {
             return self.list();
@@ -25,7 +25,7 @@ impl ControlLoop {
         self.list_at = Some(self.list_at.map_or(at, |earlier| earlier.min(at)));
     }
 
-    /// Asks the engine for all containers, in the background.
+    /// Lists all containers in the background.
     pub(super) fn list(&mut self) {
         if self.listing.is_some() {
             self.listing = Some(true);
@@ -52,15 +52,14 @@ impl ControlLoop {
         self.controller.engine_down(why);
     }
 
-    /// All containers as they were when `touched` was the count of changes.
+    /// Handles a container list that was requested when the change counter was `touched`.
     pub(super) fn listed(&mut self, touched: u64, containers: Result<Vec<Container>, Error>) {
         let again = self.listing.take() == Some(true);
         let containers = match containers {
             Ok(containers) => containers,
             Err(error) => {
                 self.engine_down(&chain(&error));
-                // The monitor opens a new event stream when the engine is back, unless only the
-                // listing failed.
+                // Retry here: the monitor triggers a new list only if the event stream broke too.
                 return self.list_within(RETRY);
             }
         };
@@ -82,7 +81,8 @@ impl ControlLoop {
         }
     }
 
-    /// A container of ours.
+    /// Converts a container for the controller. Returns `None` for unmanaged and one-off
+    /// containers.
     pub(super) fn listed_container(&self, container: &Container) -> Option<ListedContainer> {
         let own = container.ownership.as_ref()?;
         let role = match own.role {
@@ -126,13 +126,13 @@ impl ControlLoop {
         });
     }
 
-    /// The engine has others than before.
+    /// Tells the volume lister that the engine's volumes changed.
     fn volumes_changed(&self) {
         let revision = self.controller.revision();
         self.parts.volumes.send_modify(|it| it.look_again(revision));
     }
 
-    /// A volume is gone, by whoever's hand: it keeps no replica here any more.
+    /// Releases the claims on a removed volume, so that it no longer pins replicas to this node.
     fn volume_removed(&self, name: &str) {
         let replicas = self.controller.with_volume(name);
         if replicas.is_empty() {
@@ -144,7 +144,7 @@ impl ControlLoop {
                 let gone = control.release_volumes(&replica, |it| is_volume(it, &name), false);
                 match gone.await {
                     Ok(_) => tracing::info!(%replica, volume = %name, "its volume was removed"),
-                    // It waits for the volume then, and says so.
+                    // The claim stays, so the replica waits for the volume and reports that.
                     Err(error) => tracing::warn!(%replica, volume = %name, %error,
                         "that its volume was removed could not be written down"),
                 }

@@ -1,4 +1,4 @@
-//! What the loop does for the controller, on a real store and an engine in memory.
+//! Tests of the control loop with a real store and the in-memory engine.
 
 use smr_engine::{MemoryEngine, Owner};
 use smr_pki::{DataKey, Role};
@@ -62,7 +62,7 @@ async fn apply(control: &Control, tag: &str) {
     control.apply(&definition, "test.yaml", false, &actor).await.unwrap();
 }
 
-/// A node that starts waits for the present state of the cluster, but not for ever.
+/// A starting node waits to catch up with the cluster, but only up to a timeout.
 #[tokio::test]
 async fn without_quorum_the_node_goes_on_with_what_it_knows() {
     let mut lab = lab(None, NodeNetwork::default()).await;
@@ -79,7 +79,7 @@ async fn without_quorum_the_node_goes_on_with_what_it_knows() {
     assert!(!lab.control_loop.controller.is_behind());
 }
 
-/// What the cluster decided while this node was away counts from the start.
+/// Changes committed while the node was down apply before its first plan.
 #[tokio::test]
 async fn a_node_that_starts_begins_with_the_present_state() {
     let mut lab = lab(None, NodeNetwork::default()).await;
@@ -97,7 +97,7 @@ async fn a_node_that_starts_begins_with_the_present_state() {
     assert_eq!(tags.collect::<Vec<_>>(), ["2"]);
 }
 
-/// Hands on what routes are made, by container.
+/// A fake that forwards the container names of requested routes to a channel.
 struct Routes(mpsc::UnboundedSender<Vec<String>>);
 
 #[async_trait::async_trait]
@@ -111,8 +111,8 @@ impl crate::Interior for Routes {
     fn problems(&self, _: Vec<String>) {}
 }
 
-/// Who takes a network from a running container and gives it back takes its routes, too. They come with the event: nothing
-/// here looks at all containers a second time.
+/// Reconnecting a running container to a network loses its routes. The event alone must restore
+/// them, because this test never lists containers again.
 #[tokio::test]
 async fn a_network_given_back_comes_with_its_route_at_once() {
     use smr_engine::{EngineEventKind, NetworkRequest, Ownership};

@@ -1,4 +1,4 @@
-//! Which image a tag means when nodes have different ones under it.
+//! Chooses an image when nodes have different images under the same tag.
 
 use jiff::Timestamp;
 use smr_model::ImageOffer;
@@ -9,18 +9,18 @@ use super::Holder;
 #[derive(Debug, PartialEq)]
 pub(super) struct Choice {
     pub(super) holders: Vec<(Holder, ImageOffer)>,
-    /// What people should know.
+    /// A warning for the user if the tag is ambiguous.
     pub(super) warning: Option<String>,
 }
 
-/// The same image on some nodes.
+/// The nodes that have the same image.
 struct Group<'a> {
     holders: Vec<(&'a Holder, &'a ImageOffer)>,
 }
 
 impl Group<'_> {
     fn is_of(&self, offer: &ImageOffer) -> bool {
-        // Engines of two kinds have two ids for one image.
+        // Different kinds of engine assign different ids to the same image.
         self.holders.iter().any(|(_, it)| it.id == offer.id || it.digest == offer.digest)
     }
 
@@ -45,7 +45,8 @@ impl Group<'_> {
     }
 }
 
-/// What the replicas of the object run already, then what was pushed last, then what was built last.
+/// Chooses the image that most of the object's replicas already run, then the last pushed, then the
+/// last built.
 pub(super) fn choose(
     image: &str,
     found: &[(Holder, Vec<ImageOffer>)],
@@ -92,7 +93,7 @@ mod tests {
         ImageOffer { id, digest, replicas, created, ..ImageOffer::default() }
     }
 
-    /// The first holder of what is chosen, how many there are, and the warning.
+    /// Returns the first holder of the chosen image, the number of holders, and the warning.
     fn chosen(offers: &[ImageOffer], pushed: Option<&str>) -> (String, usize, String) {
         let found: Vec<_> = offers
             .iter()

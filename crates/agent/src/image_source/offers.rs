@@ -1,12 +1,12 @@
-//! What this node has of an image that another one needs.
+//! Answers other nodes' queries for images.
 
 use smr_engine::{Container, ContainerEngine, Error, Image};
 use smr_model::{ImageOffer, ImageQuestion, copied_digest, copy_name, full_image_name};
 
-/// The images of this node that answer a question.
+/// Returns the local images that match a query.
 ///
 /// # Errors
-/// The engine does not tell.
+/// Fails if an engine request fails.
 pub async fn image_offers(
     engine: &dyn ContainerEngine,
     question: &ImageQuestion,
@@ -34,7 +34,7 @@ fn matching(
             let own = container.ownership.as_ref().map(|own| &own.replica);
             own.is_some_and(|own| own.group == question.group && own.name == question.name)
         });
-        // Under the tag that is asked for: the object may have had another one.
+        // Count only containers created from the requested tag; the object may have used another.
         of_object
             .filter(|it| it.image_id == image.id)
             .filter(|it| full_image_name(&it.image) == full_image_name(asked))
@@ -107,7 +107,7 @@ mod tests {
         assert_eq!(found(&copied, &images, &[]), [("c".into(), 0)]);
         assert_eq!(found("web:1", &images, &[]), []);
         assert_eq!(found("", &images, &[]).len(), 3);
-        // The tag moved on, and a replica still runs what it meant.
+        // The tag has moved, but a replica still runs the old image.
         let own = Ownership {
             cluster: "c".into(),
             node: "1".into(),

@@ -1,4 +1,4 @@
-//! Stores what became of networks and volumes here.
+//! Persists the state of this node's networks and volumes.
 
 use std::time::Duration;
 
@@ -8,11 +8,11 @@ use smr_model::{Event, Inventory, Made, MadeState};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-/// What changes within this is stored at once: an engine is mostly faster.
+/// Debounce window: changes within it are stored together. Most engine operations finish sooner.
 const GATHER: Duration = Duration::from_millis(50);
 const RETRY: Duration = Duration::from_secs(1);
 
-/// Stores every change until `stop`.
+/// Stores every change until `stop` is cancelled.
 pub(super) async fn run(
     control: Control,
     mut known: Inventory,
@@ -48,7 +48,8 @@ pub(super) async fn run(
     }
 }
 
-/// What somebody should hear of: an object that is not there or not as written, and that it is again.
+/// Returns events for objects that failed or diverged from their definition, and for those that
+/// recovered.
 fn events(before: &Inventory, now: &Inventory, time: Timestamp) -> Vec<Event> {
     let event = |made: &Made, state: MadeState, message: &str| Event {
         revision: 0,
@@ -61,7 +62,7 @@ fn events(before: &Inventory, now: &Inventory, time: Timestamp) -> Vec<Event> {
     let is_trouble = |made: &&Made| matches!(made.state, MadeState::Failed | MadeState::Differs);
     let worse = now.items.iter().filter(is_trouble).filter(|made| !before.items.contains(made));
     let better = before.items.iter().filter(is_trouble).filter(|made| {
-        // What is gone, or is only tried again, is not well.
+        // An object that is being removed or retried has not recovered.
         !now.items.iter().any(|it| it.object == made.object) && now.revision >= before.revision
     });
     let worse = worse.map(|made| event(made, made.state, &made.message));

@@ -1,4 +1,4 @@
-//! Asks the engine for one network or volume, and says what came of it.
+//! Creates or verifies one network or volume and returns the outcome.
 
 use ipnet::IpNet;
 use smr_engine::{
@@ -14,7 +14,7 @@ use crate::{
     seen::chain,
 };
 
-/// Who is asked.
+/// The engine and host handles for creating networks and volumes.
 #[derive(Clone, Copy)]
 pub(super) struct Maker<'a> {
     pub(super) engine: &'a dyn ContainerEngine,
@@ -50,7 +50,7 @@ impl Maker<'_> {
         }
     }
 
-    /// A network of this node.
+    /// Ensures a node-local network.
     async fn network(self, request: &NetworkRequest) -> Outcome {
         match self.objection(request).await {
             Ok(None) => {}
@@ -88,7 +88,8 @@ impl Maker<'_> {
         }
     }
 
-    /// Why the host cannot have the network, unless it has it already.
+    /// Returns the reason that the network's range conflicts with the host. A network that already
+    /// has this range is accepted.
     async fn objection(self, request: &NetworkRequest) -> Result<Option<String>, Error> {
         let (Some(host), Ok(range)) = (self.host, request.subnet.parse::<IpNet>()) else {
             return Ok(None);
@@ -104,7 +105,8 @@ impl Maker<'_> {
         Ok(host.objection(range, bridge.as_deref()).await)
     }
 
-    /// The engine knows the host's own networks, and not who is behind a router.
+    /// Checks a range that the engine chose. The engine avoids directly attached networks, but not
+    /// routed ones.
     async fn check_chosen(self, request: &NetworkRequest) -> Outcome {
         let (Some(host), Ok(Some(made))) = (self.host, self.engine.network(&request.name).await)
         else {
@@ -126,8 +128,8 @@ impl Maker<'_> {
         Outcome::ready()
     }
 
-    /// A network that spans nodes is never made anew for anything but another subnet, and addresses of another subnet
-    /// than the node's are given to nobody.
+    /// Ensures a network that spans nodes. It is recreated only if its subnet or driver changed,
+    /// and containers never get addresses outside the node's subnet.
     async fn spanning(self, key: &ObjectKey, request: &NetworkRequest, is_lost: bool) -> Outcome {
         let (differences, ours) = match self.engine.ensure_network(request).await {
             Ok(NetworkOutcome { ensured: Ensured::Differs(differences), ours, .. }) => {
@@ -186,7 +188,7 @@ impl Maker<'_> {
         Outcome::new(MadeState::Waiting, message)
     }
 
-    /// Somebody deleted the bridge of a network that the engine still has.
+    /// Recreates the deleted bridge of a network that still exists in the engine.
     async fn restore(self, request: &NetworkRequest) -> Outcome {
         let Some(host) = self.host else { return Outcome::ready() };
         let network = match self.engine.network(&request.name).await {
@@ -206,8 +208,8 @@ impl Maker<'_> {
         }
     }
 
-    /// The node has no subnet for the network of all yet. Perhaps because another program has left a network in its
-    /// place.
+    /// Handles the `cluster` network while the node has no subnet for it. The cause may be another
+    /// program's network with the same name.
     async fn without_subnet(self, why: &str) -> Outcome {
         let waiting = |message: &str| Outcome::new(MadeState::Waiting, message);
         match self.engine.network(CLUSTER).await {
@@ -224,7 +226,7 @@ impl Maker<'_> {
         }
     }
 
-    /// Removes another program's network from the place of that of all, unless somebody is on it.
+    /// Removes another program's network named `cluster`, unless containers use it.
     async fn remove_foreign_cluster(self) -> Result<(), Outcome> {
         match self.engine.take_network_away(CLUSTER).await {
             Ok(users) if users.is_empty() => {
@@ -245,7 +247,8 @@ impl Maker<'_> {
         }
     }
 
-    /// A volume is made only where a replica uses it: an empty one elsewhere would be taken for a place with data.
+    /// Ensures a volume. It is created only if a local replica uses it, because an empty copy on
+    /// another node could be mistaken for the data.
     async fn volume(self, request: &VolumeRequest, is_used: bool) -> Outcome {
         if !is_used {
             match self.engine.volume_exists(&request.name).await {
@@ -266,7 +269,7 @@ impl Maker<'_> {
                 }
                 Ensured::Created | Ensured::Existed => Outcome::ready(),
             },
-            // It is the driver that is not there.
+            // Here `NotFound` means that the driver is missing.
             Err(error) if error.class() == ErrorClass::NotFound => {
                 let why = std::error::Error::source(&error).map_or_else(|| chain(&error), chain);
                 let driver = if request.driver.is_empty() { "local" } else { &request.driver };
@@ -278,7 +281,7 @@ impl Maker<'_> {
     }
 }
 
-/// The interface that the engine's containers of a network are on.
+/// Returns the name of a network's bridge interface.
 fn bridge_of(network: &Network) -> String {
     let short = || format!("br-{}", network.id.get(..12).unwrap_or(&network.id));
     network.options.get(INTERFACE).cloned().unwrap_or_else(short)

@@ -1,5 +1,5 @@
-//! The loop that brings the engine to what is desired, again whenever that changes, and with growing delays while
-//! something stands in the way (a network cannot go while containers are on it).
+//! The reconcile loop for networks and volumes. It runs on every change and retries blocked
+//! operations with backoff, such as removing a network that still has containers.
 
 use std::{collections::BTreeMap, sync::Arc, time::Instant};
 
@@ -20,36 +20,36 @@ use super::{
 };
 use crate::{agent::Networks, control_loop::Message, host::Host, seen::chain};
 
-/// Objects of one driver that are made at once. Those of a driver that does not answer wait for each other only.
+/// Concurrency limit per driver, so that an unresponsive driver blocks only its own objects.
 const AT_ONCE: usize = 8;
 
-/// What it works with.
+/// The network and volume reconciler.
 pub(crate) struct Reconciler {
     pub(crate) engine: Arc<dyn ContainerEngine>,
     pub(crate) host: Option<Arc<dyn Host>>,
     pub(crate) control: Control,
     pub(crate) messages: UnboundedSender<Message>,
-    /// Says which networks there are.
+    /// Publishes the existing networks.
     pub(crate) networks: watch::Sender<Networks>,
 }
 
-/// A task that ended.
+/// The result of a finished task.
 enum Done {
     Made(ObjectKey, Outcome),
     Listed(u64, Result<Listed, Error>),
     Removed(Kind, String, Result<(), Error>),
 }
 
-/// What the engine has.
+/// The engine's networks and volumes.
 struct Listed {
     networks: Networks,
     ours: Vec<(Kind, String)>,
 }
 
 impl Reconciler {
-    /// Runs until `stop`. What the engine is doing then it finishes by itself.
+    /// Runs until `stop` is cancelled. The engine finishes requests in flight on its own.
     pub(crate) async fn run(self, mut desired: watch::Receiver<Desired>, stop: CancellationToken) {
-        // What cannot be read is written anew.
+        // An unreadable inventory is rewritten.
         let told = self.control.inventory().unwrap_or_default();
         let mut queue = WorkQueue::after(&told);
         let (inventory, news) = watch::channel(told.clone());
@@ -71,7 +71,7 @@ impl Reconciler {
                 },
                 Some(done) = work.join_next() => {
                     self.ended(&mut queue, done);
-                    // What ended together is told together.
+                    // Collect all finished tasks into one update.
                     while let Some(done) = work.try_join_next() {
                         self.ended(&mut queue, done);
                     }
@@ -90,7 +90,7 @@ impl Reconciler {
                 changed
             });
         }
-        // It ends with `stop`, or when nobody has news for it.
+        // The reporter exits on `stop` or when its sender is dropped.
         drop(inventory);
         let _ = reporter.await;
     }
@@ -167,13 +167,14 @@ impl Reconciler {
             }
             Ok(Done::Removed(kind, name, Err(error))) => {
                 let why = chain(&error);
-                // Its containers are on their way out, or somebody else uses it: later.
+                // A conflict is expected while containers are being removed or others still use it.
+                // Retry later.
                 if error.class() != ErrorClass::Conflict {
                     tracing::warn!(name, error = %why, "cannot remove {kind} `{name}`");
                 }
                 queue.removed(kind, &name, Some(why), now);
             }
-            // All is looked at again with the next change.
+            // The next change triggers another reconciliation.
             Err(error) => tracing::error!(%error, "a look at the engine panicked"),
         }
     }

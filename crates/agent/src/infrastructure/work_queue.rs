@@ -1,6 +1,6 @@
-//! What is to be asked of the engine next for networks and volumes, as data: nothing here waits.
+//! The work queue for networks and volumes. It only schedules tasks and does no I/O.
 //!
-//! Each object is on its own: one whose driver is missing, or does not answer, holds up no other.
+//! Objects are independent, so a missing or unresponsive driver does not block the others.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -15,39 +15,41 @@ use super::Desired;
 
 const FIRST_RETRY: Duration = Duration::from_millis(250);
 const LAST_RETRY: Duration = Duration::from_secs(30);
-/// What is left over goes when its containers have gone: that may be soon.
+/// Maximum delay between early attempts to remove a leftover, whose containers may be gone soon.
 const SOON: Duration = Duration::from_secs(2);
-/// So often it is tried that soon.
+/// Number of attempts that use the short delay.
 const SOON_TRIES: u32 = 60;
 
-/// What the engine is asked for.
+/// A network or volume to ensure on the engine.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Request {
-    /// A network of this node.
+    /// A node-local network.
     Network(NetworkRequest),
-    /// One that spans nodes; whether the host lacks its bridge.
+    /// A network that spans nodes. The flag is whether its bridge is missing from the host.
     Spanning(NetworkRequest, bool),
-    /// The network of all cannot be made yet, because of this. Perhaps one of that name is in its place.
+    /// The `cluster` network cannot be created yet, for the given reason. A foreign network may
+    /// hold its name.
     Later(String),
-    /// A volume; whether a replica here uses it. Otherwise it is not made, and what is there of it stays.
+    /// A volume. The flag is whether a local replica uses it; if not, it is neither created nor
+    /// removed.
     Volume(VolumeRequest, bool),
 }
 
-/// Something to be done, next to everything else.
+/// A unit of work that runs concurrently with the others.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Task {
     Make(ObjectKey, Request),
-    /// Lists what the engine has; the revision of objects it is compared with.
+    /// List the engine's networks and volumes, to compare with the objects at this revision.
     List(u64),
     Remove(Kind, String),
 }
 
-/// What became of an object.
+/// The result of ensuring a network or volume.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Outcome {
     pub(super) state: MadeState,
     pub(super) message: String,
-    /// Whether trying again may help.
+    /// Whether a retry may succeed.
     pub(super) again: bool,
 }
 
@@ -64,11 +66,11 @@ struct Leftover {
     turn: Turn,
 }
 
-/// When something is done next.
+/// The scheduling state of one task.
 #[derive(Debug, Default)]
 struct Turn {
     busy: bool,
-    /// Something changed while it was under way.
+    /// Whether the task must run again because its input changed while it was running.
     again: bool,
     at: Option<Instant>,
     tries: u32,
@@ -79,7 +81,7 @@ impl Turn {
         Self { at: Some(now), ..Self::default() }
     }
 
-    /// Do it now, with the delays from the beginning.
+    /// Schedules the task immediately and resets its backoff.
     fn run_now(&mut self, now: Instant) {
         self.tries = 0;
         if self.busy {
@@ -109,22 +111,22 @@ impl Turn {
     }
 }
 
-/// Everything that is wanted, with how far it is.
+/// The desired networks and volumes and their progress.
 #[derive(Debug, Default)]
 pub(super) struct WorkQueue {
-    /// Nothing is begun while the engine is away.
+    /// Whether tasks may start: the engine is reachable and the objects are loaded.
     is_open: bool,
     revision: u64,
-    /// Revision of objects that the engine's list was compared with last.
+    /// The object revision that the engine's list was last compared with.
     listed: u64,
     epoch: u64,
     items: BTreeMap<ObjectKey, Item>,
-    /// Objects that cannot be made now, or need not.
+    /// Objects that cannot be created yet, or are not needed.
     waiting: BTreeMap<ObjectKey, (MadeState, String)>,
     left_alone: BTreeSet<String>,
     unreadable: BTreeSet<ObjectKey>,
     leftovers: BTreeMap<(Kind, String), Leftover>,
-    /// Whose name it is, or was.
+    /// The current or last object for each engine name.
     keys: BTreeMap<(Kind, String), ObjectKey>,
     list: Turn,
 }
@@ -139,7 +141,7 @@ fn name(key: &ObjectKey, request: &Request) -> (Kind, String) {
 }
 
 impl WorkQueue {
-    /// Goes on from what the node said before: that has the objects of what is left over.
+    /// Creates a queue from the stored inventory, which identifies the objects of pending removals.
     pub(super) fn after(former: &Inventory) -> Self {
         let left = former.items.iter().filter(|it| it.state == MadeState::Removing);
         let key = |made: &Made| {
@@ -153,7 +155,7 @@ impl WorkQueue {
         Self { keys: left.map(key).collect(), ..Self::default() }
     }
 
-    /// Takes in what is wanted now. Objects whose request is as it was are left alone, unless the engine is another one.
+    /// Sets the desired state. Unchanged requests run again only if the engine epoch changed.
     pub(super) fn set_desired(&mut self, wanted: &Desired, now: Instant) {
         self.is_open = wanted.engine_up && wanted.known;
         if !self.is_open {
@@ -201,7 +203,7 @@ impl WorkQueue {
         self.list.run_now(now);
     }
 
-    /// What is to be begun now; each is under way from then on.
+    /// Returns the tasks that are due and marks them as running.
     pub(super) fn due(&mut self, now: Instant) -> Vec<Task> {
         if !self.is_open {
             return Vec::new();
@@ -230,35 +232,35 @@ impl WorkQueue {
         tasks
     }
 
-    /// When there is something to be begun next.
+    /// Returns when the next task is due.
     pub(super) fn next(&self) -> Option<Instant> {
         let turns = self.items.values().map(|it| &it.turn);
         let turns = turns.chain(self.leftovers.values().map(|it| &it.turn)).chain([&self.list]);
         turns.filter(|_| self.is_open).filter(|it| !it.busy).filter_map(|it| it.at).min()
     }
 
-    /// Whether this is another outcome than before, so that the log should have it.
+    /// Returns whether the outcome differs from the previous one and should be logged.
     pub(super) fn is_news(&self, key: &ObjectKey, outcome: &Outcome) -> bool {
         let before = self.items.get(key).and_then(|item| item.outcome.as_ref());
         before.is_none_or(|before| before != outcome)
     }
 
-    /// The engine was asked for an object.
+    /// Records the outcome of ensuring an object.
     pub(super) fn made(&mut self, key: &ObjectKey, outcome: Outcome, now: Instant) {
         let Some(item) = self.items.get_mut(key) else {
-            // It is gone meanwhile, and perhaps the engine has it now.
+            // The object was deleted in the meantime, so the engine may now have a leftover.
             return self.list.run_now(now);
         };
         item.turn.done(now, outcome.again, |_| LAST_RETRY);
         let is_changed = item.outcome.as_ref() != Some(&outcome);
         item.outcome = Some(outcome);
         if is_changed && key.kind == Kind::Network {
-            // Who follows the networks of the engine has to know.
+            // List again to update subscribers to the engine's networks.
             self.list.run_now(now);
         }
     }
 
-    /// The engine has these of ours.
+    /// Records the managed networks and volumes that the engine listed; `None` if listing failed.
     pub(super) fn listed(
         &mut self,
         revision: u64,
@@ -277,7 +279,7 @@ impl WorkQueue {
         }
     }
 
-    /// The engine was asked to remove something; why it is still there, if it is.
+    /// Records the result of a removal. `why` is the error if it failed.
     pub(super) fn removed(&mut self, kind: Kind, name: &str, why: Option<String>, now: Instant) {
         let key = (kind, name.to_owned());
         match why {
@@ -290,7 +292,7 @@ impl WorkQueue {
             }
             None => {
                 self.leftovers.remove(&key);
-                // Somebody may have asked for it again while it went.
+                // The object may have been recreated during the removal.
                 let owner = self.keys.get(&key).and_then(|owner| self.items.get_mut(owner));
                 match owner {
                     Some(item) => item.turn.run_now(now),
@@ -301,7 +303,7 @@ impl WorkQueue {
         }
     }
 
-    /// Whether a volume may be that of an object that cannot be read.
+    /// Returns whether a volume might belong to an unreadable object.
     fn may_be_unreadable(&self, volume: &(Kind, String)) -> bool {
         let owner = self.keys.get(volume);
         !self.unreadable.is_empty() && owner.is_none_or(|owner| self.unreadable.contains(owner))
@@ -314,11 +316,12 @@ impl WorkQueue {
             || self.keys.get(&key).is_some_and(|key| self.items.contains_key(key))
     }
 
-    /// What replicas are told: there, or why not. What the engine is asked for the first time is in neither.
+    /// Returns the state that replicas see: `Ok`, or the reason an object is unavailable. Objects
+    /// without a first outcome are omitted.
     pub(super) fn ready(&self) -> Infrastructure {
         let made = self.items.iter().filter_map(|(key, item)| {
             let outcome = item.outcome.as_ref()?;
-            // It is made as soon as a replica needs it.
+            // It is created as soon as a replica needs it.
             if outcome.state == MadeState::Unused {
                 return None;
             }
@@ -329,7 +332,7 @@ impl WorkQueue {
         made.chain(waiting).collect()
     }
 
-    /// What people and other nodes are told.
+    /// Returns the inventory that users and other nodes see.
     pub(super) fn inventory(&self) -> Inventory {
         let item = |(key, item): (&ObjectKey, &Item)| match &item.outcome {
             Some(outcome) => (key.clone(), outcome.state, outcome.message.clone()),
@@ -357,7 +360,7 @@ impl WorkQueue {
     }
 }
 
-/// The object of something that was left over before anybody remembers: its name alone says which.
+/// Guesses the object key of an unrecorded leftover from its engine name.
 fn guessed(kind: Kind, name: &str) -> ObjectKey {
     match (kind, name.split_once('-')) {
         (Kind::Volume, Some((group, name))) => ObjectKey::new(kind, group, name),
@@ -457,7 +460,7 @@ mod tests {
         assert_eq!(names(&queue.due(now)), ["remove shop-data"]);
         queue.set_desired(&desired(6, &["data"]), now);
         assert_eq!(names(&queue.due(now)), ["make data", "list 6"]);
-        // It was still there when the engine was asked.
+        // The volume still existed when it was checked.
         queue.made(&volume("data").0, outcome(MadeState::Ready), now);
         queue.removed(Kind::Volume, "shop-data", None, now);
         assert_eq!(names(&queue.due(now)), ["make data"]);

@@ -1,4 +1,4 @@
-//! Networks with driver `overlay`: isolated ones that span nodes.
+//! Networks with driver `overlay`, which are isolated and span nodes.
 
 use smr_engine::NetworkRequest;
 use smr_model::{EngineSpec, ObjectKey};
@@ -7,8 +7,8 @@ use super::{BRIDGE, CLUSTER, ClusterNetwork, NodeNetwork};
 use crate::infrastructure::Desired;
 
 impl NodeNetwork {
-    /// Whoever is on an isolated network is not on the engine's own besides, where all others would
-    /// reach it.
+    /// Keeps a container on an isolated network off the default bridge, where all other containers
+    /// could reach it.
     pub(super) fn enclose(&self, spec: &mut EngineSpec) {
         let is_plain = matches!(spec.network_mode.as_str(), "" | "default" | BRIDGE);
         if let Some(first) = self.isolated(spec).filter(|_| is_plain) {
@@ -16,8 +16,8 @@ impl NodeNetwork {
         }
     }
 
-    /// The network that takes the place of the engine's own, if the container is on an isolated one:
-    /// that of all if it is listed, or else the first isolated one by name.
+    /// Returns the network that replaces the default bridge for a container on an isolated network:
+    /// `cluster` if listed, otherwise the first isolated one by name.
     fn isolated<'a>(&self, spec: &'a EngineSpec) -> Option<&'a str> {
         let listed = || spec.networks.iter().map(|it| it.network.as_str());
         let is_here = |name: &&str| matches!(self.overlays.get(*name), Some(it) if it.is_here());
@@ -25,15 +25,16 @@ impl NodeNetwork {
         Some(listed().find(|name| *name == CLUSTER).unwrap_or(first))
     }
 
-    /// Whether the resolver, if there is one, can be asked on the networks of the container.
+    /// Returns whether the resolver is ready for the container's networks, or is known to be
+    /// absent.
     pub(crate) fn resolves(&self, spec: &EngineSpec) -> bool {
         let Some(resolver) = &self.resolver else { return !self.resolver_pending };
         let is_there = |name: &str| resolver.listens.contains_key(name);
         !self.resolver_pending && self.isolated(spec).is_none_or(is_there)
     }
 
-    /// What the engine is asked for an isolated network, or why it cannot be asked yet. What is there of
-    /// a network that waits stays.
+    /// Adds an isolated network to `desired`, either as a request or as waiting with a reason. An
+    /// existing network is kept while it waits.
     pub(crate) fn desire(&self, key: &ObjectKey, request: NetworkRequest, desired: &mut Desired) {
         let why = match self.overlays.get(&key.name) {
             _ if self.cluster == ClusterNetwork::Off => {

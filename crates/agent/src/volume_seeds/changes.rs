@@ -1,5 +1,5 @@
-//! Which files of a volume are to be written or removed: a pure function of what was given last, what is to be there now, and what
-//! is there.
+//! Decides which seeded files to write or remove: a pure three-way comparison of the last seed, the
+//! new seed and the volume's contents.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,19 +8,19 @@ use sha2::{Digest as _, Sha256};
 use smr_engine::VolumeFile;
 use smr_model::{ContainerFile, FileDirectory};
 
-/// What a volume was given last.
+/// The files last seeded into a volume.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Given {
-    /// Its name on the engine.
+    /// The volume's name on the engine.
     pub(super) volume: String,
-    /// By path.
+    /// The files, by path.
     files: BTreeMap<String, File>,
-    /// Files that were about to be written: what is there may have been cut off.
+    /// Files whose write had started and which may be truncated.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     unfinished: BTreeSet<String>,
 }
 
-/// A file, without what is in it.
+/// A file's digest and permissions.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 struct File {
     digest: String,
@@ -40,7 +40,7 @@ fn digest(bytes: &[u8]) -> String {
     hex::encode(Sha256::digest(bytes))
 }
 
-/// What is to be done, and what is left although it has changed.
+/// The files to write and remove, and those kept although their seed changed.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Changes<'a> {
     pub(super) write: Vec<&'a ContainerFile>,
@@ -54,12 +54,13 @@ impl Given {
         Self { volume: volume.to_owned(), files, unfinished: BTreeSet::new() }
     }
 
-    /// The same while these files are being written.
+    /// Returns a copy that marks these files as being written.
     pub(super) fn begun(&self, unfinished: BTreeSet<String>) -> Self {
         Self { unfinished, ..self.clone() }
     }
 
-    /// The paths that have to be looked at, in order: all others are as they were given, or the application's.
+    /// Returns the sorted paths that need checking: those whose seed changed or whose write was
+    /// interrupted.
     pub(super) fn in_question(&self, seed: &FileDirectory) -> Vec<String> {
         let now = Self::new(&self.volume, seed).files;
         let paths: BTreeSet<&String> = self.files.keys().chain(now.keys()).collect();
@@ -69,8 +70,8 @@ impl Given {
         paths.into_iter().filter(is_other).cloned().collect()
     }
 
-    /// A file is written over or removed only if it is what was given last. One that was not given yet is written if nothing is
-    /// there.
+    /// Computes the changes. A file is overwritten or removed only if it still matches the last
+    /// seed. A new file is written only if its path is free.
     pub(super) fn changes<'a>(
         &self,
         seed: &'a FileDirectory,
@@ -118,7 +119,7 @@ mod tests {
         FileDirectory { files: files.iter().map(file).collect(), ..FileDirectory::default() }
     }
 
-    /// What becomes of a volume with these files, and which are kept.
+    /// Returns the volume's files after a sync, and the paths that were kept.
     fn after(
         last: &Given,
         now: &FileDirectory,
@@ -198,7 +199,7 @@ mod tests {
         let (files, kept) = after(&last, &now, &cut_off);
         assert_eq!(files, owned(&[("a", "twenty"), ("b", "twenty"), ("c", "theirs")]));
         assert_eq!(kept, ["c"]);
-        // The change was taken back meanwhile.
+        // The change was reverted in the meantime.
         assert_eq!(last.in_question(&first), ["a", "b", "c"]);
     }
 

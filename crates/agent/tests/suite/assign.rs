@@ -1,17 +1,17 @@
-//! The leader's part, as simple as can be: every replica gets a node, at the present generation.
+//! A minimal stand-in for the leader that assigns every replica at the current generation.
 
 use std::collections::BTreeMap;
 
 use smr_control::{Control, keyspace};
 use smr_model::{Assignment, ReplicaKey, Spec};
 
-/// Writes the assignments that follow from the stored objects at their present generation; `node`
-/// chooses. Tells the revision.
+/// Assigns all stored replicas at their current generation to the nodes that `node` picks. Returns
+/// the revision.
 pub(crate) async fn assign(control: &Control, node: impl Fn(&ReplicaKey) -> u64) -> u64 {
     assign_at(control, |key| (node(key), u64::MAX)).await
 }
 
-/// The same with a node and a generation for each; one that is not there yet is the present one.
+/// Like [`assign`], but also picks a generation, which is capped at the current one.
 pub(crate) async fn assign_at(control: &Control, node: impl Fn(&ReplicaKey) -> (u64, u64)) -> u64 {
     let smr_control::Loaded { objects, unreadable, .. } = control.objects().await.unwrap();
     let mut wanted: BTreeMap<String, Assignment> = BTreeMap::new();

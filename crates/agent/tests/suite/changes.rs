@@ -1,4 +1,4 @@
-//! Objects that containers are made from change, appear and go.
+//! Creating, changing and deleting the objects that containers are rendered from.
 
 use smr_model::{Kind, ReplicaState};
 
@@ -25,7 +25,7 @@ async fn a_change_replaces_exactly_the_replicas_that_use_it() {
     let changes = [
         (secret("one", "new"), vec!["shop-a-1", "shop-a-2"]),
         (configuration("conf", "new"), vec!["shop-b-1"]),
-        // Through a configuration that looks it up.
+        // Indirectly, through a configuration that looks it up.
         (secret("two", "new"), vec!["shop-c-1"]),
     ];
     for (change, replaced) in changes {
@@ -51,11 +51,11 @@ async fn a_replica_has_the_former_secret_until_its_turn_comes() {
     node.apply(&secret("one", "old")).await;
     node.apply(&containers("web", "1", 1, &uses("secret", "one"))).await;
     node.until_running(&["shop-web-1"]).await;
-    // Nobody assigns the next generation yet.
+    // The next generation is not assigned yet.
     let text = secret("one", "new");
     let applied = node.control.apply(&text, "test.yaml", false, &kim()).await.unwrap();
     assert_eq!(applied.followers.len(), 1);
-    // Everything is read anew, and the container is made anew.
+    // The agent reloads everything and recreates the container.
     node.kill_agent().await;
     node.engine.vanish("shop-web-1");
     node.start_agent().await;
@@ -73,7 +73,7 @@ async fn a_change_that_is_taken_in_is_seen_in_statuses() {
     node.apply(&secret("one", "0")).await;
     node.apply(&containers("web", "1", 1, &uses("secret", "one"))).await;
     node.until_running(&["shop-web-1"]).await;
-    // The old container takes its time to stop: nobody may take it for the new one meanwhile.
+    // The old container stops slowly and must not be mistaken for the new one.
     node.engine.set_latency(smr_engine::Operation::Stop, std::time::Duration::from_millis(200));
     for round in 1..=3 {
         let old = node.id("shop-web-1");

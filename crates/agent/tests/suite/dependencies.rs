@@ -9,7 +9,7 @@ use crate::support::{Node, Statuses, containers, containers_in};
 
 const SECRET: &str = "kind: secret\nmeta: {group: data, name: s}\nspec: {data: {key: v}}\n";
 
-/// Two replicas that cannot run before their secret is there.
+/// Returns two replicas that cannot start until their secret exists.
 fn database() -> String {
     containers_in("data", "db", "1", 2, "envs: ['V=(( lookup \"secret/data/s:key\" ))']")
 }
@@ -52,7 +52,7 @@ async fn a_dependency_that_comes_late_is_a_failure_first_and_solved_then() {
     node.until_running(&["data-db-1", "data-db-2", "shop-web-1"]).await;
 }
 
-/// Each waits for the one before it: one change travels down the whole chain by itself.
+/// Each replica depends on the previous one, so one change starts the whole chain.
 #[tokio::test]
 async fn a_chain_starts_from_its_first_link() {
     let node = Node::start().await;

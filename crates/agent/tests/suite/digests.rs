@@ -1,5 +1,5 @@
-//! Nodes know their containers by the digests that earlier versions gave them: with any other, an upgrade would
-//! replace every container.
+//! Container digests must match those of earlier versions, or an upgrade would recreate every
+//! container.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -10,10 +10,10 @@ use smr_model::canonical_json;
 use crate::support::Node;
 
 const DEFINITIONS: &str = include_str!("digests/definitions.yaml");
-/// For each container its name and its digest, and on the next line what the digest is of.
+/// Two lines per container: its name and digest, then the canonical form that was hashed.
 const PINNED: &str = include_str!("digests/digests.txt");
 
-/// Digest and canonical form by container.
+/// Returns the digest and canonical form by container.
 fn pinned() -> BTreeMap<&'static str, (&'static str, &'static str)> {
     let lines: Vec<&str> = PINNED.lines().filter(|line| !line.starts_with('#')).collect();
     let container = |pair: &[&'static str]| {
@@ -23,7 +23,7 @@ fn pinned() -> BTreeMap<&'static str, (&'static str, &'static str)> {
     lines.chunks_exact(2).map(container).collect()
 }
 
-/// Fields that are not the same in both, with both values.
+/// Lists the fields that differ, with both values.
 fn differences(old: &str, new: &str) -> String {
     let read = |text: &str| serde_json::from_str::<BTreeMap<String, Value>>(text).unwrap();
     let (old, new) = (read(old), read(new));

@@ -1,4 +1,4 @@
-//! The engine goes away, hangs, comes back; the agent does; and what is not ours stays.
+//! Engine outages and hangs, agent restarts, and unmanaged containers.
 
 use std::time::Duration;
 
@@ -53,7 +53,7 @@ async fn what_lives_through_an_outage_is_left_alone() {
     node.engine.take_calls();
     node.engine.set_reachable(false);
     node.engine_is(down).await;
-    // Changed while nothing can be done about it.
+    // Change the objects while the engine is unreachable.
     node.apply(&containers("web", "1", 1, "")).await;
     node.apply(&containers("new", "1", 1, "")).await;
     node.engine.set_reachable(true);
@@ -118,7 +118,7 @@ async fn broken_event_streams_lose_nothing() {
     assert_eq!(node.id("shop-web-1"), first["shop-web-1"].container_id);
 }
 
-/// Revision of the last write of each status.
+/// Returns the revision of each status's last write.
 fn revisions(store: &Store) -> Vec<(String, u64)> {
     let found = store.list("/smr/status/").unwrap();
     found.kvs.into_iter().map(|kv| (kv.key, kv.mod_revision)).collect()
@@ -139,7 +139,7 @@ async fn an_agent_after_a_crash_adopts_what_runs() {
     node.engine.take_calls();
     node.start_agent().await;
     node.engine_is(|status| *status == EngineStatus::Ready).await;
-    // When this runs, everything reported before it is stored.
+    // Once this replica is ready, all earlier reports are stored.
     node.apply(&containers("zebra", "1", 1, "")).await;
     node.until("the new one runs", |all| all.get("shop-zebra-1").is_some_and(|s| s.ready)).await;
     let mut after = node.ids();
@@ -159,7 +159,7 @@ async fn an_agent_that_stops_leaves_containers_and_statuses() {
             all.len() == 3 && all.values().all(|s| s.state == ReplicaState::Running)
         })
         .await;
-    // More is under way when it is stopped.
+    // Stop the agent while more creations are in progress.
     node.engine.set_latency(Operation::Create, Duration::from_millis(100));
     node.apply(&containers("more", "1", 100, "")).await;
     node.until("some are known", |all| all.len() > 3).await;
@@ -189,7 +189,7 @@ async fn containers_of_others_are_never_touched() {
     let reason = statuses["shop-web-1"].reason.clone().unwrap();
     assert_eq!(reason.code, "Conflict");
     assert!(reason.message.contains("shop-web-1"), "{}", reason.message);
-    // Not even when ours of that name is not wanted any more.
+    // The foreign container also survives deleting the replica with the same name.
     node.remove(Kind::Containers, "shop", "web").await;
     node.until("the replica is gone", |all| all.is_empty()).await;
     assert!(node.engine.container(&foreign).unwrap().is_running());
@@ -210,7 +210,7 @@ async fn leftovers_of_ours_that_nobody_wants_are_removed() {
     node.apply(&containers("web", "1", 2, "")).await;
     node.until_running(&["shop-web-1", "shop-web-2"]).await;
     node.kill_agent().await;
-    // Object and statuses are gone, the containers are all that is left.
+    // Delete the object and the statuses, leaving only the containers.
     node.remove(Kind::Containers, "shop", "web").await;
     for index in 1..=2 {
         let key = format!("/smr/status/containers/shop/web/{index}");

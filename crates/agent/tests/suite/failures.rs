@@ -1,4 +1,4 @@
-//! What goes wrong with one replica, and how it goes on.
+//! Failures of a single replica and recovery from them.
 
 use std::time::Duration;
 
@@ -129,8 +129,8 @@ async fn a_container_made_by_a_call_that_seemed_to_fail_is_found() {
     let node = Node::start().await;
     node.apply(&containers("web", "1", 1, "")).await;
     node.until_running(&["shop-web-1"]).await;
-    // The removal is carried out, its answer is lost: the creation after it meets nothing, and
-    // one whose answer is lost meets its own container.
+    // Simulate lost responses. After a lost removal, the creation succeeds; after a lost creation,
+    // the retry conflicts with its own container.
     node.engine.fail(Operation::Create, 1, ErrorClass::Conflict);
     node.restart("shop", "shop-web-1").await;
     node.until("it runs again", |all| {
@@ -171,7 +171,7 @@ async fn a_container_that_stops_being_alive_is_replaced() {
     assert_ne!(node.id("shop-web-1"), old);
 }
 
-/// The engine was ended in the middle of a start and keeps half of it: only another container starts.
+/// An engine that was killed during a start keeps partial state, so only a new container can start.
 #[tokio::test]
 async fn a_container_that_never_starts_again_is_made_anew() {
     let node = Node::start().await;

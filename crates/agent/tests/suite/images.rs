@@ -1,4 +1,4 @@
-//! Images that no registry gives come from other nodes.
+//! Images that no registry provides are copied from other nodes.
 
 use std::{io, sync::Arc};
 
@@ -10,7 +10,7 @@ use smr_model::{ImageOffer, ImageQuestion, ImageRequest, ReplicaState};
 
 use crate::support::{Node, calls_of, containers, kim};
 
-/// Another node, with an engine and nothing else.
+/// A fake node that has only an engine.
 struct Other(MemoryEngine);
 
 #[async_trait]
@@ -27,7 +27,7 @@ impl OtherNodesImages for Other {
     }
 }
 
-/// A node whose neighbour has `web:3`.
+/// Returns a node whose peer has `web:3`.
 async fn node() -> Node {
     let other = MemoryEngine::new(Owner { cluster: "test".to_owned(), node: "2".to_owned() });
     other.add_image("web:3");

@@ -1,4 +1,4 @@
-//! Networks and volumes: there before containers start, gone after them.
+//! Networks and volumes are created before their containers and removed after them.
 
 use smr_engine::{ContainerEngine as _, ErrorClass, Operation};
 use smr_model::{Kind, ReplicaState};
@@ -32,7 +32,7 @@ async fn they_are_there_before_and_gone_after() {
         node.remove(kind, "shop", name).await;
     }
     node.until("no replica is left", |all| all.is_empty()).await;
-    // The last one to go is removed in the background.
+    // The last removal happens in the background.
     let gone = async {
         loop {
             let networks = node.engine.list_networks().await.unwrap();
@@ -92,7 +92,7 @@ async fn what_was_made_for_objects_that_cannot_be_read_stays() {
     node.until_running(&["shop-job-1", "shop-web-1"]).await;
     let ids = node.ids();
     node.stop_agent().await;
-    // As after a newer version, which knows more fields, or with another data key.
+    // Make the objects unreadable, as if written by a newer version or with another data key.
     let mut readable = Vec::new();
     for (kind, name) in
         [(Kind::Containers, "web"), (Kind::Network, "front"), (Kind::Volume, "data")]
@@ -103,7 +103,7 @@ async fn what_was_made_for_objects_that_cannot_be_read_stays() {
     }
     node.engine.take_calls();
     node.start_agent().await;
-    // Every agent looks at networks and volumes before it makes one.
+    // The agent checks existing networks and volumes before it creates one.
     node.apply(&(VOLUME.replace("data", "other") + &containers("api", "1", 1, ""))).await;
     // `job` can be read; the volume it mounts cannot.
     let told = |all: &crate::support::Statuses| {
@@ -116,7 +116,7 @@ async fn what_was_made_for_objects_that_cannot_be_read_stays() {
             && all.get("shop-api-1").is_some_and(|api| api.state == ReplicaState::Running)
     };
     node.until("two say why they stay as they are, the third runs", told).await;
-    // The agent removes what nobody asks for after it made what somebody does.
+    // The agent removes obsolete volumes after it has created the desired ones.
     node.remove(Kind::Volume, "shop", "other").await;
     let gone = async {
         while node.engine.list_volumes().await.unwrap().len() != 1 {

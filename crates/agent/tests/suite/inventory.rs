@@ -1,4 +1,5 @@
-//! Networks and volumes that are not there, or not as written, are told of; what people take away is put back.
+//! Missing or diverging networks and volumes are reported, and externally deleted ones are
+//! recreated.
 
 use std::sync::{Arc, Mutex};
 
@@ -19,7 +20,7 @@ fn front() -> ObjectKey {
     ObjectKey::new(Kind::Network, "shop", "front")
 }
 
-/// Waits until the node says so.
+/// Waits until the node's inventory matches.
 async fn until(node: &Node, what: &str, wanted: impl Fn(&Inventory) -> bool) -> Inventory {
     let mut changes =
         node.control.store().watch(KeyRange::prefix("/smr/inventory/"), None).unwrap();
@@ -72,7 +73,7 @@ async fn a_changed_volume_differs_and_a_removed_one_is_told_until_it_has_gone() 
     assert_eq!(node.engine.list_volumes().await.unwrap(), []);
 }
 
-/// A host that lives in one range, and takes note of the bridges that it gives back.
+/// A fake host that occupies one range and records the bridges it restores.
 struct Lives(IpNet, Mutex<Vec<String>>);
 
 #[async_trait::async_trait]

@@ -1,4 +1,4 @@
-//! From apply to running, to another form, to the end.
+//! The replica lifecycle: apply, run, update and delete.
 
 use std::time::Duration;
 
@@ -186,7 +186,7 @@ async fn removal_kills_what_does_not_obey_within_its_grace_time() {
     node.apply(&containers("web", "1", 2, "stopTimeout: 200ms")).await;
     node.until_running(&["shop-web-1", "shop-web-2"]).await;
     node.remove(Kind::Containers, "shop", "web").await;
-    // Far less than the engine's own ten seconds.
+    // Well below the engine's default of ten seconds.
     let gone = node.until("no status is left", |all| all.is_empty());
     tokio::time::timeout(Duration::from_secs(5), gone).await.expect("within the grace time");
     assert!(node.engine.names().is_empty());
@@ -194,7 +194,7 @@ async fn removal_kills_what_does_not_obey_within_its_grace_time() {
     assert!(left.kvs.is_empty());
 }
 
-/// Gone and back under the same name, faster than anything can be carried out.
+/// The object is deleted and recreated before the agent can act.
 #[tokio::test]
 async fn an_object_removed_and_applied_at_once_runs_once() {
     let node = Node::start().await;

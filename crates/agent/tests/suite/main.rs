@@ -1,5 +1,5 @@
-//! The agent over a real store and the engine in memory: what users apply becomes containers,
-//! whatever happens to them, the engine and the agent meanwhile.
+//! Agent tests with a real store and the in-memory engine: applied objects become containers
+//! despite container, engine and agent failures.
 
 #![expect(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
 

@@ -1,5 +1,5 @@
-//! Two nodes of one cluster: replicas that move between them, and definitions that reach them one by
-//! one.
+//! Two-node tests: replicas that move between nodes, and definitions that roll out one replica at a
+//! time.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -48,7 +48,7 @@ impl Pair {
         assign(&self.one.control, node).await;
     }
 
-    /// What a node says of a replica.
+    /// Returns the status that a node reports for a replica.
     fn status(&self, key: &ReplicaKey, node: u64) -> Option<ReplicaStatus> {
         let kv = self.one.control.store().get(&keyspace::status(key, node)).unwrap();
         kv.map(|kv| serde_json::from_slice(&kv.value).unwrap())
@@ -77,7 +77,7 @@ fn web() -> ReplicaKey {
     ReplicaKey::new("shop", "web", 1)
 }
 
-/// When the first container of a node dies that dies from now on.
+/// Returns a future for the time of the next container exit on a node.
 async fn death(node: &Node) -> impl Future<Output = Timestamp> {
     let mut events = node.engine.events(None).await.unwrap();
     async move {
@@ -142,13 +142,14 @@ async fn start_first_always_runs_somewhere() {
     pair.until_only_on(&web(), 2).await;
     let started = pair.two.engine.container("shop-web-1").unwrap().started_at.unwrap();
     assert!(started < died.await, "it started before the other one ended");
-    // And back again, as often as somebody likes.
+    // The replica can move back too.
     pair.assign(|_| 1).await;
     pair.until_only_on(&web(), 1).await;
     assert!(pair.two.engine.names().is_empty());
 }
 
-/// Nobody waits for a node that is down; when it is back it drops what is no longer its own.
+/// A handover does not wait for a node that is down. On return, that node removes the reassigned
+/// replica.
 #[tokio::test]
 async fn a_node_that_was_down_drops_its_copy_when_it_is_back() {
     let mut pair = Pair::start().await;
@@ -177,7 +178,7 @@ async fn a_node_that_was_down_drops_its_copy_when_it_is_back() {
     assert!(calls.is_empty(), "what runs there is left alone: {calls:?}");
 }
 
-/// A replica runs the definition it is assigned at, whatever the newest one is.
+/// A replica runs its assigned generation, not the newest one.
 #[tokio::test]
 async fn definitions_reach_replicas_one_by_one() {
     let mut pair = Pair::start().await;
@@ -189,7 +190,7 @@ async fn definitions_reach_replicas_one_by_one() {
     let before = pair.one.ids();
     pair.one.engine.take_calls();
     control.apply(&containers("web", "2", 2, ""), "test.yaml", false, &kim()).await.unwrap();
-    // Also for an agent that starts now, and knows the first definition from history only.
+    // This also holds for a restarted agent, which has the first definition only in the history.
     pair.one.kill_agent().await;
     pair.one.start_agent().await;
     assign_at(&control, |key| (1, if key.index == 1 { 2 } else { 1 })).await;
@@ -203,7 +204,7 @@ async fn definitions_reach_replicas_one_by_one() {
     assert_ne!(now["shop-web-1"], before["shop-web-1"]);
     assert_eq!(now["shop-web-2"], before["shop-web-2"]);
     assert_eq!(pair.status(&second, 1).unwrap().generation, 1);
-    // Back to the first definition, by history, on another node.
+    // Roll back to the first definition on another node, which reads it from the history.
     assign_at(&control, |key| (u64::from(key.index), 1)).await;
     pair.until_only_on(&second, 2).await;
     pair.one
@@ -236,7 +237,7 @@ async fn dependencies_are_seen_across_nodes() {
     pair.until_only_on(&self::web(), 2).await;
 }
 
-/// What runs is not touched because its assignment is not there yet, or is that of a former object.
+/// A running container is kept while its assignment is missing or belongs to an earlier object.
 #[tokio::test]
 async fn what_has_no_assignment_yet_stays_as_it_is() {
     let pair = Pair::start().await;

@@ -1,4 +1,4 @@
-//! Networks with driver `overlay`: asked for when they are needed, made when there is a subnet.
+//! `overlay` networks are requested when needed and created once they have a subnet.
 
 use std::collections::BTreeSet;
 
@@ -17,7 +17,7 @@ fn here(subnet: &str) -> ClusterNetwork {
     ClusterNetwork::Here { subnet: subnet.to_owned(), bridge, mtu: 1420 }
 }
 
-/// The node has got a subnet of the network of all, and this of the other.
+/// Gives the node a `cluster` subnet and sets the state of the `back` network.
 fn set(node: &Node, back: ClusterNetwork) {
     node.network.send_modify(|network| {
         network.cluster = here("10.10.1.0/24");

@@ -1,5 +1,5 @@
-//! Anything in any order, then quiet: exactly what is wanted runs, each once, made from what is
-//! wanted.
+//! After any random sequence of events, exactly the desired replicas run, once each and with the
+//! desired spec.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +9,7 @@ use smr_reconcile::{NodeFacts, render};
 
 use crate::support::{Node, configuration, containers, secret};
 
-/// Numbers that look random and are the same for the same seed (xorshift).
+/// A seeded pseudo-random number generator (xorshift).
 struct Numbers(u64);
 
 impl Numbers {
@@ -30,7 +30,7 @@ fn object(numbers: &mut Numbers) -> String {
     let spec = match numbers.below(5) {
         0 => "envs: ['V=(( lookup \"secret/shop/s:key\" ))']".to_owned(),
         1 => "envs: ['V=(( lookup \"configuration/shop/c:key\" ))']".to_owned(),
-        // Only on names before it: no two wait for each other.
+        // Depend only on an earlier name, to avoid cycles.
         2 if name != "a" => "dependencies: [{group: shop, name: a, timeout: 100ms}]".to_owned(),
         3 => "stopTimeout: 100ms\nlabels: {x: '(( .index ))'}".to_owned(),
         _ => String::new(),
@@ -100,7 +100,7 @@ async fn disturb(node: &mut Node, numbers: &mut Numbers) {
     }
 }
 
-/// The digest of every container that should run, by name.
+/// Returns the digest of every desired container, by name.
 async fn wanted(node: &Node) -> BTreeMap<String, String> {
     let stored = node.control.objects().await.unwrap().objects;
     let updated: BTreeMap<ObjectKey, _> = stored.iter().map(|o| (o.key(), o.updated)).collect();
@@ -132,7 +132,7 @@ async fn any_history_ends_at_what_is_wanted() {
         // Everything can be rendered, and `a` exists for those that depend on it.
         node.apply(&(secret("s", "last") + &configuration("c", "last"))).await;
         node.apply(&containers("a", "2", 2, "")).await;
-        // Restarts end the delays after what went wrong.
+        // A restart resets the backoff from earlier failures.
         for name in NAMES {
             let _ = node.control.restart("shop", name, &crate::support::kim()).await;
         }
@@ -154,7 +154,7 @@ async fn any_history_ends_at_what_is_wanted() {
                 })
         })
         .await;
-        // Former containers go last, and no status tells of it.
+        // Previous containers are removed last, which no status reflects.
         let alone = |engine: &MemoryEngine| engine.names().iter().eq(wanted.keys());
         node.until_engine("nothing else is left", alone).await;
     }

@@ -1,4 +1,4 @@
-//! Containers replaced on their node without a gap, also when smr crashes in the middle.
+//! Zero-downtime replacement of containers, including smr crashes in the middle of it.
 
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use crate::support::{DEADLINE, Node, containers};
 const CHECKED: &str = "readiness: [{name: up, command: [check], timeout: 60s}]";
 const BOTH: [&str; 2] = ["shop-web-1", "shop-web-1.previous"];
 
-/// A node with a replica that runs, and whose checks are then answered with `code`.
+/// Returns a node with a running replica whose further probes exit with `code`.
 async fn running(code: i64) -> (Node, String) {
     let node = Node::start().await;
     node.engine.set_program("check", Program::ends(Duration::ZERO, 0));
@@ -72,13 +72,13 @@ async fn the_former_container_is_taken_back_when_the_change_is() {
     })
     .await;
     node.until_engine("alone", |engine| engine.names() == ["shop-web-1"]).await;
-    // Unless the new one was ready before the change came.
+    // This holds unless the new container became ready before the change.
     let now = node.engine.container("shop-web-1").unwrap();
     assert_eq!(now.image, "web:1");
     assert_eq!(now.id, old);
 }
 
-/// Published ports cannot be had twice: the old one goes first.
+/// A host port cannot be bound twice, so the old container stops first.
 #[tokio::test]
 async fn with_a_port_of_the_host_the_former_container_goes_first() {
     let node = Node::start().await;
@@ -111,7 +111,7 @@ async fn a_missing_image_is_pulled_while_the_former_container_keeps_its_name() {
     until_replaced(&node, &old).await;
 }
 
-/// smr is killed at every point at which the engine can be made to hold it up.
+/// Kills the agent at every step that the engine can block.
 #[tokio::test]
 async fn a_crash_at_any_point_of_a_replacement_ends_right() {
     let points: [(&str, Operation, &[&str]); 5] = [
@@ -142,7 +142,7 @@ async fn a_crash_at_any_point_of_a_replacement_ends_right() {
     }
 }
 
-/// The engine renames, but its answer is lost.
+/// The engine performs the operation, but its response is lost.
 #[tokio::test]
 async fn an_answer_that_is_lost_does_no_harm() {
     for operation in [Operation::Rename, Operation::Create, Operation::Start, Operation::Remove] {

@@ -1,4 +1,4 @@
-//! What is stored about replicas, and how often.
+//! The contents and write frequency of stored statuses.
 
 use smr_model::ReplicaState;
 
@@ -15,7 +15,7 @@ async fn a_burst_costs_few_transactions() {
     })
     .await;
     let written = node.control.revision() - before;
-    // Each passes eight states; gathered, they take a few transactions each with many changes.
+    // Each replica passes through eight states, which are batched into few transactions.
     assert!(written <= 50, "{written} transactions for fifty replicas");
 }
 
@@ -28,14 +28,14 @@ async fn nothing_happens_nothing_is_written() {
     })
     .await;
     let before = node.control.revision();
-    // Looked at again, and again the same.
+    // Force another reconciliation, which finds no change.
     node.engine.take_calls();
     node.engine.break_events();
     node.until_engine("it was listed", |engine| {
         let listed = |calls: &[smr_engine::Call]| {
             calls.iter().any(|c| c.operation == smr_engine::Operation::List)
         };
-        // Events of the engine wake this; one is made so that there is one.
+        // This wait wakes on engine events, so trigger one.
         engine.set_health("shop-web-1", smr_engine::Health::default());
         listed(&engine.take_calls())
     })
@@ -50,7 +50,7 @@ async fn nothing_happens_nothing_is_written() {
 async fn a_check_that_an_engine_without_root_does_not_let_through_says_so() {
     let node = Node::start().await;
     node.engine.set_rootless();
-    // Nothing listens there.
+    // Nothing listens on this port.
     let check = "readiness: [{name: r, tcp: '1', timeout: 200ms}]";
     node.apply(&containers("web", "1", 1, check)).await;
     let is_told = |status: &smr_model::ReplicaStatus| {

@@ -1,4 +1,4 @@
-//! Files that were copied into a volume follow the definitions, and the container is not touched.
+//! Seeded files are updated with their definitions, without recreating the container.
 
 use smr_agent::VolumeSeeds;
 
@@ -36,7 +36,7 @@ async fn files_in_volumes_follow_their_resource_also_over_a_restart() {
     assert_eq!(node.engine.volume_text("site", "index").unwrap(), "two");
     assert_eq!(node.engine.volume_text("site", "settings").unwrap(), "mine");
 
-    // What changes while the node is away reaches the volume when it is back.
+    // Changes made while the agent is down are synced when it restarts.
     node.kill_agent().await;
     node.apply(&pages("index: three, settings: two, new: two")).await;
     node.start_agent().await;

@@ -1,4 +1,4 @@
-//! A node in a directory of its own: store, object API, engine, agent.
+//! A test node in a temporary directory, with store, object API, engine and agent.
 
 use std::{collections::BTreeMap, fmt::Write as _, sync::Arc, time::Duration};
 
@@ -14,7 +14,7 @@ use tokio::runtime::Runtime;
 
 use crate::assign::assign;
 
-/// Nothing here takes nearly as long; a condition not met by then never is.
+/// Timeout for all waits, far above the expected duration.
 pub(crate) const DEADLINE: Duration = Duration::from_secs(30);
 
 /// Statuses by generated name.
@@ -23,23 +23,23 @@ pub(crate) type Statuses = BTreeMap<String, ReplicaStatus>;
 pub(crate) struct Node {
     pub(crate) control: Control,
     pub(crate) engine: MemoryEngine,
-    /// What the node's network gives to containers.
+    /// The node's network settings for containers.
     pub(crate) network: tokio::sync::watch::Sender<smr_agent::NodeNetwork>,
-    /// What the node knows of its host.
+    /// The fake host, if any.
     pub(crate) host: Option<Arc<dyn smr_agent::Host>>,
-    /// What its next agent keeps of former containers.
+    /// Log storage for the next agent.
     pub(crate) past_logs: PastLogs,
-    /// What its next agent remembers of files that were copied into volumes.
+    /// Seed records for the next agent.
     pub(crate) volume_seeds: VolumeSeeds,
-    /// What other nodes have.
+    /// The images of other nodes.
     pub(crate) images: Option<Arc<dyn smr_agent::OtherNodesImages>>,
     agent: Option<(Agent, Runtime)>,
-    /// Of a store of its own.
+    /// The store's directory, if the node has its own store.
     dir: Option<TempDir>,
 }
 
 impl Node {
-    /// A node with images `web:1` and `web:2` on its engine, its agent running.
+    /// Starts a node with a running agent and the images `web:1` and `web:2`.
     pub(crate) async fn start() -> Self {
         let mut node = Self::without_agent().await;
         node.start_agent().await;
@@ -56,7 +56,7 @@ impl Node {
         node
     }
 
-    /// A node of a cluster, which is one store here; its agent does not run yet.
+    /// Creates a cluster member on a shared store, without starting its agent.
     pub(crate) fn member(store: Store, id: u64) -> Self {
         let name = format!("node-{id}");
         let options = smr_control::Options { node_id: id, node_name: name.clone() };
@@ -79,7 +79,7 @@ impl Node {
         }
     }
 
-    /// The agent runs on a runtime of its own, so that it can be killed.
+    /// Starts the agent on its own runtime, so that it can be killed.
     pub(crate) async fn start_agent(&mut self) {
         let runtime = tokio::runtime::Builder::new_multi_thread()
             .worker_threads(1)
@@ -102,29 +102,30 @@ impl Node {
         self.agent = Some((agent, runtime));
     }
 
-    /// The networks that need a subnet.
+    /// Subscribes to the networks that need a subnet.
     pub(crate) fn asked(&self) -> tokio::sync::watch::Receiver<std::collections::BTreeSet<String>> {
         let (agent, _) = self.agent.as_ref().expect("an agent runs");
         agent.needed_networks()
     }
 
-    /// Ends the agent as a crash does: nothing is finished, nothing is stored.
+    /// Kills the agent like a crash, without finishing actions or storing statuses.
     pub(crate) async fn kill_agent(&mut self) {
         let (_agent, runtime) = self.agent.take().expect("an agent runs");
         let ended = tokio::task::spawn_blocking(move || runtime.shutdown_timeout(DEADLINE));
         ended.await.unwrap();
-        // The store outlives it here: what it had handed in is written before this is.
+        // The store outlives the agent here. This write is a barrier for the agent's pending
+        // writes.
         self.control.store().put("/test/killed", "").await.unwrap();
     }
 
-    /// Ends the agent in good order.
+    /// Shuts the agent down gracefully.
     pub(crate) async fn stop_agent(&mut self) {
         let (agent, runtime) = self.agent.take().expect("an agent runs");
         tokio::time::timeout(DEADLINE, agent.shutdown()).await.expect("the agent stops");
         runtime.shutdown_background();
     }
 
-    /// Waits until the agent says this of the engine.
+    /// Waits until the agent reports a matching engine status.
     pub(crate) async fn engine_is(&self, wanted: impl Fn(&EngineStatus) -> bool) {
         let (agent, _) = self.agent.as_ref().expect("an agent runs");
         let mut status = agent.engine_status();
@@ -139,12 +140,12 @@ impl Node {
         self.assign().await;
     }
 
-    /// Every replica is to run here.
+    /// Assigns every replica to this node.
     async fn assign(&self) -> u64 {
         assign(&self.control, |_| 1).await
     }
 
-    /// Applies and waits until statuses tell what follows from it.
+    /// Applies definitions and waits until the statuses reflect them.
     pub(crate) async fn apply_and_settle(&self, text: &str) {
         self.control.apply(text, "test.yaml", false, &kim()).await.unwrap();
         let revision = self.assign().await;
@@ -169,7 +170,7 @@ impl Node {
         statuses.into_iter().map(|status| (status.key.generated_name(), status)).collect()
     }
 
-    /// Waits until the stored statuses are as wanted.
+    /// Waits until the stored statuses satisfy `wanted`.
     #[track_caller]
     pub(crate) fn until<'a>(
         &'a self,
@@ -178,7 +179,7 @@ impl Node {
     ) -> impl Future<Output = Statuses> + 'a {
         let place = std::panic::Location::caller();
         async move {
-            // Whatever is written after this wakes the watch.
+            // Any later write wakes this watch.
             let mut changes = self.control.store().watch(KeyRange::prefix("/smr/"), None).unwrap();
             let met = async {
                 loop {
@@ -196,8 +197,8 @@ impl Node {
         }
     }
 
-    /// Waits until exactly these replicas exist and all of them are `state`, and no container from
-    /// before is left.
+    /// Waits until exactly these replicas exist, all are in `state`, and no previous container is
+    /// left.
     #[track_caller]
     pub(crate) fn until_all<'a>(
         &'a self,
@@ -225,7 +226,7 @@ impl Node {
         self.until_all(names, ReplicaState::Running)
     }
 
-    /// Waits until the engine is as wanted.
+    /// Waits until the engine satisfies `wanted`.
     #[track_caller]
     pub(crate) fn until_engine<'a>(
         &'a self,
@@ -253,7 +254,7 @@ impl Node {
         text + &format!("containers: {:?}", self.engine.names())
     }
 
-    /// Container ids by name.
+    /// Returns container ids by name.
     pub(crate) fn ids(&self) -> BTreeMap<String, String> {
         let names = self.engine.names();
         names.into_iter().map(|n| (n.clone(), self.engine.container(&n).unwrap().id)).collect()
@@ -263,7 +264,7 @@ impl Node {
         self.engine.container(name).unwrap_or_else(|| panic!("no container `{name}`")).id
     }
 
-    /// Kinds of the events about a replica, oldest first.
+    /// Returns the kinds of a replica's events, oldest first.
     pub(crate) async fn events(&self, key: &ReplicaKey) -> Vec<String> {
         let resource = format!("containers/{}/{}", key.group, key.generated_name());
         let query = smr_wire::EventQuery { resource: Some(resource), ..Default::default() };
@@ -284,7 +285,7 @@ pub(crate) fn kim() -> Actor {
     Actor { name: "kim".to_owned(), role: smr_pki::Role::Admin }
 }
 
-/// A `containers` object of the group `shop` with more lines in its `spec`.
+/// Returns a `containers` object in group `shop` with extra lines in its `spec`.
 pub(crate) fn containers(name: &str, tag: &str, replicas: u32, spec: &str) -> String {
     containers_in("shop", name, tag, replicas, spec)
 }
@@ -313,11 +314,11 @@ pub(crate) fn configuration(name: &str, value: &str) -> String {
     secret(name, value).replace("kind: secret", "kind: configuration")
 }
 
-/// The calls of these kinds.
+/// Returns the calls of these operations.
 pub(crate) fn calls_of(calls: &[Call], operations: &[Operation]) -> Vec<Call> {
     calls.iter().filter(|call| operations.contains(&call.operation)).cloned().collect()
 }
 
-/// Whatever changes containers.
+/// The operations that modify containers.
 pub(crate) const CHANGING: [Operation; 4] =
     [Operation::Create, Operation::Start, Operation::Stop, Operation::Remove];

@@ -1,4 +1,4 @@
-//! The node says which volumes its engine has, and answers when one is searched.
+//! The node publishes its volumes and answers volume searches.
 
 use jiff::Timestamp;
 use smr_control::keyspace;
@@ -8,7 +8,7 @@ use smr_store::KeyRange;
 
 use crate::support::{DEADLINE, Node, containers};
 
-/// Waits until the node has said so.
+/// Waits until the node's published volumes satisfy `wanted`.
 async fn until(node: &Node, what: &str, wanted: impl Fn(&NodeVolumes) -> bool) -> NodeVolumes {
     let mut changes =
         node.control.store().watch(KeyRange::prefix(keyspace::VOLUMES), None).unwrap();
@@ -23,7 +23,7 @@ async fn until(node: &Node, what: &str, wanted: impl Fn(&NodeVolumes) -> bool) -
     met.unwrap_or_else(|_| panic!("{what}: {:?}", told()))
 }
 
-/// The leader looks for volumes, for a replica that has no node.
+/// Simulates the leader's volume search for an unassigned replica.
 async fn search(node: &Node, volumes: &[&str]) -> u64 {
     let revision = node.control.revision();
     let volumes = volumes.iter().map(|it| (*it).to_owned()).collect();
@@ -60,7 +60,7 @@ async fn a_search_is_answered_by_what_the_engine_has_then() {
     assert_eq!(has_data("other"), Some(None), "nobody asked");
     assert_eq!(has_data("none"), None);
 
-    // Who cannot tell says that there may be data.
+    // If the check fails, the volume is reported as having data.
     node.engine.fail(Operation::VolumeIsEmpty, 1, ErrorClass::Refused);
     let asked = search(&node, &["stuck"]).await;
     let told = until(&node, "another answer", |told| told.revision > asked).await;
