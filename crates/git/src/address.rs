@@ -1,11 +1,11 @@
-//! Addresses of repositories, in every form that `git clone` takes.
+//! Repository URLs, in every form that `git clone` accepts.
 
 use std::fmt;
 
 use percent_encoding::percent_decode_str;
 use secrecy::{ExposeSecret as _, SecretString};
 
-/// Where a repository is. Shown without its password.
+/// A repository URL. Displayed without its password.
 #[derive(Clone)]
 pub struct Address {
     pub(crate) scheme: Scheme,
@@ -13,7 +13,7 @@ pub struct Address {
     pub(crate) password: Option<SecretString>,
     pub(crate) host: String,
     pub(crate) port: Option<u16>,
-    /// As the server is told, for files as the disk has it.
+    /// The path as sent to the server, or the local path for `file` URLs.
     pub(crate) path: String,
 }
 
@@ -26,28 +26,28 @@ pub(crate) enum Scheme {
     File,
 }
 
-/// Why a text is no address of a repository.
+/// An error from parsing a repository URL.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum AddressError {
-    /// There is none.
+    /// The URL is empty.
     #[error("an address is missing; write for example `https://git.example.com/team/app.git`")]
     Empty,
-    /// A protocol that Git does not have, or that is not supported.
+    /// The scheme is unknown or unsupported.
     #[error("`{0}://` is no protocol for repositories; use https, ssh, git or file")]
     Scheme(String),
-    /// It says neither how nor where.
+    /// The text has no scheme and is neither scp-style nor an absolute path.
     #[error("`{0}` does not say how the repository is reached; write `https://{0}`")]
     NoScheme(String),
-    /// There is no host.
+    /// The host is missing.
     #[error("the address has no host")]
     NoHost,
-    /// The port is no number.
+    /// The port is not a valid number.
     #[error("`{0}` is no port")]
     Port(String),
-    /// There is no path.
+    /// The path is missing.
     #[error("the address names a host, but no repository on it")]
     NoPath,
-    /// A character that no address has.
+    /// The URL contains a space or control character.
     #[error("the address has a space or a control character in it")]
     Character,
 }
@@ -75,11 +75,11 @@ impl Scheme {
 }
 
 impl Address {
-    /// Reads an address: `https://`, `http://`, `ssh://`, `git://`, `file://`, `user@host:path`, or a path that
-    /// begins with `/`.
+    /// Parses `https://`, `http://`, `ssh://`, `git://`, `file://`, `user@host:path`, or an
+    /// absolute path.
     ///
     /// # Errors
-    /// It is none of these.
+    /// Fails if the text has none of these forms.
     pub fn parse(text: &str) -> Result<Self, AddressError> {
         let text = text.trim();
         if text.is_empty() {
@@ -111,7 +111,7 @@ impl Address {
             return Err(AddressError::NoPath);
         }
         let path = match scheme {
-            // Servers are told of a home directory as a shell is.
+            // Send `/~user` as `~user`, so that the server expands the home directory.
             Scheme::Ssh => decode(path.strip_prefix("/~").map_or(path, |_| &path[1..])),
             Scheme::Git => decode(path),
             _ => path.to_owned(),
@@ -130,7 +130,7 @@ impl Address {
         }
     }
 
-    /// `user@host:path`, as `scp` has it.
+    /// Parses the scp-style form `user@host:path`.
     fn like_scp(text: &str) -> Result<Self, AddressError> {
         let no_scheme = || AddressError::NoScheme(text.to_owned());
         let (place, path) = text.split_once(':').ok_or_else(no_scheme)?;
@@ -154,17 +154,17 @@ impl Address {
         })
     }
 
-    /// Whether the repository is on this machine's disk.
+    /// Returns whether the repository is on the local disk.
     pub fn is_file(&self) -> bool {
         self.scheme == Scheme::File
     }
 
-    /// Whether it is reached over SSH.
+    /// Returns whether the repository is accessed over SSH.
     pub fn is_ssh(&self) -> bool {
         self.scheme == Scheme::Ssh
     }
 
-    /// The last element of its path, without `.git`: what a clone of it is called.
+    /// Returns the last path component without `.git`, which is the default name of a clone.
     pub fn name(&self) -> &str {
         let name = self.path.trim_end_matches('/').rsplit('/').next().unwrap_or_default();
         name.strip_suffix(".git").unwrap_or(name)
@@ -178,7 +178,8 @@ impl fmt::Display for Address {
             return f.write_str(path);
         }
         write!(f, "{}://", scheme.name())?;
-        // The name for HTTP is half of a password, and for some services all of it.
+        // Hide HTTP user names: they are part of the credentials, and some hosts use them as
+        // tokens.
         if *scheme == Scheme::Ssh && !user.is_empty() {
             write!(f, "{user}@")?;
         }
@@ -227,7 +228,7 @@ fn host_and_port(place: &str) -> Result<(String, Option<u16>), AddressError> {
     Ok((host.to_owned(), port.map(number).transpose()?))
 }
 
-/// `%41` is `A`.
+/// Decodes percent-encoding.
 fn decode(text: &str) -> String {
     percent_decode_str(text).decode_utf8_lossy().into_owned()
 }

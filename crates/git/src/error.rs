@@ -1,72 +1,72 @@
-//! Why something could not be done with a repository.
+//! Errors of repository operations.
 
 use std::{io, path::PathBuf, time::Duration};
 
-/// Why something could not be done with a repository.
+/// An error from a repository operation.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
-    /// The server does not answer.
+    /// The server is unreachable.
     #[error("`{address}` cannot be reached: {why}")]
     Unreachable {
         /// The repository.
         address: String,
-        /// What the network said.
+        /// The network error.
         why: String,
     },
-    /// The server is overloaded, limits the rate of requests, or has a fault of its own.
+    /// The server is overloaded, rate-limits requests, or has an internal error.
     #[error("`{address}` is busy (status {status})")]
     Busy {
         /// The repository.
         address: String,
-        /// The HTTP status, with its name.
+        /// The HTTP status code and reason phrase.
         status: String,
-        /// The delay that its `Retry-After` header asks for.
+        /// The delay from the `Retry-After` header.
         retry_after: Option<Duration>,
     },
-    /// It took too long.
+    /// The operation timed out.
     #[error("`{address}` did not finish within {seconds} s")]
     TimedOut {
         /// The repository.
         address: String,
-        /// The limit.
+        /// The timeout.
         seconds: u64,
     },
-    /// More than is taken.
+    /// The download exceeds the size limit.
     #[error(
         "`{address}` sends more than {limit} MiB; name a smaller repository, or raise `gitops.fetch_limit` in smr.toml"
     )]
     TooLarge {
         /// The repository.
         address: String,
-        /// The limit.
+        /// The limit in MiB.
         limit: u64,
     },
-    /// Nobody is let in without, or with these, credentials.
+    /// Credentials are missing or were rejected.
     #[error("`{address}` does not let {who} in; {remedy}")]
     Unauthorized {
         /// The repository.
         address: String,
-        /// Who asked.
+        /// A description of the user.
         who: String,
-        /// What to do.
+        /// A hint for fixing the problem.
         remedy: &'static str,
     },
-    /// The server knows no such repository, or does not tell.
+    /// The repository does not exist or is hidden from this user.
     #[error("there is no repository at `{address}`, or it is hidden from whoever asks")]
     NoRepository {
         /// The repository.
         address: String,
     },
-    /// Whoever answers does not speak Git.
+    /// The response is not from a Git server.
     #[error("`{address}` answers, but not as a Git server ({why})")]
     NotGit {
         /// The repository.
         address: String,
-        /// What it said.
+        /// The unexpected status or content type.
         why: String,
     },
-    /// An SSH server shows another key than before.
+    /// The host key of an SSH server differs from the known one.
     #[error(
         "`{host}` shows another host key than before ({found}, not {known}): somebody may be in between; if the \
          server was given a new key, set `hostKey` to it"
@@ -74,104 +74,104 @@ pub enum Error {
     HostKeyChanged {
         /// The server.
         host: String,
-        /// Fingerprint of the key from before.
+        /// The fingerprint of the known key.
         known: String,
-        /// Fingerprint of the one it shows.
+        /// The fingerprint of the presented key.
         found: String,
     },
-    /// A private key that cannot be used.
+    /// The private key is unusable.
     #[error("the private key cannot be used: {why}")]
     Key {
-        /// Why.
+        /// The reason.
         why: String,
     },
-    /// What the server said when it refused.
+    /// The server refused the request.
     #[error("`{address}` refuses: {said}")]
     Refused {
         /// The repository.
         address: String,
-        /// Its words.
+        /// The server's message.
         said: String,
     },
-    /// There are no commits.
+    /// The repository has no commits.
     #[error("the repository at `{address}` is empty")]
     Empty {
         /// The repository.
         address: String,
     },
-    /// No branch, tag or commit of that name.
+    /// No branch, tag or commit has this name.
     #[error("`{address}` has no branch, tag or commit `{revision}`; it has {known}")]
     NoRevision {
         /// The repository.
         address: String,
-        /// What was looked for.
+        /// The requested revision.
         revision: String,
-        /// Some of its branches.
+        /// Some of the existing branches.
         known: String,
     },
-    /// Only a branch can be pushed to.
+    /// The push target is not a branch.
     #[error("`{revision}` is no branch: only a branch can be changed")]
     NoBranch {
-        /// What it is.
+        /// The requested revision.
         revision: String,
     },
-    /// Somebody else has pushed since.
+    /// Another client pushed to the branch since it was fetched.
     #[error("branch `{branch}` was changed by somebody else meanwhile")]
     Moved {
         /// The branch.
         branch: String,
     },
-    /// The server did not take what was pushed.
+    /// The server rejected the push.
     #[error("`{address}` does not take the change: {said}")]
     Rejected {
         /// The repository.
         address: String,
-        /// Its words.
+        /// The server's message.
         said: String,
     },
-    /// There is no such directory in the commit.
+    /// The commit has no such directory.
     #[error("there is no directory `{directory}` in commit {commit}")]
     NoDirectory {
         /// The directory.
         directory: String,
-        /// The commit, shortened.
+        /// The abbreviated commit ID.
         commit: String,
     },
-    /// A link that leads out of the repository.
+    /// A symlink points outside the repository.
     #[error("`{path}` is a link to `{target}`, which is not in the repository")]
     LeadsOut {
-        /// The link.
+        /// The path of the symlink.
         path: String,
-        /// What it says.
+        /// The target of the symlink.
         target: String,
     },
-    /// More files than are read.
+    /// A directory exceeds the limit on file count, size or depth.
     #[error("`{directory}` has more than {limit}; name the directory with the definitions")]
     TooManyFiles {
         /// The directory.
         directory: String,
-        /// The limit, in words.
+        /// A description of the limit.
         limit: String,
     },
-    /// An object that nobody writes so large.
+    /// A commit, tag or tree object is implausibly large.
     #[error("{what} {id} is larger than {limit} MiB")]
     LargeObject {
-        /// What it is.
+        /// The object type.
         what: &'static str,
-        /// Its id.
+        /// The object ID.
         id: String,
-        /// The limit.
+        /// The limit in MiB.
         limit: usize,
     },
-    /// More names than are read.
+    /// The ref advertisement exceeds the size limit.
     #[error("`{address}` has more branches and tags than fit into {limit} MiB")]
     TooManyNames {
         /// The repository.
         address: String,
-        /// The limit.
+        /// The limit in MiB.
         limit: u64,
     },
-    /// Objects that are damaged, too many, or too large when they are unpacked.
+    /// A packfile is corrupt, has too many objects, or has one that is too large when inflated.
     #[error(
         "`{address}` sends what is not taken: {why}; a file may have {size} MiB when it is unpacked (`gitops.fetch_limit` \
          in smr.toml), and a commit {objects} files and folders"
@@ -179,35 +179,35 @@ pub enum Error {
     Pack {
         /// The repository.
         address: String,
-        /// What the library says.
+        /// The message from libgit2.
         why: String,
-        /// Largest object, in MiB.
+        /// The maximum object size in MiB.
         size: u64,
-        /// Most objects.
+        /// The maximum number of objects.
         objects: usize,
     },
-    /// A server that sends its callers elsewhere.
+    /// The server sent a redirect that cannot be followed.
     #[error("`{address}` redirects to `{to}`, {why}; set `repoURL` to the address that is meant")]
     Redirected {
         /// The repository.
         address: String,
-        /// Where the server sends us.
+        /// The redirect target.
         to: String,
-        /// Why that is not followed.
+        /// The reason for not following it.
         why: &'static str,
     },
-    /// Nobody waits for the result any more, or its time is over.
+    /// The operation was cancelled, because the caller gave up or timed out.
     #[error("the work on the repository was ended")]
     Ended,
-    /// A file of the local copy.
+    /// An I/O error in the local clone.
     #[error("cannot use `{}`", path.display())]
     Disk {
         /// The file.
         path: PathBuf,
-        /// Why.
+        /// The cause.
         source: io::Error,
     },
-    /// Anything else that the library says.
+    /// Any other libgit2 error.
     #[error("Git: {0}")]
     Git(String),
 }

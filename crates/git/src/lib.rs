@@ -1,14 +1,17 @@
-//! Git repositories: fetched, read, changed and pushed.
+//! Fetching, reading, committing to and pushing Git repositories.
 //!
-//! Start reading at [`Repository`]. libgit2 knows the format of repositories and the protocol; how bytes get to a
-//! server is in `transport`: HTTPS with the TLS of the rest of the program, SSH, Git's own protocol, and files.
-//! Everything waits: call it from a thread that may, inside a tokio runtime.
+//! Start reading at [`Repository`]. libgit2 implements the repository format and the protocol. The
+//! `transport` module provides the connections: HTTPS with the program's own TLS stack, SSH, the
+//! Git protocol, and local files. All calls block, so make them from a blocking thread inside a
+//! tokio runtime.
 //!
-//! Not here: what the files of a repository mean (`smr-pack`), when it is fetched (`smr-gitops`).
+//! Not here: the meaning of a repository's files (`smr-pack`) and the fetch schedule
+//! (`smr-gitops`).
 //!
-//! Invariants: nothing a server or a repository says runs a program or leads out of the directory that was given;
-//! no download is larger, and none takes longer, than the caller allows; no object is unpacked before its size was
-//! looked at; a password is in no address that is shown, and goes to no server but that of the address.
+//! Invariants: neither a server nor repository content can run a program or escape the given
+//! directory; downloads stay within the caller's size and time limits; an object's size is checked
+//! before it is inflated; passwords never appear in displayed URLs and are sent only to the server
+//! in the URL.
 
 mod address;
 mod error;

@@ -1,17 +1,18 @@
-//! Objects of a repository, each asked for its size before it is unpacked: a megabyte of a pack can hold a gigabyte.
+//! Size-checked access to Git objects. A megabyte of packfile can inflate to a gigabyte, so each
+//! object's size is checked before it is inflated.
 
 use git2::{Object, ObjectType, Odb, Oid, Repository as Inner};
 
 use crate::{Error, Repository};
 
-/// Largest commit or tag, in bytes: message, signature and parents.
+/// Maximum size of a commit or tag in bytes, including message, signature and parents.
 const COMMIT: usize = 4 << 20;
-/// Largest list of the entries of one directory, in bytes; 20,000 long names fit.
+/// Maximum size of a tree object in bytes; enough for 20,000 long names.
 const TREE: usize = 8 << 20;
-/// Most tags of tags that are followed to a commit.
+/// Maximum length of a chain of nested tags.
 const TAGS: usize = 10;
 
-/// Reads objects within limits.
+/// An object reader that enforces size limits.
 pub(crate) struct Objects<'r> {
     inner: &'r Inner,
     odb: Odb<'r>,
@@ -24,12 +25,12 @@ impl Repository {
 }
 
 impl<'r> Objects<'r> {
-    /// The size of an object when it is unpacked.
+    /// Returns the inflated size of an object.
     pub(crate) fn size(&self, id: Oid) -> Result<usize, Error> {
         Ok(self.odb.read_header(id)?.0)
     }
 
-    /// A commit, tag or tree. Files have limits of their own.
+    /// Loads a commit, tag or tree. Blobs have separate limits.
     fn find(&self, id: Oid) -> Result<Object<'r>, Error> {
         let (size, kind) = self.odb.read_header(id)?;
         let (limit, what) = match kind {
@@ -44,18 +45,18 @@ impl<'r> Objects<'r> {
         Ok(self.inner.find_object(id, Some(kind))?)
     }
 
-    /// What is in a file, whose [`size`](Self::size) the caller has looked at.
+    /// Returns the contents of a blob. The caller must have checked its [`size`](Self::size).
     pub(crate) fn file(&self, id: Oid) -> Result<Vec<u8>, Error> {
         Ok(self.inner.find_blob(id)?.content().to_vec())
     }
 
-    /// A directory.
+    /// Loads a tree.
     pub(crate) fn tree(&self, id: Oid) -> Result<git2::Tree<'r>, Error> {
         let wrong = |_| Error::Git(format!("object {id} is no directory"));
         self.find(id)?.into_tree().map_err(wrong)
     }
 
-    /// A commit, or the one that a tag stands for.
+    /// Loads a commit, peeling tags.
     pub(crate) fn commit(&self, id: Oid) -> Result<git2::Commit<'r>, Error> {
         let mut next = id;
         for _ in 0..=TAGS {
@@ -71,7 +72,7 @@ impl<'r> Objects<'r> {
         Err(Error::Git(format!("tag {id} stands for a tag of a tag, more than {TAGS} times")))
     }
 
-    /// The commit whose id begins like this, if there is one and no other object does.
+    /// Loads the commit with this ID prefix, which must be unambiguous.
     pub(crate) fn commit_by_prefix(&self, begin: &str) -> Result<git2::Commit<'r>, Error> {
         let id = self.odb.exists_prefix(Oid::from_str(begin)?, begin.len())?;
         self.commit(id)

@@ -1,4 +1,4 @@
-//! Changes a file of a branch and pushes that.
+//! Committing and pushing file changes to a branch.
 
 use std::cell::RefCell;
 
@@ -8,29 +8,29 @@ use git2::{
 
 use crate::{Commit, Error, Repository, Source, repository::oid, transport::Connection};
 
-/// A file as it is to be.
+/// The new contents of a file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Change {
-    /// Its path in the repository.
+    /// The path in the repository.
     pub path: String,
-    /// What is to be in it.
+    /// The new contents.
     pub bytes: Vec<u8>,
 }
 
-/// Who commits.
+/// The author and committer of a commit.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Author {
     /// Name.
     pub name: String,
-    /// Address of mail.
+    /// Email address.
     pub email: String,
 }
 
 impl Repository {
-    /// Commits changes on top of `base`, which was fetched, and pushes them to `branch`.
+    /// Commits changes on top of the fetched commit `base` and pushes them to `branch`.
     ///
     /// # Errors
-    /// [`Error::Moved`] when somebody else was faster: fetch, change and push again.
+    /// [`Error::Moved`] if another client pushed first. The caller should fetch and retry.
     pub fn push(
         &self,
         source: &Source,
@@ -58,7 +58,7 @@ impl Repository {
         let connection = Connection::new(source, self.ending());
         match self.push_over(&connection, source, branch, &local) {
             Ok(()) => self.commit(&id.to_string()),
-            // Servers say why in words only; what the branch is now tells it for sure.
+            // The rejection reason is free text, so check whether the branch has moved.
             Err(Error::Rejected { address, said }) => {
                 let now = self.fetch(source, &format!("refs/heads/{branch}"))?.commit.id;
                 if now == base {

@@ -1,4 +1,4 @@
-//! The local copy of a repository.
+//! The local clone of a repository.
 
 use std::{
     fs,
@@ -18,52 +18,52 @@ use crate::{
     transport::{self, Connection},
 };
 
-/// Every fetch adds a file; with this many the copy is made anew.
+/// Number of packfiles above which the clone is recreated. Every fetch adds one.
 const PACKS: usize = 100;
-/// As much history as there is.
+/// The fetch depth for the full history.
 const ALL: i32 = i32::MAX;
 
-/// Longest name of an author and longest first line of a message that are kept, in characters: they are stored with the
-/// state of an object, and shown.
+/// Maximum length in characters of an author name (`AUTHOR`) and a subject line (`SUBJECT`). Both
+/// are stored in an object's status and displayed.
 const AUTHOR: usize = 100;
 const SUBJECT: usize = 300;
 
-/// A copy of a repository, without files. It has no more of the history than was asked for.
+/// A bare clone that holds only as much history as was requested.
 pub struct Repository {
     pub(crate) inner: git2::Repository,
     dir: PathBuf,
     ending: CancellationToken,
 }
 
-/// One commit.
+/// The metadata of a commit.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Commit {
-    /// Its id, 40 hexadecimal digits.
+    /// The commit ID, as 40 hexadecimal digits.
     pub id: String,
-    /// Name of whoever wrote it.
+    /// The author's name.
     pub author: String,
-    /// When.
+    /// The commit time.
     pub time: Timestamp,
     /// The first line of its message.
     pub subject: String,
 }
 
-/// What a fetch found.
+/// The result of a fetch.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Fetched {
-    /// What the revision is now.
+    /// The commit that the revision resolves to.
     pub commit: Commit,
-    /// The branch it is of, when it is one.
+    /// The branch, if the revision names one.
     pub branch: Option<String>,
-    /// The key that an SSH server has shown.
+    /// The host key presented by an SSH server.
     pub host_key: Option<String>,
 }
 
 impl Repository {
-    /// Opens the copy in a directory, which is made if there is none.
+    /// Opens the clone in `dir`, creating it if necessary.
     ///
     /// # Errors
-    /// The directory cannot be used.
+    /// Fails if the directory is unusable.
     pub fn open(dir: &Path) -> Result<Self, Error> {
         transport::prepare()?;
         let packs = fs::read_dir(dir.join("objects/pack")).map_or(0, Iterator::count);
@@ -78,7 +78,7 @@ impl Repository {
         };
         let inner = match init(dir) {
             Ok(inner) => inner,
-            // Half written when a machine lost its power: there is nothing in it that cannot be had again.
+            // The clone may be corrupt after a power loss. It is only a cache, so recreate it.
             Err(_) if dir.exists() => {
                 let failed = |source| Error::Disk { path: dir.to_owned(), source };
                 fs::remove_dir_all(dir).map_err(failed)?;
@@ -89,7 +89,8 @@ impl Repository {
         Ok(Self { inner, dir: dir.to_owned(), ending: CancellationToken::new() })
     }
 
-    /// Has all work with this copy end soon after `ending` is cancelled, with [`Error::Ended`].
+    /// Makes all operations on this clone fail with [`Error::Ended`] soon after `ending` is
+    /// cancelled.
     #[must_use]
     pub fn until(self, ending: CancellationToken) -> Self {
         Self { ending, ..self }
@@ -99,10 +100,10 @@ impl Repository {
         &self.ending
     }
 
-    /// Gets what a branch, tag or commit is now; an empty revision is the server's own branch.
+    /// Resolves and fetches a branch, tag or commit. An empty revision means the default branch.
     ///
     /// # Errors
-    /// The repository cannot be reached or has no such revision, or a limit was exceeded.
+    /// Fails if the repository is unreachable, the revision does not exist, or a limit is exceeded.
     pub fn fetch(&self, source: &Source, revision: &str) -> Result<Fetched, Error> {
         let connection = Connection::new(source, &self.ending);
         let found = self.fetch_over(&connection, source, revision);
@@ -123,7 +124,7 @@ impl Repository {
         let mut remote = self.inner.remote_anonymous(&connection.url())?;
         remote.connect(Direction::Fetch).map_err(|error| connection.transfer_error(error))?;
         connection.has_listed();
-        // Code hosts have a name for each change that was ever proposed.
+        // Skip other refs: code hosts keep one for every pull request.
         let is_meant = |name: &str| {
             matches!(name, "HEAD")
                 || ["refs/heads/", "refs/tags/"].iter().any(|begin| name.starts_with(begin))
@@ -139,7 +140,7 @@ impl Repository {
                 target: head.symref_target().map(str::to_owned),
             })
             .collect();
-        // Files are read where they are, and all of them: the library has no other way.
+        // libgit2 does not support shallow fetches from local repositories.
         let depth = i32::from(!source.address.is_file());
         let wanted = resolve(&heads, revision, &address)?;
         let (name, id, branch) = match wanted {
@@ -155,7 +156,8 @@ impl Repository {
         Ok((self.objects()?.commit(oid(&id)?)?.id().to_string(), branch))
     }
 
-    /// Gets one commit by its id: alone where the server lets us, else with everything.
+    /// Fetches a commit by ID: directly if the server allows it, otherwise by fetching all branches
+    /// and tags.
     fn fetch_commit(
         &self,
         connection: &Connection,
@@ -164,7 +166,7 @@ impl Repository {
         depth: i32,
     ) -> Result<String, Error> {
         if id.len() == 40 && !self.has(id) {
-            // Not every server gives a commit by its id.
+            // Not every server allows fetching by commit ID.
             let _ = download(connection, remote, &[format!("+{id}:refs/smr/commits/{id}")], depth);
         }
         let objects = self.objects()?;
@@ -190,10 +192,10 @@ impl Repository {
         tree().is_ok()
     }
 
-    /// One commit that was fetched.
+    /// Returns the metadata of a fetched commit.
     ///
     /// # Errors
-    /// It was not.
+    /// Fails if the commit has not been fetched.
     pub fn commit(&self, id: &str) -> Result<Commit, Error> {
         let commit = self.objects()?.commit(oid(id)?)?;
         let author = String::from_utf8_lossy(commit.author().name_bytes()).into_owned();
@@ -206,7 +208,7 @@ impl Repository {
         })
     }
 
-    /// Where the copy is.
+    /// Returns the directory of the clone.
     pub fn dir(&self) -> &Path {
         &self.dir
     }
@@ -216,7 +218,7 @@ pub(crate) fn oid(id: &str) -> Result<Oid, Error> {
     Ok(Oid::from_str(id)?)
 }
 
-/// A text with at most so many characters.
+/// Truncates `text` after `longest` characters and marks the cut with an ellipsis.
 fn shorten(text: &str, longest: usize) -> String {
     match text.char_indices().nth(longest) {
         Some((end, _)) => format!("{}...", &text[..end]),
@@ -231,7 +233,7 @@ fn download(
     depth: i32,
 ) -> Result<(), Error> {
     let mut callbacks = RemoteCallbacks::new();
-    // Asked for each object that is unpacked, which can take much longer than getting it.
+    // Called for each object during indexing, which can take much longer than the download.
     callbacks.transfer_progress(|_| connection.may_continue());
     let mut options = FetchOptions::new();
     options.download_tags(AutotagOption::None).update_fetchhead(false);
@@ -241,7 +243,7 @@ fn download(
     }
     let Err(error) = remote.fetch(what, Some(&mut options), None) else { return Ok(()) };
     match error.class() {
-        // The server lacks the capability `shallow`. The whole history counts against the same limits.
+        // The server lacks the `shallow` capability. Fetch the full history under the same limits.
         ErrorClass::Net if error.code() == ErrorCode::Invalid && depth > 0 => {
             download(connection, remote, what, 0)
         }

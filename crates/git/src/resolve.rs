@@ -1,29 +1,29 @@
-//! Which commit a revision means, from what a server says it has.
+//! Resolution of a revision against the refs that a server advertises.
 
 use crate::Error;
 
-/// Branches that are named to whoever asked for one that is not there.
+/// Maximum number of branches listed in the error for an unknown revision.
 const NAMED: usize = 5;
 
-/// A name that a server has, and what it stands for.
+/// An advertised ref.
 #[derive(Debug, Clone)]
 pub(crate) struct Head {
     pub(crate) name: String,
     pub(crate) id: String,
-    /// The name it follows, as `HEAD` does.
+    /// The target of a symbolic ref such as `HEAD`.
     pub(crate) target: Option<String>,
 }
 
-/// What has to be fetched.
+/// The target of a fetch.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Wanted {
-    /// What a name stands for.
+    /// A named ref.
     Named { name: String, id: String, branch: Option<String> },
-    /// A commit with this id, or one that begins like it.
+    /// A full or abbreviated commit ID.
     Commit(String),
 }
 
-/// Finds a branch, then a tag, then a commit; nothing means the server's own branch.
+/// Resolves `revision` as a branch, then a tag, then a commit ID. Empty means the default branch.
 pub(crate) fn resolve(heads: &[Head], revision: &str, address: &str) -> Result<Wanted, Error> {
     if heads.is_empty() {
         return Err(Error::Empty { address: address.to_owned() });
@@ -33,7 +33,7 @@ pub(crate) fn resolve(heads: &[Head], revision: &str, address: &str) -> Result<W
     let named = |head: &Head| {
         let target = head.target.as_deref().unwrap_or(&head.name);
         let branch = target.strip_prefix("refs/heads/").map(str::to_owned);
-        // An older server does not say which branch its own is.
+        // Older servers do not advertise the target of `HEAD`: pick a branch with the same commit.
         let same = || {
             let alike = |it: &&Head| it.id == head.id && it.name.starts_with("refs/heads/");
             heads.iter().find(alike).map(|it| it.name["refs/heads/".len()..].to_owned())

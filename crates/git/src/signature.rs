@@ -1,22 +1,22 @@
-//! Who has signed a commit, with a key of SSH.
+//! Verification of SSH commit signatures.
 
 use russh::keys::{HashAlg, PublicKey, ssh_key::SshSig};
 
 use crate::{Repository, repository::oid};
 
-/// What Git signs for.
+/// The SSH signature namespace that Git uses.
 const NAMESPACE: &str = "git";
 
-/// Why a commit is not taken for signed.
+/// A failure to verify a commit signature.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum SignatureError {
-    /// It has no signature.
+    /// The commit is unsigned.
     #[error("commit {0} is not signed")]
     Missing(String),
-    /// It has one that is not of SSH.
+    /// The signature is not an SSH signature.
     #[error("commit {0} is signed with something else than an SSH key; sign with `gpg.format ssh`")]
     Kind(String),
-    /// The key is none of those that are trusted.
+    /// The signing key is not trusted.
     #[error("commit {commit} is signed with the key {key}, which is not trusted")]
     Stranger {
         /// The commit.
@@ -24,19 +24,20 @@ pub enum SignatureError {
         /// Fingerprint of the key.
         key: String,
     },
-    /// The signature is not of this commit.
+    /// The signature does not match the commit.
     #[error("the signature of commit {0} does not fit: it was altered")]
     Altered(String),
-    /// One of the trusted keys is none.
+    /// A trusted key is not a valid SSH public key.
     #[error("`{0}` is no public key of SSH; write a line such as `ssh-ed25519 AAAA...`")]
     Key(String),
 }
 
 impl Repository {
-    /// Checks that a commit is signed with one of these public keys; gives the fingerprint of that.
+    /// Verifies that a commit is signed with one of the `trusted` public keys, and returns that
+    /// key's fingerprint.
     ///
     /// # Errors
-    /// It is not, or a key cannot be read.
+    /// Fails if verification fails or a trusted key is invalid.
     pub fn signer(&self, commit: &str, trusted: &[String]) -> Result<String, SignatureError> {
         let short = || commit.get(..7).unwrap_or(commit).to_owned();
         let read = |line: &String| {
@@ -44,7 +45,7 @@ impl Repository {
         };
         let trusted = trusted.iter().map(read).collect::<Result<Vec<_>, _>>()?;
         let id = oid(commit).map_err(|_| SignatureError::Missing(short()))?;
-        // Its size is looked at before it is unpacked.
+        // Check the commit's size before `extract_signature` inflates it.
         let found = self.objects().and_then(|objects| objects.commit(id).map(|it| it.id()));
         let id = found.map_err(|_| SignatureError::Missing(short()))?;
         let (signature, content) = self

@@ -1,4 +1,4 @@
-//! Where a repository is fetched from: its address, who asks, and how much may come.
+//! Connection settings for a repository: URL, credentials and limits.
 
 use std::{fmt, time::Duration};
 
@@ -6,24 +6,24 @@ use secrecy::SecretString;
 
 use crate::Address;
 
-/// Everything that is needed to reach a repository.
+/// The settings needed to access a repository.
 #[derive(Debug, Clone)]
 pub struct Source {
-    /// Where it is.
+    /// The repository URL.
     pub address: Address,
-    /// Who asks.
+    /// The credentials.
     pub credentials: Credentials,
-    /// The key an SSH server has to show, as in `known_hosts` without the name of the host. Without one any key
-    /// is taken, and told in [`Fetched`](crate::Fetched).
+    /// The expected SSH host key, in `known_hosts` format without the host name. If unset, any key
+    /// is accepted and reported in [`Fetched`](crate::Fetched).
     pub host_key: Option<String>,
-    /// How much may come, and how long that may take.
+    /// Size and time limits.
     pub limits: Limits,
 }
 
-/// Who asks for a repository.
+/// Credentials for a repository.
 #[derive(Clone, Default)]
 pub enum Credentials {
-    /// Anybody, or whoever the address names.
+    /// Anonymous access, or the credentials in the URL.
     #[default]
     None,
     /// A user with a password or a token, for HTTPS.
@@ -35,19 +35,19 @@ pub enum Credentials {
     },
     /// A private key, for SSH.
     Key {
-        /// In PEM, as `ssh-keygen` writes it.
+        /// The key in PEM format, as written by `ssh-keygen`.
         private_key: SecretString,
-        /// What opens the key, if anything is needed.
+        /// The passphrase, if the key is encrypted.
         passphrase: Option<SecretString>,
     },
 }
 
-/// How much of a repository is taken.
+/// Limits for one transfer.
 #[derive(Debug, Clone, Copy)]
 pub struct Limits {
-    /// Most that is downloaded at once, in bytes.
+    /// Maximum download size in bytes.
     pub bytes: u64,
-    /// Longest time for that.
+    /// Maximum duration.
     pub time: Duration,
 }
 

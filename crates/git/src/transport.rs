@@ -1,8 +1,8 @@
-//! How libgit2 talks to servers: through connections of ours, with limits and the TLS of the rest of the program.
+//! A custom libgit2 transport that enforces limits and uses the program's own TLS stack.
 //!
-//! libgit2 finds the connection by its address, which is a number in a list of open [`Session`]s: neither a password
-//! nor the real address is ever in a file or a message of its own. What goes wrong is kept in the session, since the
-//! library passes on texts only.
+//! libgit2 only sees a placeholder URL with the number of an open [`Session`], so neither a
+//! password nor the real URL ends up in its files or messages. Errors are stored in the session,
+//! because libgit2 only propagates strings.
 
 mod http;
 mod socket;
@@ -32,48 +32,48 @@ use tokio_util::sync::CancellationToken;
 
 use crate::{Error, Source, address::Scheme};
 
-/// Begin of the addresses that libgit2 is given.
+/// The scheme of the placeholder URLs given to libgit2.
 const PREFIX: &str = "smr-session";
-/// Most bytes of the names of branches, tags and proposed changes; half a million fit.
+/// Maximum size of the ref advertisement in bytes; enough for half a million refs.
 const NAMES: u64 = 32 << 20;
-/// Size to which a file of a repository may be unpacked, in bytes, unless more may be fetched. Code hosts refuse files
-/// above 100 MiB.
+/// Maximum inflated size of an object in bytes, unless the fetch limit is higher. Code hosts reject
+/// files above 100 MiB.
 const OBJECT: u64 = 128 << 20;
-/// Most objects that are taken at once.
+/// Maximum number of objects in a packfile.
 const MOST_OBJECTS: usize = 500_000;
 
 static SESSIONS: LazyLock<Mutex<BTreeMap<u64, Arc<Session>>>> = LazyLock::new(Mutex::default);
 static NUMBERS: AtomicU64 = AtomicU64::new(1);
 static LIBRARY: LazyLock<Result<(), git2::Error>> = LazyLock::new(set_up);
 
-/// One conversation with a server.
+/// The state of one fetch or push.
 pub(crate) struct Session {
     pub(crate) source: Source,
     runtime: Handle,
     deadline: Instant,
     ending: CancellationToken,
-    /// Bytes that may still come.
+    /// The remaining download budget in bytes.
     left: AtomicU64,
-    /// Bytes of names that may still come.
+    /// The remaining budget for the ref advertisement in bytes.
     names_left: AtomicU64,
-    /// Whether names come now, before anything was asked for.
+    /// Whether the ref advertisement is still being received.
     is_listing: AtomicBool,
     failure: Mutex<Option<Error>>,
-    /// The key that an SSH server has shown.
+    /// The host key presented by an SSH server.
     host_key: Mutex<Option<String>>,
-    /// Where an HTTP server has sent us to.
+    /// The base URL after HTTP redirects.
     moved: Mutex<Option<String>>,
     /// Whether an anonymous HTTP request has failed.
     needs_login: AtomicBool,
 }
 
-/// A session as long as it is in the list.
+/// A guard that keeps a session registered until it is dropped.
 pub(crate) struct Connection {
     number: u64,
     session: Arc<Session>,
 }
 
-/// Prepares libgit2, once.
+/// Initializes libgit2 on the first call.
 pub(crate) fn prepare() -> Result<(), Error> {
     LIBRARY.as_ref().copied().map_err(|error| Error::Git(error.message().to_owned()))
 }
@@ -93,21 +93,21 @@ fn set_up() -> Result<(), git2::Error> {
     };
     unsafe {
         git2::transport::register(PREFIX, factory)?;
-        // What a person of this machine has in `.gitconfig` is not meant for the cluster.
+        // Ignore the host's Git configuration: it is not meant for the cluster.
         for level in
             [ConfigLevel::Global, ConfigLevel::XDG, ConfigLevel::System, ConfigLevel::ProgramData]
         {
             git2::opts::set_search_path(level, "")?;
         }
-        // Nothing in a repository is run, so it may belong to anybody.
+        // Nothing in a repository is executed, so its owner does not matter.
         git2::opts::set_verify_owner_validation(false)?;
         git_libgit2_opts(GIT_OPT_SET_PACK_MAX_OBJECTS as _, MOST_OBJECTS);
     }
     Ok(())
 }
 
-/// Sets to how many bytes an object may be unpacked: a pack of some kilobytes can say that it has terabytes. The library
-/// has one limit for all; those of a node are equal.
+/// Sets the maximum inflated object size: a packfile of a few kilobytes can claim terabytes. The
+/// setting is global in libgit2, but all sessions of a node use the same limit.
 #[expect(unsafe_code, reason = "one number of a C library, which `prepare` has set up")]
 fn limit_objects(bytes: u64) {
     let bytes = usize::try_from(bytes).unwrap_or(usize::MAX);
@@ -136,7 +136,7 @@ impl Connection {
         Self { number, session }
     }
 
-    /// What libgit2 takes for the address.
+    /// Returns the URL to pass to libgit2.
     pub(crate) fn url(&self) -> String {
         if self.session.source.address.is_file() {
             return self.session.source.address.path.clone();
@@ -144,19 +144,19 @@ impl Connection {
         format!("{PREFIX}://{}", self.number)
     }
 
-    /// The repository as messages name it.
+    /// Returns the redacted URL for messages.
     pub(crate) fn address(&self) -> String {
         self.session.address()
     }
 
-    /// A pack that the library does not take, and why.
+    /// Builds the error for a packfile that libgit2 rejected.
     pub(crate) fn refused_pack(&self, why: &str) -> Error {
         let size = self.session.source.limits.bytes.max(OBJECT) >> 20;
         let (address, why) = (self.address(), why.to_owned());
         Error::Pack { address, why, size, objects: MOST_OBJECTS }
     }
 
-    /// Converts an error of the library that occurred while it talked to the server.
+    /// Converts a libgit2 error that occurred during a transfer.
     pub(crate) fn transfer_error(&self, error: git2::Error) -> Error {
         match error.code() {
             ErrorCode::Eof => self.session.unreachable("it closed the connection"),
@@ -164,12 +164,12 @@ impl Connection {
         }
     }
 
-    /// The server has told its names; what comes now are objects.
+    /// Marks the end of the ref advertisement; objects follow.
     pub(crate) fn has_listed(&self) {
         self.session.is_listing.store(false, Ordering::Relaxed);
     }
 
-    /// Whether there is time left for what was received.
+    /// Returns whether to continue. Records an error if cancelled or past the deadline.
     pub(crate) fn may_continue(&self) -> bool {
         let Session { ending, deadline, .. } = &*self.session;
         if ending.is_cancelled() {
@@ -182,13 +182,13 @@ impl Connection {
         false
     }
 
-    /// What went wrong: as the session has it, else in the words of the library.
+    /// Returns the error recorded in the session, falling back to `error`.
     pub(crate) fn explain(&self, error: Error) -> Error {
         let failure = self.session.failure.lock().unwrap_or_else(PoisonError::into_inner).take();
         failure.unwrap_or(error)
     }
 
-    /// The key that an SSH server has shown.
+    /// Returns the host key presented by an SSH server.
     pub(crate) fn host_key(&self) -> Option<String> {
         self.session.host_key.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
@@ -201,12 +201,12 @@ impl Drop for Connection {
 }
 
 impl Session {
-    /// The repository as messages name it.
+    /// Returns the redacted URL for messages.
     pub(crate) fn address(&self) -> String {
         self.source.address.to_string()
     }
 
-    /// Waits for something, as long as there is time left.
+    /// Blocks on `work` until it finishes, the deadline passes or the session is cancelled.
     pub(crate) fn wait<T>(&self, work: impl Future<Output = Result<T, Error>>) -> io::Result<T> {
         let limited = async {
             tokio::select! {
@@ -225,7 +225,7 @@ impl Session {
         Error::TimedOut { address: self.address(), seconds: self.source.limits.time.as_secs() }
     }
 
-    /// Counts what has come.
+    /// Charges received bytes against the limits.
     pub(crate) fn received(&self, bytes: usize) -> Result<(), Error> {
         let take = |left: u64| left.checked_sub(bytes as u64);
         let update =
@@ -242,7 +242,7 @@ impl Session {
         }
     }
 
-    /// Keeps what went wrong first; the library gets a sign.
+    /// Records the first error of the session and returns a generic one for libgit2.
     fn fail(&self, error: Error) -> io::Error {
         let mut failure = self.failure.lock().unwrap_or_else(PoisonError::into_inner);
         failure.get_or_insert(error);
@@ -280,7 +280,7 @@ impl SmartSubtransport for Subtransport {
     }
 }
 
-/// The program on the server's side.
+/// Returns the name of the server-side program for a service.
 fn program(service: Service) -> &'static str {
     match service {
         Service::UploadPackLs | Service::UploadPack => "git-upload-pack",

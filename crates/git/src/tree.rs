@@ -1,52 +1,54 @@
-//! Files of a commit, read without writing any.
+//! Reading the files of a commit without a checkout.
 //!
-//! The content is under the control of everyone who can push, so everything has a limit before it is unpacked: a folder can be in
-//! itself thousands of times, and a small file can become gigabytes.
+//! Anyone with push access controls the content: a tree can reference the same subtree thousands of
+//! times, and a small blob can inflate to gigabytes. Limits are therefore checked before anything
+//! is inflated.
 
 use git2::{ObjectType, Oid};
 use tokio_util::sync::CancellationToken;
 
 use crate::{Error, Repository, objects::Objects, repository::oid};
 
-/// Most entries that are looked at.
+/// Maximum number of entries visited.
 const ENTRIES: usize = 20_000;
-/// Most that is read, in bytes.
+/// Maximum total size of the files read, in bytes.
 const BYTES: usize = 64 << 20;
-/// Most folders inside one another, from the top of the repository.
+/// Maximum directory depth, counted from the repository root.
 const DEPTH: usize = 64;
-/// Longest path that a link can name, in bytes; that of Linux.
+/// Maximum length of a symlink target in bytes, as on Linux.
 const TARGET: usize = 4096;
-/// What Git writes as the mode of a link.
+/// Git's file mode for a symlink.
 const LINK: i32 = 0o120_000;
-/// What it writes as the mode of a program.
+/// Git's file mode for an executable.
 const PROGRAM: i32 = 0o100_755;
 
-/// One file.
+/// A file of a commit.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct File {
-    /// Its path below the directory that was asked for.
+    /// The path relative to the requested directory.
     pub path: String,
-    /// What is in it.
+    /// The contents.
     pub bytes: Vec<u8>,
-    /// Whether its owner may run it.
+    /// Whether the file is executable.
     pub executable: bool,
 }
 
 /// A directory of a commit.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Tree {
-    /// Its path, without slashes around it; empty for the whole repository.
+    /// The path without leading or trailing slashes; empty for the repository root.
     pub directory: String,
     /// Its files, in byte order of their paths.
     pub files: Vec<File>,
 }
 
 impl Repository {
-    /// Reads files below a directory of a commit. `wanted` is asked about every file, and about every directory
-    /// whether to look into it; the path of a directory ends with a slash.
+    /// Reads the files under a directory of a commit. `wanted` selects the files to read and the
+    /// directories to enter; directory paths end with a slash.
     ///
     /// # Errors
-    /// There is no such directory, a link leads out of the repository, or there is more than anybody reads.
+    /// Fails if the directory does not exist, a symlink points outside the repository, or a limit
+    /// is exceeded.
     pub fn read(
         &self,
         commit: &str,
@@ -84,7 +86,7 @@ impl Repository {
 struct Reader<'r> {
     objects: Objects<'r>,
     ending: &'r CancellationToken,
-    /// The top of the repository.
+    /// The root tree of the commit.
     root: Oid,
     base: String,
     entries: usize,
@@ -92,7 +94,7 @@ struct Reader<'r> {
     files: Vec<File>,
 }
 
-/// What a path of the repository leads to.
+/// A tree entry.
 struct Entry {
     id: Oid,
     kind: Option<ObjectType>,
@@ -120,7 +122,7 @@ impl Reader<'_> {
             }
             let name = String::from_utf8_lossy(entry.name_bytes()).into_owned();
             let path = format!("{prefix}{name}");
-            // Git writes no such names, but a repository may be made by hand.
+            // Git never writes such names, but a crafted repository can contain them.
             if name.contains('/') || matches!(name.as_str(), "" | "." | "..") {
                 return Err(Error::LeadsOut { path, target: name });
             }
@@ -138,14 +140,14 @@ impl Reader<'_> {
                         self.take(path, entry.id(), entry.filemode())?;
                     }
                 }
-                // What is not wanted, and repositories in the repository.
+                // Skip unwanted files and submodules.
                 _ => {}
             }
         }
         Ok(())
     }
 
-    /// A link stands for the file that it names, if that is one of the repository.
+    /// Reads the file that a symlink points to, which must be inside the repository.
     fn follow(&mut self, path: String, prefix: &str, link: Oid) -> Result<(), Error> {
         if self.objects.size(link)? > TARGET {
             return Err(Error::LeadsOut { path, target: format!("more than {TARGET} bytes") });
@@ -161,7 +163,7 @@ impl Reader<'_> {
         }
     }
 
-    /// What a path from the top of the repository leads to. Links on the way are not followed.
+    /// Looks up a path from the repository root without following symlinks.
     fn find(&self, path: &str) -> Result<Option<Entry>, Error> {
         let mut found = Entry { id: self.root, kind: Some(ObjectType::Tree), mode: 0 };
         for (depth, name) in path.split('/').filter(|part| !part.is_empty()).enumerate() {
@@ -191,7 +193,7 @@ impl Reader<'_> {
     }
 }
 
-/// A path from a directory, without `.` and `..`; none when it leads out.
+/// Joins two paths and resolves `.` and `..`. Returns `None` if the result escapes the root.
 fn join(from: &str, path: &str) -> Option<String> {
     let mut parts: Vec<&str> = Vec::new();
     for part in from.split('/').chain(path.split('/')) {

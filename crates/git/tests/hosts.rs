@@ -1,4 +1,4 @@
-//! Behaviour of hosted Git servers that the real servers of the other tests do not show.
+//! Behavior of Git hosting services that the real servers in the other tests lack.
 
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
@@ -12,7 +12,8 @@ use std::{
 use smr_git::{Credentials, Error, Repository};
 use support::{Mock, answer, commit, line, run, source, tree};
 
-/// Serves one commit and returns its id. `refusal` gives the status for a request that is not served.
+/// Serves one commit and returns the server and the commit ID. `refusal` returns the status for
+/// requests to reject.
 fn host(
     dir: &Path,
     capabilities: &'static str,

@@ -1,4 +1,4 @@
-//! What others write, on a server or in a repository, takes no more than it may.
+//! Untrusted servers and repository content cannot exceed the resource limits.
 
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
@@ -36,7 +36,7 @@ fn folders_in_folders_have_an_end() {
             matches!(&refused, Error::TooManyFiles { limit, .. } if limit.contains("64 folders"))
         );
         assert!(copy.read(&deep, &"d/".repeat(2_000), &|_| true).is_err());
-        // A link is a path that the repository chooses.
+        // The repository also controls the path in a symlink.
         let far = inner.blob("d/".repeat(2000).as_bytes()).unwrap();
         let entries = [(b"d".to_vec(), FOLDER, top), (b"a.yaml".to_vec(), LINK, far)];
         let linked = commit(&inner, tree(&inner, &entries), "");
@@ -74,7 +74,7 @@ fn a_small_pack_does_not_become_a_large_one() {
             if request.starts_with("get") {
                 return names("");
             }
-            // One file of 1 GiB, says its header.
+            // A packfile whose header declares one blob of 1 GiB.
             let pack = [b"PACK\0\0\0\x02\0\0\0\x01" as &[u8], &[0xb0, 0x80, 0x80, 0x80, 0x20]];
             let body = [b"00000008NAK\n", pack.concat().as_slice(), &[0; 64]].concat();
             answer("200 OK", "content-type: application/x-git-upload-pack-result\r\n", &body)
@@ -123,7 +123,7 @@ fn a_password_does_not_follow_a_redirect_to_another_server() {
             other.url()
         );
         assert_eq!(refused.to_string(), expected);
-        // What is public there is asked for without, to the end.
+        // A public repository on the other server is fetched entirely without credentials.
         let public = first.url().replace("app", "public");
         assert!(copy.fetch(&source(&public, login()), "").is_err());
         let asked = other.requests();
@@ -143,7 +143,7 @@ fn work_ends_when_nobody_waits_for_it() {
         let ending = CancellationToken::new();
         let copy = Repository::open(dir).unwrap().until(ending.clone());
         assert_eq!(copy.read(&id, "", &|_| true).unwrap().files.len(), 1);
-        // A server that takes the question, and has no answer.
+        // A server that accepts the request and never responds.
         let (hold, held) = std::sync::mpsc::channel::<()>();
         let asked = ending.clone();
         let server = Mock::start(move |_| {

@@ -1,4 +1,4 @@
-//! Repositories that nobody would write, from a seed: whatever is in them, reading ends within its limits.
+//! Pathological repositories generated from a seed. Reading them must stay within the limits.
 
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
@@ -11,7 +11,7 @@ use smr_git::{Error, Repository};
 use smr_integration::Random;
 use support::{commit, hollow_blob, run, tree};
 
-/// Kinds of entries: folders, files, programs, links, other repositories, and one that there is not.
+/// Entry modes: directory, file, executable, symlink, submodule, and an invalid one.
 const MODES: [i32; 6] = [0o040_000, 0o100_644, 0o100_755, 0o120_000, 0o160_000, 0o100_000];
 const NAMES: [&[u8]; 14] = [
     b"a.yaml",
@@ -32,7 +32,7 @@ const NAMES: [&[u8]; 14] = [
 const TARGETS: [&str; 9] =
     ["a.yaml", "d/a.yaml", "../a.yaml", "..", ".", "/etc/passwd", "d/../d/../d/e", "", "d/d/d/d/d"];
 
-/// How many repositories: some seconds, unless the variable says more.
+/// Returns the number of repositories to test: `SMR_TREES`, or enough for a few seconds.
 fn count() -> u64 {
     std::env::var("SMR_TREES").ok().and_then(|it| it.parse().ok()).unwrap_or(150)
 }
@@ -52,9 +52,9 @@ fn reading_ends_within_its_limits_whatever_a_repository_is_like() {
             let mut random = Random::new(seed);
             let mut pick = |below: usize| random.below(below as u64) as usize;
             let mut trees = vec![tree(&inner, &[])];
-            // Folders are used again and again, so few of them make many files.
+            // Subtrees are reused, so a few of them expand to many files.
             let (most, directory) = match seed % 3 {
-                // Small ones, of which most can be read.
+                // Small trees, most of which are readable.
                 0 => (3, ""),
                 _ => (90, ["", "d", "d/d"][pick(3)]),
             };
@@ -69,7 +69,7 @@ fn reading_ends_within_its_limits_whatever_a_repository_is_like() {
                     let recent = trees.len().saturating_sub(3);
                     let id = match mode {
                         0o040_000 => trees[recent + pick(trees.len() - recent)],
-                        // Large ones are rare, or nothing else would be tried.
+                        // Keep large files rare, or they would mask the other cases.
                         _ if pick(40) == 0 => files[pick(files.len())],
                         _ => files[pick(TARGETS.len())],
                     };

@@ -1,4 +1,5 @@
-//! Real servers: HTTP with a password, SSH with a deploy key, `git daemon`, and a folder.
+//! Tests against real servers: HTTP with a password, SSH with a deploy key, `git daemon`, and a
+//! local directory.
 
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
@@ -26,7 +27,7 @@ fn key(text: String) -> Credentials {
     Credentials::Key { private_key: text.into(), passphrase: None }
 }
 
-/// Runs `test` where waiting is allowed, with servers, a repository and a place for copies.
+/// Runs `test` on a blocking thread, with servers, a repository and a directory for clones.
 fn with_servers(test: impl FnOnce(&GitServer<'_>, &GitRepository, &Path) + Send + 'static) {
     let runtime = tokio::runtime::Runtime::new().unwrap();
     let running = runtime.spawn_blocking(move || {
@@ -38,7 +39,7 @@ fn with_servers(test: impl FnOnce(&GitServer<'_>, &GitRepository, &Path) + Send 
     runtime.block_on(running).unwrap();
 }
 
-/// The files of a commit, as `path: text`.
+/// Returns the files of a commit as `path: text`.
 fn files(copy: &Repository, commit: &str, directory: &str) -> Vec<String> {
     let tree = copy.read(commit, directory, &|_| true).unwrap();
     let show =
@@ -83,7 +84,7 @@ fn the_same_commit_comes_over_every_protocol() {
             assert_eq!(files(copy, &second, "")[0], "a.yaml: 3");
             let tagged = copy.fetch(source, "v1").unwrap();
             assert_eq!((tagged.commit.id.as_str(), tagged.branch), (first.as_str(), None));
-            // Neither a branch nor a tag has it, and only its begin is known.
+            // An abbreviated ID of a commit that no branch or tag points to.
             assert_eq!(copy.fetch(source, &first[..10]).unwrap().commit.id, first, "{source:?}");
         }
     });

@@ -1,4 +1,4 @@
-//! Git over HTTP: one request for each question, whose answer is read as it comes.
+//! Git's smart HTTP protocol: one request per action, with a streamed response.
 
 use std::{
     io::{self, Read, Write},
@@ -19,17 +19,17 @@ use secrecy::ExposeSecret as _;
 use super::{Session, program};
 use crate::{Credentials, Error, Source};
 
-/// Where Linux distributions keep whom their programs trust.
+/// Locations of the system CA bundle on Linux distributions.
 const BUNDLES: [&str; 3] = [
     "/etc/ssl/certs/ca-certificates.crt",
     "/etc/pki/tls/certs/ca-bundle.crt",
     "/etc/ssl/ca-bundle.pem",
 ];
 
-/// Most redirects that are followed.
+/// Maximum number of redirects.
 const REDIRECTS: usize = 5;
 
-/// One request and its answer.
+/// One request and its response.
 pub(super) struct Exchange {
     session: Arc<Session>,
     client: Client,
@@ -45,17 +45,18 @@ impl Exchange {
         Ok(Self { session, client, service, body: Vec::new(), response: None, left: Bytes::new() })
     }
 
-    /// Sends the request; anonymously first if the address has a user but no password.
+    /// Sends the request. If the URL has a user but no password, tries anonymously first.
     ///
-    /// Such a user is either an account name, which hosts refuse without its password even for public repositories, or
-    /// a token. Hosts turn anonymous clients away in many ways (401, 404, a rate limit, a sign-in page), so every
-    /// failure is retried with the user.
+    /// Such a user is either a token or an account name, which hosts reject without its password
+    /// even for public repositories. Hosts reject anonymous clients in many ways (401, 404, a rate
+    /// limit, a sign-in page), so every failure is retried with the user.
     async fn ask(&mut self) -> Result<Response, Error> {
         let body = Bytes::from(std::mem::take(&mut self.body));
         match self.send(&body).await {
             Err(anonymous) if self.withholds_user() => {
                 self.session.needs_login.store(true, Ordering::Relaxed);
-                // After an outage, a refused user says nothing about whether a login is needed.
+                // After an outage, a rejected user does not prove that a login is needed: report
+                // the outage.
                 let is_outage = matches!(anonymous, Error::Busy { .. } | Error::Unreachable { .. });
                 self.send(&body).await.map_err(|error| if is_outage { anonymous } else { error })
             }
@@ -71,7 +72,7 @@ impl Exchange {
             && !self.session.needs_login.load(Ordering::Relaxed)
     }
 
-    /// Sends the request, follows redirects, and checks that a Git server answers.
+    /// Sends the request, follows redirects, and checks that the response is from a Git server.
     async fn send(&self, body: &Bytes) -> Result<Response, Error> {
         let name = program(self.service);
         let is_list = matches!(self.service, Service::UploadPackLs | Service::ReceivePackLs);
@@ -112,7 +113,8 @@ impl Exchange {
         Ok(response)
     }
 
-    /// Whether a server is the one that user and password are for: the same scheme, host and port.
+    /// Returns whether `url` has the repository's scheme, host and port, and so may receive the
+    /// credentials.
     fn is_own(&self, url: &Url) -> bool {
         Url::parse(&self.session.address()).is_ok_and(|own| own.origin() == url.origin())
     }
@@ -141,7 +143,7 @@ impl Exchange {
             };
             let who = match (&self.session.source.credentials, self.login()) {
                 (Credentials::Password { user, .. }, _) => format!("user `{user}`"),
-                // The name may be a token.
+                // Hide the user name: it may be a token.
                 (_, Some(_)) => "the user of its address".to_owned(),
                 (_, None) => "anybody".to_owned(),
             };
@@ -168,7 +170,7 @@ impl Exchange {
         Ok(())
     }
 
-    /// The address, or where the server has sent us to.
+    /// Returns the base URL, after any redirect.
     fn base(&self) -> String {
         if let Some(moved) = &*self.session.moved.lock().unwrap_or_else(PoisonError::into_inner) {
             return moved.clone();
@@ -222,14 +224,14 @@ impl Write for Exchange {
     }
 }
 
-/// The file with the authorities that this machine trusts, if it has one.
+/// Returns the path of the system CA bundle, if there is one.
 pub fn authorities() -> Option<PathBuf> {
     let named = std::env::var_os("SSL_CERT_FILE").map(PathBuf::from);
     let mut bundles = named.into_iter().chain(BUNDLES.iter().map(PathBuf::from));
     bundles.find(|path| path.is_file())
 }
 
-/// Trusts the public authorities, and those that this machine trusts.
+/// Builds a client that trusts the built-in public CAs and the system CA bundle.
 fn client() -> Result<Client, String> {
     let mut roots = RootCertStore::empty();
     roots.add_parsable_certificates(webpki_root_certs::TLS_SERVER_ROOT_CERTS.iter().cloned());
@@ -246,15 +248,15 @@ fn client() -> Result<Client, String> {
     config.alpn_protocols = vec![b"http/1.1".to_vec()];
     Client::builder()
         .tls_backend_preconfigured(config)
-        // They are followed by hand: who may have user and password is decided for each.
+        // Follow redirects manually, to decide for each hop whether it gets the credentials.
         .redirect(Policy::none())
-        // Some servers speak the whole protocol to such programs only.
+        // Some servers offer the smart protocol only to `git/` user agents.
         .user_agent(concat!("git/2.0 (smr ", env!("CARGO_PKG_VERSION"), ")"))
         .build()
         .map_err(cause)
 }
 
-/// The delay in a `Retry-After` header: seconds, or a date in the future.
+/// Parses a `Retry-After` header: a number of seconds, or a date in the future.
 fn retry_after(value: &str, now: Timestamp) -> Option<Duration> {
     if let Ok(seconds) = value.parse() {
         return Some(Duration::from_secs(seconds));
@@ -262,14 +264,14 @@ fn retry_after(value: &str, now: Timestamp) -> Option<Duration> {
     DateTimeParser::new().parse_timestamp(value).ok()?.duration_since(now).try_into().ok()
 }
 
-/// Where a server sends us instead of an answer.
+/// Returns the target if the response is a redirect.
 fn redirect(response: &Response) -> Option<Url> {
     let target =
         response.headers().get(header::LOCATION).filter(|_| response.status().is_redirection());
     response.url().join(target?.to_str().ok()?).ok()
 }
 
-/// Why a redirect is not followed, if it is not.
+/// Returns the reason not to follow a redirect, if any.
 fn refusal(from: &Url, to: &Url, count: usize, is_list: bool) -> Option<&'static str> {
     if !matches!(to.scheme(), "http" | "https") {
         Some("which is no address of a Git server")
@@ -284,7 +286,7 @@ fn refusal(from: &Url, to: &Url, count: usize, is_list: bool) -> Option<&'static
     }
 }
 
-/// What lies below an error of the library, whose own words are about requests.
+/// Returns the root cause of a reqwest error, whose own message only describes the request.
 fn cause(error: reqwest::Error) -> String {
     let error = error.without_url();
     let mut deepest: &dyn std::error::Error = &error;

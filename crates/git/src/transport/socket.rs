@@ -1,4 +1,4 @@
-//! Git's own protocol, as `git daemon` speaks it.
+//! The `git://` protocol, as served by `git daemon`.
 
 use std::{
     io::{self, Read, Write},
@@ -12,7 +12,7 @@ use tokio::{
 
 use super::Session;
 
-/// Where `git daemon` listens.
+/// The default port of `git daemon`.
 const PORT: u16 = 9418;
 
 pub(super) struct Socket {

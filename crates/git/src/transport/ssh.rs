@@ -1,4 +1,4 @@
-//! Git over SSH: a program on the server, and what it reads and writes.
+//! Git over SSH: runs a program on the server and connects to its stdin and stdout.
 
 use std::{
     borrow::Cow,
@@ -20,20 +20,20 @@ use super::Session;
 use crate::{Credentials, Error};
 
 const PORT: u16 = 22;
-/// Whom servers for Git let in.
+/// The default SSH user of Git servers.
 const USER: &str = "git";
-/// Most of what a server says beside the answer that is kept.
+/// Maximum length of the server's stderr output to keep.
 const SAID: usize = 500;
 
-/// A program that runs on the server.
+/// A program running on the server.
 pub(super) struct Channel {
     session: Arc<Session>,
-    /// The connection ends with it.
+    /// Dropping this handle closes the connection.
     _handle: client::Handle<HostKey>,
     channel: russh::Channel<client::Msg>,
     left: Bytes,
     has_answered: bool,
-    /// What it said beside the answer: why there is none.
+    /// The program's stderr, which explains a missing response.
     said: String,
 }
 
@@ -102,7 +102,7 @@ async fn connect(session: &Arc<Session>) -> Result<client::Handle<HostKey>, Erro
     Ok(handle)
 }
 
-/// Asks for the kind of key that is known, where a server has several.
+/// Prefers the algorithm of the known host key, since a server may have several keys.
 fn preferred(known: Option<&str>) -> Preferred {
     let mut preferred = Preferred::default();
     if let Some(known) = known {
@@ -117,7 +117,7 @@ fn preferred(known: Option<&str>) -> Preferred {
     preferred
 }
 
-/// Compares the server's key with the one that is known.
+/// An SSH handler that compares the server's host key with the known one.
 struct HostKey {
     session: Arc<Session>,
     known: Option<String>,
@@ -139,7 +139,8 @@ impl client::Handler for HostKey {
     }
 }
 
-/// Whether two lines have the same key; the name of a host may be before it, a comment behind it.
+/// Returns whether two lines hold the same key, ignoring a host name before it and a comment after
+/// it.
 fn same(known: &str, found: &str) -> bool {
     let key =
         |line: &str| line.split_whitespace().find(|it| it.starts_with("AAAA")).map(str::to_owned);
@@ -170,7 +171,7 @@ impl Read for Channel {
                     Some(ChannelMsg::ExtendedData { data, .. }) if said.len() < SAID => {
                         said.push_str(&String::from_utf8_lossy(&data));
                     }
-                    // Its end may come before what it said beside the answer.
+                    // Wait for `Close`: EOF may arrive before the stderr output.
                     Some(ChannelMsg::Close) | None => return Ok(true),
                     Some(_) => {}
                 }

@@ -1,4 +1,4 @@
-//! Servers that answer with what a test wants, and repositories that Git itself would not write.
+//! Mock servers, and helpers to craft repositories that Git would not write.
 
 #![allow(dead_code, reason = "each test program uses a part")]
 
@@ -14,7 +14,8 @@ use smr_git::{Address, Credentials, Limits, Source};
 
 pub(crate) const COMMIT: &str = "1234567890123456789012345678901234567890";
 
-/// A server on loopback that gives each request, with its headers, to a function and sends what that returns.
+/// A loopback server that passes each request, with its headers, to a function and sends back the
+/// result.
 pub(crate) struct Mock {
     pub(crate) address: SocketAddr,
     pub(crate) requests: Arc<Mutex<Vec<String>>>,
@@ -30,7 +31,7 @@ impl Mock {
             for mut stream in listener.incoming().flatten() {
                 let request = read_request(&mut stream);
                 seen.lock().unwrap().push(request.clone());
-                // Whoever has enough closes the connection.
+                // The client may close the connection early.
                 let _ = stream.write_all(&answer(&request));
             }
         });
@@ -46,7 +47,7 @@ impl Mock {
     }
 }
 
-/// Headers and body of a request.
+/// Reads the headers and body of a request.
 fn read_request(stream: &mut TcpStream) -> String {
     let (mut bytes, mut buffer) = (Vec::new(), [0; 4096]);
     loop {
@@ -72,12 +73,12 @@ pub(crate) fn answer(status: &str, headers: &str, body: &[u8]) -> Vec<u8> {
     [head.as_bytes(), body].concat()
 }
 
-/// One line of Git's protocol.
+/// Encodes a pkt-line.
 pub(crate) fn line(text: &str) -> String {
     format!("{:04x}{text}", text.len() + 4)
 }
 
-/// What a server has: `HEAD`, `main`, and more names.
+/// Builds a ref advertisement with `HEAD`, `main` and the refs in `more`.
 pub(crate) fn names(more: &str) -> Vec<u8> {
     let first = format!("{COMMIT} HEAD\0shallow ofs-delta\n");
     let main = format!("{COMMIT} refs/heads/main\n");
@@ -92,7 +93,7 @@ pub(crate) fn source(url: &str, credentials: Credentials) -> Source {
     Source { address, credentials, host_key: None, limits: Limits::default() }
 }
 
-/// Runs `test` where waiting is allowed.
+/// Runs `test` on a blocking thread.
 pub(crate) fn run(test: impl FnOnce(&Path) + Send + 'static) {
     let runtime = tokio::runtime::Runtime::new().unwrap();
     let dir = tempfile::tempdir().unwrap();
@@ -100,7 +101,8 @@ pub(crate) fn run(test: impl FnOnce(&Path) + Send + 'static) {
     runtime.block_on(runtime.spawn_blocking(move || test(&path))).unwrap();
 }
 
-/// A file that says it has `size` bytes, and has none of them: reading it fails, asking for its size does not.
+/// Writes a blob that declares `size` bytes but has no content. Querying its size succeeds; reading
+/// it fails.
 pub(crate) fn hollow_blob(repository: &Repository, size: u64) -> Oid {
     let content = format!("blob {size}\0");
     let length = u16::try_from(content.len()).unwrap();
@@ -121,7 +123,7 @@ pub(crate) fn hollow_blob(repository: &Repository, size: u64) -> Oid {
     Oid::from_str(&id).unwrap()
 }
 
-/// A directory with these entries, whatever their names are.
+/// Writes a tree with these entries, without validating their names.
 pub(crate) fn tree(repository: &Repository, entries: &[(Vec<u8>, i32, Oid)]) -> Oid {
     let mut entries = entries.to_vec();
     let order = |(name, mode, _): &(Vec<u8>, i32, Oid)| {
