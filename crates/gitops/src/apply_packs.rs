@@ -1,4 +1,5 @@
-//! Packs that somebody applies: checked, rendered and applied here, so that no command line has to be trusted with it.
+//! Applying packs on a client's behalf. The node verifies and renders them, so it need not trust
+//! the client to do so.
 
 use std::sync::Arc;
 
@@ -15,14 +16,15 @@ use crate::{
     pack_source::tree,
 };
 
-/// The name of documents that come without one.
+/// The source name of documents that come without one.
 const UNNAMED: &str = "<request>";
 
 impl Gitops {
-    /// Applies packs as their registries have them, and other documents with them, all or none.
+    /// Atomically applies packs, exactly as pulled from their registries, together with other
+    /// documents.
     ///
     /// # Errors
-    /// A pack is not signed as the cluster asks, or something in the definitions is wrong.
+    /// Fails if a pack violates the cluster's signature policy or a definition is invalid.
     pub async fn apply_packs(
         &self,
         asked: PackApply,
@@ -47,7 +49,7 @@ impl Gitops {
             policy.check(&bundle).map_err(Failure::refused)?;
             let inputs = Inputs { set: asked.set.clone(), ..Inputs::default() };
             let work = move |scratch: &std::path::Path, inputs: &Inputs| {
-                // People know its files by where the pack is.
+                // Prefix file names in messages with the pack reference.
                 let tree = Tree { directory: bundle.reference.clone(), ..tree(&bundle, "")? };
                 read_all(&tree, scratch, inputs)
             };

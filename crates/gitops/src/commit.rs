@@ -1,4 +1,4 @@
-//! Changes a definition in its repository, from the command line.
+//! Editing a definition in its repository at a client's request.
 
 use std::collections::BTreeMap;
 
@@ -17,16 +17,18 @@ use crate::{
     source::source,
 };
 
-/// How often the change is made again because somebody else has pushed meanwhile.
+/// Maximum number of attempts when other clients push concurrently.
 const ATTEMPTS: usize = 5;
-/// In whose name the cluster commits.
+/// The author name and email of the cluster's commits.
 const BOT: (&str, &str) = ("simplecontainer-bot", "bot@simplecontainer.io");
 
 impl Gitops {
-    /// Changes the definition of an object in the repository of a `gitops` object, and has that reconciled at.
+    /// Patches an object's definition in the repository of a `gitops` object, and requests a
+    /// reconciliation.
     ///
     /// # Errors
-    /// There is no such object or definition, the change cannot be made in the file, or the server refuses it.
+    /// Fails if the object or definition does not exist, the file cannot be edited, or the server
+    /// rejects the push.
     pub async fn commit(
         &self,
         group: &str,
@@ -126,8 +128,8 @@ fn no_definition(key: &ObjectKey) -> Failure {
     Failure::definitions("NoDefinition", message, Vec::new())
 }
 
-/// The text was changed line by line: what it says now has to be what the patch makes of the definition, and
-/// nothing else may have changed.
+/// Verifies a textual edit: the definition must equal the patched original, and no other definition
+/// may have changed.
 fn check(
     before: &[Wanted],
     after: &[Wanted],
@@ -144,7 +146,7 @@ fn check(
     let (mut before, mut after) = (by_key(before), by_key(after));
     before.remove(&asked.object);
     let changed = after.remove(&asked.object);
-    // Compared as definitions: `1.50` and `1.5`, or a default that is written, are the same.
+    // Compare parsed definitions, so that `1.50` equals `1.5` and explicit defaults do not matter.
     let parsed = smr_model::parse_value(&expected, &"patch".into());
     let wanted = parsed.documents.first().map(|document| &document.definition);
     if let Some(issue) = parsed.issues.iter().find(|issue| issue.is_error()) {

@@ -1,4 +1,4 @@
-//! What a repository says beside what is stored: pure.
+//! Pure comparison of a repository's definitions with the stored objects.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,12 +10,12 @@ use smr_wire::{
 
 use crate::{definitions::Wanted, inventory::Stored};
 
-/// Changes that are kept for each object.
+/// Maximum number of field changes recorded per object.
 const CHANGES: usize = 20;
-/// Longest value that is kept of a change, as JSON.
+/// Maximum length of a recorded value, as JSON.
 const VALUE: usize = 200;
 
-/// A change whose values are short enough to be kept with all others: whole files may be among them.
+/// Truncates the values of a change, which may hold entire files, so that they fit in the status.
 fn short(change: FieldChange) -> FieldChange {
     let value = |value: Option<Value>| {
         let value = value?;
@@ -29,13 +29,13 @@ fn short(change: FieldChange) -> FieldChange {
     FieldChange { old: value(change.old), new: value(change.new), ..change }
 }
 
-/// A change without its values.
+/// Masks the values of a change.
 fn masked(change: FieldChange) -> FieldChange {
     let value = |value: Option<Value>| value.map(|_| Value::from(MASK));
     FieldChange { old: value(change.old), new: value(change.new), ..change }
 }
 
-/// Who has an object that is defined here, if that is somebody else.
+/// Returns the owner of a stored object if it is not `me`.
 pub(crate) fn other_owner<'s>(
     me: Option<&Owner>,
     key: &ObjectKey,
@@ -44,8 +44,9 @@ pub(crate) fn other_owner<'s>(
     stored.get(key)?.owner.as_ref().filter(|owner| Some(*owner) != me)
 }
 
-/// Every object that is defined, in the order of the files, and those that were before: whoever owns nothing never had
-/// any. `planned` is what an apply would do about those that nobody else has.
+/// Returns the state of each defined object in file order, followed by the objects that `me` owns
+/// but no longer defines (none if `me` is `None`). `planned` is the dry-run result for the objects
+/// without another owner.
 pub(crate) fn compare(
     me: Option<&Owner>,
     wanted: &[Wanted],
@@ -108,7 +109,7 @@ pub(crate) fn compare(
     objects
 }
 
-/// Whether a sync would change nothing.
+/// Returns whether a sync would change nothing.
 pub(crate) fn is_same(objects: &[GitopsObject]) -> bool {
     objects.iter().all(|it| matches!(it.state, State::Synced | State::Kept))
 }
@@ -203,7 +204,7 @@ mod tests {
         );
         assert!(!is_same(&found));
         assert!(is_same(&found[..1]) && is_same(&found[6..]));
-        // A directory of a node owns nothing, so nothing of it is ever gone.
+        // A manifests directory owns nothing, so it never has objects to prune.
         let found = compare(None, &wanted, &stored, &planned);
         let states: Vec<&str> = found.iter().map(|it| it.state.as_str()).collect();
         assert_eq!(states, ["not_owner", "missing", "not_owner", "not_owner", "synced"]);

@@ -1,4 +1,4 @@
-//! Which repository is reconciled at when, on the node that leads.
+//! The leader's loop that schedules the reconciliation of repositories.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -15,42 +15,43 @@ use tokio_util::sync::CancellationToken;
 
 use crate::{Gitops, failure::Failure, reconcile::Reconciled};
 
-/// Repositories that are reconciled at once, those that take long left out.
+/// Maximum number of concurrent reconciliations, not counting slow ones.
 const PARALLEL: usize = 4;
-/// Those at once that took long last time: they do not keep the others waiting.
+/// Maximum number of concurrent slow reconciliations. The separate limit keeps them from starving
+/// the others.
 const SLOW: usize = 2;
-/// Repositories at once, whatever they are like.
+/// Maximum total number of concurrent reconciliations.
 const MOST: usize = 8;
-/// What is long.
+/// The duration after which a reconciliation counts as slow.
 const LONG: Duration = Duration::from_secs(10);
-/// Changes closer together than this are reconciled at together.
+/// The debounce interval for changes.
 const SETTLE: SignedDuration = SignedDuration::from_millis(100);
-/// Pause after the cluster could not do something.
+/// The retry delay after a transient cluster error.
 const RETRY: SignedDuration = SignedDuration::from_secs(2);
-/// Pause after a panic, which will come again.
+/// The retry delay after a panic, which is likely to recur.
 const AFTER_PANIC: SignedDuration = SignedDuration::from_secs(60);
-/// Longest time without a look at the clock.
+/// Maximum sleep before the schedule is checked again.
 const LONGEST: Duration = Duration::from_secs(3600);
 
 type Name = (String, String);
 
-/// What is known of one repository.
+/// The scheduling state of one repository.
 #[derive(Default)]
 struct Entry {
-    /// Objects whose change is a reason to look.
+    /// Objects whose changes trigger a reconciliation.
     watched: BTreeSet<ObjectKey>,
-    /// When it is reconciled at next.
+    /// The time of the next reconciliation.
     due: Option<Timestamp>,
     running: Option<Running>,
-    /// Whether it took long last time.
+    /// Whether the previous reconciliation was slow.
     is_slow: bool,
 }
 
-/// A repository that is being reconciled.
+/// A reconciliation in progress.
 struct Running {
     task: Id,
     begun: Instant,
-    /// Ends the reading of its files.
+    /// Cancels the reading of the repository's files.
     ending: CancellationToken,
 }
 
@@ -60,7 +61,7 @@ impl Entry {
     }
 }
 
-/// How many repositories are being reconciled.
+/// The number of reconciliations in progress.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
 struct Load {
     quick: usize,
@@ -80,7 +81,7 @@ impl Load {
         load
     }
 
-    /// Whether one more may begin.
+    /// Returns whether another reconciliation may start.
     fn has_place(self, is_slow: bool) -> bool {
         let is_free = if is_slow { self.slow < SLOW } else { self.quick < PARALLEL };
         is_free && self.quick + self.slow < MOST
@@ -88,7 +89,7 @@ impl Load {
 }
 
 impl Gitops {
-    /// Looks after every repository as the leader of `term`, as long as it is polled.
+    /// Reconciles all repositories as the leader of `term`, until the future is dropped.
     pub async fn run(&self, term: u64) {
         self.settled.clear();
         let ranges = [keyspace::OBJECTS, keyspace::GITOPS_REQUESTS].map(KeyRange::prefix);
@@ -122,7 +123,7 @@ impl Gitops {
             let pause = next.map_or(LONGEST, |next| {
                 Duration::try_from(next.duration_since(now)).unwrap_or_default().min(LONGEST)
             });
-            // One that takes long makes its place free for another one.
+            // Wake up when a reconciliation becomes slow, which frees its slot.
             let begun = entries.values().filter_map(|entry| entry.running.as_ref());
             let until_slow = begun.filter_map(|it| LONG.checked_sub(it.begun.elapsed())).min();
             let pause = until_slow.map_or(pause, |until_slow| pause.min(until_slow));
@@ -152,7 +153,7 @@ impl Gitops {
         }
     }
 
-    /// Every repository there is, or was, is reconciled at.
+    /// Schedules every repository that has a `gitops` object or a leftover status.
     fn list(&self, entries: &mut BTreeMap<Name, Entry>) -> Result<(), Error> {
         let store = self.control().store();
         let now = Timestamp::now();
@@ -169,7 +170,7 @@ impl Gitops {
     }
 }
 
-/// The keyspace changed: whom does it concern?
+/// Schedules the repositories affected by a batch of keyspace changes.
 fn changed(batch: &WatchBatch, entries: &mut BTreeMap<Name, Entry>) {
     let soon = Timestamp::now() + SETTLE;
     for event in batch.events.iter() {
@@ -186,7 +187,7 @@ fn changed(batch: &WatchBatch, entries: &mut BTreeMap<Name, Entry>) {
         if key.kind == Kind::Gitops {
             let entry = entries.entry((key.group, key.name)).or_default();
             entry.schedule(soon);
-            // What is being read is not wanted any more.
+            // The `gitops` object changed, so the read in progress is obsolete.
             if let Some(running) = &entry.running {
                 running.ending.cancel();
             }
@@ -194,10 +195,10 @@ fn changed(batch: &WatchBatch, entries: &mut BTreeMap<Name, Entry>) {
     }
 }
 
-/// A repository was reconciled at.
+/// Records the result of a reconciliation and schedules the next one.
 fn done(name: Name, reconciled: Result<Reconciled, Failure>, entries: &mut BTreeMap<Name, Entry>) {
     let Some(entry) = entries.get_mut(&name) else { return };
-    // One that was changed meanwhile is another one now, and need not be slow.
+    // If the object changed during the run, the duration says nothing about the new version.
     let is_slow = |it: Running| it.begun.elapsed() >= LONG && !it.ending.is_cancelled();
     entry.is_slow = entry.running.take().is_some_and(is_slow);
     match reconciled {
@@ -227,7 +228,7 @@ mod tests {
         assert_eq!(has(0, 0), [true, true]);
         assert_eq!(has(0, SLOW), [true, false]);
         assert_eq!(has(PARALLEL, 0), [false, true]);
-        // New ones may turn out to be slow, so there can be more of these.
+        // Running reconciliations can become slow, so their number may exceed `SLOW`.
         assert_eq!(has(0, PARALLEL), [true, false]);
         assert_eq!(has(0, MOST), [false, false]);
     }

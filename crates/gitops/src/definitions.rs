@@ -1,4 +1,4 @@
-//! From the files of a commit to definitions, with every mistake placed.
+//! Conversion of a commit's files to definitions, with a source location for every error.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -22,36 +22,38 @@ use crate::{
     parsed::{Parsed, ParsedFiles},
 };
 
-/// Most remarks about the files of a directory that are kept, and the longest one, in characters.
+/// Maximum number of warnings and notes kept per directory. `REMARK` limits the length of each, in
+/// characters.
 const REMARKS: usize = 20;
 const REMARK: usize = 300;
 
-/// Most bytes of all definitions of a directory, with YAML aliases written out. Far more than its files can have without them.
+/// Maximum total size of a directory's definitions in bytes, with YAML aliases expanded. Files
+/// without aliases cannot come close to it.
 const LARGEST: usize = 128 << 20;
 
-/// A definition and the file it is in.
+/// A definition and its source file.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct Wanted {
     pub(crate) definition: Arc<Definition>,
-    /// From the top of the repository.
+    /// The path relative to the repository root.
     pub(crate) file: String,
-    /// Whether something in it may have been encrypted, so that its values are not shown.
+    /// Whether it may contain decrypted data, in which case its values are masked.
     pub(crate) is_secret: bool,
     pub(crate) is_from_compose: bool,
 }
 
-/// What a directory says.
+/// The definitions and diagnostics read from a directory.
 #[derive(Debug, Default)]
 pub(crate) struct Read {
     pub(crate) wanted: Vec<Wanted>,
-    /// What was probably not meant.
+    /// Likely errors that do not block a sync.
     pub(crate) warnings: Vec<Warning>,
-    /// What is good to know.
+    /// Informational messages.
     pub(crate) notes: Vec<String>,
 }
 
 impl Read {
-    /// The first of all that is said of the files, as short as it has to be to be stored.
+    /// Returns the first warnings and notes, truncated for storage in the status.
     pub(crate) fn remarks(&self) -> Vec<String> {
         let all = self.warnings.iter().map(|warning| &warning.message).chain(&self.notes);
         let short = |text: &String| match text.char_indices().nth(REMARK) {
@@ -67,7 +69,7 @@ impl Read {
     }
 }
 
-/// Whether a file, or a directory whose path ends with a slash, can have definitions.
+/// Returns whether a path may hold definitions. Directory paths end with a slash.
 pub(crate) fn is_wanted(path: &str) -> bool {
     if let Some(directory) = path.strip_suffix('/') {
         return directory == "definitions";
@@ -76,8 +78,8 @@ pub(crate) fn is_wanted(path: &str) -> bool {
     FileName::of(name.trim_start_matches('.')) != FileName::Other
 }
 
-/// The files of a directory of a commit that matter: those with definitions, or all beside a Compose file, which may name
-/// any of them.
+/// Reads the relevant files of a directory: those with definitions, or all of them if there is a
+/// Compose file, which may reference any.
 pub(crate) fn files(
     repository: &Repository,
     commit: &str,
@@ -89,22 +91,23 @@ pub(crate) fn files(
     if is_project { repository.read(commit, directory, &|_| true) } else { Ok(tree) }
 }
 
-/// What definitions are made with, beside their files.
+/// Inputs for rendering definitions, other than their files.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Inputs {
-    /// Variables of the pack: `KEY=VALUE`.
+    /// Pack variables, as `KEY=VALUE`.
     pub(crate) set: Vec<String>,
-    /// What encrypted files are read with.
+    /// The age key for encrypted files.
     pub(crate) age_key: String,
-    /// Address of the repository: a Compose file without a name is called after its directory, or after this.
+    /// The repository URL. An unnamed Compose project at the repository root is named after it;
+    /// elsewhere, after its directory.
     pub(crate) repository: String,
-    /// What the files said when they were read last.
+    /// The parse cache from the previous read.
     pub(crate) files: ParsedFiles,
-    /// Cancelled when reading has to end.
+    /// Cancels the read.
     pub(crate) ending: CancellationToken,
 }
 
-/// Reads a directory of a commit, which has to define something.
+/// Reads a directory of a commit, which must contain at least one definition.
 pub(crate) fn read(tree: &Tree, scratch: &Path, inputs: &Inputs) -> Result<Read, Failure> {
     let read = read_all(tree, scratch, inputs)?;
     if read.wanted.is_empty() {
@@ -121,13 +124,13 @@ pub(crate) fn read(tree: &Tree, scratch: &Path, inputs: &Inputs) -> Result<Read,
     Ok(read)
 }
 
-/// Reads a directory as `apply` reads one of the disk. `scratch` is where its files are for a moment, if more than
-/// definitions is among them.
+/// Reads a directory the way `apply` reads a local one. Unless all files are plain definitions,
+/// they are temporarily written to `scratch`.
 pub(crate) fn read_all(tree: &Tree, scratch: &Path, inputs: &Inputs) -> Result<Read, Failure> {
     let failed = |error: std::io::Error| {
         let message = format!("cannot write to `{}`: {error}", scratch.display());
         match error.kind() {
-            // Names that no disk takes are a matter of the repository.
+            // Invalid file names are an error in the repository, not in the node.
             ErrorKind::InvalidFilename
             | ErrorKind::InvalidInput
             | ErrorKind::NotADirectory
@@ -147,7 +150,7 @@ pub(crate) fn read_all(tree: &Tree, scratch: &Path, inputs: &Inputs) -> Result<R
         ..Compose::default()
     };
     let set = &inputs.set;
-    // Asked for each file: the place where reading many of them can end.
+    // Called for each file, so it doubles as the cancellation point.
     let decrypt = |piece: Piece| {
         if inputs.ending.is_cancelled() {
             let why = "reading was ended".to_owned();
@@ -170,7 +173,7 @@ pub(crate) fn read_all(tree: &Tree, scratch: &Path, inputs: &Inputs) -> Result<R
             found?
         }
     };
-    // People know the files by their place in the repository.
+    // Rewrite paths in messages to be relative to the repository.
     let here = format!("{}/", scratch.display());
     let place = if tree.directory.is_empty() { "." } else { &tree.directory };
     let found = found.map_err(|error| {
@@ -230,7 +233,7 @@ pub(crate) fn read_all(tree: &Tree, scratch: &Path, inputs: &Inputs) -> Result<R
     Ok(read)
 }
 
-/// The aliases of all files together make too much.
+/// Builds the error for definitions that are too large once their aliases are expanded.
 fn too_much(file: &str) -> Failure {
     let message = format!(
         "the definitions up to `{file}` have more than {} MiB with their YAML aliases written out; use fewer aliases, or \
@@ -240,7 +243,8 @@ fn too_much(file: &str) -> Failure {
     Failure::definitions("TooLarge", message.clone(), vec![message])
 }
 
-/// Writes a file where only this user can read it. Whether it is a program matters to Compose files that mount it.
+/// Writes a file that only the owner can read. Keeps the executable bit, which matters for Compose
+/// mounts.
 fn write(dir: &Path, file: &smr_git::File) -> std::io::Result<()> {
     let path = dir.join(&file.path);
     fs::create_dir_all(path.parent().unwrap_or(dir))?;
@@ -249,7 +253,7 @@ fn write(dir: &Path, file: &smr_git::File) -> std::io::Result<()> {
     options.write(true).create(true).truncate(true).mode(mode).open(path)?.write_all(&file.bytes)
 }
 
-/// A directory that only this user can look into.
+/// Creates a directory that only the owner can access.
 fn private(dir: &Path) -> std::io::Result<()> {
     fs::DirBuilder::new().recursive(true).mode(0o700).create(dir)
 }
@@ -261,14 +265,14 @@ fn clear(dir: &Path) -> std::io::Result<()> {
     }
 }
 
-/// A mistake on the line of the file, not on that of what was rendered from it.
+/// Maps an error's location from the rendered text back to the source file.
 fn placed(detail: ErrorDetail, piece: &Piece) -> ErrorDetail {
     let (_, line, column) = piece.place(detail.line as usize, detail.column as usize);
     let number = |it: usize| u32::try_from(it).unwrap_or_default();
     ErrorDetail { line: number(line), column: number(column), ..detail }
 }
 
-/// Objects that two files define.
+/// Returns an error for each duplicate definition of an object.
 pub(crate) fn twice(wanted: &[Wanted]) -> Vec<ErrorDetail> {
     let mut files: BTreeMap<ObjectKey, &str> = BTreeMap::new();
     let mut mistakes = Vec::new();

@@ -1,7 +1,7 @@
-//! Changes fields of a YAML text and leaves everything else as somebody wrote it: comments, order, layout. Pure.
+//! Pure editing of YAML fields that preserves comments, order and layout.
 //!
-//! Whoever calls this reads the text again and compares: what is written in an unusual way is refused there, not guessed
-//! here.
+//! The caller parses the result and verifies it, so unusual syntax is rejected there rather than
+//! guessed at here.
 
 use serde_json::{Map, Value};
 use smr_model::ObjectKey;
@@ -44,7 +44,7 @@ fn merge(mapping: &Mapping, patch: &Map<String, Value>) {
                 replace(&list, items);
             }
             _ => {
-                // Nothing in it is to be taken out of what was not there.
+                // The field is replaced as a whole, so strip the patch's nulls from the new value.
                 let mut plain = Value::Null;
                 json_patch::merge(&mut plain, value);
                 mapping.set(name, yaml(&plain));
@@ -53,7 +53,7 @@ fn merge(mapping: &Mapping, patch: &Map<String, Value>) {
     }
 }
 
-/// Gives a list other items. Those that are the same stay as they are written.
+/// Replaces the items of a list, preserving the formatting of unchanged strings.
 fn replace(list: &Sequence, items: &[Value]) {
     while list.len() > items.len() {
         list.remove(list.len() - 1);
@@ -78,7 +78,7 @@ fn replace(list: &Sequence, items: &[Value]) {
     }
 }
 
-/// The name of a field as the file has it, whatever its letters are.
+/// Returns the file's spelling of a field name, matched case-insensitively.
 fn spelled(mapping: &Mapping, name: &str) -> String {
     let keys = mapping.keys().filter_map(|key| key.as_scalar().map(|key| key.as_string()));
     keys.into_iter().find(|key| key.eq_ignore_ascii_case(name)).unwrap_or_else(|| name.to_owned())

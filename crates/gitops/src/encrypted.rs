@@ -1,4 +1,4 @@
-//! Files encrypted in the format of SOPS: opened in memory, and what was in them kept out of everything that is said.
+//! In-memory decryption of SOPS files, and redaction of the decrypted values from messages.
 
 use std::{cell::RefCell, collections::BTreeSet};
 
@@ -8,14 +8,15 @@ use smr_sops::{Keys, Zeroizing};
 
 use crate::failure::describe;
 
-/// Shortest value that is looked for in messages: `1` and `yes` are in every second one.
+/// Minimum length of a value to redact. Shorter ones, such as `1` and `yes`, occur in many
+/// messages.
 const SHORTEST: usize = 4;
 
-/// What is said of a file that cannot be used as it is.
+/// The error for a file with encrypted values that cannot be decrypted.
 const STILL_ENCRYPTED: &str = "has a value that SOPS has encrypted, but not what is needed to decrypt it: it was taken \
                                out of its file, or encrypted twice; encrypt the file as a whole with `sops`";
 
-/// Opens the encrypted files of a directory.
+/// A decryptor for the files of one directory, which remembers the decrypted values.
 pub(crate) struct Decryptor<'k> {
     age_key: &'k str,
     opened: RefCell<Opened>,
@@ -24,20 +25,20 @@ pub(crate) struct Decryptor<'k> {
 #[derive(Default)]
 struct Opened {
     files: BTreeSet<String>,
-    /// What was encrypted, the longest first: one value may be a part of another one.
+    /// The decrypted values, longest first, since one may contain another.
     values: Vec<Zeroizing<String>>,
 }
 
 impl<'k> Decryptor<'k> {
-    /// With a key of age; empty without one.
+    /// Creates a decryptor. `age_key` is empty if there is no key.
     pub(crate) fn new(age_key: &'k str) -> Self {
         Self { age_key, opened: RefCell::default() }
     }
 
-    /// The text of a file that is encrypted, and any other file as it is.
+    /// Decrypts a SOPS file, or returns any other file unchanged.
     pub(crate) fn open(&self, piece: Piece) -> Result<Piece, Error> {
         let failed = |why: String| Error::Encrypted { file: piece.file.clone(), why };
-        // As it is, it would be the password of some container.
+        // Reject leftover ciphertext, which would otherwise become a container's password.
         let check = |text: &str| {
             let is_left = smr_sops::has_encrypted_value(text);
             if is_left { Err(failed(STILL_ENCRYPTED.to_owned())) } else { Ok(()) }
@@ -59,15 +60,15 @@ impl<'k> Decryptor<'k> {
         Ok(Piece { text: text.to_string(), ..piece })
     }
 
-    /// Whether something that was encrypted may be in what was made of `file`. `definitions` are all files that
-    /// definitions were made of: variables and the like may be in each of them.
+    /// Returns whether the definitions from `file` may contain decrypted data. `definitions` lists
+    /// all definition files; any other encrypted file, such as variables, may affect all of them.
     pub(crate) fn is_in(&self, file: &str, definitions: &BTreeSet<&str>) -> bool {
         let opened = self.opened.borrow();
         opened.files.contains(file)
             || opened.files.iter().any(|file| !definitions.contains(file.as_str()))
     }
 
-    /// A text for people, without anything that was encrypted.
+    /// Redacts the decrypted values from a message.
     pub(crate) fn hide(&self, text: String) -> String {
         let opened = self.opened.borrow();
         let hide = |text: String, value: &Zeroizing<String>| text.replace(value.as_str(), MASK);
@@ -78,7 +79,7 @@ impl<'k> Decryptor<'k> {
 impl Opened {
     fn add(&mut self, file: &str, values: &[Zeroizing<String>]) {
         self.files.insert(file.to_owned());
-        // Messages are one line; of a longer value they may have one.
+        // Redact line by line: a message may quote one line of a multi-line value.
         let lines = values.iter().flat_map(|value| value.lines()).map(str::trim);
         let long = lines.filter(|line| line.len() >= SHORTEST);
         self.values.extend(long.map(|line| Zeroizing::new(line.to_owned())));

@@ -1,4 +1,4 @@
-//! Why a repository does not become what is stored.
+//! Reconciliation failures.
 
 use std::time::Duration;
 
@@ -8,25 +8,25 @@ use smr_model::Reason;
 use smr_registry::Error as RegistryError;
 use smr_wire::{ApiError, Code, ErrorDetail, GitopsState};
 
-/// Why a repository does not become what is stored.
+/// The reason a repository could not be synced.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Failure {
     pub(crate) state: GitopsState,
     pub(crate) reason: Reason,
-    /// Mistakes in definitions, a line each.
+    /// Errors in definitions, one line each.
     pub(crate) mistakes: Vec<String>,
-    /// The same, with their places.
+    /// The same errors with their locations.
     pub(crate) details: Vec<ErrorDetail>,
-    /// Nothing is wrong with the repository: the cluster could not do it now.
+    /// Whether this is a transient problem of the cluster rather than of the repository.
     pub(crate) is_passing: bool,
-    /// Finding this out took so much that it is not tried again with the same commit, unless somebody asks.
+    /// Whether the failure was so expensive that the same commit is retried only on request.
     pub(crate) is_costly: bool,
-    /// The delay that the server asked for before the next fetch.
+    /// The delay that the server requested before the next fetch.
     pub(crate) retry_after: Option<Duration>,
 }
 
 impl Failure {
-    /// The repository cannot be read.
+    /// Creates a failure to fetch or read the repository.
     pub(crate) fn git(code: &str, message: impl Into<String>) -> Self {
         let reason = Reason::new(code, message.into());
         let state = GitopsState::GitInvalid;
@@ -42,7 +42,7 @@ impl Failure {
         }
     }
 
-    /// Its definitions cannot be applied.
+    /// Creates a failure caused by definitions that cannot be applied.
     pub(crate) fn definitions(
         code: &str,
         message: impl Into<String>,
@@ -62,7 +62,7 @@ impl Failure {
         }
     }
 
-    /// What others wrote takes longer than it may.
+    /// Creates a failure for untrusted input that took too long to process.
     pub(crate) fn too_long(limit: Duration) -> Self {
         let message = format!(
             "reading it takes longer than {} s and was ended; make it smaller, or raise `gitops.fetch_timeout` in \
@@ -72,19 +72,19 @@ impl Failure {
         Self { is_costly: true, ..Self::definitions("TimedOut", message, Vec::new()) }
     }
 
-    /// A fault of ours, which this commit leads to.
+    /// Creates a failure for a panic triggered by this commit.
     pub(crate) fn panicked() -> Self {
         let message = "reading it failed because of a fault of smr, which the log of the leader describes; push \
                        another commit, or report it";
         Self { is_costly: true, ..Self::definitions("Internal", message, Vec::new()) }
     }
 
-    /// Nobody needs the result: the object was changed or removed.
+    /// Creates a failure for work that was cancelled because the object was changed or removed.
     pub(crate) fn ended() -> Self {
         Self::internal("its object was changed meanwhile")
     }
 
-    /// Something of ours does not work.
+    /// Creates a transient internal failure.
     pub(crate) fn internal(message: &str) -> Self {
         Self { is_passing: true, ..Self::git("Internal", message) }
     }
@@ -164,7 +164,7 @@ impl From<ControlError> for Failure {
 }
 
 impl Failure {
-    /// Mistakes in definitions.
+    /// Creates a failure from validation errors.
     pub(crate) fn invalid(details: &[ErrorDetail]) -> Self {
         let mistakes: Vec<String> =
             details.iter().filter(|it| it.is_mistake()).map(ToString::to_string).collect();
@@ -176,7 +176,7 @@ impl Failure {
         Self { details: details.to_vec(), ..Self::definitions("Invalid", message, mistakes) }
     }
 
-    /// The same to somebody who waits for an answer.
+    /// Converts the failure to an API error.
     pub(crate) fn refused(self) -> ApiError {
         let code = match (self.is_passing, self.details.is_empty()) {
             (true, _) => Code::Unavailable,
@@ -187,7 +187,7 @@ impl Failure {
     }
 }
 
-/// An error with everything below it.
+/// Formats an error with its chain of causes.
 pub(crate) fn describe(error: &dyn std::error::Error) -> String {
     let mut text = error.to_string();
     let mut source = error.source();

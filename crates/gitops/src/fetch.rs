@@ -1,4 +1,5 @@
-//! What a `gitops` object names, fetched and read: a Git repository, or a pack in a registry (`pack_source.rs`).
+//! Fetching and reading the source of a `gitops` object: a Git repository, or a pack in a registry
+//! (`pack_source.rs`).
 
 use smr_git::Commit;
 use smr_model::{ObjectKey, hide_login, spec::GitopsSpec};
@@ -12,18 +13,18 @@ use crate::{
     source::{age_key, source},
 };
 
-/// What the revision of an object means now.
+/// The current resolution of an object's revision.
 #[derive(Debug)]
 pub(crate) struct Fetched {
     pub(crate) commit: GitCommit,
-    /// The branch it is the newest commit of; empty for everything else.
+    /// The branch name, or empty if the revision is not a branch.
     pub(crate) branch: String,
-    /// What an SSH server has shown.
+    /// The host key presented by an SSH server.
     pub(crate) host_key: String,
 }
 
 impl Gitops {
-    /// Asks what the revision of an object means, and has that here.
+    /// Resolves an object's revision and fetches it.
     pub(crate) async fn fetch(
         &self,
         key: &ObjectKey,
@@ -47,7 +48,7 @@ impl Gitops {
             Ok(fetched)
         };
         let fetched = self.with_clone(&address, &spec.revision, work).await;
-        // Whatever ended it, it is the repository that cannot be had.
+        // Any failure here, even a timeout or panic, counts as a fetch failure.
         let fetched =
             fetched.map_err(|failure| Failure { state: GitopsState::GitInvalid, ..failure })?;
         Ok(Fetched {
@@ -57,7 +58,7 @@ impl Gitops {
         })
     }
 
-    /// The definitions of a commit that was fetched, perhaps by another node.
+    /// Reads the definitions of a commit, which another node may have fetched.
     pub(crate) async fn definitions(
         &self,
         key: &ObjectKey,
@@ -74,7 +75,7 @@ impl Gitops {
         let address = source.address.clone();
         let work = move |clone: &crate::gitops::LocalClone| {
             if clone.repository.commit(&id).is_err() {
-                // This node leads since a short while, and has fetched nothing yet.
+                // This node became leader recently and has not fetched the commit yet.
                 clone.repository.fetch(&source, &id)?;
             }
             Ok(files(&clone.repository, &id, &directory)?)
@@ -83,7 +84,7 @@ impl Gitops {
         self.read_definitions(inputs, move |scratch, inputs| read(&tree, scratch, inputs)).await
     }
 
-    /// What the definitions of an object are made with.
+    /// Collects the inputs for rendering an object's definitions.
     pub(crate) async fn inputs(&self, spec: &GitopsSpec) -> Result<Inputs, Failure> {
         let age_key = age_key(self.control(), spec).await?;
         let repository = spec.repo_url.clone();
@@ -91,7 +92,7 @@ impl Gitops {
     }
 }
 
-/// The address of a repository as it is written down: without who it lets in.
+/// Returns the repository URL with its credentials hidden, for the status.
 pub(crate) fn shown_address(spec: &GitopsSpec) -> String {
     hide_login(&spec.repo_url).unwrap_or_else(|| spec.repo_url.clone())
 }

@@ -1,4 +1,4 @@
-//! The handle everything else is a method of.
+//! The [`Gitops`] handle and its local working directories.
 
 use std::{
     collections::BTreeMap,
@@ -22,47 +22,47 @@ use crate::{
     settled::Settled,
 };
 
-/// What a node needs for GitOps.
+/// The GitOps settings of a node.
 #[derive(Debug, Clone)]
 pub struct Options {
     /// The object API of this node.
     pub control: Control,
-    /// Where copies of repositories are kept; what is in it can be had again.
+    /// The cache directory for clones. Its contents can be fetched again.
     pub dir: PathBuf,
-    /// How much of a repository is taken.
+    /// Size and time limits for fetches.
     pub limits: Limits,
-    /// Public keys, one of which has to have signed a pack; none when this node asks for no signature.
+    /// Public keys, one of which must have signed a pack. Empty if this node requires no signature.
     pub pack_keys: Vec<String>,
 }
 
-/// Repositories and what is made of them. Clones share everything.
+/// A handle for GitOps operations. Clones share their state.
 #[derive(Debug, Clone)]
 pub struct Gitops {
     pub(crate) options: Arc<Options>,
-    /// What need not be compared again.
+    /// The cache of previous comparisons.
     pub(crate) settled: Settled,
-    /// One user at a time for each copy.
+    /// One lock per working directory.
     turns: Arc<Mutex<BTreeMap<PathBuf, Arc<Turn<()>>>>>,
-    /// Ends what is read through this handle.
+    /// Cancels work started through this handle.
     ending: CancellationToken,
-    /// Folders for files that were handed out.
+    /// The counter for scratch directory names.
     scratches: Arc<AtomicU64>,
 }
 
-/// A copy of a repository that nobody else uses meanwhile.
+/// A clone that is locked for exclusive use.
 pub(crate) struct LocalClone {
     pub(crate) repository: Repository,
-    /// Cancelled when the work has to end.
+    /// Cancelled when the work must stop.
     pub(crate) ending: CancellationToken,
 }
 
-/// Where files are for a moment while they are read.
+/// The parent directory of the scratch directories.
 const SCRATCH: &str = "reading";
 
 impl Gitops {
-    /// Nothing happens before [`run`](Self::run).
+    /// Creates the handle. Reconciliation starts with [`run`](Self::run).
     pub fn new(options: Options) -> Self {
-        // A node that lost its power while it was reading has left files there.
+        // Remove scratch files left behind by a crash or power loss.
         let _ = std::fs::remove_dir_all(options.dir.join(SCRATCH));
         Self {
             options: Arc::new(options),
@@ -73,12 +73,12 @@ impl Gitops {
         }
     }
 
-    /// A handle whose work ends when `ending` is cancelled.
+    /// Returns a handle whose work stops when `ending` is cancelled.
     pub(crate) fn until(&self, ending: CancellationToken) -> Self {
         Self { ending, ..self.clone() }
     }
 
-    /// A folder for files that nobody else uses.
+    /// Returns a unique scratch directory path.
     pub(crate) fn scratch(&self) -> PathBuf {
         let number = self.scratches.fetch_add(1, Ordering::Relaxed);
         self.options.dir.join(SCRATCH).join(number.to_string())
@@ -88,7 +88,7 @@ impl Gitops {
         &self.options.control
     }
 
-    /// Reads definitions. That keeps nobody else waiting, however long it takes.
+    /// Runs `read` on its own thread without holding a lock, so it blocks no other work.
     pub(crate) async fn read_definitions(
         &self,
         inputs: Inputs,
@@ -97,15 +97,15 @@ impl Gitops {
         let scratch = self.scratch();
         let work = move |ending: &CancellationToken| {
             let done = read(&scratch, &Inputs { ending: ending.clone(), ..inputs });
-            // A panic leaves it for the next start of the node.
+            // After a panic, the directory remains until the node's next start.
             let _ = std::fs::remove_dir_all(&scratch);
             done
         };
         guarded_work::run(self.options.limits.time, &self.ending, work).await
     }
 
-    /// Does something that waits with the copy of a repository. Each revision has a copy of its own: what is wrong with
-    /// one keeps nobody waiting who uses another.
+    /// Runs blocking work with exclusive access to a clone. Each revision has its own clone, so a
+    /// problem with one does not block the others.
     pub(crate) async fn with_clone<T: Send + 'static>(
         &self,
         address: &Address,
@@ -120,7 +120,7 @@ impl Gitops {
         self.in_folder(&folder, with_clone).await
     }
 
-    /// Does something that waits in a folder that nobody else uses meanwhile.
+    /// Runs blocking work with exclusive access to a directory.
     pub(crate) async fn in_folder<T: Send + 'static>(
         &self,
         folder: &str,
@@ -136,15 +136,15 @@ impl Gitops {
             () = self.ending.cancelled() => return Err(Failure::ended()),
         };
         let work = move |ending: &CancellationToken| {
-            // Given back at the end of the work, not of the wait.
+            // Hold the lock until the work ends, even if the caller stops waiting.
             let _turn = turn;
             work(&dir, ending)
         };
-        // Fetching ends by itself at half of that, and says more.
+        // Double the limit, so that the fetch's own timeout fires first with a better message.
         guarded_work::run(self.options.limits.time * 2, &self.ending, work).await
     }
 
-    /// Removes copies of repositories that no object names any more.
+    /// Removes clones that no object refers to.
     pub(crate) async fn prune_clones(&self) -> Result<(), smr_control::Error> {
         let objects = self.control().objects().await?.objects;
         let used = objects.iter().filter_map(|object| match &object.definition.spec {
@@ -153,7 +153,7 @@ impl Gitops {
         });
         let folders: Vec<String> = used.chain([SCRATCH.to_owned()]).collect();
         let dir = self.options.dir.clone();
-        // Whoever is using one meanwhile gets an error, and looks again.
+        // Concurrent users of a removed clone get an error and retry.
         let _ = tokio::task::spawn_blocking(move || remove_others(&dir, &folders)).await;
         Ok(())
     }
@@ -169,7 +169,7 @@ fn remove_others(dir: &Path, folders: &[String]) {
     }
 }
 
-/// The folder with what an object names.
+/// Returns the cache directory name for an object's source.
 fn folder_of(key: &ObjectKey, spec: &GitopsSpec) -> Option<String> {
     if pack_source::is_pack(spec) {
         return Some(pack_source::folder_of(key, spec));
@@ -178,16 +178,16 @@ fn folder_of(key: &ObjectKey, spec: &GitopsSpec) -> Option<String> {
     Some(copy_of(&address, &spec.revision))
 }
 
-/// The folder with the copy of a repository for a revision.
+/// Returns the directory name of the clone for a repository and revision.
 fn copy_of(address: &Address, revision: &str) -> String {
     let place = address.to_string();
     let place = if revision.is_empty() { place } else { format!("{place} {revision}") };
     folder(address.name(), &place)
 }
 
-/// The folder of a copy: its name for people, and its address as a number.
+/// Builds a directory name from a readable name and a hash of the address.
 pub(crate) fn folder(name: &str, address: &str) -> String {
-    // FNV-1a: has to be the same in every run, and nothing depends on it being hard to guess.
+    // FNV-1a: the hash must be stable across runs but need not be cryptographic.
     let mut hash = 0xcbf2_9ce4_8422_2325_u64;
     for byte in address.bytes() {
         hash = (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3);

@@ -1,7 +1,8 @@
-//! Work on what others wrote: repositories, packs and the files in them.
+//! Isolated execution of work on untrusted input: repositories, packs and their files.
 //!
-//! Each parser has limits of its own. This is for what they miss: the work has a thread with a large stack, which ends
-//! when its time is over or nobody waits for it, and a panic is the failure of one object instead of a lost task.
+//! Each parser has its own limits; this is the safety net. The work runs on a thread with a large
+//! stack and is cancelled on timeout or when the caller stops waiting. A panic becomes the failure
+//! of one object instead of a lost task.
 
 use std::{
     panic::{AssertUnwindSafe, catch_unwind},
@@ -14,11 +15,11 @@ use tokio_util::sync::CancellationToken;
 
 use crate::failure::Failure;
 
-/// Stack of the thread, in bytes; only what is used takes memory.
+/// The thread's stack size in bytes. Only the used part takes memory.
 const STACK: usize = 64 << 20;
 
-/// Runs `work` for at most `limit`. It gets a token that is cancelled when it has to end, because of the limit, because
-/// `ending` was cancelled, or because the caller is gone.
+/// Runs `work` for at most `limit`. The token passed to it is cancelled on timeout, when `ending`
+/// is cancelled, or when this future is dropped.
 pub(crate) async fn run<T: Send + 'static>(
     limit: Duration,
     ending: &CancellationToken,
@@ -30,14 +31,14 @@ pub(crate) async fn run<T: Send + 'static>(
     let (runtime, of_work) = (Handle::current(), token.clone());
     let body = move || {
         let _runtime = runtime.enter();
-        // Nobody may wait any more.
+        // The caller may have stopped waiting.
         let _ = sender.send(catch_unwind(AssertUnwindSafe(|| work(&of_work))));
     };
     let started = thread::Builder::new().name("gitops".to_owned()).stack_size(STACK).spawn(body);
     started.map_err(|error| Failure::internal(&format!("no thread can be started: {error}")))?;
     tokio::select! {
         done = receiver => match done {
-            // What it says of its end is about us, not about the repository.
+            // After cancellation, the result says nothing about the repository.
             _ if ending.is_cancelled() => Err(Failure::ended()),
             Ok(Ok(done)) => done,
             Ok(Err(_)) | Err(_) => Err(Failure::panicked()),
@@ -55,7 +56,7 @@ mod tests {
 
     const LONG: Duration = Duration::from_secs(600);
 
-    /// Work that ends only when it is told to, and tells that.
+    /// Returns work that runs until cancelled and then signals `ended`.
     fn endless(ended: mpsc::Sender<()>) -> impl FnOnce(&CancellationToken) -> Result<(), Failure> {
         move |ending| {
             while !ending.is_cancelled() {

@@ -1,4 +1,4 @@
-//! Every object of the cluster, as far as definitions are compared with it.
+//! The ownership and revision of every object in the cluster, for comparison with definitions.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,16 +9,16 @@ use smr_wire::PRUNE_LABEL;
 
 use crate::failure::Failure;
 
-/// An object that belongs to the repository, or is in its way.
+/// The metadata of a stored object.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Stored {
-    /// Its owner, if that exists.
+    /// The owner, if it still exists.
     pub(crate) owner: Option<Owner>,
-    /// It is not to be removed.
+    /// Whether the object is protected from pruning.
     pub(crate) is_protected: bool,
-    /// When it was written last.
+    /// The revision of the last write.
     pub(crate) revision: Revision,
-    /// Who changed it last.
+    /// The actor of the last change.
     pub(crate) by: String,
 }
 
@@ -31,7 +31,7 @@ impl Stored {
     }
 }
 
-/// The objects at a moment.
+/// A snapshot of the metadata of all objects.
 pub(crate) struct Inventory(pub(crate) BTreeMap<ObjectKey, Stored>);
 
 impl Inventory {
@@ -49,7 +49,7 @@ impl Inventory {
         Ok(Self(stored.collect()))
     }
 
-    /// Whether an object is there and belongs to nothing: somebody applied it by hand.
+    /// Returns whether an object exists and has no owner, meaning it was applied manually.
     pub(crate) fn is_free(&self, key: &ObjectKey) -> bool {
         self.0.get(key).is_some_and(|it| it.owner.is_none())
     }

@@ -1,18 +1,22 @@
-//! GitOps: what a repository says becomes what is stored, and stays so.
+//! GitOps: keeps the stored objects in sync with the definitions in a repository.
 //!
-//! Start reading at [`Gitops`]. On the node that leads, `controller.rs` decides which repository is looked at when;
-//! `reconcile.rs` takes one of them a step on: fetch, read the definitions (`definitions.rs`), compare them with what
-//! is stored (`compare.rs`, pure), apply what differs. Files and objects that nobody has changed since are left out
-//! (`parsed.rs`, `settled.rs`). What is known is written down as a `GitopsStatus`, so a new
-//! leader goes on where the old one stopped. `commit.rs` changes a definition in its repository, `apply_packs.rs` applies
-//! what a command line has pulled; any node does that. `manifests.rs` keeps a directory of a node applied. What is to be
-//! done about definitions is decided in one place for all (`plan.rs`).
+//! Start reading at [`Gitops`]. On the leader, `controller.rs` schedules the repositories and
+//! `reconcile.rs` reconciles one: it fetches, reads the definitions (`definitions.rs`), compares
+//! them with the stored objects (`compare.rs`, pure) and applies the differences. Unchanged files
+//! and objects are skipped (`parsed.rs`, `settled.rs`). Progress is persisted as a `GitopsStatus`,
+//! so a new leader continues where the previous one stopped.
 //!
-//! Not here: Git itself (`smr-git`), registries (`smr-registry`), what a pack is (`smr-pack`), owners and transactions (`smr-control`).
+//! Any node can edit a definition in its repository (`commit.rs`) or apply packs that a client has
+//! pulled (`apply_packs.rs`). `manifests.rs` keeps a node's local directory applied. Repositories
+//! and directories share their planning logic (`plan.rs`).
 //!
-//! Invariants: a commit with a mistake changes nothing; an object of another owner is never touched; volumes are not
-//! removed; a pack that is not signed as every node wants it changes nothing; no secret is in a status, an event or a line
-//! of the log. What others wrote is read in `guarded_work.rs` only, where it ends in time.
+//! Not here: Git itself (`smr-git`), registries (`smr-registry`), the pack format (`smr-pack`),
+//! ownership and transactions (`smr-control`).
+//!
+//! Invariants: a commit with an error changes nothing; objects of other owners are never touched;
+//! volumes are never pruned; a pack that violates any node's signature policy changes nothing; no
+//! secret appears in a status, event or log line. Untrusted input is read only through
+//! `guarded_work.rs`, which enforces a timeout.
 
 mod apply_packs;
 mod commit;

@@ -1,8 +1,9 @@
-//! `[bootstrap] manifests`: a directory of definitions that a node applies at start and keeps applied.
+//! `[bootstrap] manifests`: a directory of definitions that a node applies at startup and keeps
+//! applied.
 //!
-//! A changed file is applied again, and an object of the directory that somebody changes or removes is put back. Each
-//! file counts alone. Nothing that is made of them belongs to them, so removing a file removes nothing: what to do with
-//! its objects is for the operator to say (`smrctl remove`).
+//! Changed files are reapplied, and objects that a user changes or removes are restored. Each file
+//! is applied independently. The files do not own their objects, so deleting a file removes
+//! nothing; that is left to the operator (`smrctl remove`).
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -27,15 +28,16 @@ use crate::{
     settled::Same,
 };
 
-/// Editors write files in several steps; they are read when this much time has passed quietly.
+/// The delay before changed files are read, since editors write them in several steps.
 const SETTLE: Duration = Duration::from_millis(200);
 const RETRY: Duration = Duration::from_secs(2);
 
-/// Keeps a directory applied, as long as it is polled. Trouble with one file is logged and concerns that file only.
+/// Keeps a directory applied until the future is dropped. An error in one file is logged and does
+/// not affect the others.
 pub async fn keep_manifests(dir: PathBuf, control: Control) {
     let (sender, mut changes) = mpsc::unbounded_channel();
     let watcher = notify::recommended_watcher(move |event: notify::Result<notify::Event>| {
-        // Our own reading is an event too, and would wake us for ever.
+        // Ignore access events, or our own reads would trigger an endless loop.
         if !event.is_ok_and(|event| event.kind.is_access()) {
             let _ = sender.send(());
         }
@@ -50,7 +52,7 @@ pub async fn keep_manifests(dir: PathBuf, control: Control) {
     });
     let mut objects = Reflector::new(control.store(), [KeyRange::prefix(keyspace::OBJECTS)]);
     let mut manifests = Manifests::new(dir, control);
-    // What is there is looked at first of all.
+    // Consume the initial notification; the first pass covers the existing objects.
     objects.changed().await;
     loop {
         let is_complete = manifests.apply().await;
@@ -69,17 +71,17 @@ pub async fn keep_manifests(dir: PathBuf, control: Control) {
     }
 }
 
-/// Objects that somebody changed.
+/// Returns the keys of the objects changed in a batch.
 fn changed(batch: &WatchBatch) -> BTreeSet<ObjectKey> {
     batch.events.iter().filter_map(|event| keyspace::parse_object(&event.kv.key)).collect()
 }
 
-/// A directory, and what is known of it.
+/// The state of a manifests directory.
 struct Manifests {
     dir: PathBuf,
     control: Control,
     actor: Actor,
-    /// Objects that its files define: a change of them is a reason to look.
+    /// The objects that the files define. A change to one triggers a pass.
     defined: BTreeSet<ObjectKey>,
     said: Said,
 }
@@ -90,7 +92,7 @@ impl Manifests {
         Self { dir, control, actor, defined: BTreeSet::new(), said: Said::default() }
     }
 
-    /// Applies what differs. Whether that was possible, or will never be.
+    /// Applies the differences. Returns `false` if a retry is needed.
     async fn apply(&mut self) -> bool {
         let outcome = self.apply_all().await;
         if let Err(failure) = &outcome {
@@ -115,7 +117,8 @@ impl Manifests {
         Ok(is_complete)
     }
 
-    /// Applies what differs in a file: all of that or nothing. `before` is what earlier files define.
+    /// Atomically applies the differences of one file. `before` holds the definitions of earlier
+    /// files.
     async fn apply_file(
         &mut self,
         path: &Path,
@@ -136,7 +139,7 @@ impl Manifests {
         };
         let wanted: Vec<Wanted> = definitions.into_iter().map(with_file).collect();
         self.defined.extend(wanted.iter().map(|it| it.definition.key()));
-        // The same twice does no harm; two that differ would undo each other for ever.
+        // Identical duplicates are harmless; conflicting ones would overwrite each other forever.
         let differs = |it: &&Wanted| {
             let other = before.get(&it.definition.key());
             other.is_some_and(|other| other.definition != it.definition)
@@ -159,7 +162,7 @@ impl Manifests {
         }
         let changed = wanted.iter().filter(|it| differ.contains(&it.definition.key()));
         let changed = changed.map(|it| (*it.definition).clone()).collect();
-        // As if somebody had applied it at this node, where what has no other place goes.
+        // Apply as if through this node, so that replicas without placement rules run here.
         let done = self
             .control
             .apply_read(changed, Vec::new(), ApplyOptions::default(), false, &self.actor)
@@ -172,8 +175,8 @@ impl Manifests {
     }
 }
 
-/// What was logged in the last round: files are read again at every change of an object, and what stays as it is is told
-/// once.
+/// Log deduplication. Files are reread on every object change, so messages from the previous pass
+/// are not repeated.
 #[derive(Default)]
 struct Said {
     before: BTreeSet<String>,
@@ -207,8 +210,8 @@ impl Said {
     }
 }
 
-/// Definition files below `dir`, in order of their paths. Pack metadata is not a definition. What cannot
-/// be read, or may be meant and is not taken, is told and keeps nothing else from being applied.
+/// Reads the definition files under `dir` in path order, skipping pack metadata. Unreadable and
+/// apparently misnamed files are logged and skipped.
 fn read(dir: &Path, said: &mut Said) -> Result<BTreeMap<PathBuf, String>, Failure> {
     let unreadable = |error: io::Error| {
         Failure::internal(&format!("cannot read directory `{}`: {error}", dir.display()))

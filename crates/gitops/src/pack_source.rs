@@ -1,4 +1,5 @@
-//! A pack in a registry as what a `gitops` object names. Its digest is the commit: a tag that moves is seen by that.
+//! A pack in a registry as the source of a `gitops` object. The digest serves as the commit ID, so
+//! a moved tag is detected.
 
 use std::{fs, io, path::Path, time::Duration};
 
@@ -20,24 +21,24 @@ use crate::{
     source::look_up,
 };
 
-/// Longest time for an answer that is short.
+/// The timeout for requests with small responses.
 const ANSWER: Duration = Duration::from_secs(30);
-/// How digests begin, which as ids of commits they do not.
+/// The digest prefix, which is omitted from commit IDs.
 const SHA256: &str = "sha256:";
 
-/// Whether an object names a pack, not a Git repository.
+/// Returns whether an object refers to a pack rather than a Git repository.
 pub(crate) fn is_pack(spec: &GitopsSpec) -> bool {
     spec.repo_url.starts_with("oci://")
 }
 
-/// The folder with the pack of an object.
+/// Returns the cache directory name for an object's pack.
 pub(crate) fn folder_of(key: &ObjectKey, spec: &GitopsSpec) -> String {
     let name = spec.repo_url.rsplit('/').next().unwrap_or_default();
     folder(name, &format!("{} {key}", spec.repo_url))
 }
 
 impl Gitops {
-    /// Asks which pack the revision means, and has that here if it is signed as it has to be.
+    /// Resolves the revision to a pack, and caches the pack if it satisfies the signature policy.
     pub(crate) async fn fetch_pack(
         &self,
         key: &ObjectKey,
@@ -53,7 +54,7 @@ impl Gitops {
             Some(Version::Digest(digest)) => Some(digest.clone()),
             Some(version) => match client.manifest_digest(&reference.repository, version).await {
                 Err(error) if error.is_unreachable() => return Err(error.into()),
-                // What else is wrong is said when the pack is pulled.
+                // Other errors are reported by the pull below.
                 found => found.ok().flatten(),
             },
             None => None,
@@ -62,7 +63,7 @@ impl Gitops {
         if let (Some(digest), Some(former)) = (meant, &former)
             && digest.as_str().strip_prefix(SHA256) == Some(&former.id)
             && let Some(kept) = self.kept_pack(&folder, &former.id).await?
-            // Who signed it may have done so meanwhile.
+            // Otherwise pull again: the pack may have been signed since it was cached.
             && policy.check(&kept).is_ok()
         {
             return Ok(fetched(former.clone()));
@@ -90,7 +91,7 @@ impl Gitops {
         Ok(fetched(commit))
     }
 
-    /// The definitions of a pack that was fetched, perhaps by another node.
+    /// Reads the definitions of a pack, which another node may have fetched.
     pub(crate) async fn read_pack(
         &self,
         key: &ObjectKey,
@@ -106,7 +107,7 @@ impl Gitops {
                 self.registry(spec, &reference.registry).await?.bundle(&reference).await?
             }
         };
-        // Asked for anew each time: nothing is applied that would not be taken today.
+        // Check on every read, since the policy may have changed after the fetch.
         self.signature_policy().await?.check(&bundle)?;
         let directory = spec.directory_path.clone();
         let read = move |scratch: &Path, inputs: &Inputs| {
@@ -115,13 +116,13 @@ impl Gitops {
         self.read_definitions(inputs, read).await
     }
 
-    /// A pack as this node has kept it.
+    /// Loads a pack from this node's cache.
     async fn kept_pack(&self, folder: &str, id: &str) -> Result<Option<Bundle>, Failure> {
         let id = id.to_owned();
         self.in_folder(folder, move |dir, _| Ok(load(&dir.join("packs"), &id))).await
     }
 
-    /// A client of a registry, with the credentials that an object names.
+    /// Creates a registry client with the credentials that the object refers to.
     async fn registry(&self, spec: &GitopsSpec, registry: &str) -> Result<Client, Failure> {
         let credential = match &spec.http_auth_ref {
             Some(reference) => match look_up(self.control(), Kind::Httpauth, reference).await? {
@@ -142,14 +143,14 @@ impl Gitops {
         let ours = smr_git::authorities().filter(|_| !is_loopback(registry));
         let trusting =
             Options { authorities: ours.and_then(|it| fs::read(it).ok()), ..options.clone() };
-        // With one certificate that cannot be used the library takes none of them.
+        // One unusable certificate invalidates the whole bundle: fall back to the built-in CAs.
         let client = Client::new(registry, credential.clone(), &trusting)
             .or_else(|_| Client::new(registry, credential, &options));
         Ok(client?)
     }
 }
 
-/// The pack of an object, in this version.
+/// Returns the reference to an object's pack at `revision`.
 fn reference(spec: &GitopsSpec, revision: &str) -> Result<Reference, Failure> {
     let wrong =
         |error: ReferenceError| Failure::git("Address", format!("{error}; {}", error.hint()));
@@ -160,7 +161,7 @@ fn reference(spec: &GitopsSpec, revision: &str) -> Result<Reference, Failure> {
     format!("{}{version}", spec.repo_url).parse().map_err(wrong)
 }
 
-/// The files of a directory of a pack that can have definitions.
+/// Returns the files in a directory of a pack that may hold definitions.
 pub(crate) fn tree(bundle: &Bundle, directory: &str) -> Result<Tree, Failure> {
     let directory = directory.trim_start_matches("./").trim_matches('/');
     let directory = if directory == "." { "" } else { directory };
@@ -180,7 +181,7 @@ pub(crate) fn tree(bundle: &Bundle, directory: &str) -> Result<Tree, Failure> {
     Ok(Tree { directory: directory.to_owned(), files })
 }
 
-/// Keeps a pack, and of the others those with these ids.
+/// Caches a pack under `ids[0]` and removes cached packs that are not in `ids`.
 fn save(dir: &Path, ids: &[String], bundle: &Bundle) -> io::Result<()> {
     fs::create_dir_all(dir)?;
     for entry in fs::read_dir(dir)? {
@@ -195,7 +196,7 @@ fn save(dir: &Path, ids: &[String], bundle: &Bundle) -> io::Result<()> {
     fs::rename(new, file(dir, &ids[0]))
 }
 
-/// A pack that was kept. What is damaged is pulled again.
+/// Loads a cached pack. Returns `None` if it is missing or corrupt, so that it is pulled again.
 fn load(dir: &Path, id: &str) -> Option<Bundle> {
     let bundle: Bundle = serde_json::from_slice(&fs::read(file(dir, id)).ok()?).ok()?;
     let is_whole = bundle.digest().as_str().strip_prefix(SHA256) == Some(id);

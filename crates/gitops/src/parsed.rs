@@ -1,4 +1,4 @@
-//! Definitions of files that were read before: most files of a commit are those of the one before it.
+//! A cache of parsed files, since most files do not change from one commit to the next.
 
 use std::{
     collections::BTreeMap,
@@ -10,19 +10,19 @@ use smr_model::Definition;
 use smr_registry::Digest;
 use smr_wire::Warning;
 
-/// What a text says.
+/// The result of parsing one file.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Parsed {
     pub(crate) definitions: Vec<Arc<Definition>>,
     pub(crate) warnings: Vec<Warning>,
-    /// Bytes of the definitions as JSON: with YAML aliases they say far more than the text has.
+    /// The size of the definitions as JSON, which YAML aliases can make far larger than the text.
     pub(crate) size: usize,
 }
 
 impl Parsed {
     fn read(text: &str, file: &str) -> Result<Self, Error> {
         let (definitions, warnings) = read_definitions(text, file)?;
-        // Without an alias nothing is there twice, and measuring costs as much as reading.
+        // Without aliases nothing expands, and measuring would cost as much as parsing.
         let size = if text.contains('*') { size(&definitions) } else { text.len() };
         Ok(Self { definitions: definitions.into_iter().map(Arc::new).collect(), warnings, size })
     }
@@ -41,15 +41,15 @@ fn size(definitions: &[Definition]) -> usize {
         }
     }
     let mut counter = Counter(0);
-    // Counting does not fail, and every definition can be written: it is stored so.
+    // Cannot fail: the counter never fails, and definitions are stored as JSON anyway.
     let _ = serde_json::to_writer(&mut counter, definitions);
     counter.0
 }
 
-/// Texts by the names of their files and what is in them.
+/// Parse results by file name and content digest.
 type Texts = BTreeMap<(String, Digest), Parsed>;
 
-/// What the files of a repository said when they were read last.
+/// The parse results from the previous read of a repository.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct ParsedFiles(Arc<Mutex<Texts>>);
 
@@ -58,13 +58,13 @@ impl ParsedFiles {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Reads all files of a repository: what is not read before this is dropped is forgotten.
+    /// Starts a pass over all files. Dropping it evicts the files that it did not read.
     pub(crate) fn turn(&self) -> Turn<'_> {
         Turn { files: self, before: std::mem::take(&mut *self.texts()), now: Texts::new() }
     }
 }
 
-/// One reading of all files.
+/// One pass over all files.
 pub(crate) struct Turn<'f> {
     files: &'f ParsedFiles,
     before: Texts,
@@ -107,7 +107,7 @@ mod tests {
         let first = read(&[("a.yaml", TEXT), ("b.yaml", &other)]);
         let again = read(&[("a.yaml", TEXT), ("b.yaml", TEXT)]);
         assert!(Arc::ptr_eq(&first[0], &again[0]) && first[1] != again[1]);
-        // What a turn has not read is forgotten.
+        // Files that a pass does not read are evicted.
         read(&[]);
         let last = read(&[("a.yaml", TEXT)]);
         assert!(!Arc::ptr_eq(&first[0], &last[0]) && first[0] == last[0]);

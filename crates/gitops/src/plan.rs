@@ -1,4 +1,5 @@
-//! What is to be done about definitions that come from a place: the same for a repository and for a directory of a node.
+//! Planning of the changes for a set of definitions, shared by repositories and manifests
+//! directories.
 
 use smr_control::{Actor, Control};
 use smr_model::{Definition, Owner};
@@ -12,19 +13,19 @@ use crate::{
     settled::Same,
 };
 
-/// Whose definitions they are.
+/// The context in which a source's definitions are planned.
 pub(crate) struct Place<'p> {
     pub(crate) control: &'p Control,
-    /// Who owns what is made of them; nobody if nothing is to go with them.
+    /// The owner of the created objects, or `None` if they should outlive their definitions.
     pub(crate) owner: Option<&'p Owner>,
     pub(crate) actor: &'p Actor,
-    /// What was the same when it was compared last.
+    /// The definitions that were in sync at the previous comparison.
     pub(crate) same: &'p Same,
 }
 
 impl Place<'_> {
-    /// Puts definitions beside what is stored. What belongs to somebody else is [`GitopsObjectState::NotOwner`], and
-    /// nothing is asked about it.
+    /// Compares definitions with the stored objects. Objects of other owners are reported as
+    /// [`GitopsObjectState::NotOwner`] and left out of the dry run.
     pub(crate) async fn plan(
         &self,
         wanted: &[Wanted],
@@ -47,7 +48,7 @@ impl Place<'_> {
     }
 }
 
-/// Refuses definitions of which some belong to somebody else.
+/// Fails if any of the objects has another owner.
 pub(crate) fn check_owners(objects: &[GitopsObject]) -> Result<(), Failure> {
     let taken = objects.iter().filter(|it| it.state == GitopsObjectState::NotOwner);
     let taken: Vec<String> =

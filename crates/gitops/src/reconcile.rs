@@ -1,4 +1,4 @@
-//! One repository, taken a step on: fetch, read, compare, apply what differs.
+//! Reconciliation of one repository: fetch, read, compare, and apply the differences.
 
 use std::{collections::BTreeSet, sync::Arc, time::Instant};
 
@@ -23,21 +23,21 @@ use crate::{
     settled::{Compared, Mark, Same},
 };
 
-/// Syncs that are remembered.
+/// Number of syncs kept in the history.
 const HISTORY: usize = 20;
 
-/// What has to be known to look again at the right time.
+/// The result of a reconciliation, used to schedule the next one.
 #[derive(Debug, Default)]
 pub(crate) struct Reconciled {
-    /// Objects whose change matters to the repository.
+    /// Objects whose changes affect the repository.
     pub(crate) watched: BTreeSet<ObjectKey>,
-    /// When to look again, whatever happens.
+    /// The time of the next reconciliation if nothing changes.
     pub(crate) next: Option<Timestamp>,
-    /// The `gitops` object does not exist any more, and neither does anything of it.
+    /// Whether the `gitops` object was deleted and its cleanup is complete.
     pub(crate) is_gone: bool,
 }
 
-/// One look at one repository.
+/// The state of one reconciliation.
 struct Round<'g> {
     gitops: &'g Gitops,
     term: u64,
@@ -48,12 +48,12 @@ struct Round<'g> {
     requests: Vec<Requested>,
     before: GitopsStatus,
     status: GitopsStatus,
-    /// The objects when they were compared last in this round.
+    /// The state of the keyspace at this round's latest comparison.
     compared: Option<Mark>,
 }
 
 impl Gitops {
-    /// Takes a repository a step on. An error says that the cluster could not do it now.
+    /// Reconciles a repository once. An error means a transient cluster problem.
     pub(crate) async fn reconcile(
         &self,
         term: u64,
@@ -74,7 +74,7 @@ impl Gitops {
         };
         let Spec::Gitops(spec) = object.definition.spec else { return Ok(Reconciled::default()) };
         if control.is_released(group, name)? {
-            // That was said of another object with this name.
+            // The release marker belongs to a previous object with this name.
             control.forget_release(term, group, name).await?;
         }
         let begun = Instant::now();
@@ -97,7 +97,8 @@ impl Gitops {
         reconciled
     }
 
-    /// The `gitops` object was removed: so is what came from its repository, unless it was released.
+    /// Cleans up after a deleted `gitops` object. Deletes the objects it owns, unless they were
+    /// released.
     async fn remove(
         &self,
         term: u64,
@@ -111,7 +112,7 @@ impl Gitops {
             let text = "what came from its repository stays".to_owned();
             let events = vec![event(control, key, "deleted", text)];
             control.report_gitops(term, key, None, events).await?;
-            // Last: a leader that ends before this does it again.
+            // Clear the marker last, so that a new leader repeats an interrupted cleanup.
             control.forget_release(term, &key.group, &key.name).await?;
             return Ok(self.prune_clones().await?);
         }
@@ -146,7 +147,7 @@ impl Round<'_> {
             self.remembered()
         };
         if let Some(failure) = trouble {
-            // What is known goes on being repaired while the server is away.
+            // Keep correcting drift from the last synced commit while the server is unavailable.
             if let Some(synced) = self.synced_commit() {
                 self.heal(&synced).await?;
             }
@@ -155,7 +156,7 @@ impl Round<'_> {
         let Some(commit) = self.status.commit.clone() else { return Ok(()) };
         let is_sync = self.requests.iter().any(|(action, ..)| *action == GitopsAction::Sync);
         let now = self.at(&commit, Mark::read(self.control())?);
-        // Whether a pack is signed as nodes ask for is looked at each time: they may have begun to ask.
+        // Never skip packs: the nodes' signature policy may have changed.
         let may_rest = !is_sync && !is_pack(&self.spec);
         if may_rest && self.gitops.settled.is(&self.key, &now) {
             return Ok(());
@@ -180,8 +181,8 @@ impl Round<'_> {
         if is_wanted && (is_new || !is_same(&self.status.objects) || by.is_some()) {
             self.sync(&commit, &wanted, by.unwrap_or_default()).await?;
         }
-        // Somebody may have changed an object after it was compared and before the others were applied: then the watch
-        // wakes us again, and what differs has to be seen.
+        // Record the state as of the comparison. If an object changed between the comparison and
+        // the apply, the watch triggers another round, which must not be skipped.
         let compared = self.compared.filter(|_| is_same(&self.status.objects));
         let compared = compared.map(|objects| self.at(&commit, objects));
         self.gitops.settled.set(&self.key, compared);
@@ -192,12 +193,12 @@ impl Round<'_> {
         Compared { commit: commit.id.clone(), generation: self.generation, objects }
     }
 
-    /// Brings back what a commit says, if that is done without being asked for.
+    /// Restores the objects of the last synced commit, if automatic sync is enabled.
     async fn heal(&mut self, synced: &GitCommit) -> Result<(), Failure> {
         if !self.spec.automatic_sync {
             return Ok(());
         }
-        // The copy of a new leader may not have it, and the server that has is away.
+        // A new leader may not have the commit while the server is unavailable.
         let Ok(Read { wanted, .. }) = self.read(synced).await else { return Ok(()) };
         self.compare(&wanted, false, false).await?;
         if !is_same(&self.status.objects) && self.may_start()? {
@@ -206,7 +207,7 @@ impl Round<'_> {
         Ok(())
     }
 
-    /// Why the repository could not be read last time, if it was not asked again.
+    /// Returns the failure of the previous fetch, for rounds that do not fetch.
     fn remembered(&self) -> Option<Failure> {
         let reason = self.status.reason.clone().filter(|_| self.status.failures > 0)?;
         Some(Failure { reason, ..Failure::git("", "") })
@@ -216,11 +217,11 @@ impl Round<'_> {
         self.status.synced.as_ref().map(|synced| synced.commit.clone())
     }
 
-    /// Whether the last sync was made with the present definition of the `gitops` object: its variables and directory decide
-    /// what a commit says.
+    /// Returns whether the last sync used the current generation of the `gitops` object, whose
+    /// variables and directory determine the definitions.
     fn is_applied_as_defined(&self) -> bool {
         let synced = self.status.synced.as_ref().map_or(0, |synced| synced.generation);
-        // Older versions did not note it.
+        // Older versions did not record the generation.
         let known = if synced == 0 { self.before.generation } else { synced };
         known == self.generation
     }
@@ -246,7 +247,7 @@ impl Round<'_> {
         self.spec.pooling_interval.map(|interval| interval.0)
     }
 
-    /// The definitions of a commit that was fetched.
+    /// Reads the definitions of a fetched commit.
     async fn read(&self, commit: &GitCommit) -> Result<Read, Failure> {
         let settled = &self.gitops.settled;
         let known = settled.costly(&self.key, &commit.id, self.generation);
@@ -263,7 +264,7 @@ impl Round<'_> {
         read
     }
 
-    /// Puts the definitions beside what is stored. What belongs to somebody else is a mistake.
+    /// Compares the definitions with the stored objects. Fails if one has another owner.
     async fn compare(
         &mut self,
         wanted: &[Wanted],
@@ -277,7 +278,7 @@ impl Round<'_> {
             Place { control: self.control(), owner: Some(&self.me), actor: &actor, same: &same };
         let inventory = Inventory::read(place.control).await?;
         let mut objects = place.plan(wanted, &inventory).await?;
-        // Before differences are left alone below: a requested sync has to find and apply them.
+        // Record this before `reread::keep` hides differences: a requested sync must apply them.
         let same = Same::of(&self.me, wanted, &objects, &inventory);
         self.gitops.settled.set_same(&self.key, same);
         if !is_asked && !is_new && self.is_applied_as_defined() {
@@ -285,7 +286,7 @@ impl Round<'_> {
         }
         let owned = check_owners(&objects);
         if !is_asked {
-            // What somebody applied by hand is taken over when a person says so.
+            // Manually applied objects are taken over only by a requested sync.
             for object in objects.iter_mut().filter(|it| it.state == GitopsObjectState::Drifted) {
                 if inventory.is_free(&object.key) {
                     object.state = GitopsObjectState::NotOwner;
@@ -297,7 +298,7 @@ impl Round<'_> {
         owned
     }
 
-    /// Whether a sync may begin by itself: not over what people have made.
+    /// Checks that an automatic sync would not overwrite manually applied objects.
     fn may_start(&self) -> Result<bool, Failure> {
         let by_hand = self.status.objects.iter().find(|it| it.state == GitopsObjectState::NotOwner);
         match by_hand {
@@ -331,7 +332,7 @@ impl Round<'_> {
             let events = vec![event(&control, &key, "syncing", text)];
             control.report_gitops(self.term, &key, Some(&status), events).await?;
         }
-        // What differs, and what does not belong to the repository yet.
+        // Apply the definitions that differ or that the repository does not own yet.
         let same = self.gitops.settled.same(&key);
         let differ = wanted.iter().filter(|it| !same.has(it));
         let definitions = differ.map(|it| (*it.definition).clone()).collect();
@@ -370,7 +371,7 @@ impl Round<'_> {
         self.compare(wanted, true, false).await
     }
 
-    /// Writes down what became of it.
+    /// Persists the outcome in the status.
     async fn finish(mut self, outcome: Result<(), Failure>) -> Result<Reconciled, Failure> {
         let now = Timestamp::now();
         let (state, reason, mistakes) = match outcome {
@@ -427,10 +428,10 @@ impl Round<'_> {
     }
 }
 
-/// What is said of an object that nobody but a person has made.
+/// The message for a manually applied object that differs from its definition.
 const BY_HAND: &str = "was applied by hand and differs";
 
-/// In whose name the cluster is changed.
+/// Returns the actor that the repository's changes are attributed to.
 fn actor(me: &Owner) -> Actor {
     Actor::node(format!("{}/{}/{}", me.kind, me.group, me.name))
 }

@@ -1,19 +1,20 @@
-//! What another version of smr makes of a commit that is applied already.
+//! Handling of an applied commit that another version of smr translates differently.
 //!
-//! Compose files and packs are translated, and a newer version may translate the same files into other definitions. An upgrade
-//! would then change objects, and perhaps restart containers, that nobody has touched. So such differences are shown, and
-//! applied with the next commit or a requested sync.
+//! A newer version may translate the same Compose files or packs into different definitions. An
+//! upgrade would then change objects, and possibly restart containers, without any user action.
+//! Such differences are therefore only reported, and applied with the next commit or a requested
+//! sync.
 
 use smr_wire::{GitopsObject, GitopsObjectState as State};
 
 use crate::{compare::is_same, inventory::Inventory};
 
-/// What is said of an object that was translated differently.
+/// The message for an object that was translated differently.
 const REREAD: &str =
     "this version reads the commit differently; the next commit or sync applies that";
 
-/// Leaves the objects as they are that differ from a commit which was applied completely, and that only `me`, the repository's
-/// own actor, has written. `before` are the objects of the last comparison.
+/// Suppresses differences from a fully applied commit for objects last written by `me`, the
+/// repository's own actor. `before` is the result of the previous comparison.
 pub(crate) fn keep(
     objects: &mut [GitopsObject],
     before: &[GitopsObject],
@@ -33,8 +34,9 @@ pub(crate) fn keep(
             fields => format!("{REREAD} ({fields})"),
         };
     }
-    // A missing object that existed at the last comparison was deleted by a user, and is restored. One that never existed is
-    // new in this version's translation: it is created only together with others, which may refer to it.
+    // A missing object that existed at the previous comparison was deleted by a user and is
+    // restored. One that never existed is new in this version's translation, and is created only
+    // along with other changes, which may refer to it.
     let is_new = |object: &GitopsObject| {
         let known = before.iter().find(|it| it.key == object.key);
         object.state == State::Missing && known.is_none_or(|it| it.state == State::Kept)
@@ -90,7 +92,7 @@ mod tests {
         for _ in 0..2 {
             keep(&mut objects, &before, &inventory, "app");
             assert_eq!(states(&objects), [State::Synced, State::Kept, State::Kept]);
-            // As the next look finds them.
+            // The states as the next comparison finds them.
             before = std::mem::replace(
                 &mut objects,
                 vec![

@@ -1,4 +1,4 @@
-//! When a repository is asked, as pure functions.
+//! Pure functions that compute the polling schedule of a repository.
 
 use std::time::Duration;
 
@@ -7,27 +7,27 @@ use smr_wire::GitopsStatus;
 
 use crate::failure::Failure;
 
-/// Time between two questions, unless the definition says something else.
+/// The default polling interval.
 const INTERVAL: Duration = Duration::from_secs(360);
-/// Pause after the first failure; it doubles.
+/// The delay after the first failure. It doubles with each further one.
 const FIRST_PAUSE: Duration = Duration::from_secs(10);
-/// The same when the server is busy, slow or unreachable.
+/// The delay after the first failure if the server is busy, slow or unreachable.
 const FIRST_TRANSIENT_PAUSE: Duration = Duration::from_secs(2);
-/// Longest delay that a server can ask for.
+/// The upper bound for a server's `Retry-After`.
 const LONGEST_RETRY_AFTER: Duration = Duration::from_secs(3600);
 
-/// Whether the repository has to be asked now, or what is known of it is enough.
+/// Returns whether the repository must be fetched now.
 pub(crate) fn is_due(now: Timestamp, status: &GitopsStatus, generation: u64) -> bool {
     let is_known = status.commit.is_some() || status.failures > 0;
     status.generation != generation || !is_known || status.next_poll.is_none_or(|next| next <= now)
 }
 
-/// When it is asked next after a successful fetch.
+/// Returns the time of the next poll after a successful fetch.
 pub(crate) fn next_poll(now: Timestamp, interval: Option<Duration>) -> Timestamp {
     later(now, interval.unwrap_or(INTERVAL))
 }
 
-/// When it is asked next after `failures` in a row, the last of which is `last`.
+/// Returns the time of the next attempt after `failures` consecutive failures, ending with `last`.
 pub(crate) fn next_retry(
     now: Timestamp,
     interval: Option<Duration>,
@@ -37,7 +37,7 @@ pub(crate) fn next_retry(
     let is_transient = last.state.is_transient(&last.reason);
     let first = if is_transient { FIRST_TRANSIENT_PAUSE } else { FIRST_PAUSE };
     let backoff = first.saturating_mul(1 << failures.saturating_sub(1).min(10));
-    // A repository that is back is not waited for longer than it would be otherwise, unless its server asks for that.
+    // Cap the backoff at the polling interval, unless the server requests a longer delay.
     let requested = last.retry_after.unwrap_or_default().min(LONGEST_RETRY_AFTER);
     later(now, backoff.min(interval.unwrap_or(INTERVAL)).max(requested))
 }

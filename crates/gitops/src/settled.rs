@@ -1,4 +1,4 @@
-//! What was compared last: as long as neither a definition nor its object has changed since, it need not be done again.
+//! A cache of comparison results, valid as long as neither a definition nor its object changes.
 
 use std::{
     collections::BTreeMap,
@@ -12,7 +12,7 @@ use smr_wire::{GitopsObject, GitopsObjectState};
 
 use crate::{definitions::Wanted, failure::Failure, inventory::Inventory, parsed::ParsedFiles};
 
-/// The objects of the cluster at a moment: how many there are, and when one was written last.
+/// A fingerprint of the cluster's objects: their count and the latest modification revision.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Mark {
     objects: usize,
@@ -28,7 +28,7 @@ impl Mark {
     }
 }
 
-/// A comparison that came to its end.
+/// The inputs of a completed comparison.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Compared {
     pub(crate) commit: String,
@@ -37,12 +37,13 @@ pub(crate) struct Compared {
     pub(crate) objects: Mark,
 }
 
-/// Definitions whose objects are as they say, with the revision at which that was so.
+/// Definitions that match their stored objects, with the revision at which they matched.
 #[derive(Debug, Default)]
 pub(crate) struct Same(BTreeMap<ObjectKey, (Arc<Definition>, Revision)>);
 
 impl Same {
-    /// Of a comparison: `objects` are what became of `wanted`, in their order.
+    /// Collects the matches of a comparison. `objects` holds the results for `wanted`, in the same
+    /// order.
     pub(crate) fn of(
         me: &Owner,
         wanted: &[Wanted],
@@ -59,13 +60,13 @@ impl Same {
         Self(found.collect())
     }
 
-    /// Whether an apply of this would change nothing, as far as it was looked at.
+    /// Returns whether this definition matched its object at the last comparison.
     pub(crate) fn has(&self, wanted: &Wanted) -> bool {
         let known = self.0.get(&wanted.definition.key());
         known.is_some_and(|(definition, _)| *definition == wanted.definition)
     }
 
-    /// Whether that is still so.
+    /// Returns whether it matched and the object has not changed since.
     pub(crate) fn is_current(&self, wanted: &Wanted, inventory: &Inventory) -> bool {
         let key = wanted.definition.key();
         let revision = |it: &(Arc<Definition>, Revision)| it.1;
@@ -74,17 +75,17 @@ impl Same {
     }
 }
 
-/// What is remembered of a repository.
+/// The cached state of one repository.
 #[derive(Debug, Clone, Default)]
 struct Entry {
     compared: Option<Compared>,
     same: Arc<Same>,
     files: ParsedFiles,
-    /// A commit that is not read again, the generation of the object that named it, and why.
+    /// A commit that is too expensive to read again, with the object's generation and the failure.
     costly: Option<(String, u64, Failure)>,
 }
 
-/// The last comparison of each repository, as far as this node has made it since it leads.
+/// The latest comparison of each repository since this node became leader.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Settled(Arc<Mutex<BTreeMap<ObjectKey, Entry>>>);
 
@@ -97,29 +98,29 @@ impl Settled {
         self.with(BTreeMap::clear);
     }
 
-    /// Nothing is to be remembered of a repository that is gone.
+    /// Drops the cached state of a deleted repository.
     pub(crate) fn forget(&self, key: &ObjectKey) {
         self.with(|all| drop(all.remove(key)));
     }
 
-    /// Whether this is what was compared last.
+    /// Returns whether `now` equals the inputs of the last comparison.
     pub(crate) fn is(&self, key: &ObjectKey, now: &Compared) -> bool {
         self.with(|all| all.get(key).is_some_and(|it| it.compared.as_ref() == Some(now)))
     }
 
-    /// Writes down a comparison, or that there is none to rely on.
+    /// Records a comparison, or invalidates the previous one with `None`.
     pub(crate) fn set(&self, key: &ObjectKey, compared: Option<Compared>) {
         self.with(|all| all.entry(key.clone()).or_default().compared = compared);
     }
 
-    /// Why a commit is not read again, if it is not.
+    /// Returns the cached failure if this commit must not be read again.
     pub(crate) fn costly(&self, key: &ObjectKey, commit: &str, generation: u64) -> Option<Failure> {
         let is_known =
             |(known, at, _): &&(String, u64, Failure)| known == commit && *at == generation;
         self.with(|all| all.get(key)?.costly.as_ref().filter(is_known).map(|it| it.2.clone()))
     }
 
-    /// Has a commit not be read again.
+    /// Caches an expensive failure so that the commit is not read again.
     pub(crate) fn set_costly(&self, key: &ObjectKey, commit: &str, generation: u64, why: Failure) {
         let costly = Some((commit.to_owned(), generation, why));
         self.with(|all| all.entry(key.clone()).or_default().costly = costly);
@@ -211,7 +212,7 @@ mod tests {
         assert!(!known.has(&wanted("c")));
         assert!(!known.is_current(&wanted("b"), &inventory(8, "me")));
         assert!(!known.is_current(&wanted("b"), &Inventory(BTreeMap::new())));
-        // What differs, and what belongs to nobody yet, has to be applied.
+        // Objects that differ, or that the repository does not own, must be applied.
         assert!(!same(GitopsObjectState::Drifted, "me").has(&wanted("b")));
         assert!(!same(GitopsObjectState::Synced, "other").has(&wanted("b")));
     }

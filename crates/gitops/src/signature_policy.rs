@@ -1,21 +1,23 @@
-//! Whose signatures packs need. Every node says it of itself (`[packs]` in `smr.toml`, published in its status), and a
-//! pack has to be good enough for all of them: no node, and none that joins, makes it easier for the others.
+//! The signature policy for packs.
+//!
+//! Each node configures its own (`[packs]` in `smr.toml`) and publishes it in its status. A pack
+//! must satisfy all of them, so no existing or joining node can weaken the policy of the others.
 
 use smr_registry::{Bundle, Judgement, PublicKey, TrustedKey};
 
 use crate::{Gitops, failure::Failure};
 
-/// What each node that asks for signatures takes.
+/// The trusted keys of each node that requires signatures.
 #[derive(Debug)]
 pub(crate) struct SignaturePolicy(Vec<(String, Vec<TrustedKey>)>);
 
 impl Gitops {
-    /// What the nodes ask of packs now.
+    /// Returns the current combined policy of all nodes.
     pub(crate) async fn signature_policy(&self) -> Result<SignaturePolicy, Failure> {
         let control = self.control();
         let others = control.nodes().await?.items.into_iter().map(|node| node.status);
         let others = others.filter(|node| node.id != control.node_id());
-        // What is published of this node may be from before its last start.
+        // This node's published status may predate its last start, so use its configuration.
         let own = (control.node_name().to_owned(), self.options.pack_keys.clone());
         let all = others.map(|node| (node.name, node.pack_keys)).chain([own]);
         Ok(SignaturePolicy::new(all))
@@ -26,7 +28,7 @@ impl SignaturePolicy {
     fn new(nodes: impl Iterator<Item = (String, Vec<String>)>) -> Self {
         let asking = nodes.filter(|(_, keys)| !keys.is_empty());
         let trusted = |(node, keys): (String, Vec<String>)| {
-            // A key that cannot be read is nobody's: fewer packs are taken, not more.
+            // Skipping an invalid key fails closed: fewer packs are accepted.
             let keys = keys.iter().filter_map(|pem| PublicKey::from_pem(pem).ok());
             let keys = keys.map(|key| TrustedKey { name: key.fingerprint(), key }).collect();
             (node, keys)
@@ -34,7 +36,7 @@ impl SignaturePolicy {
         Self(asking.map(trusted).collect())
     }
 
-    /// Refuses a pack that is not signed as every node wants it.
+    /// Rejects a pack unless it satisfies every node's policy.
     pub(crate) fn check(&self, bundle: &Bundle) -> Result<(), Failure> {
         let pack = &bundle.reference;
         for (node, trusted) in &self.0 {

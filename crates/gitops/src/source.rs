@@ -1,4 +1,4 @@
-//! Where a `gitops` object is fetched from, with the credentials it names.
+//! Resolution of the repository and credentials that a `gitops` object refers to.
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use smr_control::Control;
@@ -10,7 +10,7 @@ use smr_model::{
 
 use crate::failure::Failure;
 
-/// The repository of an object. `known` is the host key that was seen first.
+/// Builds the connection settings of an object. `known` is the host key recorded on first use.
 pub(crate) async fn source(
     control: &Control,
     spec: &GitopsSpec,
@@ -38,7 +38,7 @@ pub(crate) async fn source(
     Ok(Source { address, credentials, host_key: host_key.map(str::to_owned), limits })
 }
 
-/// The age key that files of the repository are read with; empty without one.
+/// Returns the age key for the repository's files, or an empty string if there is none.
 pub(crate) async fn age_key(control: &Control, spec: &GitopsSpec) -> Result<String, Failure> {
     let Some(reference) = &spec.age_key_ref else { return Ok(String::new()) };
     match look_up(control, Kind::Certkey, reference).await? {
@@ -65,7 +65,7 @@ pub(crate) async fn look_up(
     }
 }
 
-/// Keys are base64 by convention, and people paste them as they are.
+/// Decodes a key. Keys are base64-encoded by convention, but users also paste them unencoded.
 fn plain(text: &str) -> String {
     let joined: String = text.split_whitespace().collect();
     let decoded = STANDARD.decode(joined).ok().and_then(|bytes| String::from_utf8(bytes).ok());

@@ -1,4 +1,4 @@
-//! A Compose file in a repository, with the files beside it.
+//! Compose projects in a repository.
 
 use smr_model::{Kind, ObjectKey, Spec};
 use smr_wire::GitopsState;
@@ -53,7 +53,7 @@ async fn a_project_is_applied_with_its_files() {
     it.refresh("app").await;
     assert_eq!(text("site.conf", "site.conf").await, "second\n");
 
-    // Mistakes have the place that people know.
+    // Errors are located by their path in the repository.
     repository
         .commit("Third", &[("shop/compose.yaml", "services:\n  web: {imag: busybox}\n")])
         .unwrap();
@@ -110,7 +110,7 @@ async fn programs_stay_programs_and_fields_without_a_meaning_are_told() {
     let [note] = status.notes.as_slice() else { panic!("{:?}", status.notes) };
     assert!(note.contains("compose.yaml:4:") && note.contains("mac_address"), "{note}");
 
-    // They are gone with what they were said of.
+    // The notes disappear along with their cause.
     let plain = compose.replace("    mac_address: 02:42:ac:11:00:02\n", "");
     repository.commit("Second", &[("compose.yaml", &plain)]).unwrap();
     assert!(it.refresh("app").await.notes.is_empty());
@@ -154,7 +154,7 @@ async fn a_repository_reads_no_files_of_the_node_and_ends_no_node() {
         repository.commit(&file, &files).unwrap();
         refused("outside of the directory").await;
     }
-    // Each of these ended the node, or had it at work for hours.
+    // Without limits, each of these would crash the node or keep it busy for hours.
     let nested = format!("{}x{}", "${B:-".repeat(50_000), "}".repeat(50_000));
     let nested = format!("services: {{web: {{image: '{nested}'}}}}\n");
     repository.commit("Nested", &[("shop/compose.yaml", &nested)]).unwrap();
@@ -227,7 +227,7 @@ configs:
     }
     assert!(!all.contains("ENC["), "{all}");
 
-    // A value that was taken out of its file is nobody's password.
+    // Ciphertext copied out of its file must not be used as a password.
     let line = include_str!("files/app.env").lines().find(|line| line.starts_with("API_TOKEN"));
     repository.commit("Second", &[("note.txt", line.unwrap())]).unwrap();
     let status = it.refresh("app").await;

@@ -1,4 +1,5 @@
-//! Random histories: commits, mistakes and people. At quiet the cluster has what the last good commit says.
+//! Random sequences of valid commits, invalid commits and manual changes. The cluster must converge
+//! to the last valid commit.
 
 use smr_integration::Random;
 use smr_model::Kind;
@@ -20,7 +21,7 @@ async fn the_cluster_equals_the_last_good_commit() {
     assert!(seen > 0, "no history had a mistake in it when it ended");
 }
 
-/// Whether the history ended with a commit that cannot be applied.
+/// Runs one history. Returns 1 if it ended with an invalid commit, otherwise 0.
 async fn history(it: &Fixture, seed: u64) -> u32 {
     let random = &mut Random::new(seed);
     let repository = it.server.repository(&format!("app{seed}")).unwrap();
@@ -31,7 +32,7 @@ async fn history(it: &Fixture, seed: u64) -> u32 {
         repository.bare().display()
     ))
     .await;
-    // Without this, a mistake could be committed before the first commit is read, and nothing would ever be synced.
+    // Wait for the first sync: if an invalid commit came first, nothing would ever be synced.
     it.wait_values(&[("top", &seed.to_string())]).await;
     for step in 0..STEPS {
         let name = *random.pick(&NAMES);
@@ -48,7 +49,7 @@ async fn history(it: &Fixture, seed: u64) -> u32 {
             6 => it.remove(Kind::Configuration, name).await,
             7 => it.remove(Kind::Configuration, "top").await,
             8 => {
-                // A person changes what is there.
+                // A user changes an existing object.
                 let is_there = it.values().await.iter().any(|(found, _)| found == name);
                 if is_there {
                     it.apply(&configuration(name, "by hand")).await;
@@ -80,7 +81,8 @@ async fn history(it: &Fixture, seed: u64) -> u32 {
     u32::from(is_wrong)
 }
 
-/// The same commit, which an older version read differently: it has written `old` where the file says `new`.
+/// Simulates an older version that translated the same commit differently and wrote `old` instead
+/// of `new`.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_commit_that_is_applied_is_not_applied_again_because_it_is_read_differently() {
     let Some(it) = Fixture::new().await else { return };
@@ -102,7 +104,7 @@ async fn a_commit_that_is_applied_is_not_applied_again_because_it_is_read_differ
     assert_eq!(status.state, GitopsState::InSync, "{status:?}");
     assert!(status.objects[0].message.contains("reads the commit differently"), "{status:?}");
 
-    // What somebody changes is put back, and a sync that somebody asks for applies it.
+    // Manual changes are reverted, and a requested sync applies the new translation.
     it.apply(&configuration("a", "by hand")).await;
     it.wait_values(&[("a", "new")]).await;
 }

@@ -1,11 +1,12 @@
-//! One bad object keeps no other one waiting, and what nobody wants any more is not read to its end.
+//! A bad object does not block others, and obsolete reads are cancelled.
 
 use smr_model::Kind;
 use smr_wire::GitopsState;
 
 use super::support::{Fixture, configuration};
 
-/// Files of a project each of which includes the next one twice: reading all of them takes longer than anybody lives.
+/// Returns a project in which each file includes the next one twice, so a full read takes
+/// exponential time.
 fn doubling() -> Vec<(String, String)> {
     let file = |number: u32| format!("bad/part{number}.yaml");
     let include = |next: u32| format!("include: [part{next}.yaml, part{next}.yaml]\n");
@@ -33,7 +34,7 @@ async fn a_bad_object_disturbs_no_other_one_of_its_repository() {
         ))
         .await;
     };
-    // More than are looked at at once.
+    // More objects than are reconciled concurrently.
     for number in 0..6 {
         apply(&format!("bad{number}"), "bad").await;
     }
@@ -41,7 +42,7 @@ async fn a_bad_object_disturbs_no_other_one_of_its_repository() {
     it.wait("the good one", || it.status("good").state == GitopsState::InSync).await;
     it.wait_values(&[("a", "1")]).await;
 
-    // A commit is read no further when its object is changed, so the mended one does not wait for it.
+    // Changing an object cancels its read, so the fixed version does not have to wait.
     apply("bad0", "good").await;
     let says_why =
         || it.status("bad0").reason.is_some_and(|it| it.message.contains("gitops/g/good"));

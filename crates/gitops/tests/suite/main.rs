@@ -1,4 +1,4 @@
-//! Repositories on real Git servers and packs in a real registry, over a real store, without containers.
+//! GitOps tests with real Git servers, a real registry and a real store, but no containers.
 
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 

@@ -1,4 +1,4 @@
-//! A directory of a node that is kept applied.
+//! The manifests directory of a node.
 
 use std::fs;
 
@@ -22,13 +22,13 @@ async fn a_directory_is_kept_applied_and_each_file_counts_alone() {
     write("b.yaml", &configuration("b", "1"));
     it.wait_values(&[("a", "1"), ("b", "1"), ("c", "1")]).await;
 
-    // What somebody changes or removes is put back.
+    // Objects that a user changes or removes are restored.
     it.apply(&configuration("a", "mine")).await;
     it.wait_values(&[("a", "1"), ("b", "1"), ("c", "1")]).await;
     it.remove(Kind::Configuration, "b").await;
     it.wait_values(&[("a", "1"), ("b", "1"), ("c", "1")]).await;
 
-    // Removing a file removes nothing, and from then on its objects are the operator's.
+    // Deleting a file removes no objects and leaves them to the operator.
     fs::remove_file(dir.join("a.yaml")).unwrap();
     write("d.yaml", &configuration("d", "1"));
     it.wait_values(&[("a", "1"), ("b", "1"), ("c", "1"), ("d", "1")]).await;

@@ -1,4 +1,4 @@
-//! Packs in a real registry as what a `gitops` object names, and as what somebody applies.
+//! Packs in a real registry, both as the source of a `gitops` object and applied directly.
 
 use std::fs;
 
@@ -25,7 +25,7 @@ fn new_key() -> PrivateKey {
     PrivateKey::from_pem(&pem).unwrap()
 }
 
-/// Pushes a pack whose one configuration has this value; with the same version, the tag moves.
+/// Pushes a pack with one configuration that has this value. Reusing a version moves the tag.
 async fn push(registry: &Registry, version: &str, value: &str) -> Pushed {
     let dir = tempfile::tempdir().unwrap();
     let write = |name: &str, text: &str| fs::write(dir.path().join(name), text).unwrap();
@@ -70,7 +70,7 @@ async fn a_pack_is_kept_applied_and_a_tag_that_moves_is_seen() {
     check(&registry, &status, "");
     assert_eq!((value().await.as_str(), status.history.len()), ("two", 1));
 
-    // What is known goes on being repaired while the registry is away.
+    // Drift is still corrected while the registry is down.
     registry.stop().await;
     let status = it.refresh("app").await;
     let away = "Unreachable: cannot reach the registry `HOST`: Connection refused (os error 111)";
@@ -86,7 +86,7 @@ async fn a_pack_is_kept_applied_and_a_tag_that_moves_is_seen() {
     registry.resume().await;
     check(&registry, &it.refresh("app").await, "");
 
-    // A digest is always the same; variables are set as on the command line.
+    // A digest pins the pack; variables are set as on the command line.
     it.apply(&object(&registry, first.digest.as_str(), "  set: ['more=-more']\n")).await;
     check(&registry, &it.refresh("app").await, "");
     assert_eq!(value().await, "one-more");
@@ -136,7 +136,7 @@ async fn only_packs_that_every_node_trusts_change_anything() {
     check(&registry, &it.refresh("app").await, "");
     assert_eq!(it.values().await, [("a".to_owned(), "one".to_owned())]);
 
-    // Another node joins, and trusts somebody else. What both trust goes on; the next pack needs both.
+    // A node joins that trusts another key. From now on, a pack needs both signatures.
     let node = json!({
         "id": 2, "name": "node-2", "addresses": [], "version": "0", "engine": "", "engineReady": true,
         "startedAt": Timestamp::UNIX_EPOCH, "packKeys": [theirs.public().to_pem()],
@@ -153,7 +153,7 @@ async fn only_packs_that_every_node_trusts_change_anything() {
     check(&registry, &it.refresh("app").await, "");
     apply(&pack).await.unwrap();
 
-    // The registry gives other files than those that were signed.
+    // The registry serves files that differ from the signed ones.
     let pack = push(&registry, "1.0.0", "three").await;
     assert!(sign(&pack, &ours).await && sign(&pack, &theirs).await);
     let manifest = client.inspect(&pack.reference).await.unwrap().manifest;

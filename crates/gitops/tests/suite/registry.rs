@@ -1,4 +1,4 @@
-//! A registry on a free port of this machine.
+//! A registry on a free local port.
 
 use std::{path::PathBuf, process::Stdio, time::Duration};
 
@@ -10,20 +10,20 @@ use tokio::{
     process::{Child, Command},
 };
 
-/// Longest time until it listens; it takes a tenth of a second on a quiet machine.
+/// The startup timeout. Startup takes about 0.1 s on an idle machine.
 const START: Duration = Duration::from_secs(60);
 
-/// A running `docker-registry`, open to everybody, which ends with the test.
+/// A `docker-registry` process without authentication, killed on drop.
 pub(crate) struct Registry {
-    /// Its name: address and port.
+    /// The registry name: address and port.
     pub(crate) name: String,
     dir: TempDir,
     child: Child,
 }
 
 impl Registry {
-    /// Starts one. `None`, with the reason on standard error, on a machine that lacks the program; with
-    /// `SMR_LAB=required` that is a failure.
+    /// Starts a registry. If the binary is missing, prints the reason and returns `None`, or panics
+    /// with `SMR_LAB=required`.
     pub(crate) async fn start() -> Option<Self> {
         let path = std::env::var("PATH").unwrap_or_default();
         if !path.split(':').any(|dir| PathBuf::from(dir).join("docker-registry").exists()) {
@@ -31,20 +31,20 @@ impl Registry {
             assert!(std::env::var_os("SMR_LAB").is_none_or(|v| v != "required"), "{reason}");
             return None;
         }
-        // What `main` does for the program.
+        // Install the crypto provider, as `main` does.
         let _ = rustls::crypto::ring::default_provider().install_default();
         let dir = TempDir::new().unwrap();
-        // The system chooses the port, so that it is nobody else's.
+        // Let the OS pick a free port.
         let (name, child) = run(&dir, "127.0.0.1:0").await;
         Some(Self { name, dir, child })
     }
 
-    /// Ends it: from now on connections are refused.
+    /// Stops the registry, so that connections are refused.
     pub(crate) async fn stop(&mut self) {
         self.child.kill().await.unwrap();
     }
 
-    /// Starts it again where it was, with what it had.
+    /// Restarts the registry with the same address and storage.
     pub(crate) async fn resume(&mut self) {
         (_, self.child) = run(&self.dir, &self.name).await;
     }
@@ -53,12 +53,12 @@ impl Registry {
         Client::new(&self.name, None, &Options::default()).unwrap()
     }
 
-    /// A pack in this registry.
+    /// Returns a reference to a pack in this registry.
     pub(crate) fn reference(&self, rest: &str) -> Reference {
         format!("{}/{rest}", self.name).parse().unwrap()
     }
 
-    /// The file with a blob.
+    /// Returns the path of a blob's file.
     pub(crate) fn blob(&self, digest: &str) -> PathBuf {
         let hex = digest.trim_start_matches("sha256:");
         let blobs = self.dir.path().join("storage/docker/registry/v2/blobs/sha256");
@@ -72,7 +72,7 @@ async fn run(dir: &TempDir, address: &str) -> (String, Child) {
         "storage": {"filesystem": {"rootdirectory": dir.path().join("storage")}},
         "http": {"addr": address},
     });
-    // JSON is YAML.
+    // JSON is valid YAML.
     let file = dir.path().join("config.yml");
     std::fs::write(&file, config.to_string()).unwrap();
     let mut command = Command::new("docker-registry");
@@ -88,7 +88,7 @@ async fn run(dir: &TempDir, address: &str) -> (String, Child) {
         }
     };
     let name = tokio::time::timeout(START, listening).await.expect("the registry does not listen");
-    // Whoever writes a log that nobody reads stands still after a while.
+    // Drain the log, or the process blocks once the pipe is full.
     tokio::spawn(async move { while let Ok(Some(_)) = log.next_line().await {} });
     (name, child)
 }

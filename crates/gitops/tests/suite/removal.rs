@@ -1,4 +1,4 @@
-//! What becomes of an application whose `gitops` object goes.
+//! The effect of deleting a `gitops` object on the objects it created.
 
 use smr_control::keyspace;
 use smr_model::Kind;
@@ -22,7 +22,7 @@ async fn a_released_application_stays_and_belongs_to_nobody() {
     };
     in_sync().await;
 
-    // An older leader would remove it.
+    // A leader with an older version would delete the released objects.
     let node = format!("{}9", keyspace::NODES);
     let older = Op::put(node.clone(), r#"{"name": "old", "definitions": 1}"#.as_bytes().to_vec());
     it.control.store().txn(Txn::new().then(older)).await.unwrap();
@@ -39,7 +39,7 @@ async fn a_released_application_stays_and_belongs_to_nobody() {
     it.wait("the release", is_over).await;
     assert_eq!(it.values().await, [("a".to_owned(), "1".to_owned())]);
 
-    // It is like any other object that was applied by hand, and goes with a new owner.
+    // A released object behaves like a manually applied one, and is deleted with its new owner.
     it.apply(&configuration("a", "2")).await;
     it.apply(&configuration("a", "1")).await;
     in_sync().await;

@@ -1,4 +1,4 @@
-//! When a repository is fetched again after a failure.
+//! The retry schedule after a failed fetch.
 
 use tokio::{
     io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader},
@@ -7,7 +7,7 @@ use tokio::{
 
 use super::support::Fixture;
 
-/// Starts a server that answers every request with this status and headers; returns its URL.
+/// Starts a server that answers every request with this status and headers, and returns its URL.
 async fn failing_host(head: &'static str) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let url = format!("http://{}/app", listener.local_addr().unwrap());

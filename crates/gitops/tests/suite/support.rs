@@ -1,4 +1,4 @@
-//! The controller of a cluster of one node, and Git servers on this machine.
+//! A fixture with the controller of a single-node cluster and local Git servers.
 
 use std::{process::Command, time::Duration};
 
@@ -19,12 +19,12 @@ fn here(program: &str) -> Command {
     Command::new(program)
 }
 
-/// Whoever types.
+/// Returns the test's admin user.
 pub(crate) fn kim() -> Actor {
     Actor { name: "kim".to_owned(), role: Role::Admin }
 }
 
-/// An object with one value.
+/// Returns a `configuration` definition with one value.
 pub(crate) fn configuration(name: &str, value: &str) -> String {
     format!(
         "kind: configuration\nmeta: {{group: g, name: {name}}}\nspec: {{data: {{k: '{value}'}}}}\n"
@@ -50,7 +50,7 @@ impl Fixture {
         Self::with_keys(Vec::new()).await
     }
 
-    /// With keys, one of which has to have signed a pack.
+    /// Creates a fixture that requires packs to be signed with one of these keys.
     pub(crate) async fn with_keys(pack_keys: Vec<String>) -> Option<Self> {
         let dir = TempDir::new().unwrap();
         let server = GitServer::require(dir.path(), &here)?;
@@ -80,7 +80,7 @@ impl Fixture {
         self.control.gitops_status("g", name).unwrap().unwrap_or_default()
     }
 
-    /// Has the repository looked at, and waits until that is done.
+    /// Requests a refresh and waits for it to finish.
     pub(crate) async fn refresh(&self, name: &str) -> GitopsStatus {
         self.control.request_gitops("g", name, GitopsAction::Refresh, &kim()).await.unwrap();
         let pending = || !self.control.gitops_requests("g", name).unwrap().is_empty();
@@ -88,7 +88,7 @@ impl Fixture {
         self.status(name)
     }
 
-    /// Waits until something changes and `is_so`.
+    /// Waits until `is_so` holds, checking after each keyspace change.
     pub(crate) async fn wait(&self, what: &str, is_so: impl Fn() -> bool) {
         let mut changes = smr_control::Reflector::new(
             self.control.store(),
@@ -103,7 +103,7 @@ impl Fixture {
         assert!(waited.is_ok(), "waited for {what}");
     }
 
-    /// The values of all configurations, by name.
+    /// Returns the values of all configurations by name.
     pub(crate) async fn values(&self) -> Vec<(String, String)> {
         let objects = self.control.objects().await.unwrap().objects;
         let value = |object: &std::sync::Arc<smr_control::OpenObject>| match &object.definition.spec
@@ -116,7 +116,7 @@ impl Fixture {
         objects.iter().filter_map(value).collect()
     }
 
-    /// Waits until these are the configurations there are, in the order of their names.
+    /// Waits until exactly these configurations exist. `wanted` must be sorted by name.
     pub(crate) async fn wait_values(&self, wanted: &[(&str, &str)]) {
         let mut changes = smr_control::Reflector::new(
             self.control.store(),

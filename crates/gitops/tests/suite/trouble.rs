@@ -1,4 +1,4 @@
-//! Everything that goes wrong is said in words that help, and is over by itself once it is mended.
+//! Every failure has a helpful message and clears once its cause is fixed.
 
 use std::os::unix::fs::symlink;
 
@@ -8,7 +8,7 @@ use smr_wire::{GitopsState, GitopsStatus};
 
 use super::support::{Fixture, configuration};
 
-/// The message of a status, without ports and folders of this run.
+/// Returns the message of a status, with this run's ports and directories normalized.
 fn message(it: &Fixture, status: &GitopsStatus) -> String {
     let reason =
         status.reason.as_ref().map(|reason| format!("{}: {}", reason.code, reason.message));
@@ -20,7 +20,7 @@ fn message(it: &Fixture, status: &GitopsStatus) -> String {
     text
 }
 
-/// An object for a repository.
+/// Returns a `gitops` definition for a repository.
 fn object(address: &str, more: &str) -> String {
     format!(
         "kind: gitops\nmeta: {{group: g, name: app}}\nspec:\n  repoURL: {address}\n  automaticSync: true\n{more}"
@@ -33,13 +33,13 @@ struct Case<'c> {
 }
 
 impl Case<'_> {
-    /// Sees this trouble.
+    /// Asserts the state and message of a status.
     #[track_caller]
     fn check(&self, status: &GitopsStatus, state: GitopsState, expected: &str) {
         assert_eq!((status.state, message(self.it, status).as_str()), (state, expected));
     }
 
-    /// An object with these fields is in trouble; with the right ones it is not.
+    /// Asserts that an object with these fields fails, and recovers once they are corrected.
     async fn object_is_wrong(&self, address: &str, more: &str, state: GitopsState, expected: &str) {
         self.it.apply(&object(address, more)).await;
         let status = self.it.refresh("app").await;
@@ -156,7 +156,7 @@ async fn what_is_wrong_with_a_server_is_said() {
     let status = it.refresh("app").await;
     case.check(&status, GitopsState::InSync, "");
 
-    // The history is another one, and the branch another.
+    // Rewrite the history of the branch.
     repository.git(&["commit", "-q", "--amend", "-m", "Anew"]).unwrap();
     let anew = repository.commit("More", &[("a.yaml", &configuration("a", "2"))]).unwrap();
     assert_eq!(it.refresh("app").await.synced.unwrap().commit.id, anew);
@@ -170,7 +170,7 @@ async fn what_is_wrong_with_a_server_is_said() {
     case.check(&status, trouble, limit);
 }
 
-/// What is said of definitions that cannot be applied.
+/// The expected messages for definitions that cannot be applied.
 const SAID: [&str; 11] = [
     "Invalid: b.yaml:1:7: kind: unknown kind `nothing`; allowed: network, volume, secret, configuration, \
      resource, containers, custom, certkey, httpauth, gitops",
@@ -244,7 +244,7 @@ async fn what_is_wrong_with_definitions_is_said() {
     repository.commit("No link", &[("b.yaml", "")]).unwrap();
     case.check(&it.refresh("app").await, GitopsState::InSync, "");
 
-    // Another repository wants the same object.
+    // Another repository defines the same object.
     let other = it.server.repository("other").unwrap();
     other.commit("First", &[("x.yaml", &configuration("a", "2"))]).unwrap();
     let address = format!("file://{}", other.bare().display());
@@ -258,7 +258,7 @@ async fn what_is_wrong_with_definitions_is_said() {
     it.wait("the other to have it", || it.status("other").state == GitopsState::InSync).await;
     assert_eq!(it.values().await, [("a".to_owned(), "2".to_owned())]);
 
-    // What people have made is taken over when they say so.
+    // Manually applied objects are taken over only by a requested sync.
     it.apply(&configuration("b", "mine")).await;
     other.commit("Second", &[("b.yaml", &configuration("b", "1"))]).unwrap();
     let by_hand = "AppliedByHand: `configuration/g/b` was applied by hand and differs; `smrctl gitops sync gitops/g/other` takes it over";
@@ -273,7 +273,7 @@ async fn what_is_wrong_with_definitions_is_said() {
     assert_eq!(it.values().await.len(), 2);
 }
 
-/// Made by `sops` itself, for the second of the keys.
+/// A file encrypted by the real `sops` for the second of `KEYS`.
 const ENCRYPTED: &str = include_str!("files/secret.yaml");
 const KEYS: [&str; 2] = [
     include_str!("../../../sops/tests/files/other.txt"),
@@ -303,7 +303,7 @@ async fn secrets_come_encrypted() {
         _ => None,
     });
     assert_eq!(secret.as_deref(), Some("correct horse battery staple"));
-    // What drifts is shown, and what it was is not.
+    // Drift is reported, but the values are masked.
     let other =
         "kind: secret\nmeta: {group: g, name: db}\nspec: {data: {password: mine, port: '1'}}\n";
     it.apply(&format!(
@@ -322,7 +322,7 @@ async fn secrets_come_encrypted() {
     }
 }
 
-/// Every file below a folder.
+/// Lists all files under a directory.
 fn walk(dir: &std::path::Path) -> Vec<std::path::PathBuf> {
     let entries = std::fs::read_dir(dir).into_iter().flatten().flatten().map(|entry| entry.path());
     entries.flat_map(|path| if path.is_dir() { walk(&path) } else { vec![path] }).collect()
