@@ -1,7 +1,8 @@
-//! The engine behind a Docker API, by socket file or TCP.
+//! The engine driver for the Docker API, over a Unix socket or TCP.
 //!
-//! One file per duty; here are only the state they share and the trait. Nothing is assumed about
-//! the engine between two calls: it may have been restarted, upgraded or replaced.
+//! This file has the shared state and the trait implementation; the operations are in submodules.
+//! The driver assumes nothing between two calls, because the engine may have been restarted,
+//! upgraded or replaced.
 
 mod attach;
 mod client;
@@ -61,30 +62,31 @@ use crate::{
     },
 };
 
-/// A Docker engine. Making one does not connect: calls do, and do so again whenever needed.
+/// A Docker engine client. It connects lazily and reconnects when needed.
 #[derive(Debug)]
 pub struct DockerEngine {
     connection: Connection,
     owner: Owner,
-    /// What inspection told about running containers, by id.
+    /// Cached inspection results of running containers, by id.
     known: Mutex<HashMap<String, Known>>,
-    /// Ids of containers whose labels are ours.
+    /// Ids of containers whose ownership labels have been verified.
     owned: Mutex<HashSet<String>>,
-    /// Files that are mounted into containers.
+    /// The volumes that hold files mounted into containers.
     file_volumes: Mutex<FileVolumes>,
-    /// What the engine said beside the id when it made containers, until somebody asks.
+    /// Warnings from container creation, by id, kept until taken.
     warnings: Mutex<HashMap<String, Vec<String>>>,
-    /// What images are made of.
+    /// Cached layer lists of images.
     contents: Contents,
-    /// Whether logs grow without a limit by the engine's defaults, once that was asked.
+    /// Whether the engine's default log configuration has no size limit, once determined.
     has_unlimited_logs: tokio::sync::Mutex<Option<bool>>,
-    /// The engine would make two networks of one name when asked twice at once.
+    /// Serializes network creation, because concurrent requests can create two networks with one
+    /// name.
     networks: tokio::sync::Mutex<()>,
 }
 
 impl DockerEngine {
-    /// An engine at a socket path (`/var/run/docker.sock`, `unix://...`) or an address
-    /// (`tcp://host:2375`, without encryption), working for `owner`.
+    /// Creates a client for `owner`. `endpoint` is a socket path (`/var/run/docker.sock`,
+    /// `unix://...`) or an unencrypted address (`tcp://host:2375`).
     pub fn new(endpoint: &str, owner: Owner) -> Self {
         Self {
             connection: Connection::new(Endpoint::parse(endpoint)),
@@ -99,8 +101,8 @@ impl DockerEngine {
         }
     }
 
-    /// Changes how long calls may take: those that only look, and those that change something
-    /// (beside the waiting they are asked for).
+    /// Sets the timeouts of read-only and mutating calls. Requested waits, such as a stop's grace
+    /// period, are added to them.
     pub fn with_limits(mut self, read: Duration, change: Duration) -> Self {
         self.connection.limits = Limits { read, change, ..self.connection.limits };
         self
@@ -110,7 +112,7 @@ impl DockerEngine {
         classify(&self.connection.endpoint, task, error)
     }
 
-    /// A stream that ends in the middle says only that much.
+    /// Returns the error for a stream that ended prematurely.
     fn broke_off(&self) -> Error {
         let source = std::io::Error::from(std::io::ErrorKind::UnexpectedEof);
         Error::Unavailable {
@@ -264,7 +266,7 @@ impl ContainerEngine for DockerEngine {
         request: LogRequest,
     ) -> Result<BoxStream<'static, Result<Chunk, Error>>, Error> {
         let task = Task::container("read the logs of", id);
-        // The call itself answers only with the first line.
+        // Check first, because the logs request does not respond until there is a line.
         let Some(container) = self.inspect_container(id).await? else {
             return Err(task.not_found());
         };
@@ -279,7 +281,7 @@ impl ContainerEngine for DockerEngine {
             options = options.since(i32::try_from(since.as_second()).unwrap_or(i32::MAX));
         }
         if let Some(until) = request.until {
-            // 0 would stand for no end.
+            // 0 would mean no upper bound.
             options = options.until(i32::try_from(until.as_second().max(1)).unwrap_or(i32::MAX));
         }
         let api = self.connection.api().await?;
@@ -377,7 +379,7 @@ impl ContainerEngine for DockerEngine {
         &self,
         since: Option<Timestamp>,
     ) -> Result<BoxStream<'static, Result<EngineEvent, Error>>, Error> {
-        // A new stream follows every restart of the engine, which may have other defaults then.
+        // A new stream is opened after every engine restart, which may have changed the defaults.
         *self.has_unlimited_logs.lock().await = None;
         self.open_events(since).await
     }

@@ -1,4 +1,4 @@
-//! The trait: everything smr asks of a container engine.
+//! The trait for all container engine operations that smr uses.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -20,40 +20,41 @@ use crate::{
     },
 };
 
-/// A container engine, working for one node of one cluster.
+/// A container engine, scoped to one node of one cluster.
 ///
-/// Every call but the streams ends within a limit, however slow the engine is
-/// ([`Error::Timeout`]). Calls that change something may have happened even when they failed:
-/// look again before going on. All calls may run at the same time.
+/// Every non-streaming call has a timeout ([`Error::Timeout`]). A mutating call may have taken
+/// effect even if it failed, so check the state before continuing. All calls may run concurrently.
 #[async_trait]
 pub trait ContainerEngine: ImageStore {
-    /// The node this engine works for.
+    /// Returns the node that this engine is scoped to.
     fn owner(&self) -> &Owner;
 
-    /// What the engine is and runs on.
+    /// Returns information about the engine and its host.
     async fn info(&self) -> Result<EngineInfo, Error>;
 
-    /// All containers of this cluster and node, ended ones too, by name.
+    /// Lists this node's containers, including exited ones, sorted by name.
     async fn list(&self) -> Result<Vec<Container>, Error>;
 
-    /// One container of whatever owner, by id or name; `None` when there is none.
+    /// Inspects a container of any owner by id or name. Returns `None` if it does not exist.
     async fn inspect(&self, id_or_name: &str) -> Result<Option<Container>, Error>;
 
-    /// What a container uses; `None` for one that does not run, and from an engine that does not count it.
+    /// Returns a container's resource usage, or `None` if it is not running or the engine does not
+    /// measure usage.
     async fn usage(&self, _id: &str) -> Result<Option<Usage>, Error> {
         Ok(None)
     }
 
-    /// All images on the node.
+    /// Lists all local images.
     async fn images(&self) -> Result<Vec<Image>, Error>;
 
-    /// Whether an image (`name:tag` or `name@digest`) is on the node.
+    /// Returns whether an image (`name:tag` or `name@digest`) is present locally.
     async fn image_present(&self, reference: &str) -> Result<bool, Error>;
 
-    /// Where an image declares volumes. One that is not on the node is [`Error::ImageMissing`].
+    /// Returns the mount points of an image's declared volumes. Fails with [`Error::ImageMissing`]
+    /// if the image is not present.
     async fn image_volumes(&self, reference: &str) -> Result<Vec<String>, Error>;
 
-    /// Pulls an image. An error anywhere in the transfer is an error here.
+    /// Pulls an image. An error at any point of the transfer fails the call.
     async fn pull(
         &self,
         reference: &str,
@@ -61,7 +62,7 @@ pub trait ContainerEngine: ImageStore {
         progress: Progress<'_>,
     ) -> Result<(), Error>;
 
-    /// The digest that an image has at its registry now. Nothing is pulled.
+    /// Returns an image's current digest in its registry, without pulling it.
     async fn registry_digest(
         &self,
         reference: &str,
@@ -70,44 +71,42 @@ pub trait ContainerEngine: ImageStore {
         Err(Error::NotFound { what: format!("registry of `{reference}`"), source: None })
     }
 
-    /// Makes a container, joins it to its networks and places its files; returns its id. All or
-    /// nothing: when something fails, what was made is removed.
+    /// Creates a container, attaches its networks, adds its files and returns its id. If a step
+    /// fails, the container is removed again.
     ///
-    /// With network mode `host` or `none` there are no further networks to join, and
-    /// [`EngineSpec::networks`] has no effect.
+    /// With network mode `host` or `none`, [`EngineSpec::networks`] is ignored.
     async fn create(&self, spec: &EngineSpec, own: &Ownership) -> Result<String, Error>;
 
-    /// What the engine had to say when it made this container, for people; once.
+    /// Takes the warnings that the engine returned when it created this container.
     fn take_warnings(&self, _id: &str) -> Vec<String> {
         Vec::new()
     }
 
-    /// Starts a container. One that runs already is fine.
+    /// Starts a container. Succeeds if it is already running.
     async fn start(&self, id: &str) -> Result<(), Error>;
 
-    /// Asks the main process to end (with `signal`, or the container's own stop signal) and kills
-    /// it after `timeout`. A container that does not run or exist is fine; one of somebody else
-    /// is refused with [`Error::NotOurs`].
+    /// Sends `signal`, or the container's own stop signal, and kills the container after `timeout`.
+    /// Succeeds if it is stopped or missing. Fails with [`Error::NotOurs`] if it has another owner.
     async fn stop(&self, id: &str, signal: Option<&str>, timeout: Duration) -> Result<(), Error>;
 
-    /// Gives a container another name, whether it runs or not; the name it had is free then. One that
-    /// does not exist is [`Error::NotFound`], a name that is taken [`Error::Conflict`], a container
-    /// of somebody else [`Error::NotOurs`]; one that has the name already is fine.
+    /// Renames a running or stopped container, freeing its old name. Succeeds if it already has the
+    /// name. Fails with [`Error::NotFound`] if it is missing, [`Error::Conflict`] if the name is
+    /// taken, or [`Error::NotOurs`] if it has another owner.
     async fn rename(&self, id: &str, name: &str) -> Result<(), Error>;
 
-    /// Removes a container, killing it first if it runs; returns when it is gone. Its volumes stay. One
-    /// that does not exist is fine; one of somebody else is refused with [`Error::NotOurs`].
+    /// Removes a container, killing it if necessary, and returns once it is gone. Its volumes are
+    /// kept. Succeeds if it is missing. Fails with [`Error::NotOurs`] if it has another owner.
     async fn remove(&self, id: &str) -> Result<(), Error>;
 
-    /// The same, and its volumes without a name go with it.
+    /// Like [`remove`](Self::remove), but also removes the container's anonymous volumes.
     async fn remove_with_volumes(&self, id: &str) -> Result<(), Error>;
 
-    /// Joins a running container of ours to a network of its specification again, as it was when it was made. One that is
-    /// on it already is fine.
+    /// Reconnects a running managed container to a network in its spec, with its original settings.
+    /// Succeeds if it is already connected.
     async fn join(&self, id: &str, spec: &EngineSpec, network: &str) -> Result<(), Error>;
 
-    /// Runs a command in a container to its end, without input. A command that takes longer than
-    /// `timeout` is a result ([`ExecOutcome::timed_out`]), an engine that does is an error.
+    /// Runs a command in a container to completion, without input. A command that exceeds `timeout`
+    /// sets [`ExecOutcome::timed_out`]; an engine timeout is an error.
     async fn exec_check(
         &self,
         id: &str,
@@ -118,57 +117,60 @@ pub trait ContainerEngine: ImageStore {
     /// Runs a command in a container interactively.
     async fn exec(&self, id: &str, request: ExecRequest) -> Result<ExecSession, Error>;
 
-    /// Connects to the main process of a container. Call it before the start, so that no output is missed.
+    /// Attaches to a container's main process. Call it before starting the container, so that no
+    /// output is missed.
     async fn attach(&self, id: &str, _stdin: bool) -> Result<ExecSession, Error> {
         Err(Error::NotFound { what: format!("streams of container `{id}`"), source: None })
     }
 
-    /// What a container wrote.
+    /// Streams a container's log.
     async fn logs(
         &self,
         id: &str,
         request: LogRequest,
     ) -> Result<BoxStream<'static, Result<Chunk, Error>>, Error>;
 
-    /// Waits, without limit, until the main process has ended; returns its exit code. A container
-    /// that does not run returns at once.
+    /// Waits without a timeout for the main process to exit and returns its exit code. Returns
+    /// immediately if the container is not running.
     async fn wait(&self, id: &str) -> Result<i64, Error>;
 
-    /// Makes a network unless there is one of that name. A different one is left alone.
+    /// Creates a network unless one with that name exists. An existing one is not modified, even if
+    /// it differs.
     async fn ensure_network(&self, request: &NetworkRequest) -> Result<NetworkOutcome, Error>;
 
-    /// Whether the engine has a network of that name, whoever made it.
+    /// Returns whether a network with this name exists, with any owner.
     async fn network_exists(&self, name: &str) -> Result<bool, Error>;
 
-    /// The network of that name, whoever made it.
+    /// Returns the network with this name, with any owner.
     async fn network(&self, name: &str) -> Result<Option<Network>, Error>;
 
-    /// Removes a network of ours. Absent is fine; with containers on it is
-    /// [`Error::Conflict`]; one of somebody else is refused with [`Error::NotOurs`].
+    /// Removes a managed network. Succeeds if it is missing. Fails with [`Error::Conflict`] if
+    /// containers use it, or [`Error::NotOurs`] if it has another owner.
     async fn remove_network(&self, name: &str) -> Result<(), Error>;
 
-    /// Removes a network of somebody else that no container is on, running or not. Otherwise it stays, and the answer
-    /// is the names of those containers. Absent is fine.
+    /// Removes a foreign network unless running or stopped containers use it. In that case it is
+    /// kept and their names are returned. Succeeds if it is missing.
     async fn take_network_away(&self, name: &str) -> Result<Vec<String>, Error>;
 
-    /// The networks of this cluster and node, by name.
+    /// Lists this node's networks, sorted by name.
     async fn list_networks(&self) -> Result<Vec<Network>, Error>;
 
-    /// Makes a volume unless there is one of that name. A different one is left alone.
+    /// Creates a volume unless one with that name exists. An existing one is not modified, even if
+    /// it differs.
     async fn ensure_volume(&self, request: &VolumeRequest) -> Result<VolumeOutcome, Error>;
 
-    /// Whether the engine has a volume of that name, whoever made it.
+    /// Returns whether a volume with this name exists, with any owner.
     async fn volume_exists(&self, name: &str) -> Result<bool, Error>;
 
-    /// All volumes that have a name, whoever made them, by name. Not those that exist only because an image declares them,
-    /// and not those with files of containers.
+    /// Lists the named volumes of all owners, sorted by name. Excludes image-declared volumes and
+    /// those that hold container files.
     async fn named_volumes(&self) -> Result<Vec<Volume>, Error>;
 
-    /// Whether nothing is in a volume. One that does not exist is [`Error::NotFound`].
+    /// Returns whether a volume is empty. Fails with [`Error::NotFound`] if it is missing.
     async fn volume_is_empty(&self, name: &str) -> Result<bool, Error>;
 
-    /// What is at these paths in a volume, as far as something is. A volume that does not exist is [`Error::NotFound`]. `image`
-    /// is any that the engine has.
+    /// Reads these paths in a volume, omitting missing ones. `image` can be any local image. Fails
+    /// with [`Error::NotFound`] if the volume is missing.
     async fn volume_files(
         &self,
         volume: &str,
@@ -176,7 +178,7 @@ pub trait ContainerEngine: ImageStore {
         paths: &[String],
     ) -> Result<BTreeMap<String, VolumeFile>, Error>;
 
-    /// Writes files to a volume, with paths in it; those that are there are replaced.
+    /// Writes files to a volume, replacing existing ones. Paths are relative to the volume.
     async fn put_volume_files(
         &self,
         volume: &str,
@@ -184,7 +186,7 @@ pub trait ContainerEngine: ImageStore {
         files: &[ContainerFile],
     ) -> Result<(), Error>;
 
-    /// Removes files from a volume, with the `rm` of `image`. Absent is fine.
+    /// Removes files from a volume using the `rm` in `image`. Missing files are ignored.
     async fn delete_volume_files(
         &self,
         volume: &str,
@@ -192,34 +194,37 @@ pub trait ContainerEngine: ImageStore {
         paths: &[String],
     ) -> Result<(), Error>;
 
-    /// Removes a volume that exists only because an image declares it, with its data. Absent is fine; a
-    /// used one is [`Error::Conflict`]; one that has another origin is refused with [`Error::NotOurs`].
+    /// Removes an image-declared volume and its data. Succeeds if it is missing. Fails with
+    /// [`Error::Conflict`] if it is in use, or [`Error::NotOurs`] if it is not image-declared.
     async fn remove_image_volume(&self, name: &str) -> Result<(), Error>;
 
-    /// Removes a volume of ours with its data. Absent is fine; a used one is
-    /// [`Error::Conflict`]; one of somebody else is refused with [`Error::NotOurs`].
+    /// Removes a managed volume and its data. Succeeds if it is missing. Fails with
+    /// [`Error::Conflict`] if it is in use, or [`Error::NotOurs`] if it has another owner.
     async fn remove_volume(&self, name: &str) -> Result<(), Error>;
 
-    /// The volumes of this cluster and node, by name.
+    /// Lists this node's volumes, sorted by name.
     async fn list_volumes(&self) -> Result<Vec<Volume>, Error>;
 
-    /// Events of our containers from `since` on, or from now. Nothing that happens after this
-    /// call has returned is missed while the stream lasts. The stream ends, with an error or
-    /// without, when the engine goes away: open a new one and list everything again.
+    /// Streams the events of managed containers, starting at `since` or now.
+    ///
+    /// While the stream lasts, it misses nothing that happens after this call returns. It ends,
+    /// with or without an error, when the engine goes down. The caller must then open a new one and
+    /// list everything again.
     async fn events(
         &self,
         since: Option<Timestamp>,
     ) -> Result<BoxStream<'static, Result<EngineEvent, Error>>, Error>;
 }
 
-/// A command running in a container. Dropping it closes the connection; whether the command then
-/// ends is up to the command.
+/// A command running in a container. Dropping the session closes the connection, but does not
+/// necessarily end the command.
 pub struct ExecSession {
-    /// Standard input; drop it to close standard input. Full means the command does not read.
+    /// Standard input; drop the sender to close it. A full channel means that the command is not
+    /// reading.
     pub input: mpsc::Sender<Bytes>,
-    /// Output until the command ends.
+    /// Output, until the command exits.
     pub output: BoxStream<'static, Result<Chunk, Error>>,
-    /// Resizes the terminal and tells the exit code.
+    /// The handle for resizing the terminal and getting the exit code.
     pub control: Box<dyn ExecControl>,
 }
 
@@ -229,11 +234,11 @@ impl std::fmt::Debug for ExecSession {
     }
 }
 
-/// What can be asked of a running command beside its input and output.
+/// Control operations on a running command.
 pub trait ExecControl: Send + Sync {
-    /// Tells the command's terminal its new size.
+    /// Resizes the command's terminal.
     fn resize(&self, size: TerminalSize) -> BoxFuture<'_, Result<(), Error>>;
 
-    /// The exit code; ask after the output has ended.
+    /// Returns the exit code. Call it after the output has ended.
     fn exit_code(&self) -> BoxFuture<'_, Result<i64, Error>>;
 }

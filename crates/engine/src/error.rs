@@ -1,51 +1,51 @@
-//! What can go wrong with an engine, sorted by what the caller can do about it.
+//! Engine errors, classified by how the caller can react.
 
 use std::time::Duration;
 
 type Source = Box<dyn std::error::Error + Send + Sync>;
 
-/// What the caller should do about an [`Error`].
+/// The class of an [`Error`], which tells the caller how to react.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum ErrorClass {
-    /// The engine does not answer: keep trying until it is back, then look at everything again.
+    /// The engine is unreachable. Retry until it is back, then list everything again.
     Unavailable,
-    /// The container, network, volume or image is not there.
+    /// The container, network, volume or image does not exist.
     NotFound,
-    /// Something else has what was asked for; it may become free.
+    /// The resource is in use and may become free.
     Conflict,
     /// The image is not on this node: pull it.
     ImageMissing,
-    /// The image could not be pulled: try again with back-off.
+    /// The image could not be pulled: retry with backoff.
     PullFailed,
-    /// The image is there, but not for this node's processor: another image, or another node.
+    /// The image is not built for this node's architecture. Use another image or another node.
     WrongPlatform,
-    /// The engine will never accept this: somebody must change the definition.
+    /// The engine will never accept the request. The user must change the definition.
     Refused,
-    /// It exists, but smr did not make it, so it is left alone.
+    /// The resource exists but is not owned by this node, so it is left untouched.
     NotOurs,
-    /// Anything else: try again with back-off.
+    /// Any other error: retry with backoff.
     Other,
 }
 
-/// What stands in the way of an [`Error::Conflict`].
+/// The cause of an [`Error::Conflict`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Conflict {
     /// Another container, network or volume has the name.
     Name(String),
-    /// The host port is taken; `8080` or `127.0.0.1:8080`, as far as the engine told.
+    /// The host port is taken. Holds `8080` or `127.0.0.1:8080`, depending on the engine's message.
     Port(String),
-    /// It is still used, for example a network with containers on it.
+    /// The resource is still in use, for example a network with attached containers.
     InUse(String),
-    /// A container of Docker Compose has it.
+    /// A Docker Compose container uses the resource.
     Compose {
-        /// What it has.
+        /// The resource.
         what: String,
-        /// Its name.
+        /// The container's name.
         container: String,
-        /// The project it belongs to.
+        /// The container's Compose project.
         project: String,
     },
-    /// Somebody froze the container.
+    /// The container is paused.
     Paused,
 }
 
@@ -65,20 +65,20 @@ impl std::fmt::Display for Conflict {
     }
 }
 
-/// Why a pull failed.
+/// The cause of a failed pull.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum PullFailure {
-    /// The registry wants (other) credentials, or hides the image from these.
+    /// The registry requires credentials, or the given ones have no access to the image.
     Denied,
     /// The registry does not have the image.
     NotFound,
-    /// The registry has too much to do, or wants this node to ask less often.
+    /// The registry is overloaded or is rate-limiting this node.
     Busy,
-    /// The engine does not trust the registry: its certificate, or that it has none.
+    /// The registry's certificate is untrusted, or it does not use TLS.
     Untrusted,
-    /// The engine has no room for the image.
+    /// The engine has no disk space for the image.
     DiskFull,
-    /// The registry could not be reached or broke off.
+    /// The registry was unreachable or the connection broke.
     Network,
 }
 
@@ -98,41 +98,41 @@ impl std::fmt::Display for PullFailure {
     }
 }
 
-/// What an engine could not do. The message is ours; the engine's own words are the source.
+/// An engine error. The message is smr's; the engine's original message is the source.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// The engine does not answer.
+    /// The engine is unreachable.
     #[error("the container engine at `{endpoint}` does not answer")]
     Unavailable {
         /// Socket path or address.
         endpoint: String,
-        /// What the connection said.
+        /// The connection error.
         source: Source,
     },
-    /// The engine took too long; whether it did what was asked is unknown.
+    /// The request timed out and may or may not have taken effect.
     #[error("the container engine did not finish to {operation} within {limit:?}")]
     Timeout {
-        /// What was asked, for example `create container `a-b-1``.
+        /// The operation, for example `create container `a-b-1``.
         operation: String,
-        /// How long was waited.
+        /// The timeout.
         limit: Duration,
     },
-    /// It is not there.
+    /// The resource does not exist.
     #[error("{what} does not exist")]
     NotFound {
         /// For example `container `a-b-1``.
         what: String,
-        /// The engine's reason, if it was asked.
+        /// The engine's error, if it returned one.
         source: Option<Source>,
     },
-    /// Something else has it.
+    /// The resource is in use.
     #[error("cannot {operation}: {conflict}")]
     Conflict {
-        /// What was asked.
+        /// The operation that failed.
         operation: String,
-        /// Which name or port.
+        /// The cause of the conflict.
         conflict: Conflict,
-        /// The engine's reason, if it was asked.
+        /// The engine's error, if it returned one.
         source: Option<Source>,
     },
     /// The image is not on this node.
@@ -140,7 +140,7 @@ pub enum Error {
     ImageMissing {
         /// Image reference.
         image: String,
-        /// The engine's reason, if it was asked.
+        /// The engine's error, if it returned one.
         source: Option<Source>,
     },
     /// The image could not be pulled.
@@ -148,53 +148,53 @@ pub enum Error {
     PullFailed {
         /// Image reference.
         image: String,
-        /// Why.
+        /// The cause.
         failure: PullFailure,
-        /// The engine's reason.
+        /// The engine's error.
         source: Source,
     },
-    /// There is no such image for this node's processor.
+    /// The image is not available for this node's architecture.
     #[error("image `{image}` is not made for the processor of this node")]
     WrongPlatform {
         /// Image reference.
         image: String,
-        /// The engine's reason.
+        /// The engine's error.
         source: Source,
     },
-    /// The engine does not accept the definition.
+    /// The engine rejected the definition.
     #[error("the container engine refused to {operation}; change the definition")]
     Refused {
-        /// What was asked.
+        /// The operation that failed.
         operation: String,
-        /// The engine's reason.
+        /// The engine's error.
         source: Source,
     },
-    /// A directory of the host that is to be mounted is not there.
+    /// The host directory of a bind mount does not exist.
     #[error("the directory `{path}` does not exist on this node")]
     NoDirectory {
-        /// Which.
+        /// The host path.
         path: String,
-        /// The engine's reason.
+        /// The engine's error.
         source: Source,
     },
-    /// Made by somebody else.
+    /// The resource is not owned by this node.
     #[error("{what} was not made by this node of this cluster and is left alone")]
     NotOurs {
         /// For example `container `a-b-1``.
         what: String,
     },
-    /// Anything else.
+    /// Any other error.
     #[error("the container engine failed to {operation}")]
     Other {
-        /// What was asked.
+        /// The operation that failed.
         operation: String,
-        /// The engine's reason.
+        /// The engine's error.
         source: Source,
     },
 }
 
 impl Error {
-    /// What the caller should do about it.
+    /// Returns the error's class.
     pub fn class(&self) -> ErrorClass {
         match self {
             Self::Unavailable { .. } | Self::Timeout { .. } => ErrorClass::Unavailable,
@@ -209,7 +209,7 @@ impl Error {
         }
     }
 
-    /// The message followed by the engine's own words, for a status a person reads.
+    /// Returns the message followed by its causes, for display in a status.
     pub fn full_message(&self) -> String {
         let mut text = self.to_string();
         let mut source = std::error::Error::source(self);

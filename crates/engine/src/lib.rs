@@ -1,10 +1,10 @@
-//! The container engine: one trait, [`DockerEngine`] over the engine's HTTP API, [`MemoryEngine`]
+//! The container engine interface, with [`DockerEngine`] for Docker's HTTP API and [`MemoryEngine`]
 //! for tests and simulation.
 //!
-//! Start reading at [`ContainerEngine`]. This crate decides nothing: it does what it is told, once,
-//! within a limit, and sorts what went wrong by what the caller can do about it ([`ErrorClass`]).
-//! It guards one rule itself: what this node did not make is neither stopped nor removed
-//! ([`Ownership`] is written into labels and read back).
+//! Start reading at [`ContainerEngine`]. This crate makes no decisions: it executes each request
+//! once, with a timeout, and classifies errors by how the caller can react ([`ErrorClass`]). It
+//! enforces one rule itself: it never stops or removes a container that this node did not create,
+//! which it checks through the [`Ownership`] labels.
 
 mod docker;
 mod engine;

@@ -1,7 +1,8 @@
-//! An engine without containers: same rules, no processes. For tests and simulation.
+//! An in-memory engine for tests and simulation. It follows the same rules as a real one but runs
+//! no processes.
 //!
-//! Everything it does follows from the calls made; ids count up, and the clock is the caller's.
-//! Time passes by tokio's clock, which tests may pause.
+//! It is deterministic: ids are sequential and the caller can supply the clock. Delays use tokio's
+//! clock, which tests can pause.
 
 mod containers;
 mod control;
@@ -35,7 +36,7 @@ use crate::{
     },
 };
 
-/// How long a call may take here, as with a real engine.
+/// The call timeout, the same as with a real engine.
 const LIMIT: Duration = Duration::from_mins(2);
 
 /// A call that can be recorded, delayed or made to fail.
@@ -76,16 +77,16 @@ pub enum Operation {
     Events,
 }
 
-/// A call that was made.
+/// A recorded call.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Call {
-    /// Which.
+    /// The operation.
     pub operation: Operation,
-    /// On what: container id or name, image, network, volume; empty where there is none.
+    /// The container id or name, image, network or volume; empty if the call has no target.
     pub target: String,
 }
 
-/// An engine in memory. Clones share one world.
+/// An in-memory engine. Clones share its state.
 #[derive(Clone)]
 pub struct MemoryEngine {
     owner: Owner,
@@ -99,12 +100,12 @@ impl std::fmt::Debug for MemoryEngine {
 }
 
 impl MemoryEngine {
-    /// An engine without images and containers, working for `owner`.
+    /// Creates an empty engine for `owner`.
     pub fn new(owner: Owner) -> Self {
         Self { owner, world: Arc::new(Mutex::new(World::new())) }
     }
 
-    /// The same engine as another node or cluster sees it.
+    /// Returns a handle to the same engine for another node or cluster.
     pub fn as_owner(&self, owner: Owner) -> Self {
         Self { owner, world: Arc::clone(&self.world) }
     }
@@ -134,7 +135,7 @@ impl MemoryEngine {
         Ok(())
     }
 
-    /// Records the call, lets its time pass, fails it if that was asked for.
+    /// Records a call and applies any injected latency or failure.
     async fn enter(&self, operation: Operation, target: &str) -> Result<(), Error> {
         let what = format!("{operation:?} `{target}`");
         let latency = {
@@ -312,7 +313,7 @@ impl ContainerEngine for MemoryEngine {
     }
 
     async fn remove_with_volumes(&self, id: &str) -> Result<(), Error> {
-        // Volumes without a name do not exist here.
+        // This engine has no anonymous volumes.
         self.remove(id).await
     }
 

@@ -1,10 +1,10 @@
-//! Whether an existing network or volume is what was asked for.
+//! Comparison of existing networks and volumes with the requested ones.
 
 use std::{collections::BTreeMap, net::IpAddr};
 
 use crate::types::{Network, NetworkRequest, Volume, VolumeRequest};
 
-/// One sentence per difference.
+/// Returns one message per difference between a network and the request.
 pub(crate) fn differences(request: &NetworkRequest, have: &Network) -> Vec<String> {
     let mut found = Vec::new();
     let driver = if request.driver.is_empty() { "bridge" } else { &request.driver };
@@ -23,7 +23,7 @@ pub(crate) fn differences(request: &NetworkRequest, have: &Network) -> Vec<Strin
     found
 }
 
-/// One sentence per difference.
+/// Returns one message per difference between a volume and the request.
 pub(crate) fn volume_differences(request: &VolumeRequest, have: &Volume) -> Vec<String> {
     let mut found = Vec::new();
     let driver = if request.driver.is_empty() { "local" } else { &request.driver };
@@ -34,12 +34,12 @@ pub(crate) fn volume_differences(request: &VolumeRequest, have: &Volume) -> Vec<
     found
 }
 
-/// Values are left out: options of volumes may carry passwords.
+/// Lists the differing options without their values, because volume options may contain passwords.
 fn option_differences<'a>(
     wanted: &'a BTreeMap<String, String>,
     have: &'a BTreeMap<String, String>,
 ) -> impl Iterator<Item = String> + 'a {
-    // The engine may have added some of its own.
+    // Ignore extra options, which the engine may have added.
     let differing = wanted.iter().filter(|(key, value)| have.get(*key) != Some(value));
     differing.map(|(key, _)| format!("option `{key}` differs"))
 }
@@ -51,7 +51,7 @@ fn same_range(a: &str, b: &str) -> bool {
     }
 }
 
-/// Address with the host bits cleared, and prefix length.
+/// Parses a CIDR range into its network address and prefix length.
 fn range(text: &str) -> Option<(IpAddr, u32)> {
     let (address, length) = text.split_once('/')?;
     let length: u32 = length.parse().ok()?;

@@ -1,12 +1,12 @@
-//! Whose container it is: written into labels at creation, read back by everything that stops or
-//! removes (what we did not create we never remove).
+//! Ownership labels. They are written at creation and checked before every stop or removal, so that
+//! smr does not touch resources that it did not create.
 
 use std::collections::BTreeMap;
 
 use jiff::Timestamp;
 use smr_model::ReplicaKey;
 
-/// Label and value that mark everything smr makes.
+/// Label and value on everything that smr creates.
 pub(crate) const MANAGED: (&str, &str) = ("managed", "smr");
 /// Label with the cluster's id.
 pub(crate) const CLUSTER: &str = "smr.cluster";
@@ -19,23 +19,23 @@ const ROLE: &str = "smr.role";
 const SPEC: &str = "smr.spec";
 const GENERATION: &str = "smr.generation";
 
-/// Label of a volume that an image declares; the value is the name of the container it was made for.
+/// Label of an image-declared volume. The value is the name of the container it was created for.
 pub(crate) const IMAGE_VOLUME: &str = "smr.image-volume-of";
 
-/// What a container is for.
+/// The role of a container in its replica.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Role {
-    /// Runs the replica.
+    /// The application container.
     #[default]
     Main,
-    /// Runs once before it.
+    /// Runs to completion before the main container.
     Init,
-    /// Runs one command of a user beside it.
+    /// Runs a single user command next to the replica.
     OneOff,
 }
 
 impl Role {
-    /// The text form used in labels.
+    /// Returns the label value.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Main => "main",
@@ -45,23 +45,24 @@ impl Role {
     }
 }
 
-/// The node an engine works for. Only what carries both is ours.
+/// The cluster and node that an engine is scoped to. A resource is owned only if its labels match
+/// both.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Owner {
     /// Id of the cluster.
     pub cluster: String,
-    /// Id of the node, as text: it stays when a node gets another name.
+    /// Id of the node, as text. Unlike the name, it never changes.
     pub node: String,
 }
 
 impl Owner {
-    /// Whether labels say that this node of this cluster made it.
+    /// Returns whether the labels identify this cluster and node as the creator.
     pub fn owns(&self, labels: &BTreeMap<String, String>) -> bool {
         let is = |key: &str, value: &str| labels.get(key).is_some_and(|have| have == value);
         is(MANAGED.0, MANAGED.1) && is(CLUSTER, &self.cluster) && is(NODE, &self.node)
     }
 
-    /// The labels everything of this node carries.
+    /// Returns the labels for every resource of this node.
     pub fn labels(&self) -> BTreeMap<String, String> {
         let pairs =
             [(MANAGED.0, MANAGED.1), (CLUSTER, self.cluster.as_str()), (NODE, self.node.as_str())];
@@ -69,30 +70,30 @@ impl Owner {
     }
 }
 
-/// Which replica a container belongs to, and what it was made from.
+/// A container's owner, replica and spec version.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Ownership {
     /// Id of the cluster.
     pub cluster: String,
-    /// Name of the node.
+    /// Id of the node, as text.
     pub node: String,
     /// The replica.
     pub replica: ReplicaKey,
-    /// What the container is for.
+    /// The container's role.
     pub role: Role,
     /// Keyed digest of the rendered specification.
     pub spec_hash: String,
-    /// Generation of the object it was made from.
+    /// Generation of the object it was created from.
     pub generation: u64,
 }
 
 impl Ownership {
-    /// The cluster and node of it.
+    /// Returns the owning cluster and node.
     pub fn owner(&self) -> Owner {
         Owner { cluster: self.cluster.clone(), node: self.node.clone() }
     }
 
-    /// The labels that say all this, with those scripts know (`group`, `name`, `created`).
+    /// Returns the ownership labels, plus `group`, `name` and `created` for use by scripts.
     pub fn labels(&self, created: Timestamp) -> BTreeMap<String, String> {
         let mut labels = self.owner().labels();
         let own = [
@@ -110,7 +111,7 @@ impl Ownership {
         labels
     }
 
-    /// Reads the labels back; `None` when they are not (all) there.
+    /// Parses the ownership labels. Returns `None` if any is missing or invalid.
     pub fn from_labels(labels: &BTreeMap<String, String>) -> Option<Self> {
         if labels.get(MANAGED.0).map(String::as_str) != Some(MANAGED.1) {
             return None;

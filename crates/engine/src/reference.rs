@@ -1,6 +1,6 @@
-//! Image references and names, as far as requests need them taken apart and checked.
+//! Parsing and validation of image references and names for API requests.
 
-/// A reference split the way the pull call wants it.
+/// An image reference, split as the pull call expects.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct ImageReference<'a> {
     /// Repository with registry host, if it names one.
@@ -12,7 +12,7 @@ pub(crate) struct ImageReference<'a> {
 impl<'a> ImageReference<'a> {
     pub(crate) fn parse(reference: &'a str) -> Self {
         if let Some((repository, digest)) = reference.split_once('@') {
-            // A tag beside a digest says nothing more.
+            // A digest overrides the tag.
             let repository = match repository.rsplit_once(':') {
                 Some((name, tag)) if !tag.contains('/') => name,
                 _ => repository,
@@ -25,7 +25,7 @@ impl<'a> ImageReference<'a> {
         }
     }
 
-    /// The registry as credentials name it: host and port, or Docker Hub's historical address.
+    /// Returns the registry address used in credentials: host and port, or Docker Hub's legacy URL.
     pub(crate) fn registry(&self) -> &'a str {
         const HUB: &str = "https://index.docker.io/v1/";
         match self.repository.split_once('/') {
@@ -36,7 +36,7 @@ impl<'a> ImageReference<'a> {
     }
 }
 
-/// Whether a text may stand in a request path as an image reference.
+/// Returns whether a string is safe to use as an image reference in a request path.
 pub(crate) fn is_image_reference(text: &str) -> bool {
     let allowed = |c: char| c.is_ascii_alphanumeric() || "._-/:@+".contains(c);
     !text.is_empty()
@@ -46,7 +46,7 @@ pub(crate) fn is_image_reference(text: &str) -> bool {
         && !text.split('/').any(|part| part.is_empty() || part == "." || part == "..")
 }
 
-/// Whether a text may stand in a request path as an id or name.
+/// Returns whether a string is safe to use as an id or name in a request path.
 pub(crate) fn is_name(text: &str) -> bool {
     let allowed = |c: char| c.is_ascii_alphanumeric() || "._-".contains(c);
     !text.is_empty()

@@ -1,4 +1,4 @@
-//! What engines are asked and what they answer, as plain data.
+//! Request and response types of the engine interface.
 
 use std::{collections::BTreeMap, fmt, net::IpAddr, time::Duration};
 
@@ -8,14 +8,14 @@ use smr_model::{EngineState, Mount};
 
 use crate::ownership::Ownership;
 
-/// What the engine is and runs on.
+/// Information about the engine and its host.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct EngineInfo {
     /// Name, for example `docker`.
     pub name: String,
     /// Version, for example `20.10.24`.
     pub version: String,
-    /// Version of its API that is spoken, for example `1.41`.
+    /// The negotiated API version, for example `1.41`.
     pub api: String,
     /// Operating system of the host.
     pub os: String,
@@ -29,18 +29,19 @@ pub struct EngineInfo {
     pub memory: u64,
     /// Host name the engine reports.
     pub host: String,
-    /// Directory of its data on the host.
+    /// The engine's data directory on the host.
     pub data_root: String,
-    /// Whether it runs without root: then its networks are apart from the host's, which does not reach containers.
+    /// Whether it is rootless. Its networks are then separate from the host's, so the host cannot
+    /// reach containers.
     pub rootless: bool,
 }
 
-/// What a running container has used and has.
+/// The resource usage of a running container.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Usage {
-    /// Processor time since it was started.
+    /// CPU time since it was started.
     pub cpu: Duration,
-    /// Bytes of memory, without what is only cached.
+    /// Memory in bytes, excluding reclaimable cache.
     pub memory: u64,
 }
 
@@ -50,7 +51,7 @@ pub enum Health {
     /// There is no check.
     #[default]
     None,
-    /// Not decided yet.
+    /// The check has no result yet.
     Starting,
     /// The last check succeeded.
     Healthy,
@@ -59,7 +60,7 @@ pub enum Health {
 }
 
 impl Health {
-    /// The text form, as docker prints it.
+    /// Returns the text that Docker prints.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::None => "none",
@@ -70,7 +71,7 @@ impl Health {
     }
 }
 
-/// A container as the engine knows it.
+/// A container as reported by the engine.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Container {
     /// Full id.
@@ -81,41 +82,40 @@ pub struct Container {
     pub state: EngineState,
     /// Exit code of the last run; absent while running and before the first start.
     pub exit_code: Option<i64>,
-    /// The kernel killed it for lack of memory.
+    /// Whether it was OOM-killed.
     pub oom_killed: bool,
-    /// The engine's own words about a failed start; empty when there are none.
+    /// The engine's error message for a failed start, or empty.
     pub error: String,
     /// When it was last started.
     pub started_at: Option<Timestamp>,
-    /// When it last ended.
+    /// When it last exited.
     pub finished_at: Option<Timestamp>,
-    /// When it was made.
+    /// When it was created.
     pub created_at: Option<Timestamp>,
-    /// Image reference it was made from.
+    /// The image reference it was created from.
     pub image: String,
-    /// Id of the image it was made from.
+    /// Id of the image it was created from.
     pub image_id: String,
-    /// Whose it is; absent when smr did not make it.
+    /// Its ownership labels; `None` if smr did not create it.
     pub ownership: Option<Ownership>,
     /// All labels.
     pub labels: BTreeMap<String, String>,
-    /// Network name to address; only while running.
+    /// Its addresses by network name. Set only while running.
     pub addresses: BTreeMap<String, IpAddr>,
-    /// Network name to the address of the host on it; only while running, and only where the network has
-    /// one.
+    /// The host's addresses by network name, for networks that have one. Set only while running.
     pub gateways: BTreeMap<String, IpAddr>,
-    /// Process id on the host; only while running, and only from `inspect`.
+    /// Its host PID. Set only while running, and only from `inspect`.
     pub pid: Option<u32>,
     /// Result of the engine's own health check.
     pub health: Health,
     /// Output of the last run of that check; only from `inspect`. It may contain secrets.
     pub health_output: String,
-    /// Volumes and directories of the host that are mounted into it.
+    /// Its volume and bind mounts.
     pub mounts: Vec<Mount>,
 }
 
 impl Container {
-    /// Whether the main process runs (perhaps frozen).
+    /// Returns whether the container is running, paused or restarting.
     pub fn is_running(&self) -> bool {
         matches!(self.state, EngineState::Running | EngineState::Paused | EngineState::Restarting)
     }
@@ -136,7 +136,7 @@ pub struct Image {
     pub created_at: Option<Timestamp>,
 }
 
-/// How far a pull is. Counts grow while layers become known.
+/// The progress of a pull. The totals grow as layers are discovered.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct PullProgress {
     /// Layers that are complete.
@@ -159,27 +159,27 @@ impl fmt::Display for PullProgress {
     }
 }
 
-/// Called with the progress of a pull, often; must not block.
+/// A callback for pull progress. It is called frequently and must not block.
 pub type Progress<'a> = &'a (dyn Fn(PullProgress) + Send + Sync);
 
 /// Ignores the progress of a pull.
 pub fn no_progress(_: PullProgress) {}
 
-/// What became of a command that was run to its end.
+/// The result of a non-interactive command.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ExecOutcome {
-    /// Exit code; 0 is success. 124 when it did not end in time.
+    /// The exit code; 124 if the command timed out.
     pub exit_code: i64,
-    /// It did not end in time, and may still be running in the container.
+    /// Whether the command timed out. It may still be running in the container.
     pub timed_out: bool,
-    /// End of standard output and standard error together, at most [`EXEC_OUTPUT_LIMIT`] bytes.
+    /// The tail of the combined stdout and stderr, at most [`EXEC_OUTPUT_LIMIT`] bytes.
     pub output: String,
 }
 
-/// How much output of a check is kept.
+/// Maximum number of output bytes kept from a probe command.
 pub const EXEC_OUTPUT_LIMIT: usize = 4096;
 
-/// Which stream bytes came from.
+/// An output stream.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Channel {
     /// Standard output, or the terminal.
@@ -188,27 +188,27 @@ pub enum Channel {
     Stderr,
 }
 
-/// Some output of a container or of a command in it.
+/// A chunk of output from a container or a command in it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Chunk {
-    /// Where from.
+    /// The stream it came from.
     pub channel: Channel,
     /// The bytes; not necessarily whole lines.
     pub bytes: Bytes,
 }
 
-/// Which part of the output is wanted.
+/// Options for reading a container's log.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct LogRequest {
-    /// Go on with what comes, until the container ends.
+    /// Whether to keep streaming until the container exits.
     pub follow: bool,
-    /// Only so many lines from the end.
+    /// Return only this many lines from the end.
     pub tail: Option<u64>,
-    /// Only what was written at or after this second.
+    /// Return only output written at or after this second.
     pub since: Option<Timestamp>,
-    /// Only what was written up to this second.
+    /// Return only output written up to this second.
     pub until: Option<Timestamp>,
-    /// Put the time before each line.
+    /// Whether to prefix each line with a timestamp.
     pub timestamps: bool,
 }
 
@@ -224,11 +224,11 @@ pub struct TerminalSize {
 /// A command to run in a container, interactively.
 #[derive(Clone, Default)]
 pub struct ExecRequest {
-    /// Command without shell.
+    /// The command and its arguments, run without a shell.
     pub command: Vec<String>,
-    /// With a terminal.
+    /// Whether to allocate a terminal.
     pub tty: bool,
-    /// With standard input.
+    /// Whether to attach standard input.
     pub stdin: bool,
     /// Additional environment as `KEY=VALUE`.
     pub env: Vec<String>,
@@ -236,18 +236,18 @@ pub struct ExecRequest {
     pub user: Option<String>,
     /// Working directory; the container's when absent.
     pub working_dir: Option<String>,
-    /// First size of the terminal.
+    /// Initial terminal size.
     pub size: Option<TerminalSize>,
 }
 
 impl fmt::Debug for ExecRequest {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        // Commands and environments typed by people may carry secrets.
+        // User-supplied commands and environments may contain secrets.
         f.debug_struct("ExecRequest").field("tty", &self.tty).finish_non_exhaustive()
     }
 }
 
-/// What is at a path in a volume.
+/// The entry at a path in a volume.
 #[derive(Clone, PartialEq, Eq)]
 pub enum VolumeFile {
     /// A file of at most 1 MiB, with these bytes.
@@ -258,7 +258,7 @@ pub enum VolumeFile {
 
 impl fmt::Debug for VolumeFile {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        // Files may carry secrets.
+        // Files may contain secrets.
         match self {
             Self::Text(bytes) => write!(f, "Text({} bytes)", bytes.len()),
             Self::Other => f.write_str("Other"),
@@ -277,7 +277,7 @@ pub struct NetworkRequest {
     pub subnet: String,
     /// Driver options.
     pub options: BTreeMap<String, String>,
-    /// No way out.
+    /// Whether the network has no external connectivity.
     pub internal: bool,
     /// Labels; ownership labels are added.
     pub labels: BTreeMap<String, String>,
@@ -296,34 +296,34 @@ pub struct VolumeRequest {
     pub labels: BTreeMap<String, String>,
 }
 
-/// What became of a request that something exists.
+/// The result of ensuring that a resource exists.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Ensured {
-    /// Made now.
+    /// It was created.
     Created,
-    /// Was there already, as asked for.
+    /// It already existed and matches the request.
     Existed,
-    /// Is there, but differs; one sentence per difference. It was left as it is.
+    /// It exists but differs, and was left unchanged. Holds one message per difference.
     Differs(Vec<String>),
 }
 
-/// A network with what became of the request for it.
+/// The result of ensuring a network.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NetworkOutcome {
     /// Id of the network.
     pub id: String,
-    /// Whether it was made.
+    /// Whether it was created, matched or differed.
     pub ensured: Ensured,
-    /// Whether smr made it (now or earlier).
+    /// Whether smr created it, now or earlier.
     pub ours: bool,
 }
 
-/// A volume with what became of the request for it.
+/// The result of ensuring a volume.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct VolumeOutcome {
-    /// Whether it was made.
+    /// Whether it was created, matched or differed.
     pub ensured: Ensured,
-    /// Whether smr made it (now or earlier).
+    /// Whether smr created it, now or earlier.
     pub ours: bool,
 }
 
@@ -338,11 +338,11 @@ pub struct Network {
     pub driver: String,
     /// Address ranges.
     pub subnets: Vec<String>,
-    /// The host's own addresses in them, as far as the engine tells.
+    /// The host's addresses in those ranges, if the engine reports them.
     pub gateways: Vec<std::net::IpAddr>,
     /// Driver options.
     pub options: BTreeMap<String, String>,
-    /// No way out.
+    /// Whether the network has no external connectivity.
     pub internal: bool,
     /// All labels.
     pub labels: BTreeMap<String, String>,
@@ -357,54 +357,54 @@ pub struct Volume {
     pub driver: String,
     /// Driver options.
     pub options: BTreeMap<String, String>,
-    /// Where it is on the host.
+    /// Its path on the host.
     pub mount_point: String,
     /// All labels.
     pub labels: BTreeMap<String, String>,
 }
 
-/// What happened to a container.
+/// The type of an engine event.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum EngineEventKind {
-    /// Was made.
+    /// The container was created.
     Created,
-    /// Its main process runs.
+    /// Its main process started.
     Started,
     /// The engine sent a signal to its main process.
     Signalled,
-    /// Its main process ended with this exit code.
+    /// Its main process exited with this code.
     Died(i64),
-    /// The kernel killed a process of it for lack of memory.
+    /// One of its processes was OOM-killed.
     OutOfMemory,
-    /// Is gone.
+    /// The container was removed.
     Removed,
-    /// Was frozen.
+    /// The container was paused.
     Paused,
-    /// Was unfrozen.
+    /// The container was unpaused.
     Unpaused,
-    /// Its own health check changed its mind.
+    /// Its health status changed.
     Health(Health),
-    /// Joined this network.
+    /// It was connected to this network.
     Connected(String),
-    /// Left this network.
+    /// It was disconnected from this network.
     Disconnected(String),
-    /// There is a new volume of this name; no container is named.
+    /// This volume was created. The event has no container.
     VolumeCreated(String),
-    /// The volume of this name is gone; no container is named.
+    /// This volume was removed. The event has no container.
     VolumeRemoved(String),
 }
 
-/// An event of one of our containers, or of any volume.
+/// An event of a managed container or of any volume.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct EngineEvent {
-    /// When, by the engine's clock.
+    /// The time of the event on the engine's clock.
     pub time: Timestamp,
     /// Id of the container.
     pub container_id: String,
-    /// Name of the container, where the engine tells.
+    /// Name of the container, if the event includes it.
     pub name: String,
-    /// Whose it is; absent for network events.
+    /// The container's ownership labels; `None` for network and volume events.
     pub ownership: Option<Ownership>,
-    /// What happened.
+    /// The type of event.
     pub kind: EngineEventKind,
 }

@@ -1,4 +1,4 @@
-//! The Docker engine against sockets that misbehave, and what exactly it asks for.
+//! Tests of the Docker driver against misbehaving sockets, and of the exact requests it sends.
 
 #![allow(clippy::unwrap_used)]
 
@@ -40,7 +40,7 @@ fn text(status: u16, body: &str) -> Answer {
     Some((status, body.to_owned()))
 }
 
-/// A well-behaved engine of that API version.
+/// Responds like a well-behaved engine with this API version.
 fn polite(request: &Request, api: &str) -> Answer {
     let (_, path) = request.line.split_once(' ').unwrap();
     match path.split('?').next().unwrap().rsplit('/').next().unwrap() {
@@ -62,7 +62,7 @@ async fn a_plain_container_costs_two_calls_on_one_connection() {
     let dir = tempfile::tempdir().unwrap();
     let fake = Fake::start(dir.path().join("s"), |request| polite(request, "1.41"));
     let engine = engine(&fake.path);
-    // The first one also asks for the version and for the engine's log defaults.
+    // The first call also requests the version and the engine's log defaults.
     engine.create(&spec(), &ownership()).await.unwrap();
     let first = fake.requests().len();
     let id = engine.create(&spec(), &ownership()).await.unwrap();
@@ -249,7 +249,7 @@ async fn a_stream_of_events_ends_with_the_engine() {
     let mut events = engine(&fake.path).events(None).await.unwrap();
     let next = events.next();
     let end = async {
-        // The request is on its way with the first poll.
+        // The request is sent on the first poll.
         while !fake.requests().iter().any(|r| r.line.contains("since=1767225600.500000000")) {
             tokio::task::yield_now().await;
         }

@@ -1,4 +1,4 @@
-//! What tests of others rely on: the in-memory engine does what it is told, and no more.
+//! Tests of the in-memory engine's behavior that other crates' tests rely on.
 
 #![allow(clippy::unwrap_used)]
 

@@ -1,7 +1,8 @@
-//! One suite for all engines: what a caller may rely on, whichever engine it has.
+//! The conformance suite for all engines.
 //!
-//! The in-memory engine always runs it. A real one runs it when `SMR_TEST_DOCKER` names its socket;
-//! the image `busybox:latest` must be on it. With `SMR_LAB=required` a missing engine is a failure.
+//! It always runs against the in-memory engine. It runs against a real one if `SMR_TEST_DOCKER`
+//! names its socket; that engine needs the image `busybox:latest`. With `SMR_LAB=required`, a
+//! missing engine fails the tests.
 
 #![allow(clippy::unwrap_used, clippy::print_stderr)]
 
@@ -86,7 +87,8 @@ suite! {
     networks::images_are_saved_and_loaded,
 }
 
-/// Only a real engine has directories. One that had data is missing when its disk is not mounted.
+/// A bind directory that held data may be missing because its disk is not mounted. Needs a real
+/// engine.
 #[tokio::test]
 async fn a_directory_that_was_used_before_is_not_made_anew() {
     let Some(f) = docker("directories") else { return };
@@ -105,8 +107,8 @@ async fn a_directory_that_was_used_before_is_not_made_anew() {
     }
 }
 
-/// A directory may have file systems of others below it, as `/dev` has `/dev/shm`. Engines before version 25 protect only
-/// the directory itself; the manual says so.
+/// A directory may have submounts, as `/dev` has `/dev/shm`. Engines before version 25 make only
+/// the directory itself read-only, which the manual documents.
 #[tokio::test]
 async fn a_read_only_directory_is_so_with_all_that_is_mounted_below() {
     let Some(f) = docker("read-only directories") else { return };
@@ -135,8 +137,8 @@ async fn a_read_only_directory_is_so_with_all_that_is_mounted_below() {
     }
 }
 
-/// On the host that a definition was applied at, containers have the files of the project themselves; what was removed
-/// since is there as the copy.
+/// On the host where a definition was applied, containers mount the project's original files. Files
+/// deleted since then are replaced by their copies.
 #[tokio::test]
 async fn files_of_this_host_are_mounted_and_their_copies_replace_missing_ones() {
     use smr_model::{ContainerFile, FileDirectory, Original};
@@ -188,7 +190,7 @@ async fn files_of_this_host_are_mounted_and_their_copies_replace_missing_ones() 
     f.discard(&id).await;
 }
 
-/// Files that make a directory, and files that a volume begins with.
+/// Covers directories made of resource files, and volume seeds.
 #[tokio::test]
 async fn directories_show_their_files_and_a_volume_begins_once() {
     use smr_model::{ContainerFile, FileDirectory, Mount, MountKind};

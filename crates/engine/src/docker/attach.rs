@@ -1,4 +1,4 @@
-//! Input and output of the main process of a container.
+//! Attaching to the standard streams of a container's main process.
 
 use std::{sync::Arc, time::Duration};
 
@@ -78,7 +78,7 @@ impl ExecControl for Control {
         .boxed()
     }
 
-    /// Without a limit: a process may close its output long before it exits.
+    /// Waits without a timeout, because a process may close its output long before it exits.
     fn exit_code(&self) -> BoxFuture<'_, Result<i64, Error>> {
         async move {
             let mut answers = Box::pin(self.api.docker.wait_container(&self.id, None));

@@ -1,5 +1,5 @@
-//! The connection to a Docker API: lazily made, pooled, and negotiated again after the engine was
-//! restarted or replaced.
+//! The connection to a Docker API. It is opened lazily, pooled, and renegotiated after the engine
+//! is restarted or replaced.
 
 use std::{
     path::PathBuf,
@@ -25,10 +25,10 @@ use super::{
 };
 use crate::error::Error;
 
-/// Where an engine listens.
+/// The address of an engine.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Endpoint {
-    /// A socket file.
+    /// A Unix socket path.
     Unix(PathBuf),
     /// `host:port`, without encryption.
     Tcp(String),
@@ -59,17 +59,17 @@ impl std::fmt::Display for Endpoint {
 pub(super) struct ApiVersion(pub(super) usize, pub(super) usize);
 
 impl ApiVersion {
-    /// No engine is older.
+    /// A version below all real ones.
     pub(super) const OLDEST: Self = Self(0, 0);
-    /// Which network has the default route can be chosen from here on.
+    /// First version that can choose the network with the default route.
     pub(super) const GATEWAY_PRIORITY: Self = Self(1, 48);
-    /// Kernel parameters of an interface are those of its endpoint from here on.
+    /// First version in which interface sysctls are endpoint options.
     pub(super) const ENDPOINT_SYSCTLS: Self = Self(1, 48);
-    /// Layers are named by their digests in archives of images from here on.
+    /// First version that names layers by digest in image archives.
     pub(super) const ARCHIVE_OF_BLOBS: Self = Self(1, 44);
-    /// A container can be made with more than one network from here on.
+    /// First version that can create a container with several networks.
     pub(super) const MANY_NETWORKS: Self = Self(1, 44);
-    /// Stop takes a signal from here on.
+    /// First version whose stop call accepts a signal.
     pub(super) const STOP_SIGNAL: Self = Self(1, 42);
 
     fn parse(text: &str) -> Option<Self> {
@@ -91,14 +91,14 @@ pub(super) struct Api {
     pub(super) version: ApiVersion,
 }
 
-/// How long calls may take.
+/// Request timeouts.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Limits {
-    /// Calls that only look.
+    /// Timeout of read-only calls.
     pub(super) read: Duration,
-    /// Calls that change something, beside waiting they were asked for.
+    /// Timeout of mutating calls, in addition to any requested wait.
     pub(super) change: Duration,
-    /// Silence within a pull.
+    /// Maximum time without progress during a pull.
     pub(super) pull_silence: Duration,
 }
 
@@ -112,7 +112,7 @@ impl Default for Limits {
     }
 }
 
-/// The engine's address and, while it answers, the pool of connections to it.
+/// The engine's address and, while it is reachable, a connection pool.
 #[derive(Debug)]
 pub(super) struct Connection {
     pub(super) endpoint: Endpoint,
@@ -127,8 +127,8 @@ impl Connection {
         Self { endpoint, limits, api: RwLock::new(None), watchman }
     }
 
-    /// The negotiated pool, made now if there is none. Callers may do so at the same time: waiting
-    /// in line for a hung engine would add up.
+    /// Returns the pool, negotiating one if needed. Callers negotiate concurrently, because
+    /// queueing behind a hung engine would add up their timeouts.
     pub(super) async fn api(&self) -> Result<Arc<Api>, Error> {
         let known = self.api.read().unwrap_or_else(PoisonError::into_inner).clone();
         if let Some(api) = known {
@@ -145,7 +145,7 @@ impl Connection {
         Ok(api)
     }
 
-    /// Forgets the pool, so that the next call negotiates again.
+    /// Drops the pool, so that the next call negotiates again.
     pub(super) fn forget(&self, api: &Arc<Api>) {
         let mut known = self.api.write().unwrap_or_else(PoisonError::into_inner);
         if known.as_ref().is_some_and(|current| Arc::ptr_eq(current, api)) {
@@ -153,7 +153,8 @@ impl Connection {
         }
     }
 
-    /// Makes one call within `limit`. Tells the raw error, for callers that know what it means.
+    /// Makes one call with a timeout. Returns API errors unclassified, for callers that interpret
+    /// them.
     pub(super) async fn try_call<T, F>(
         &self,
         task: &Task,
@@ -185,7 +186,7 @@ impl Connection {
         }
     }
 
-    /// Makes one call within `limit`.
+    /// Makes one call with a timeout and classifies any error.
     pub(super) async fn call<T, F>(
         &self,
         task: &Task,
@@ -231,9 +232,9 @@ async fn negotiate(endpoint: &Endpoint, watchman: &Arc<Watchman>) -> Result<Api,
     Ok(Api { docker, version })
 }
 
-/// A client over pooled connections. The library opens a connection per call and leaves the
-/// version out of paths; both is done here. Its own time limit counts whole seconds and covers
-/// streams too, so it is set out of the way.
+/// Builds a client with connection pooling and versioned paths, neither of which bollard provides.
+/// Bollard's own timeout is effectively disabled, because it has one-second resolution and also
+/// applies to streams.
 fn pooled<C>(connector: C, base: &str, prefix: Arc<OnceLock<String>>) -> Result<Docker, ApiError>
 where
     C: Connect + Clone + Send + Sync + 'static,
@@ -263,8 +264,8 @@ fn with_prefix(uri: &Uri, prefix: &str) -> Option<Uri> {
     Uri::from_parts(parts).ok()
 }
 
-/// Engines read this header in the URL-safe alphabet and silently drop it otherwise; the library
-/// writes the other one.
+/// Converts the auth header to URL-safe base64. Bollard uses the standard alphabet, which engines
+/// silently ignore.
 fn url_safe_credentials(request: &mut BollardRequest) {
     const NAME: &str = "x-registry-auth";
     let Some(value) = request.headers().get(NAME).and_then(|value| value.to_str().ok()) else {

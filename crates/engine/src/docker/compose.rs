@@ -1,5 +1,5 @@
-//! Containers of Docker Compose that run what a replica is about to take over: two databases must not write to one
-//! volume.
+//! Detects Docker Compose containers that still use what a replica is taking over, so that, for
+//! example, two databases never write to one volume.
 
 use std::collections::HashMap;
 
@@ -9,12 +9,12 @@ use smr_model::{EngineSpec, Mount, MountKind};
 use super::{DockerEngine, failure::Task};
 use crate::error::{Conflict, Error};
 
-/// Label by which Docker Compose knows what belongs to a project.
+/// The label that assigns a resource to a Docker Compose project.
 pub const COMPOSE_PROJECT: &str = "com.docker.compose.project";
 
 impl DockerEngine {
-    /// Fails while a running container of Compose writes to what the container of `spec` would use for the first
-    /// time. What was used before needs no look.
+    /// Fails if a running Compose container writes to a mount that `spec` uses for the first time.
+    /// Previously used mounts are not checked.
     pub(super) async fn check_compose(&self, task: &Task, spec: &EngineSpec) -> Result<(), Error> {
         if !spec.mounts.iter().any(is_new) {
             return Ok(());
@@ -26,7 +26,7 @@ impl DockerEngine {
         }
     }
 
-    /// What is said of a name that is taken, where Compose has it.
+    /// Adds the Compose project to a name conflict error if a Compose container holds the name.
     pub(super) async fn name_of_compose(&self, task: &Task, error: Error) -> Error {
         let Error::Conflict { conflict: Conflict::Name(name), .. } = &error else { return error };
         let Ok(all) = self.of_compose(task, true).await else { return error };
@@ -52,12 +52,13 @@ impl DockerEngine {
     }
 }
 
-/// Whether data may be there that this container has not written.
+/// Returns whether this is the first use of a writable mount, which may hold another container's
+/// data.
 fn is_new(mount: &Mount) -> bool {
     !mount.is_known && !mount.read_only && mount.kind != MountKind::Tmpfs
 }
 
-/// What a container has that the one of `spec` would write to.
+/// Returns a conflict if the container and `spec` would write to the same mount.
 fn shared(summary: &ContainerSummary, spec: &EngineSpec) -> Option<Conflict> {
     let points = summary.mounts.iter().flatten().filter(|point| point.rw != Some(false));
     let mut sources = points.filter_map(|point| point.name.as_deref().or(point.source.as_deref()));

@@ -37,12 +37,12 @@ use crate::{
     types::Container,
 };
 
-/// Enough of an archive to tell whether there is more than the directory itself in it.
+/// Number of archive bytes that suffices to tell whether a directory is empty.
 const BEGINNING: usize = 16 << 10;
-/// How many inspections run at once while listing.
+/// Maximum number of concurrent inspections while listing.
 const PARALLEL: usize = 16;
 
-/// What is known of a container of ours.
+/// A cached inspection result, valid while the container's start mark is unchanged.
 #[derive(Debug, Clone)]
 pub(super) struct Known {
     mark: Vec<String>,
@@ -77,8 +77,8 @@ impl DockerEngine {
         Ok(containers)
     }
 
-    /// Adds what the list call does not tell. Only containers that were started since they were
-    /// last looked at, or have ended, cost a call.
+    /// Adds the fields that the list call omits. Only containers that have exited, or were started
+    /// since the last inspection, need an extra call.
     async fn complete(&self, summary: &ContainerSummary) -> Result<Option<Container>, Error> {
         let brief = from_summary(summary);
         if brief.state == EngineState::Created {
@@ -126,8 +126,8 @@ impl DockerEngine {
         }
     }
 
-    /// The id of the container if it is there; an error when it is somebody else's. Labels never
-    /// change, so an id once known to be ours is not asked about again.
+    /// Returns the container's id if it exists, or an error if it has another owner. Labels are
+    /// immutable, so verified ids are cached.
     async fn our_id(&self, task: &Task, id: &str) -> Result<Option<String>, Error> {
         if self.with_owned(|owned| owned.contains(id)) {
             return Ok(Some(id.to_owned()));
@@ -168,7 +168,8 @@ impl DockerEngine {
             let created = self.create_with_files(&task, &mounted, own).await;
             let Err(Error::NoDirectory { path, .. }) = &created else { return created };
             let count = spec.originals.len();
-            // It was moved or removed after the definition was applied: the container gets the copy.
+            // The original was moved or deleted after the definition was applied: fall back to the
+            // copy.
             spec.originals.retain(|_, original| original.path.trim_end_matches('/') != path);
             if spec.originals.len() == count {
                 return created;
@@ -177,7 +178,7 @@ impl DockerEngine {
         }
     }
 
-    /// Makes a container with its files: copied into it, or mounted from a volume of their own.
+    /// Creates a container with its files, which are copied in or mounted from a dedicated volume.
     async fn create_with_files(
         &self,
         task: &Task,
@@ -198,7 +199,7 @@ impl DockerEngine {
         created
     }
 
-    /// Makes a container whose files can all be copied.
+    /// Creates a container whose files can all be copied in.
     async fn create_from(
         &self,
         task: &Task,
@@ -249,8 +250,8 @@ impl DockerEngine {
         Ok(id)
     }
 
-    /// The engine itself would notice a missing network at the start only. Plain containers cost
-    /// no call.
+    /// Verifies that the user-defined networks exist, which the engine would check only at start.
+    /// Makes no call if there are none.
     async fn check_networks(&self, task: &Task, spec: &EngineSpec) -> Result<(), Error> {
         let wanted = user_networks(spec);
         if let Some(bad) = wanted.iter().find(|name| !is_name(name)) {
@@ -298,7 +299,7 @@ impl DockerEngine {
                 continue;
             }
             if mount.read_only {
-                // Nothing can be copied into this container there.
+                // Files cannot be copied to this path through the container itself.
                 self.write_volume_files(&mount.source, &spec.image, &seed.files).await?;
             } else {
                 let target = seed.target.trim_end_matches('/');
@@ -315,7 +316,7 @@ impl DockerEngine {
         self.upload(task, id, "/", archive).await
     }
 
-    /// Whether a directory of a container, or what is mounted there, has nothing in it.
+    /// Returns whether a directory or mount in a container is empty.
     pub(super) async fn is_empty(&self, task: &Task, id: &str, path: &str) -> Result<bool, Error> {
         let options = DownloadFromContainerOptionsBuilder::new().path(path).build();
         self.connection
@@ -387,7 +388,8 @@ impl DockerEngine {
         }
     }
 
-    /// For engines whose stop call takes no signal; tells whether the container has ended.
+    /// Sends `signal` and waits, for engines whose stop call accepts no signal. Returns whether the
+    /// container has exited.
     async fn signal_and_wait(
         &self,
         task: &Task,
@@ -453,12 +455,13 @@ impl DockerEngine {
         let gone = match result {
             Ok(()) => Ok(()),
             Err(error) if is_status(&error, 404) => Ok(()),
-            // Somebody is removing it already: it is gone when they are done.
+            // A removal is already in progress: wait for it.
             Err(error) if is_status(&error, 409) && error.to_string().contains("progress") => {
                 let wait = self.wait_for(id, "removed");
                 match tokio::time::timeout(limit, wait).await {
                     Ok(Ok(_) | Err(Error::NotFound { .. })) => Ok(()),
-                    // The error may be that of the last run, of a container that is gone.
+                    // The error may come from the container's last run. Ignore it if the container
+                    // is gone.
                     Ok(Err(_)) if matches!(self.inspect_container(id).await, Ok(None)) => Ok(()),
                     Ok(Err(error)) => Err(error),
                     Err(_) => Err(task.timeout(limit)),
@@ -474,7 +477,7 @@ impl DockerEngine {
         gone
     }
 
-    /// Waits without limit; tells the exit code.
+    /// Waits for `condition` without a timeout and returns the exit code.
     pub(super) async fn wait_for(&self, id: &str, condition: &str) -> Result<i64, Error> {
         let task = Task::container("wait for", id);
         if !is_name(id) {

@@ -1,4 +1,4 @@
-//! Between our data and the models of the Docker API.
+//! Conversions between smr types and Docker API models.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -17,15 +17,15 @@ use crate::{
     types::{Container, Health},
 };
 
-/// Networks of a container: its mode, what can be joined with the creation call, what needs a call
-/// of its own.
+/// A container's network mode, the networks attached at creation, and those that need a separate
+/// call.
 pub(super) struct NetworkPlan {
     pub(super) mode: Option<String>,
     pub(super) at_creation: HashMap<String, EndpointSettings>,
     pub(super) afterwards: Vec<(String, EndpointSettings)>,
 }
 
-/// What to ask an engine of that version for.
+/// Plans the network attachments for this API version.
 pub(super) fn network_plan(spec: &EngineSpec, version: ApiVersion) -> NetworkPlan {
     let mode = spec.network_mode.as_str();
     let shared = matches!(mode, "host" | "none") || mode.starts_with("container:");
@@ -55,7 +55,7 @@ pub(super) fn network_plan(spec: &EngineSpec, version: ApiVersion) -> NetworkPla
     } else {
         (networks[..1].to_vec(), networks[1..].to_vec())
     };
-    // A plain container on the default network needs no words about it.
+    // A container on only the default network needs no endpoint settings.
     let plain = now.len() == 1 && first == "bridge";
     NetworkPlan {
         mode: (!mode.is_empty() || now.len() > 1).then(|| first.to_owned()),
@@ -64,7 +64,7 @@ pub(super) fn network_plan(spec: &EngineSpec, version: ApiVersion) -> NetworkPla
     }
 }
 
-/// Names of the networks somebody must have made before.
+/// Returns the names of the user-defined networks, which must already exist.
 pub(super) fn user_networks(spec: &EngineSpec) -> Vec<String> {
     let plan = network_plan(spec, ApiVersion::OLDEST);
     let builtin = |name: &str| {
@@ -75,12 +75,13 @@ pub(super) fn user_networks(spec: &EngineSpec) -> Vec<String> {
 }
 
 fn endpoint(network: &str, aliases: &[String]) -> EndpointSettings {
-    // The default network has no names.
+    // The default network does not support aliases.
     let aliases = (network != "bridge" && !aliases.is_empty()).then(|| aliases.to_vec());
     EndpointSettings { aliases, ..Default::default() }
 }
 
-/// The body of the creation call. Never a restart policy: smr starts again what ended.
+/// Builds the create request. It never sets a restart policy, because smr restarts containers
+/// itself.
 pub(super) fn create_body(
     spec: &EngineSpec,
     labels: BTreeMap<String, String>,
@@ -106,7 +107,7 @@ pub(super) fn create_body(
         domainname: text(&options.domainname),
         tty: options.tty.then_some(true),
         open_stdin: options.stdin_open.then_some(true),
-        // The end of the user's input is the end of the command's.
+        // Close the command's stdin when the user's input ends.
         stdin_once: (is_one_off && options.stdin_open).then_some(true),
         image: Some(spec.image.clone()),
         env: list(&spec.env),
@@ -145,7 +146,8 @@ fn host_config(spec: &EngineSpec, mode: Option<String>) -> HostConfig {
         mounts: mounts::mounts(spec),
         dns: list(&spec.dns),
         dns_search: list(&spec.dns_search),
-        // Names of one word are looked for in these domains first, which the engine's default is not.
+        // May contain `ndots`, which makes single-label names try the search domains first. The
+        // engine's default does not.
         dns_options: list(&spec.options.dns_options),
         extra_hosts: list(&spec.extra_hosts),
         group_add: list(&spec.groups),
@@ -201,7 +203,7 @@ fn host_config(spec: &EngineSpec, mode: Option<String>) -> HostConfig {
     }
 }
 
-/// As `docker run --gpus` asks for them.
+/// Builds a device request as `docker run --gpus` does.
 fn gpus(text: &str) -> Option<DeviceRequest> {
     let capabilities = Some(vec![vec!["gpu".to_owned()]]);
     let request = DeviceRequest { capabilities, ..Default::default() };
@@ -218,7 +220,7 @@ fn gpus(text: &str) -> Option<DeviceRequest> {
 
 fn health_config(check: &HealthCommand) -> HealthConfig {
     if check.command.is_empty() {
-        // Without a word the check of the image would go on.
+        // Disable explicitly, or the image's health check would stay active.
         return HealthConfig { test: Some(vec!["NONE".to_owned()]), ..Default::default() };
     }
     let nanos = |t: Option<std::time::Duration>| t.map(|t| t.as_nanos() as i64);
@@ -234,7 +236,7 @@ fn health_config(check: &HealthCommand) -> HealthConfig {
     }
 }
 
-/// Host names end after 63 characters; container names go on.
+/// Truncates a container name to the 63 characters allowed in a host name.
 fn host_name(name: &str) -> String {
     let end = name.len().min(63);
     name.get(..end).unwrap_or(name).trim_end_matches(['-', '.', '_']).to_owned()
@@ -256,7 +258,7 @@ fn collect<T, U>(values: &[T], convert: impl Fn(&T) -> U) -> Option<Vec<U>> {
     (!values.is_empty()).then(|| values.iter().map(convert).collect())
 }
 
-/// A container as the list call tells it: without times, process id and causes of death.
+/// Converts a list entry, which lacks the start and exit times, PID and exit reason.
 pub(super) fn from_summary(summary: &ContainerSummary) -> Container {
     let labels = sorted(summary.labels.clone());
     let state = match summary.state {
@@ -298,8 +300,8 @@ pub(super) fn from_summary(summary: &ContainerSummary) -> Container {
     }
 }
 
-/// What changes with every start: a running container of the same mark has not been started
-/// again, so what inspection told about it still holds.
+/// Returns a value that changes with every start. While it is unchanged, a running container's
+/// cached inspection is valid.
 pub(super) fn start_mark(summary: &ContainerSummary) -> Vec<String> {
     let networks =
         summary.network_settings.as_ref().and_then(|settings| settings.networks.as_ref());
@@ -315,7 +317,7 @@ pub(super) fn start_mark(summary: &ContainerSummary) -> Vec<String> {
     mark
 }
 
-/// A container as inspection tells it.
+/// Converts an inspection response.
 pub(super) fn from_inspect(response: ContainerInspectResponse) -> Container {
     let state = response.state.unwrap_or_default();
     let config = response.config.unwrap_or_default();
@@ -333,7 +335,7 @@ pub(super) fn from_inspect(response: ContainerInspectResponse) -> Container {
     };
     let check = state.health.unwrap_or_default();
     let ended = matches!(engine_state, EngineState::Exited | EngineState::Dead);
-    // Never started, but an attempt was made: the engine keeps the code of the failed attempt.
+    // After a failed start the container is still `created`, but has that attempt's exit code.
     let failed_start = engine_state == EngineState::Created && state.exit_code.unwrap_or(0) != 0;
     let networks =
         response.network_settings.as_ref().and_then(|settings| settings.networks.as_ref());
@@ -369,13 +371,13 @@ fn health(status: Option<HealthStatusEnum>) -> Health {
     }
 }
 
-/// The engine writes the year 1 for never.
+/// Parses a timestamp. The engine uses the year 1 for "never".
 pub(super) fn time(text: Option<&str>) -> Option<Timestamp> {
     let time: Timestamp = text?.parse().ok()?;
     (time > Timestamp::UNIX_EPOCH).then_some(time)
 }
 
-/// Of `/name` and `/other/link`, the former.
+/// Picks the container's own name (`/name`) and skips link names (`/other/link`).
 fn plain_name<'a>(names: impl Iterator<Item = &'a str>) -> String {
     let mut names = names.map(|name| name.trim_start_matches('/'));
     names.find(|name| !name.contains('/')).unwrap_or_default().to_owned()
@@ -397,7 +399,7 @@ fn gateways(
     first_of(networks, |e| [&e.gateway, &e.ipv6_gateway])
 }
 
-/// Of each network the first of two texts that is an address.
+/// Returns, for each network, the first of two fields that holds an address.
 fn first_of(
     networks: Option<&HashMap<String, EndpointSettings>>,
     texts: impl Fn(&EndpointSettings) -> [&Option<String>; 2],

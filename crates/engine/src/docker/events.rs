@@ -1,4 +1,4 @@
-//! What happens to our containers, as the engine tells it.
+//! The engine's event stream, filtered to managed containers and volumes.
 
 use std::collections::{HashMap, HashSet};
 
@@ -40,8 +40,8 @@ impl DockerEngine {
         since: Option<Timestamp>,
     ) -> Result<BoxStream<'static, Result<EngineEvent, Error>>, Error> {
         let task = Task::engine("tell events");
-        // The request goes out with the first poll, and the engine answers with the first event.
-        // Asking for events since a moment before closes the gap, by the engine's own clock.
+        // The request is sent only on the first poll, and the engine responds only with the first
+        // event. To miss nothing in between, request events from the engine's current time.
         let since = match since {
             Some(since) => Some(since),
             None => {
@@ -77,7 +77,7 @@ impl DockerEngine {
             };
             std::future::ready(event)
         });
-        // Nothing useful comes after an error.
+        // End the stream after the first error.
         let until_error = events.scan(false, |failed, item| {
             let previous = std::mem::replace(failed, item.is_err());
             std::future::ready((!previous).then_some(item))
@@ -86,8 +86,8 @@ impl DockerEngine {
     }
 }
 
-/// Lets through what concerns our containers. Events of containers carry their labels, events of
-/// networks only the container's id.
+/// A filter that passes the events of managed containers. Container events carry labels, but
+/// network events carry only the container id.
 struct Filter {
     owner: Owner,
     ours: HashSet<String>,
@@ -129,8 +129,8 @@ impl Filter {
                     _ => self.ours.insert(id.clone()),
                 };
                 let ownership = Ownership::from_labels(&attributes);
-                // The label `name` hides the attribute of that name; both say the same for
-                // main containers, and the role completes it.
+                // The `name` label shadows the `name` attribute. They are equal for main
+                // containers; an init container's name is derived from its role.
                 let name = match &ownership {
                     Some(own) if own.role == crate::Role::Init => own.replica.init_name(),
                     _ => text("name"),

@@ -1,4 +1,4 @@
-//! Commands in containers.
+//! Running commands in containers.
 
 use std::{sync::Arc, time::Duration};
 
@@ -23,7 +23,7 @@ use crate::{
     types::{Channel, Chunk, EXEC_OUTPUT_LIMIT, ExecOutcome, ExecRequest, TerminalSize},
 };
 
-/// Exit code reported for a command that did not end in time, as `timeout` does.
+/// Exit code reported for a command that timed out, the same as `timeout` uses.
 const TIMED_OUT: i64 = 124;
 
 pub(super) fn chunk(output: LogOutput) -> Chunk {
@@ -112,7 +112,7 @@ impl DockerEngine {
             limit: self.connection.limits.read,
         };
         if let (true, Some(size)) = (request.tty, request.size) {
-            // The command may have ended already, which is no failure.
+            // The command may have exited already, which is not an error.
             if let Err(error) = control.resize(size).await {
                 tracing::debug!(%error, "terminal keeps its default size");
             }
@@ -161,7 +161,7 @@ impl DockerEngine {
     }
 }
 
-/// Writes what arrives to the command until there is no more, then closes its input.
+/// Forwards input to the command until the channel closes, then closes its stdin.
 pub(super) async fn feed(
     mut receiver: mpsc::Receiver<bytes::Bytes>,
     mut input: std::pin::Pin<Box<dyn tokio::io::AsyncWrite + Send>>,
@@ -171,12 +171,12 @@ pub(super) async fn feed(
             return;
         }
     }
-    // The command may have ended before its input did.
+    // The command may have exited already.
     let _ = input.shutdown().await;
 }
 
-/// The exit code of a command whose output has ended. The engine may need a moment to notice the
-/// end, and sends no word about it on this connection, so it is asked a few times.
+/// Polls for the exit code of a command whose output has ended. The engine may take a moment to
+/// register the exit and does not announce it on this connection.
 async fn exit_code(
     endpoint: &Endpoint,
     task: &Task,

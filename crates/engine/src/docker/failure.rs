@@ -1,4 +1,4 @@
-//! From the engine's answers to [`Error`]: Docker tells most causes in prose only.
+//! Classifies engine errors as [`Error`]s. Docker reports most causes only as free text.
 
 use std::time::Duration;
 
@@ -7,16 +7,16 @@ use bollard::errors::Error as ApiError;
 use super::client::Endpoint;
 use crate::error::{Conflict, Error, PullFailure};
 
-/// What is being asked, for messages.
+/// A description of the current operation, for error messages.
 #[derive(Debug, Clone)]
 pub(super) struct Task {
     /// For example `create container `a-b-1``.
     pub(super) operation: String,
     /// For example `container `a-b-1``.
     pub(super) what: String,
-    /// Name of the thing.
+    /// Name of the resource.
     pub(super) name: String,
-    /// Image reference, where a missing image is possible.
+    /// The image reference, for operations that can fail on a missing image.
     pub(super) image: Option<String>,
 }
 
@@ -27,7 +27,7 @@ impl Task {
     }
 
     pub(super) fn container(verb: &str, id_or_name: &str) -> Self {
-        // Nobody reads 64 digits.
+        // Shorten full ids for readability.
         let is_id = id_or_name.len() == 64 && id_or_name.bytes().all(|b| b.is_ascii_hexdigit());
         Self::new(verb, "container", if is_id { &id_or_name[..12] } else { id_or_name })
     }
@@ -83,21 +83,21 @@ impl Task {
     }
 }
 
-/// The engine's own words.
+/// An error message from the engine.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
 struct EngineWords(String);
 
 fn words(text: impl Into<String>) -> Box<dyn std::error::Error + Send + Sync> {
     let text = text.into();
-    // The engine repeats a malformed variable in full, and its value may be secret.
+    // The engine echoes a malformed variable in full, and its value may be secret.
     if text.contains("environment variable") {
         return Box::new(EngineWords("an environment variable is malformed".to_owned()));
     }
     Box::new(EngineWords(text.trim().to_owned()))
 }
 
-/// Whether the engine was not there or broke off.
+/// Returns whether the engine was unreachable or the connection broke.
 pub(super) fn is_connection_error(error: &ApiError) -> bool {
     matches!(
         error,
@@ -109,22 +109,22 @@ pub(super) fn is_connection_error(error: &ApiError) -> bool {
     )
 }
 
-/// Whether the engine was replaced by one that speaks other versions.
+/// Returns whether the engine rejected the negotiated API version, as after it was replaced.
 pub(super) fn is_version_mismatch(error: &ApiError) -> bool {
     matches!(error, ApiError::DockerResponseServerError { status_code: 400, message }
         if message.contains("client version"))
 }
 
-/// Whether the answer was this status.
+/// Returns whether the response had this HTTP status.
 pub(super) fn is_status(error: &ApiError, status: u16) -> bool {
     matches!(error, ApiError::DockerResponseServerError { status_code, .. } if *status_code == status)
 }
 
-/// Sorts an error by what the caller can do about it.
+/// Classifies an error by how the caller can react to it.
 pub(super) fn classify(endpoint: &Endpoint, task: &Task, error: ApiError) -> Error {
     if is_connection_error(&error) {
         let source: Box<dyn std::error::Error + Send + Sync> = match error {
-            // Its own text adds nothing to the cause.
+            // The wrapper's message adds nothing to its cause.
             ApiError::HyperLegacyError { err } => Box::new(err),
             other => Box::new(other),
         };
@@ -171,8 +171,8 @@ pub(super) fn classify(endpoint: &Endpoint, task: &Task, error: ApiError) -> Err
         _ if lower.contains("pool overlaps") => {
             conflict(Conflict::InUse("the address range".to_owned()))
         }
-        // Left by a start the engine did not survive: no name is taken, but this container will never
-        // start again.
+        // Left over from an engine crash during a start. This is not a name conflict, but the
+        // container can never start again.
         _ if task_exists(&lower) => task.other(message),
         403 | 409 if lower.contains("already in use") || lower.contains("already exists") => {
             conflict(Conflict::Name(task.name.clone()))
@@ -184,7 +184,7 @@ pub(super) fn classify(endpoint: &Endpoint, task: &Task, error: ApiError) -> Err
     }
 }
 
-/// An image that is there, or in the registry, for other processors only.
+/// Messages for an image that exists only for other platforms, locally or in the registry.
 const WRONG_PLATFORM: [&str; 4] = [
     "does not provide any platform",
     "does not provide the specified platform",
@@ -192,14 +192,14 @@ const WRONG_PLATFORM: [&str; 4] = [
     "no matching manifest for",
 ];
 
-/// `task <id of the container> already exists`.
+/// Returns whether the message contains `task <container id> already exists`.
 fn task_exists(lower: &str) -> bool {
     let words: Vec<&str> = lower.split_whitespace().collect();
     let is_id = |word: &str| word.len() == 64 && word.bytes().all(|b| b.is_ascii_hexdigit());
     words.windows(3).any(|three| three[0] == "task" && is_id(three[1]) && three[2] == "already")
 }
 
-/// Causes Docker reports as internal errors although the request is to blame.
+/// Returns whether this is a bad request that Docker reports as an internal error.
 fn cannot_ever_work(lower: &str) -> bool {
     const SIGNS: [&str; 12] = [
         "executable file not found",
@@ -218,14 +218,14 @@ fn cannot_ever_work(lower: &str) -> bool {
     SIGNS.iter().any(|sign| lower.contains(sign))
 }
 
-/// `network shop not found` and `No such network: shop`.
+/// Extracts the network name from `network shop not found` or `No such network: shop`.
 fn missing_network(message: &str) -> Option<&str> {
     let rest = message.strip_prefix("network ").and_then(|rest| rest.strip_suffix(" not found"));
     rest.or_else(|| message.strip_prefix("No such network: "))
 }
 
-/// The host port in messages such as `Bind for 0.0.0.0:8080 failed: port is already allocated` and
-/// `listen tcp4 127.0.0.1:8080: bind: address already in use`.
+/// Extracts the host port from messages such as `Bind for 0.0.0.0:8080 failed: port is already
+/// allocated` and `listen tcp4 127.0.0.1:8080: bind: address already in use`.
 fn port_in_use(lower: &str) -> Option<String> {
     let taken = lower.contains("port is already allocated")
         || (lower.contains("address already in use") && !lower.contains("pool"));
@@ -234,7 +234,7 @@ fn port_in_use(lower: &str) -> Option<String> {
     }
     let address = lower.split([' ', '/', ';', ',']).rev().find_map(|word| {
         let word = word.trim_end_matches(':').trim_matches(['(', ')']);
-        // `host:port:container:port` names both ends.
+        // In `host:port:container:port`, take the host side.
         let host_end = match word.split(':').collect::<Vec<_>>().as_slice() {
             [host, port, _, _] if host.contains('.') => format!("{host}:{port}"),
             _ => word.to_owned(),
@@ -249,8 +249,8 @@ fn port_in_use(lower: &str) -> Option<String> {
     Some(address.unwrap_or_else(|| "unknown".to_owned()))
 }
 
-/// What engines and registries say, in lower case, by cause. The first that fits counts: a registry that
-/// refuses for now may mention logging in as well.
+/// Lowercase message fragments by cause. The first match wins, because a rate limit message may
+/// also suggest logging in.
 const PULL_FAILURES: [(PullFailure, &[&str]); 5] = [
     (PullFailure::DiskFull, &["no space left on device", "disk quota exceeded"]),
     (
@@ -285,7 +285,7 @@ fn contains_any(message: &str, signs: &[&str]) -> bool {
     signs.iter().any(|sign| lower.contains(sign))
 }
 
-/// Why a registry did not give an image.
+/// Classifies a pull error.
 pub(super) fn pull_error(endpoint: &Endpoint, image: &str, error: ApiError) -> Error {
     let message = match error {
         ApiError::DockerResponseServerError { message, .. } => message,
@@ -305,7 +305,7 @@ pub(super) fn pull_error(endpoint: &Endpoint, image: &str, error: ApiError) -> E
     Error::PullFailed { image: image.to_owned(), failure, source: words(message) }
 }
 
-/// A pull that fell silent.
+/// Returns the error for a stalled pull.
 pub(super) fn pull_silence(image: &str, limit: Duration) -> Error {
     Error::PullFailed {
         image: image.to_owned(),

@@ -1,9 +1,9 @@
-//! Files that cannot be copied into a container: what lies below memory is hidden by it at the start,
-//! and a read-only root takes nothing.
+//! Delivers files that cannot be copied into a container.
 //!
-//! They lie in a volume of the container's own, from where each is mounted at its place. The volume is
-//! filled through the engine's API, by way of a container that is never started, so nothing has to be
-//! on a file system that smr and the engine share. It goes with the container.
+//! A file copied below a tmpfs mount is hidden when the container starts, and a read-only root
+//! accepts no files. Such files are stored in a per-container volume and mounted individually. The
+//! volume is filled over the engine's API through a helper container that is never started, so smr
+//! and the engine need no shared file system. It is removed with the container.
 
 use std::{
     collections::{BTreeSet, HashMap},
@@ -32,39 +32,41 @@ use tokio::time::Instant;
 use super::{DockerEngine, client::Api, failure::Task, files, mounts};
 use crate::{error::Error, types::Volume};
 
-/// Label of a container: the volume its files are in. Label of such a volume: its own name.
+/// On a container, the label that names its file volume. On a file volume, it holds the volume's
+/// own name.
 pub(super) const FILES: &str = "smr.files";
-/// Label of a container that only lends the engine a mount.
+/// Label of a helper container, which exists only to give access to a mount.
 const HELPER: &str = "smr.helper";
-/// What names of such volumes begin with; the second they were made in follows.
+/// Name prefix of file volumes. The creation time in seconds follows it.
 const PREFIX: &str = "smr-files-";
-/// Where the volume is mounted in the container that is never started.
+/// Mount point of the volume in a helper container.
 pub(super) const POINT: &str = "/smr-files";
-/// The engine writes these files itself and mounts them over what was copied.
+/// Files that the engine generates and mounts over any copied version.
 const OWN: [&str; 3] = ["/etc/hosts", "/etc/hostname", "/etc/resolv.conf"];
-/// A volume that no container has is left over from a creation that was cut short once it is this old.
+/// Age in seconds after which an unused file volume counts as a leftover of an interrupted
+/// creation.
 const UNUSED: i64 = 300;
-/// How often to look for those.
+/// Interval between sweeps for such leftovers.
 const SWEEP: Duration = Duration::from_mins(5);
 
-/// Distinguishes volumes made in the same nanosecond.
+/// Distinguishes volumes created in the same nanosecond.
 static COUNT: AtomicU32 = AtomicU32::new(0);
 
-/// How a file gets to its place.
+/// The method by which a file is delivered to a container.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Way {
     Copied,
     Mounted { read_only: bool },
 }
 
-/// Which volume the files of which container are in.
+/// The file volume of each container.
 #[derive(Debug, Default)]
 pub(super) struct FileVolumes {
     by_container: HashMap<String, String>,
     swept: Option<Instant>,
 }
 
-/// Decides by what is mounted closest above the file.
+/// Chooses the delivery method based on the innermost mount that contains the file.
 fn way(spec: &EngineSpec, path: &str) -> Way {
     let mounts = spec.mounts.iter().map(|it| (it.target.as_str(), it.kind, it.read_only));
     let memory = spec.tmpfs.keys().map(String::as_str).chain(["/dev"]);
@@ -83,17 +85,17 @@ fn way(spec: &EngineSpec, path: &str) -> Way {
     }
 }
 
-/// Whether a container has no other purpose than lending a mount.
+/// Returns whether this is a helper container.
 pub(super) fn is_helper(summary: &ContainerSummary) -> bool {
     summary.labels.as_ref().is_some_and(|labels| labels.contains_key(HELPER))
 }
 
-/// Whether a mount is of a file that lies in such a volume.
+/// Returns whether a mount source is inside a file volume.
 pub(super) fn is_shelved(source: &str) -> bool {
     source.split('/').any(|part| part.starts_with(PREFIX))
 }
 
-/// A volume at [`POINT`], with what is in it and nothing of the image.
+/// Returns a mount of the volume at [`POINT`] that does not copy image content into it.
 pub(super) fn volume_mount(volume: &str) -> ApiMount {
     ApiMount {
         typ: Some(MountType::VOLUME),
@@ -110,15 +112,15 @@ pub(super) fn new_name() -> String {
     format!("{PREFIX}{}-{:x}-{count:x}", now.as_second(), now.subsec_nanosecond())
 }
 
-/// Whether a volume of that name was left over, if no container has it.
+/// Returns whether the name's timestamp is old enough for an unused volume to be a leftover.
 fn is_old(name: &str, now: Timestamp) -> bool {
     let made = name.strip_prefix(PREFIX).and_then(|rest| rest.split('-').next()?.parse().ok());
     made.is_some_and(|made: i64| now.as_second() - made > UNUSED)
 }
 
 impl DockerEngine {
-    /// Puts the files of `spec` that cannot be copied into a volume. The specification with mounts in
-    /// their place, and the volume; `None` when all can be copied.
+    /// Moves the files of `spec` that cannot be copied into a new volume. Returns the spec with
+    /// mounts in their place and the volume's name, or `None` if all files can be copied.
     pub(super) async fn shelve(
         &self,
         task: &Task,
@@ -192,7 +194,7 @@ impl DockerEngine {
         Ok(Some((shelved, name)))
     }
 
-    /// Makes a container that only has these mounts, and is never started.
+    /// Creates a helper container with these mounts that is never started.
     pub(super) async fn lend(
         &self,
         task: &Task,
@@ -200,11 +202,11 @@ impl DockerEngine {
         image: &str,
         mounts: Vec<ApiMount>,
     ) -> Result<String, Error> {
-        // Never run, but an image may have no command of its own.
+        // The command never runs, but one is required and the image may have none.
         self.make_helper(task, name, image, mounts, vec!["none".to_owned()]).await
     }
 
-    /// Makes a container that only has these mounts, for this command of root.
+    /// Creates a helper container with these mounts that runs `command` as root.
     pub(super) async fn make_helper(
         &self,
         task: &Task,
@@ -235,7 +237,8 @@ impl DockerEngine {
         Ok(made.await?.id)
     }
 
-    /// Fails when a directory is missing that was used before, where the engine would make it.
+    /// Fails if a previously used bind directory is missing and the engine would silently create
+    /// it.
     pub(super) async fn find_directories(
         &self,
         task: &Task,
@@ -248,11 +251,11 @@ impl DockerEngine {
         Ok(())
     }
 
-    /// Whether nothing is in a volume, as the engine tells it: by way of a container that is never started, so that it works
-    /// for engines on other machines and without root too.
+    /// Returns whether a volume is empty. Uses a helper container, so that it also works with
+    /// remote and rootless engines.
     pub(super) async fn is_volume_empty(&self, name: &str) -> Result<bool, Error> {
         let task = Task::volume("look into", name);
-        // The engine would make one.
+        // Mounting a missing volume would create it.
         if self.find_volume(name).await?.is_none() {
             return Err(task.not_found());
         }
@@ -267,7 +270,7 @@ impl DockerEngine {
         is_empty
     }
 
-    /// Makes a container that has a volume at [`POINT`], and is never started.
+    /// Creates a never-started helper container with the volume at [`POINT`].
     pub(super) async fn lend_volume(
         &self,
         task: &Task,
@@ -277,7 +280,7 @@ impl DockerEngine {
         self.lend(task, &new_name(), image, vec![volume_mount(volume)]).await
     }
 
-    /// Uploads files into a volume, by way of a container that has it mounted.
+    /// Uploads files into a volume through a helper container.
     async fn fill(
         &self,
         task: &Task,
@@ -301,7 +304,7 @@ impl DockerEngine {
         filled
     }
 
-    /// Unpacks an archive in a container, below `path`.
+    /// Extracts an archive into a container at `path`.
     pub(super) async fn upload(
         &self,
         task: &Task,
@@ -318,7 +321,7 @@ impl DockerEngine {
         self.connection.call(task, self.connection.limits.change, upload).await
     }
 
-    /// Removes a container that lent a mount; what cannot be removed now is found later.
+    /// Removes a helper container. On failure, a later sweep removes it.
     pub(super) async fn dismiss(&self, helper: &str) {
         let task = Task::container("remove", helper);
         let options = RemoveContainerOptionsBuilder::new().force(true).v(true).build();
@@ -332,7 +335,7 @@ impl DockerEngine {
         }
     }
 
-    /// Removes a volume with files; one that cannot be removed now is found later.
+    /// Removes a file volume. On failure, a later sweep removes it.
     pub(super) async fn clear_file_volume(&self, volume: &str) {
         let is_ours = |it: &Volume| self.owner.owns(&it.labels);
         if let Err(error) = self.delete_volume(volume, is_ours).await {
@@ -340,7 +343,7 @@ impl DockerEngine {
         }
     }
 
-    /// Remembers in which volume the files of a container are, if they are in one.
+    /// Records a container's file volume, if it has one.
     pub(super) fn note_shelf(&self, container: &str, volume: Option<&String>) {
         if let Some(volume) = volume {
             let note = (container.to_owned(), volume.clone());
@@ -348,7 +351,7 @@ impl DockerEngine {
         }
     }
 
-    /// Removes the files of a container that is gone.
+    /// Removes the file volume of a removed container.
     pub(super) async fn clear_shelf_of(&self, container: &str) {
         let volume = self.with_shelves(|file_volumes| file_volumes.by_container.remove(container));
         if let Some(volume) = volume {
@@ -356,8 +359,8 @@ impl DockerEngine {
         }
     }
 
-    /// Removes the files of containers that somebody else removed and, now and then, what a creation
-    /// that was cut short left. `all` are the containers of this node.
+    /// Removes the file volumes of externally removed containers, and periodically sweeps leftovers
+    /// of interrupted creations. `all` holds this node's containers.
     pub(super) async fn tidy_shelves(&self, all: &[ContainerSummary]) {
         for summary in all {
             let volume = summary.labels.as_ref().and_then(|labels| labels.get(FILES));

@@ -1,4 +1,4 @@
-//! Files for a container, packed the way the upload call takes them.
+//! Tar archives for uploading files into containers.
 
 use std::{
     io, iter,
@@ -7,17 +7,18 @@ use std::{
 
 use smr_model::ContainerFile;
 
-/// One archive with all files, relative to the root. Missing directories are made by the engine
-/// (root's, 0755); writing them here would change owner and mode of those that exist.
+/// Builds an archive of the files, relative to the root. It has no directory entries, which would
+/// overwrite the owner and mode of existing directories. The engine creates missing ones (root,
+/// 0755).
 pub(super) fn archive(files: &[ContainerFile]) -> io::Result<Vec<u8>> {
     append(tar::Builder::new(Vec::new()), files)
 }
 
-/// Directory in a volume with files. Other users of the host may know the volume's name; nobody but
-/// root gets past this.
+/// A root-only directory inside a file volume, because other users of the host may know the
+/// volume's name.
 pub(super) const PRIVATE: &str = "private";
 
-/// One archive with all files in [`PRIVATE`], and these directories, which may be empty.
+/// Builds an archive with the files and the possibly empty `directories` under [`PRIVATE`].
 pub(super) fn private_archive(
     directories: &[String],
     files: &[ContainerFile],
@@ -41,7 +42,8 @@ pub(super) fn private_archive(
     append(builder, &files.iter().map(inside).collect::<Vec<_>>())
 }
 
-/// Caches compare times of change, so a new container's files must not look old.
+/// Returns the modification time for new files. Caches compare these, so the files must not look
+/// old.
 fn now() -> u64 {
     SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs())
 }
@@ -63,12 +65,12 @@ fn append(mut builder: tar::Builder<Vec<u8>>, files: &[ContainerFile]) -> io::Re
     builder.into_inner()
 }
 
-/// Whether the beginning of an archive of a directory says that nothing is in it. A file system of its own has a directory
-/// `lost+found` from the beginning on.
+/// Returns whether the start of a directory's archive shows that it is empty. Ignores `lost+found`,
+/// which every fresh file system has.
 pub(super) fn is_empty_directory(beginning: &[u8]) -> bool {
     let mut archive = tar::Archive::new(beginning);
     let is_found = |entry: io::Result<tar::Entry<'_, &[u8]>>| {
-        // An entry that is cut off is one all the same.
+        // A truncated entry still counts.
         let Ok(entry) = entry else { return true };
         let path = entry.path_bytes();
         let path = path.strip_suffix(b"/").unwrap_or(&path);
@@ -79,7 +81,7 @@ pub(super) fn is_empty_directory(beginning: &[u8]) -> bool {
     })
 }
 
-/// What is wrong with a file's path, if anything.
+/// Returns the reason that a file's path is invalid, if it is.
 pub(super) fn path_error(file: &ContainerFile) -> Option<String> {
     let path = file.path.as_str();
     let Some(inner) = path.strip_prefix('/') else {

@@ -1,4 +1,4 @@
-//! Images: present, pull, list.
+//! Listing, checking and pulling images.
 
 use std::collections::HashMap;
 
@@ -21,7 +21,7 @@ use crate::{
     types::{Image, Progress, PullProgress},
 };
 
-/// So many times longer than a registry may the engine be silent.
+/// Factor by which the stall timeout grows while the engine unpacks layers.
 pub(super) const UNPACKING: u32 = 12;
 
 impl DockerEngine {
@@ -67,7 +67,8 @@ impl DockerEngine {
         }
     }
 
-    /// The engine asks, as it does when it pulls: with its mirrors, proxies and authorities.
+    /// Resolves a digest through the engine, so that its mirrors, proxies and CAs apply as in a
+    /// pull.
     pub(super) async fn ask_registry(
         &self,
         reference: &str,
@@ -110,7 +111,7 @@ impl DockerEngine {
         let mut steps = Box::pin(api.docker.create_image(Some(options), None, credentials));
         let mut layers = Layers::default();
         loop {
-            // Unpacking a large layer says nothing for as long as it takes.
+            // Unpacking a large layer reports no progress until it is done.
             let patience = if layers.are_loaded() { silence * UNPACKING } else { silence };
             match tokio::time::timeout(patience, steps.next()).await {
                 Err(_) => return Err(pull_silence(reference, patience)),
@@ -140,12 +141,12 @@ fn credentials(parsed: &ImageReference<'_>, auth: &RegistryAuth) -> DockerCreden
     }
 }
 
-/// The engine writes `<none>` where there is nothing.
+/// Drops the engine's `<none>` placeholders.
 fn named(references: Vec<String>) -> Vec<String> {
     references.into_iter().filter(|reference| !reference.starts_with("<none>")).collect()
 }
 
-/// What a pull has told so far, by layer.
+/// The progress of a pull, by layer.
 #[derive(Debug, Default)]
 struct Layers(HashMap<String, Layer>);
 
@@ -157,7 +158,7 @@ struct Layer {
 }
 
 impl Layers {
-    /// Whether nothing comes from the registry any more.
+    /// Returns whether all layers are downloaded.
     fn are_loaded(&self) -> bool {
         let loaded = |layer: &Layer| {
             layer.done || (layer.bytes_total > 0 && layer.bytes_done >= layer.bytes_total)
@@ -165,7 +166,7 @@ impl Layers {
         !self.0.is_empty() && self.0.values().all(loaded)
     }
 
-    /// Whether the step told something new about a layer.
+    /// Applies a progress message and returns whether it concerned a layer.
     fn note(&mut self, step: CreateImageInfo) -> bool {
         let (Some(id), Some(status)) = (step.id, step.status) else { return false };
         let count = |value: Option<i64>| value.and_then(|v| u64::try_from(v).ok());
@@ -184,7 +185,7 @@ impl Layers {
                 return true;
             }
             "Pull complete" | "Already exists" => true,
-            // The first line has the tag where layers have their id.
+            // The first message has the tag in place of a layer id.
             _ => return false,
         };
         self.0.entry(id).or_default().done |= finished;

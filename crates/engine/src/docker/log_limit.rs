@@ -1,7 +1,8 @@
-//! A limit for container logs, where neither the definition nor the engine has one.
+//! A default size limit for container logs, used if neither the definition nor the engine sets one.
 //!
-//! Docker's default driver, `json-file`, lets a log grow until the disk is full. The API does not tell the default options of
-//! the daemon, but every new container has them, so one that is never started is asked.
+//! Docker's default driver, `json-file`, lets a log grow until the disk is full. The API does not
+//! expose the daemon's default options, but every new container inherits them, so they are read
+//! from a helper container.
 
 use std::{collections::HashMap, sync::Arc};
 
@@ -14,7 +15,8 @@ const DRIVER: &str = "json-file";
 const OPTIONS: [(&str, &str); 2] = [("max-size", "10m"), ("max-file", "3")];
 
 impl DockerEngine {
-    /// The log configuration for a container that has none; `None` leaves it to the engine. `image` is any that it has.
+    /// Returns the log configuration for a container without one, or `None` to use the engine's.
+    /// `image` can be any local image.
     pub(super) async fn default_log_config(
         &self,
         task: &Task,

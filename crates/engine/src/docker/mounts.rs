@@ -1,4 +1,4 @@
-//! Mounts, as the engine is asked for them and as it tells them.
+//! Conversion of mounts to and from the engine's API.
 
 use std::collections::HashMap;
 
@@ -8,8 +8,8 @@ use smr_model::{EngineSpec, Mount, MountKind};
 use super::file_volume::is_shelved;
 use crate::ownership::IMAGE_VOLUME;
 
-/// Directories of the host that are made if they are missing, as `docker run -v` does, and what gets a
-/// label of SELinux: only this form has one.
+/// Returns the mounts that need the legacy `docker run -v` form: host directories to create if
+/// missing, and mounts with an SELinux label.
 pub(super) fn binds(spec: &EngineSpec) -> Option<Vec<String>> {
     let bind = |mount: &Mount| {
         let modes = [if mount.read_only { "ro" } else { "" }, &mount.selinux];
@@ -21,10 +21,11 @@ pub(super) fn binds(spec: &EngineSpec) -> Option<Vec<String>> {
     (!binds.is_empty()).then_some(binds)
 }
 
-/// Everything else that is mounted: what is missing there is an error, or a volume.
+/// Returns all other mounts. In this form, a missing host directory is an error and a missing
+/// volume is created.
 pub(super) fn mounts(spec: &EngineSpec) -> Option<Vec<api::Mount>> {
     let mount = |mount: &Mount| {
-        // Only such have this form; the label tells it to whoever removes them.
+        // Only image-declared volumes have such names. The label identifies them for removal.
         let of_image = mount.kind == MountKind::Volume
             && mount.source.strip_prefix(&spec.name).is_some_and(|rest| rest.starts_with('.'));
         let labels = HashMap::from([(IMAGE_VOLUME.to_owned(), spec.name.clone())]);
@@ -41,7 +42,7 @@ pub(super) fn mounts(spec: &EngineSpec) -> Option<Vec<api::Mount>> {
                 (true, _) => {
                     Some(MountVolumeOptions { labels: Some(labels), ..Default::default() })
                 }
-                // What the image has there is not what the volume is to begin with.
+                // A seeded volume must not be initialized from the image.
                 (_, true) => Some(MountVolumeOptions { no_copy: Some(true), ..Default::default() }),
                 _ => None,
             },
@@ -53,15 +54,15 @@ pub(super) fn mounts(spec: &EngineSpec) -> Option<Vec<api::Mount>> {
     (!mounts.is_empty()).then_some(mounts)
 }
 
-/// Whether a volume may have to be filled before the first start.
+/// Returns whether a volume may need seeding before the first start.
 pub(super) fn is_seeded(spec: &EngineSpec, mount: &Mount) -> bool {
     mount.kind == MountKind::Volume
         && !mount.is_known
         && spec.seeds.iter().any(|seed| seed.target == mount.target)
 }
 
-/// Whether a mount is asked for in the older form, which makes missing directories. It has no way to write
-/// a colon.
+/// Returns whether a mount uses the legacy form, which creates missing directories. That form
+/// cannot express paths with colons.
 fn is_bind(mount: &Mount) -> bool {
     let is_made = mount.kind == MountKind::Bind && !mount.is_known;
     let is_labelled = mount.kind != MountKind::Tmpfs && !mount.selinux.is_empty();
@@ -69,7 +70,7 @@ fn is_bind(mount: &Mount) -> bool {
         && ![&mount.source, &mount.target].into_iter().any(|path| path.contains(':'))
 }
 
-/// Directories that must be there, but that the engine would make.
+/// Returns strict mounts for the directories that must exist but that the legacy form would create.
 pub(super) fn to_be_found(spec: &EngineSpec) -> Option<Vec<api::Mount>> {
     let known = |mount: &&Mount| mount.kind == MountKind::Bind && mount.is_known && is_bind(mount);
     let plain = |mount: &Mount| Mount { selinux: String::new(), ..mount.clone() };
@@ -77,7 +78,7 @@ pub(super) fn to_be_found(spec: &EngineSpec) -> Option<Vec<api::Mount>> {
     mounts(&EngineSpec { mounts: wanted, ..Default::default() })
 }
 
-/// Volumes and directories of the host that a container has, but for where its files are.
+/// Returns a container's volume and bind mounts, except those of its file volume.
 pub(super) fn mounted(points: Option<&[MountPoint]>) -> Vec<Mount> {
     let mount = |point: &MountPoint| {
         let (kind, source) = match point.typ.as_deref()? {

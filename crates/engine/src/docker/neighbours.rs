@@ -1,4 +1,4 @@
-//! Other nodes of the same cluster that have made something on this engine.
+//! Detection of other nodes of the same cluster that use this engine.
 
 use std::collections::{BTreeSet, HashMap};
 
@@ -11,8 +11,8 @@ use crate::{
 };
 
 impl DockerEngine {
-    /// Ids of other nodes of the owner's cluster whose containers or networks are here: they share the engine, or
-    /// are what this machine was before it joined again.
+    /// Returns the ids of other nodes in the owner's cluster that have containers or networks here.
+    /// They either share the engine, or are this machine's identity from before it rejoined.
     pub async fn neighbours(&self) -> Result<BTreeSet<String>, Error> {
         let labels = [MANAGED, (CLUSTER, self.owner.cluster.as_str())];
         let labels: Vec<String> = labels.map(|(key, value)| format!("{key}={value}")).into();

@@ -56,7 +56,7 @@ impl DockerEngine {
         task: &Task,
         names: &[String],
     ) -> Result<Vec<Network>, Error> {
-        // The engine's filter matches parts of names.
+        // The engine's name filter matches substrings.
         let found = self.networks_where(task, HashMap::from([("name", names.to_vec())])).await?;
         Ok(found.into_iter().filter(|network| names.contains(&network.name)).collect())
     }
@@ -137,7 +137,8 @@ impl DockerEngine {
     pub(super) async fn delete_unused_network(&self, name: &str) -> Result<Vec<String>, Error> {
         let task = Task::network("remove", name);
         let Some(network) = self.find_network(name).await? else { return Ok(Vec::new()) };
-        // The engine itself would take it away from those that do not run, which do not start any more then.
+        // Check stopped containers too. The engine would remove the network anyway, and they could
+        // no longer start.
         let filters = HashMap::from([("network", vec![network.id.clone()])]);
         let options = ListContainersOptionsBuilder::new().all(true).filters(&filters).build();
         let users = self

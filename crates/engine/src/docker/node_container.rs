@@ -1,5 +1,5 @@
-//! The container that a node of smr runs in, where it is no process of the host: made, changed and removed by its
-//! administrator's commands, not by the node.
+//! Management of the container that an smr node itself runs in. It is used by administrator
+//! commands, not by the node.
 
 use std::{fs, time::Duration};
 
@@ -24,27 +24,29 @@ use super::{
 };
 use crate::{error::Error, reference::is_image_reference};
 
-/// Name of a container that is made here.
+/// Default name of the node container.
 const NAME: &str = "smr";
-/// Label of images with this program, and its value.
+/// Label and value that identify smr images.
 const TITLE: (&str, &str) = ("org.opencontainers.image.title", "smr");
-/// Label of containers that are made here.
+/// Label and value of containers that this module creates.
 const MADE_HERE: (&str, &str) = ("smr.made-by", "smrmgr");
-/// To change the network of the machine, and routes in the networks of containers.
+/// Capabilities needed to configure the host's network and the routes inside containers.
 const RIGHTS: [&str; 3] = ["NET_ADMIN", "SYS_ADMIN", "SYS_PTRACE"];
-/// What the overlay is read from.
+/// The TUN device that the overlay uses.
 const TUN: &str = "/dev/net/tun";
-/// How many lines of its log say why it ended.
+/// Number of log lines shown to explain an exit.
 const LAST_LINES: &str = "12";
-/// How long the engine may take beyond the time that a container has to end.
+/// Time allowed for the engine's response in addition to the container's stop timeout.
 const GRACE: Duration = Duration::from_secs(20);
 
-/// The id of the container that a process is in, if it is in one. Only the main process can be asked about by everybody.
+/// Returns the id of the container that a process runs in, if any. Only the main process can be
+/// queried by any user.
 pub fn container_of(process: i32) -> Option<String> {
     id_in(&fs::read_to_string(format!("/proc/{process}/mountinfo")).ok()?)
 }
 
-/// Engines put these files into each container, from a folder that is named after it.
+/// Extracts the container id from `mountinfo`. Engines mount these files from a directory named
+/// after the id.
 fn id_in(mounts: &str) -> Option<String> {
     let is_id = |part: &&str| part.len() == 64 && part.bytes().all(|byte| byte.is_ascii_hexdigit());
     mounts.lines().find_map(|line| {
@@ -56,42 +58,42 @@ fn id_in(mounts: &str) -> Option<String> {
     })
 }
 
-/// The node's container at the engine of this machine.
+/// A handle to the node's container on the local engine.
 #[derive(Debug)]
 pub struct NodeContainer {
     connection: Connection,
     name: String,
 }
 
-/// What the container is like.
+/// The configuration and state of the node container.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NodeContainerState {
-    /// The image it was made from, as it was named.
+    /// The image reference it was created from.
     pub image: String,
-    /// Arguments of the program.
+    /// Command-line arguments of the binary.
     pub arguments: Vec<String>,
-    /// Its variables, `NAME=VALUE`.
+    /// Environment variables, as `NAME=VALUE`.
     pub environment: Vec<String>,
-    /// Folders and files of the host in it, `HOST:CONTAINER`.
+    /// Bind mounts, as `HOST:CONTAINER`.
     pub binds: Vec<String>,
-    /// Its process on the host, while it runs.
+    /// Its host PID, while it runs.
     pub process: Option<i32>,
-    /// The exit code of its last run, when it does not run.
+    /// The exit code of its last run, if it is not running.
     pub exit_code: i64,
-    /// Whether it was made by [`NodeContainer::run`], and not by somebody's own command.
+    /// Whether it was created by [`NodeContainer::run`] and not manually.
     pub is_made_here: bool,
 }
 
-/// What it is to be made from.
+/// The settings for creating the node container.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct NodeContainerRequest {
-    /// Image, which is on this machine.
+    /// The image, which must be present locally.
     pub image: String,
-    /// Arguments of the program.
+    /// Command-line arguments of the binary.
     pub arguments: Vec<String>,
-    /// Variables, `NAME=VALUE`.
+    /// Environment variables, as `NAME=VALUE`.
     pub environment: Vec<String>,
-    /// Folders and files of the host, `HOST:CONTAINER`.
+    /// Bind mounts, as `HOST:CONTAINER`.
     pub binds: Vec<String>,
     /// Whether the machine has `/dev/net/tun`.
     pub has_tun: bool,
@@ -106,25 +108,26 @@ fn tun() -> DeviceMapping {
 }
 
 impl NodeContainer {
-    /// The one that is called `smr`, at an engine by socket path or address.
+    /// Returns a handle to the container named `smr`. `endpoint` is the engine's socket path or
+    /// address.
     pub fn at(endpoint: &str) -> Self {
         Self::named(endpoint, NAME)
     }
 
-    /// Any container, by name or id.
+    /// Returns a handle to any container, by name or id.
     pub fn named(endpoint: &str, name: &str) -> Self {
         Self { connection: Connection::new(Endpoint::parse(endpoint)), name: name.to_owned() }
     }
 
-    /// Its name or id.
+    /// Returns the container's name or id.
     pub fn name(&self) -> &str {
         &self.name
     }
 
-    /// The container, if there is one of this program. One of somebody else's has the name for itself.
+    /// Returns the container's state, or `None` if it does not exist or is not an smr container.
     ///
     /// # Errors
-    /// When the engine does not answer.
+    /// Fails if the engine is unreachable.
     pub async fn find(&self) -> Result<Option<NodeContainerState>, Error> {
         let Some(found) = self.inspect().await? else { return Ok(None) };
         let config = found.config.unwrap_or_default();
@@ -161,19 +164,20 @@ impl NodeContainer {
         }
     }
 
-    /// How the container is connected: `host`, `bridge`, or the name of a network; `None` when it is not there.
+    /// Returns the container's network mode (`host`, `bridge` or a network name), or `None` if it
+    /// does not exist.
     ///
     /// # Errors
-    /// When the engine does not answer.
+    /// Fails if the engine is unreachable.
     pub async fn network_mode(&self) -> Result<Option<String>, Error> {
         let mode = self.inspect().await?.and_then(|found| found.host_config?.network_mode);
         Ok(mode)
     }
 
-    /// Whether an image of this program is on this machine under that name.
+    /// Returns whether an smr image with this reference is present locally.
     ///
     /// # Errors
-    /// When the engine does not answer.
+    /// Fails if the engine is unreachable.
     pub async fn has_image(&self, reference: &str) -> Result<bool, Error> {
         let task = Task::image("look for", reference);
         if !is_image_reference(reference) {
@@ -195,10 +199,10 @@ impl NodeContainer {
         }
     }
 
-    /// Makes an image of a root file system with the program as `/smr`.
+    /// Imports a root file system that has the binary at `/smr` as an image.
     ///
     /// # Errors
-    /// When the engine does not answer or refuses.
+    /// Fails if the engine is unreachable or rejects the request.
     pub async fn make_image(&self, reference: &str, file_system: Bytes) -> Result<(), Error> {
         let task = Task::image("make", reference);
         let (repository, tag) = reference.rsplit_once(':').unwrap_or((reference, "latest"));
@@ -222,11 +226,11 @@ impl NodeContainer {
         Ok(())
     }
 
-    /// Makes the container and starts it. It has the rights over this machine that the network between containers needs,
-    /// and is not started again by the engine until [`keep`](Self::keep) says so.
+    /// Creates and starts the container with the host privileges that container networking needs.
+    /// It has no restart policy until [`keep`](Self::keep) is called.
     ///
     /// # Errors
-    /// When the engine does not answer or refuses; nothing is left then.
+    /// Fails if the engine is unreachable or rejects the request. No container is left behind.
     pub async fn run(&self, request: &NodeContainerRequest) -> Result<(), Error> {
         let task = Task::container("create", &self.name).with_image(&request.image);
         let body = ContainerCreateBody {
@@ -240,7 +244,7 @@ impl NodeContainer {
                 pid_mode: Some("host".to_owned()),
                 cap_add: Some(RIGHTS.map(str::to_owned).into()),
                 devices: request.has_tun.then(|| vec![tun()]),
-                // The overlay switches forwarding on for its own interfaces.
+                // The overlay needs a writable `/proc/sys` to enable forwarding on its interfaces.
                 masked_paths: Some(Vec::new()),
                 readonly_paths: Some(Vec::new()),
                 security_opt: Some(vec!["apparmor=unconfined".to_owned()]),
@@ -257,16 +261,16 @@ impl NodeContainer {
             .await?;
         let started = self.start().await;
         if started.is_err() {
-            // What was made for this is of no use, and the reason is told.
+            // Clean up, and report the start error instead of any removal error.
             let _ = self.remove().await;
         }
         started
     }
 
-    /// Starts the container, which is there.
+    /// Starts the existing container.
     ///
     /// # Errors
-    /// When the engine does not answer or refuses.
+    /// Fails if the engine is unreachable or rejects the request.
     pub async fn start(&self) -> Result<(), Error> {
         let task = Task::container("start", &self.name);
         self.connection
@@ -276,10 +280,11 @@ impl NodeContainer {
             .await
     }
 
-    /// Has the engine start the container again whenever it ends, and with the machine, unless it was stopped.
+    /// Sets the restart policy `unless-stopped`, so that the engine restarts the container after an
+    /// exit or a reboot.
     ///
     /// # Errors
-    /// When the engine does not answer or refuses.
+    /// Fails if the engine is unreachable or rejects the request.
     pub async fn keep(&self) -> Result<(), Error> {
         let task = Task::container("update", &self.name);
         let update = ContainerUpdateBody {
@@ -297,10 +302,10 @@ impl NodeContainer {
             .await
     }
 
-    /// Ends the node in order and leaves it stopped. One that does not run is fine.
+    /// Stops the node gracefully. Succeeds if it is not running.
     ///
     /// # Errors
-    /// When the engine does not answer or refuses.
+    /// Fails if the engine is unreachable or rejects the request.
     pub async fn stop(&self, patience: Duration) -> Result<(), Error> {
         let task = Task::container("stop", &self.name);
         let seconds = i32::try_from(patience.as_secs()).unwrap_or(i32::MAX);
@@ -313,10 +318,10 @@ impl NodeContainer {
             .await
     }
 
-    /// Ends the node in order and starts it again.
+    /// Restarts the node gracefully.
     ///
     /// # Errors
-    /// When the engine does not answer or refuses.
+    /// Fails if the engine is unreachable or rejects the request.
     pub async fn restart(&self, patience: Duration) -> Result<(), Error> {
         let task = Task::container("restart", &self.name);
         let seconds = i32::try_from(patience.as_secs()).unwrap_or(i32::MAX);
@@ -329,13 +334,13 @@ impl NodeContainer {
             .await
     }
 
-    /// Removes the container, which was stopped or has ended. The data of the node are not in it.
+    /// Removes the stopped container. The node's data is stored outside it.
     ///
     /// # Errors
-    /// When the engine does not answer or refuses.
+    /// Fails if the engine is unreachable or rejects the request.
     pub async fn remove(&self) -> Result<(), Error> {
         let task = Task::container("remove", &self.name);
-        // Volumes that only the image declares are nobody's afterwards.
+        // Remove anonymous volumes too, or they would be orphaned.
         let options = RemoveContainerOptionsBuilder::new().v(true).force(true).build();
         self.connection
             .call(&task, self.connection.limits.change, |api| {
@@ -345,10 +350,10 @@ impl NodeContainer {
             .await
     }
 
-    /// Removes an image that no container needs. One that is used, or gone, is fine.
+    /// Removes an unused image. Succeeds without effect if the image is in use or missing.
     ///
     /// # Errors
-    /// When the engine does not answer.
+    /// Fails if the engine is unreachable.
     pub async fn remove_image(&self, reference: &str) -> Result<(), Error> {
         let task = Task::image("remove", reference);
         let removed = self
@@ -365,10 +370,10 @@ impl NodeContainer {
         }
     }
 
-    /// The last lines that the node has written.
+    /// Returns the last lines of the node's log.
     ///
     /// # Errors
-    /// When the engine does not answer.
+    /// Fails if the engine is unreachable.
     pub async fn last_log(&self) -> Result<String, Error> {
         let task = Task::container("read the log of", &self.name);
         let options = LogsOptionsBuilder::new().stdout(true).stderr(true).tail(LAST_LINES).build();

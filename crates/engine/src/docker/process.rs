@@ -1,17 +1,18 @@
-//! What a container runs: words of the definition, and what the engine makes of the image's own.
+//! Maps a definition's entrypoint and command to the engine's override rules.
 //!
-//! An entry point of one's own leaves the image's command out, an empty one does not. So an emptied
-//! command can only be asked for together with an entry point, if need be that of the image.
+//! A custom entrypoint discards the image's command, but an empty one does not. So the command can
+//! be cleared only by also setting an entrypoint, if necessary the image's own.
 
 use smr_model::{EngineSpec, spec::is_emptied};
 
 use super::{DockerEngine, failure::Task};
 use crate::error::Error;
 
-/// Entry point and command as the creation call takes them.
+/// The entrypoint and command of a create request.
 pub(super) type Process = (Option<Vec<String>>, Option<Vec<String>>);
 
-/// What to ask for. One empty text as entry point is none at all, without that of the image.
+/// Returns the entrypoint and command to request. An entrypoint of one empty string means none,
+/// without falling back to the image's.
 pub(super) fn process(spec: &EngineSpec) -> Process {
     let given = |list: &[String]| (!list.is_empty() && !is_emptied(list)).then(|| list.to_vec());
     let (entrypoint, command) = (given(&spec.entrypoint), given(&spec.command));
@@ -23,8 +24,8 @@ pub(super) fn process(spec: &EngineSpec) -> Process {
 }
 
 impl DockerEngine {
-    /// The entry point an emptied command needs beside it; `None` where the definition has what is
-    /// needed.
+    /// Returns the entrypoint that must accompany a cleared command, or `None` if none has to be
+    /// added.
     pub(super) async fn missing_entrypoint(
         &self,
         task: &Task,

@@ -1,5 +1,8 @@
-//! Whether a connection would start an engine that somebody stopped: systemd may go on holding its
-//! socket (`docker.socket`) and starts it for whoever calls.
+//! Avoids restarting a stopped engine through socket activation.
+//!
+//! After the engine is stopped, systemd may keep holding its socket (`docker.socket`) and starts
+//! the engine again on the next connection. So smr does not reconnect while only systemd holds the
+//! socket.
 
 use std::{
     fs, io,
@@ -10,16 +13,17 @@ use std::{
     },
 };
 
-/// Flag of a socket that accepts connections, in the kernel's list.
+/// The flag of a listening socket in `/proc/net/unix`.
 const LISTENS: u32 = 0x1_0000;
 
-/// What is known of who holds the engine's socket.
+/// A guard that tracks which process holds the engine's socket.
 #[derive(Debug)]
 pub(super) struct Watchman {
     proc: PathBuf,
-    /// Whether the engine answered this process once. Before, nobody is known to have stopped it.
+    /// Whether the engine has ever responded to this process. Until then, it is not assumed to be
+    /// stopped on purpose.
     answered: AtomicBool,
-    /// A descriptor of the socket in a process other than systemd, and what it links to.
+    /// A file descriptor of the socket in a process other than systemd, and its link target.
     holder: Mutex<Option<(PathBuf, PathBuf)>>,
 }
 
@@ -34,12 +38,12 @@ impl Watchman {
         Self { proc, answered: AtomicBool::new(false), holder: Mutex::default() }
     }
 
-    /// The engine answers.
+    /// Records that the engine has responded.
     pub(super) fn answered(&self) {
         self.answered.store(true, Ordering::Relaxed);
     }
 
-    /// Refuses a connection to `socket` that would start an engine that was stopped.
+    /// Fails if connecting to `socket` would start a stopped engine.
     pub(super) fn check(&self, socket: &Path) -> io::Result<()> {
         if !self.answered.load(Ordering::Relaxed) || !self.sleeps(socket) {
             return Ok(());
@@ -48,7 +52,7 @@ impl Watchman {
         Err(io::Error::new(io::ErrorKind::ConnectionRefused, message))
     }
 
-    /// Whether systemd alone holds the socket. Whatever cannot be found out means that it does not.
+    /// Returns whether only systemd holds the socket. Returns `false` if that cannot be determined.
     fn sleeps(&self, socket: &Path) -> bool {
         let mut holder = self.holder.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some((descriptor, link)) = &*holder
@@ -70,7 +74,7 @@ impl Watchman {
         holder.is_none()
     }
 
-    /// What a descriptor of the socket that listens at this path links to.
+    /// Returns the descriptor link target (`socket:[inode]`) of the socket listening at this path.
     fn listening(&self, socket: &Path) -> Option<PathBuf> {
         let real = fs::canonicalize(socket).ok()?;
         let sockets = fs::read_to_string(self.proc.join("net/unix")).ok()?;
@@ -84,7 +88,7 @@ impl Watchman {
         })
     }
 
-    /// The descriptor of a process that links there.
+    /// Returns the file descriptor of `process` with this link target.
     fn descriptor(&self, process: &str, link: &Path) -> Option<PathBuf> {
         let descriptors = fs::read_dir(self.proc.join(process).join("fd")).ok()?.flatten();
         let mut paths = descriptors.map(|entry| entry.path());

@@ -1,18 +1,17 @@
-//! Kernel parameters of a container's first interface.
+//! Sysctls of a container's first interface.
 //!
-//! From API 1.48 on they belong to its endpoint, and the engine refuses them among those of the
-//! container.
+//! Since API 1.48 they are endpoint options, and the engine rejects them as container sysctls.
 
 use bollard::models::{ContainerCreateBody, EndpointSettings};
 
 use super::client::ApiVersion;
 
-/// Option of an endpoint with its parameters, separated by commas.
+/// The endpoint option that holds comma-separated sysctls.
 const OPTION: &str = "com.docker.network.endpoint.sysctls";
-/// The first interface in the name of a parameter, and what stands for it in the option.
+/// The first interface's name in a sysctl, and its placeholder in the option.
 const FIRST: (&str, &str) = (".eth0.", ".IFNAME.");
 
-/// Moves parameters of the first interface to its endpoint, where the engine wants them there.
+/// Moves the first interface's sysctls to its endpoint if the API version requires that.
 pub(super) fn of_interface(body: &mut ContainerCreateBody, version: ApiVersion) {
     let Some(host) = body.host_config.as_mut().filter(|_| version >= ApiVersion::ENDPOINT_SYSCTLS)
     else {

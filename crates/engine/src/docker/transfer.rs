@@ -1,4 +1,4 @@
-//! Images saved, loaded and tagged.
+//! Saving, loading and tagging images.
 
 mod archive;
 
@@ -27,14 +27,14 @@ use crate::{
     reference::{ImageReference, is_image_reference},
 };
 
-/// So many images are remembered.
+/// Maximum number of cached images.
 const REMEMBERED: usize = 512;
 
-/// What images are made of, which never changes, by id.
+/// A cache of the immutable layer lists of images, by id.
 #[derive(Debug, Default)]
 pub(super) struct Contents {
     layers: Mutex<HashMap<String, Vec<String>>>,
-    /// Where their layers are in an archive, as far as somebody looked.
+    /// The paths of the layers in each image's archive, once determined.
     places: Mutex<HashMap<String, Vec<String>>>,
 }
 
@@ -81,17 +81,17 @@ impl ImageStore for DockerEngine {
 
     async fn layers_present(&self, layers: &[String]) -> Result<usize, Error> {
         if self.keeps_blobs().await? {
-            // It has the layers as they were packed, under other digests.
+            // The containerd store keeps compressed layers, which have different digests.
             return Ok(0);
         }
         let mut present = 0;
         for image in self.list_images().await? {
             let known = match recall(&self.contents.layers, &image.id) {
                 Some(known) => known,
-                // One that is gone meanwhile has none.
+                // An image that was deleted in the meantime has no layers.
                 None => self.image_content(&image.id).await?.unwrap_or_default().layers,
             };
-            // A layer stands on those below it: only a common beginning counts.
+            // A layer depends on those below it, so only a common prefix counts.
             present = present.max(known.iter().zip(layers).take_while(|(a, b)| a == b).count());
             if present == layers.len() {
                 break;
@@ -127,7 +127,7 @@ impl ImageStore for DockerEngine {
         });
         let options = ImportImageOptionsBuilder::new().quiet(true).build();
         let mut answers = Box::pin(api.docker.import_image_stream(options, counted, None));
-        // Unpacking a large layer says nothing for as long as it takes.
+        // Unpacking a large layer reports no progress until it is done.
         let patience = self.connection.limits.pull_silence * UNPACKING;
         let (mut loaded, mut before) = (None, 0);
         loop {
@@ -169,7 +169,7 @@ impl ImageStore for DockerEngine {
 }
 
 impl DockerEngine {
-    /// Whether images are kept by containerd: as blobs, as registries have them.
+    /// Returns whether the engine uses the containerd image store, which keeps registry blobs.
     async fn keeps_blobs(&self) -> Result<bool, Error> {
         let task = Task::engine("tell about itself");
         let limit = self.connection.limits.read;
@@ -188,7 +188,7 @@ impl DockerEngine {
         Ok(classified.boxed())
     }
 
-    /// Where the layers of an image are in its archive, in their order.
+    /// Returns the paths of an image's layers in its archive, in layer order.
     async fn places(&self, image: &ImageContent) -> Result<Vec<String>, Error> {
         if let Some(known) = recall(&self.contents.places, &image.id) {
             return Ok(known);
@@ -198,7 +198,7 @@ impl DockerEngine {
             let place = |layer: &String| format!("blobs/{}", layer.replace(':', "/"));
             image.layers.iter().map(place).collect()
         } else {
-            // Names say nothing, and the list of them comes last.
+            // The paths are opaque and the manifest comes last, so read the whole archive.
             archive::layers(self.export(&image.id).await?).await
         };
         remember(&self.contents.places, &image.id, &places);
@@ -206,8 +206,8 @@ impl DockerEngine {
     }
 }
 
-/// What can be left out of an archive without that many of the lowest layers. One that is used again further up
-/// stays.
+/// Returns the archive paths to omit when skipping the lowest `without` layers. A layer that also
+/// appears higher up is kept.
 fn left_out(layers: &[String], places: &[String], without: usize) -> BTreeSet<String> {
     if layers.len() != places.len() {
         return BTreeSet::new();
@@ -217,7 +217,7 @@ fn left_out(layers: &[String], places: &[String], without: usize) -> BTreeSet<St
     below.iter().zip(places).filter(unused).map(|(_, place)| place.clone()).collect()
 }
 
-/// The image in `Loaded image ID: sha256:...` and `Loaded image: web:dev`.
+/// Extracts the image from `Loaded image ID: sha256:...` or `Loaded image: web:dev`.
 fn loaded_image(line: &str) -> Option<String> {
     let (_, image) = line.trim().strip_prefix("Loaded image")?.split_once(": ")?;
     Some(image.trim().to_owned())

@@ -1,4 +1,4 @@
-//! What containers use of processors and memory.
+//! CPU and memory usage of containers.
 
 use std::time::Duration;
 
@@ -30,12 +30,12 @@ impl DockerEngine {
     }
 }
 
-/// `None` for a container that does not run: nothing is counted then.
+/// Converts engine stats. Returns `None` for a container that is not running.
 fn usage(stats: &ContainerStatsResponse) -> Option<Usage> {
     let cpu = stats.cpu_stats.as_ref()?.cpu_usage.as_ref()?.total_usage?;
     let memory = stats.memory_stats.as_ref()?;
-    // Caches that the kernel drops when it needs room, by their names in both versions of control groups; as `docker
-    // stats` does it.
+    // Subtract the reclaimable page cache as `docker stats` does. The key differs between cgroup v1
+    // and v2.
     let cached = memory.stats.as_ref().and_then(|stats| {
         stats.get("total_inactive_file").or_else(|| stats.get("inactive_file")).copied()
     });

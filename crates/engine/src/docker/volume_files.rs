@@ -1,7 +1,7 @@
-//! Single files of a volume: read, written and removed.
+//! Reading, writing and removing single files in a volume.
 //!
-//! All by way of a container that has the volume mounted and nothing else. Who writes to the volume may have put links into it:
-//! they lead nowhere there.
+//! A container that writes to the volume may have planted symlinks in it. All access goes through a
+//! helper container that mounts only this volume, so such links cannot reach other data.
 
 use std::{collections::BTreeMap, io::Read as _};
 
@@ -19,7 +19,7 @@ use crate::{error::Error, types::VolumeFile};
 
 /// Larger files are not read.
 const LARGEST: usize = 1 << 20;
-/// What an archive of one file has besides, with a long name.
+/// Allowance for the tar overhead of one file with a long name.
 const OVERHEAD: usize = 64 << 10;
 
 fn inside(path: &str) -> String {
@@ -27,7 +27,7 @@ fn inside(path: &str) -> String {
 }
 
 impl DockerEngine {
-    /// The engine would make a volume that is not there.
+    /// Fails if the volume does not exist, because mounting it would create it.
     async fn look_for_volume(&self, task: &Task, name: &str) -> Result<(), Error> {
         self.find_volume(name).await?.map(|_| ()).ok_or_else(|| task.not_found())
     }
@@ -99,7 +99,7 @@ impl DockerEngine {
         written
     }
 
-    /// The engine's API removes no files: the `rm` of the image does it.
+    /// Removes files by running the image's `rm`, because the engine's API cannot delete files.
     pub(super) async fn remove_volume_files(
         &self,
         volume: &str,
@@ -128,7 +128,7 @@ impl DockerEngine {
     }
 }
 
-/// The file that an archive begins with.
+/// Returns the first entry of an archive.
 fn only_file(archive: &[u8]) -> VolumeFile {
     let read = || {
         let mut archive = tar::Archive::new(archive);

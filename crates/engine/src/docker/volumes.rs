@@ -1,4 +1,4 @@
-//! Volumes of the engine, and those that images declare.
+//! Engine volumes, including those that images declare.
 
 use std::collections::HashMap;
 
@@ -23,28 +23,28 @@ use crate::{
 impl DockerEngine {
     pub(super) async fn our_volumes(&self) -> Result<Vec<Volume>, Error> {
         let mut volumes = self.list_volumes(&self.owner_filter()).await?;
-        // Files of containers come and go with these.
+        // File volumes are managed together with their containers.
         volumes.retain(|volume| !volume.labels.contains_key(FILES));
         volumes.sort_by(|a, b| a.name.cmp(&b.name));
         Ok(volumes)
     }
 
-    /// Our volumes that have this label, files of containers included.
+    /// Returns the managed volumes with this label, including file volumes.
     pub(super) async fn volumes_with_label(&self, label: &str) -> Result<Vec<Volume>, Error> {
         let mut filters = self.owner_filter();
         filters.entry("label").or_default().push(label.to_owned());
         self.list_volumes(&filters).await
     }
 
-    /// All volumes that were made because an image declares them, whatever node they were made for.
+    /// Returns the image-declared volumes of all owners.
     ///
     /// # Errors
-    /// When the engine does not answer.
+    /// Fails if the engine is unreachable.
     pub async fn volumes_of_images(&self) -> Result<Vec<Volume>, Error> {
         self.list_volumes(&HashMap::from([("label", vec![IMAGE_VOLUME.to_owned()])])).await
     }
 
-    /// Those that have a name, whoever made them.
+    /// Returns the named volumes of all owners.
     pub(super) async fn all_named_volumes(&self) -> Result<Vec<Volume>, Error> {
         let mut volumes = self.list_volumes(&HashMap::new()).await?;
         volumes.retain(|volume| !is_of_image(volume) && !volume.labels.contains_key(FILES));
@@ -117,7 +117,7 @@ impl DockerEngine {
         Ok(VolumeOutcome { ensured: Ensured::Created, ours: true })
     }
 
-    /// Where an image declares volumes.
+    /// Returns the mount points of the volumes that an image declares.
     pub(super) async fn declared_volumes(&self, reference: &str) -> Result<Vec<String>, Error> {
         let task = Task::image("look for", reference);
         if !is_image_reference(reference) {
@@ -138,7 +138,7 @@ impl DockerEngine {
         }
     }
 
-    /// Removes a volume that `is_ours`.
+    /// Removes a volume if `is_ours` accepts it.
     pub(super) async fn delete_volume(
         &self,
         name: &str,
@@ -163,8 +163,8 @@ impl DockerEngine {
     }
 }
 
-/// Whether a volume exists only because an image declares it. Such volumes do not carry the labels of an
-/// owner: what does, and no object asks for, is removed.
+/// Returns whether a volume exists only because an image declares it. Such volumes have no owner
+/// labels, because an owned volume without an object would be garbage-collected.
 pub(super) fn is_of_image(volume: &Volume) -> bool {
     let made_up = volume.name.len() == 64 && volume.name.chars().all(|c| c.is_ascii_hexdigit());
     made_up || volume.labels.contains_key(IMAGE_VOLUME)

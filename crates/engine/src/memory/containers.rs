@@ -1,4 +1,4 @@
-//! Containers from creation to removal.
+//! The container lifecycle of the in-memory engine.
 
 use std::{sync::Arc, time::Duration};
 
@@ -20,7 +20,7 @@ impl MemoryEngine {
         Error::NotFound { what: what(id_or_name), source: None }
     }
 
-    /// The id of the container if it is there; an error when it is somebody else's.
+    /// Returns the container's id if it exists, or an error if it has another owner.
     pub(super) fn our_id(&self, id_or_name: &str) -> Result<Option<String>, Error> {
         match self.container(id_or_name) {
             None => Ok(None),
@@ -161,7 +161,7 @@ impl MemoryEngine {
             return Ok(());
         }
         if !kills {
-            // It may yet end by itself.
+            // It may still exit on its own.
             let _ = tokio::time::timeout(timeout, self.wait_for(&id)).await;
         }
         self.world().end(&id, Some(run), 137);
@@ -195,13 +195,13 @@ impl MemoryEngine {
             if !container.is_running() {
                 return Ok(container.exit_code.unwrap_or(0));
             }
-            // The sender lives as long as the world this borrows.
+            // The sender lives as long as the borrowed engine state.
             let _ = changes.changed().await;
         }
     }
 }
 
-/// Networks with an address for the container.
+/// Returns the networks on which the container gets an address.
 fn joined(spec: &EngineSpec) -> Vec<String> {
     let first = match spec.network_mode.as_str() {
         "host" | "none" => return Vec::new(),

@@ -1,4 +1,4 @@
-//! What tests do to the engine behind the caller's back.
+//! Test controls for setting up, inspecting and injecting faults into the in-memory engine.
 
 use std::{sync::Arc, time::Duration};
 
@@ -12,46 +12,47 @@ use crate::{
 };
 
 impl MemoryEngine {
-    /// Replaces the clock; the wall clock otherwise.
+    /// Replaces the default wall clock.
     pub fn set_clock(&self, clock: impl Fn() -> Timestamp + Send + Sync + 'static) {
         self.world().clock = Arc::new(clock);
     }
 
-    /// Puts an image on the node.
+    /// Adds a local image.
     pub fn add_image(&self, reference: &str) {
         self.world().images.insert(reference.to_owned());
     }
 
-    /// Lets an image declare volumes.
+    /// Sets the volumes that an image declares.
     pub fn declare_volumes(&self, reference: &str, mount_points: &[&str]) {
         let mount_points = mount_points.iter().map(|it| (*it).to_owned()).collect();
         self.world().image_volumes.insert(reference.to_owned(), mount_points);
     }
 
-    /// Takes an image off the node.
+    /// Removes a local image.
     pub fn remove_image(&self, reference: &str) {
         self.world().images.remove(reference);
     }
 
-    /// Arranges what pulling an image gives; images nobody arranged are not found.
+    /// Sets the result of pulling an image. Pulls of other images fail as not found.
     pub fn set_pull(&self, reference: &str, answer: Result<(), PullFailure>) {
         self.world().registry.insert(reference.to_owned(), answer);
     }
 
-    /// Arranges what containers of this name or image do from their next creation on, and what
-    /// commands with this first word do. By default containers run the few commands of
-    /// [`Program`] or, for others, until they are stopped; unknown commands in a container
-    /// end with code 127.
+    /// Sets the behavior of new containers with this name or image, and of commands with this first
+    /// word.
+    ///
+    /// By default, containers interpret the few commands that [`Program`] knows and otherwise run
+    /// until stopped. Unknown exec commands exit with code 127.
     pub fn set_program(&self, name_or_image: &str, program: Program) {
         self.world().programs.insert(name_or_image.to_owned(), program);
     }
 
-    /// Has something to say whenever a container of this name is made.
+    /// Emits a warning whenever a container with this name is created.
     pub fn warn_about(&self, name: &str, warning: &str) {
         self.world().warnings.insert(name.to_owned(), warning.to_owned());
     }
 
-    /// Freezes a container, or lets it go on.
+    /// Pauses or unpauses a container.
     pub fn pause(&self, id_or_name: &str, paused: bool) {
         let mut world = self.world();
         let Some(id) = world.resolve(id_or_name) else { return };
@@ -73,23 +74,23 @@ impl MemoryEngine {
         queue.extend(std::iter::repeat_n(class, times));
     }
 
-    /// Spoils the next `containers` that are started: this start and every later one of the same
-    /// container fails, as when the engine was ended in the middle and something keeps half of it.
+    /// Makes the next `containers` started containers fail this and every later start, as after an
+    /// engine crash during a start.
     pub fn spoil_starts(&self, containers: usize) {
         self.world().spoil = containers;
     }
 
-    /// Lets calls take time; zero ends that. Beyond two minutes they fail with a timeout.
+    /// Sets the latency of an operation. Above two minutes, calls fail with a timeout.
     pub fn set_latency(&self, operation: Operation, latency: Duration) {
         self.world().latency.insert(operation, latency);
     }
 
-    /// Says that it runs without root.
+    /// Makes the engine report that it is rootless.
     pub fn set_rootless(&self) {
         self.world().rootless = true;
     }
 
-    /// Takes the engine away or brings it back. Containers go on, streams of events end.
+    /// Starts or ends an outage. Containers keep running, but event streams end.
     pub fn set_reachable(&self, reachable: bool) {
         let mut world = self.world();
         world.reachable = reachable;
@@ -98,12 +99,12 @@ impl MemoryEngine {
         }
     }
 
-    /// Breaks all streams of events, as a restart of the engine does.
+    /// Ends all event streams, as an engine restart does.
     pub fn break_events(&self) {
         self.world().subscribers.clear();
     }
 
-    /// Ends the main process of a container. One that does not run stays as it is.
+    /// Terminates a container's main process. Has no effect if it is not running.
     pub fn kill(&self, id_or_name: &str, exit_code: i64) {
         let mut world = self.world();
         if let Some(id) = world.resolve(id_or_name) {
@@ -111,7 +112,7 @@ impl MemoryEngine {
         }
     }
 
-    /// Ends the main process as the kernel does when memory runs out.
+    /// Simulates an OOM kill of the main process.
     pub fn kill_for_memory(&self, id_or_name: &str) {
         let mut world = self.world();
         let Some(id) = world.resolve(id_or_name) else { return };
@@ -122,7 +123,7 @@ impl MemoryEngine {
         }
     }
 
-    /// Takes a container from a network as somebody at the engine's command line would.
+    /// Disconnects a container from a network, like `docker network disconnect`.
     pub fn disconnect(&self, id_or_name: &str, network: &str) {
         let mut world = self.world();
         let Some(id) = world.resolve(id_or_name) else { return };
@@ -133,7 +134,7 @@ impl MemoryEngine {
         world.emit(&id, EngineEventKind::Disconnected(network.to_owned()));
     }
 
-    /// Removes a container as somebody at the engine's command line would.
+    /// Removes a container, like `docker rm -f`.
     pub fn vanish(&self, id_or_name: &str) {
         let mut world = self.world();
         if let Some(id) = world.resolve(id_or_name) {
@@ -151,7 +152,7 @@ impl MemoryEngine {
         world.emit(&id, EngineEventKind::Health(health));
     }
 
-    /// A volume that another tool made.
+    /// Adds a volume that smr did not create.
     pub fn add_foreign_volume(&self, name: &str) {
         let volume = Volume {
             name: name.to_owned(),
@@ -163,21 +164,21 @@ impl MemoryEngine {
         self.world().volumes.insert(name.to_owned(), volume);
     }
 
-    /// The text of a file that was copied into a volume.
+    /// Returns the text of a file in a volume.
     pub fn volume_text(&self, volume: &str, path: &str) -> Option<String> {
         let world = self.world();
         let bytes = world.files.get(volume)?.get(path)?;
         Some(String::from_utf8_lossy(bytes).into_owned())
     }
 
-    /// An application writes a file into a volume.
+    /// Simulates an application writing a file into a volume.
     pub fn write_to_volume(&self, volume: &str, path: &str, text: &str) {
         let mut world = self.world();
         let files = world.files.entry(volume.to_owned()).or_default();
         files.insert(path.to_owned(), text.as_bytes().to_vec());
     }
 
-    /// Adds a running container smr did not make.
+    /// Adds a running container that smr did not create.
     pub fn add_foreign(&self, name: &str, image: &str) -> String {
         let mut world = self.world();
         let (id, now) = (world.next_id(), world.now());
@@ -203,21 +204,21 @@ impl MemoryEngine {
         id
     }
 
-    /// A container of whatever owner, without a call being recorded.
+    /// Returns a container of any owner, without recording a call.
     pub fn container(&self, id_or_name: &str) -> Option<Container> {
         let world = self.world();
         let id = world.resolve(id_or_name)?;
         world.containers.get(&id).map(|cell| cell.container.clone())
     }
 
-    /// What a container was made from.
+    /// Returns the spec that a container was created from.
     pub fn spec(&self, id_or_name: &str) -> Option<EngineSpec> {
         let world = self.world();
         let id = world.resolve(id_or_name)?;
         world.containers.get(&id).map(|cell| cell.spec.clone())
     }
 
-    /// Names of all containers of whatever owner, sorted.
+    /// Returns the sorted names of all containers, of any owner.
     pub fn names(&self) -> Vec<String> {
         let world = self.world();
         let mut names: Vec<String> =
@@ -226,12 +227,12 @@ impl MemoryEngine {
         names
     }
 
-    /// The calls made since this was last asked.
+    /// Takes the calls recorded so far.
     pub fn take_calls(&self) -> Vec<Call> {
         std::mem::take(&mut self.world().calls)
     }
 
-    /// Waits until the world is as wanted; looks again after every change.
+    /// Waits until `wanted` holds, checking after every change.
     pub async fn until(&self, wanted: impl Fn(&Self) -> bool) {
         let mut changes = self.world().version.subscribe();
         while !wanted(self) {

@@ -1,4 +1,4 @@
-//! Images in memory: references with ids, each image one layer.
+//! In-memory images: references with ids and one layer each.
 
 use std::io;
 

@@ -1,5 +1,5 @@
-//! What containers do here: a handful of shell commands, enough for tests to be written once for
-//! all engines.
+//! Simulated container processes. A few shell commands are interpreted, so that the same tests run
+//! on all engines.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -8,43 +8,44 @@ use smr_model::ContainerFile;
 
 use crate::types::{Channel, Chunk};
 
-/// How a process goes.
+/// The behavior of a simulated process.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Program {
-    /// What it writes at its start.
+    /// The output it writes on startup.
     pub output: Vec<Chunk>,
-    /// How long it runs by itself; `None` is for ever.
+    /// Its run time; `None` to run forever.
     pub lasts: Option<Duration>,
-    /// Exit code when it ends by itself.
+    /// The exit code if it exits on its own.
     pub exit_code: i64,
-    /// Whether it ends when asked to; otherwise it has to be killed.
+    /// Whether it exits on the stop signal. Otherwise it must be killed.
     pub obeys: bool,
 }
 
 impl Program {
-    /// Runs until it is asked to end.
+    /// Returns a program that runs until it is stopped.
     pub fn forever() -> Self {
         Self { output: Vec::new(), lasts: None, exit_code: 0, obeys: true }
     }
 
-    /// Ends by itself.
+    /// Returns a program that exits on its own.
     pub fn ends(after: Duration, exit_code: i64) -> Self {
         Self { lasts: Some(after), exit_code, ..Self::forever() }
     }
 
-    /// Has to be killed.
+    /// Makes the program ignore the stop signal.
     pub fn deaf(self) -> Self {
         Self { obeys: false, ..self }
     }
 
-    /// Writes a line to standard output first.
+    /// Adds a line to the program's standard output.
     pub fn says(mut self, line: &str) -> Self {
         self.output.push(chunk(Channel::Stdout, format!("{line}\n")));
         self
     }
 
-    /// What was asked for by command line: `sh -c` with `;`, and the commands `sleep`, `true`,
-    /// `false`, `exit`, `echo` (also `>&2`), `cat`, `stat -c`, `trap '' TERM`. `None` for others.
+    /// Interprets a command line. Supports `sh -c` with `;`, and the commands `sleep`, `true`,
+    /// `false`, `exit`, `echo` (also with `>&2`), `cat`, `stat -c` and `trap '' TERM`. Returns
+    /// `None` for anything else.
     pub(super) fn from_command(command: &[String], files: &[ContainerFile]) -> Option<Self> {
         let files = files.iter().map(|file| (file.path.as_str(), file)).collect();
         let mut program = Self::ends(Duration::ZERO, 0);
@@ -65,7 +66,7 @@ impl Program {
         Some(program)
     }
 
-    /// Runs one command; tells whether it was the last. `None` for unknown ones.
+    /// Runs one command and returns whether it ends the script, or `None` if it is unknown.
     fn run(&mut self, words: &[&str], files: &BTreeMap<&str, &ContainerFile>) -> Option<bool> {
         match words {
             ["true"] => self.exit_code = 0,
@@ -109,7 +110,7 @@ impl Program {
     }
 }
 
-/// Owner, group and mode of a file or of a directory above one.
+/// Returns the owner, group and mode of a file or one of its parent directories.
 fn describe(path: &str, files: &BTreeMap<&str, &ContainerFile>) -> Option<(u32, u32, u32)> {
     if let Some(file) = files.get(path) {
         return Some((file.uid, file.gid, file.mode));

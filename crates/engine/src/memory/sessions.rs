@@ -1,4 +1,4 @@
-//! Output, commands and events.
+//! Logs, exec sessions and events of the in-memory engine.
 
 use std::{
     sync::{
@@ -20,7 +20,7 @@ use crate::{
 };
 
 impl MemoryEngine {
-    /// What a command does in a container.
+    /// Returns the simulated behavior of a command in a container.
     fn program_of(&self, id_or_name: &str, command: &[String]) -> Result<Program, Error> {
         let world = self.world();
         let id = world.resolve(id_or_name).ok_or_else(|| Self::not_found(id_or_name))?;
@@ -59,7 +59,7 @@ impl MemoryEngine {
         let (input, mut typed) = mpsc::channel::<Bytes>(16);
         let (sender, output) = mpsc::unbounded_channel();
         let exit_code = Arc::new(AtomicI64::new(0));
-        // A shell or filter without more to do repeats its input.
+        // A bare `cat` or `sh` echoes its input.
         let echoes = request.stdin
             && matches!(request.command.as_slice(), [word] if word == "cat" || word == "sh");
         if echoes {

@@ -1,4 +1,4 @@
-//! The state of the in-memory engine, and the few rules by which it changes.
+//! The state of the in-memory engine and its transitions.
 
 use std::{
     collections::{BTreeMap, BTreeSet, HashMap, VecDeque},
@@ -18,20 +18,20 @@ use crate::{
     types::{Chunk, Container, EngineEvent, EngineEventKind, Network, Volume},
 };
 
-/// Tells the time.
+/// A source of the current time.
 pub(super) type Clock = Arc<dyn Fn() -> Timestamp + Send + Sync>;
 
-/// A container with what happens in it.
+/// A container with its simulated process and log.
 pub(super) struct Cell {
     pub(super) container: Container,
     pub(super) spec: EngineSpec,
     pub(super) program: Program,
     pub(super) logs: Vec<(Timestamp, Chunk)>,
-    /// Counts starts, so that the end of an earlier run is not taken for that of this one.
+    /// The number of starts, so that an earlier run's exit is not applied to the current one.
     pub(super) run: u64,
-    /// Where in the world's networks it is or will be.
+    /// The networks that it joins when started.
     pub(super) networks: Vec<String>,
-    /// Something is left of a start that was cut short: no other one succeeds.
+    /// Whether every start fails, as after an interrupted one.
     pub(super) spoiled: bool,
 }
 
@@ -47,7 +47,7 @@ pub(super) struct World {
     pub(super) images: BTreeSet<String>,
     /// Ids of images that were loaded or tagged, by reference.
     pub(super) image_ids: BTreeMap<String, String>,
-    /// Where images declare volumes.
+    /// Mount points of declared volumes, by image.
     pub(super) image_volumes: BTreeMap<String, Vec<String>>,
     pub(super) registry: BTreeMap<String, Result<(), PullFailure>>,
     pub(super) programs: HashMap<String, Program>,
@@ -56,17 +56,17 @@ pub(super) struct World {
     pub(super) volumes: BTreeMap<String, Volume>,
     /// Volumes that a container has written to.
     pub(super) written: BTreeSet<String>,
-    /// Files that were copied into volumes: volume, path and text.
+    /// File contents, by volume and path.
     pub(super) files: BTreeMap<String, BTreeMap<String, Vec<u8>>>,
     pub(super) failures: HashMap<Operation, VecDeque<ErrorClass>>,
     pub(super) latency: HashMap<Operation, Duration>,
-    /// So many containers are spoiled by their next start.
+    /// Number of containers that will be marked `spoiled` at their next start.
     pub(super) spoil: usize,
     pub(super) calls: Vec<Call>,
-    /// What is said about containers of this name when they are made.
+    /// Creation warnings, by container name.
     pub(super) warnings: BTreeMap<String, String>,
     pub(super) subscribers: Vec<Subscriber>,
-    /// Changes with every change, for those who wait for something.
+    /// A counter incremented on every change, to wake waiters.
     pub(super) version: watch::Sender<u64>,
     next: u64,
 }
@@ -116,7 +116,7 @@ impl World {
         known.unwrap_or_else(|| format!("memory:{reference}"))
     }
 
-    /// The files of a volume that is there.
+    /// Returns the files of a volume, or an error if it does not exist.
     pub(super) fn files_of(
         &mut self,
         volume: &str,
@@ -131,7 +131,7 @@ impl World {
         (self.clock)()
     }
 
-    /// A new id, the same in every run.
+    /// Returns the next deterministic id.
     pub(super) fn next_id(&mut self) -> String {
         self.next += 1;
         format!("{:064x}", self.next)
@@ -141,7 +141,7 @@ impl World {
         self.version.send_modify(|version| *version += 1);
     }
 
-    /// Id of a container given by id or name.
+    /// Resolves a container id or name to an id.
     pub(super) fn resolve(&self, id_or_name: &str) -> Option<String> {
         if self.containers.contains_key(id_or_name) {
             return Some(id_or_name.to_owned());
@@ -170,7 +170,7 @@ impl World {
         self.touch();
     }
 
-    /// The host port another running container has, if a start would need it.
+    /// Returns a host port that the container needs and another running container holds.
     pub(super) fn taken_port(&self, id: &str) -> Option<String> {
         let wanted = &self.containers.get(id)?.spec.ports;
         let others = self.containers.values();
@@ -217,7 +217,7 @@ impl World {
         self.emit(id, EngineEventKind::Connected(network.to_owned()));
     }
 
-    /// That of a container, or of the host for number 0.
+    /// Returns the address of container `number` on a network. Number 0 is the host.
     fn address(&self, network: &str, number: u64) -> Option<IpAddr> {
         let base = match self.networks.get(network)?.subnets.first() {
             Some(subnet) => subnet.split('/').next()?.parse::<Ipv4Addr>().ok()?,

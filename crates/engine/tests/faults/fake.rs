@@ -1,4 +1,4 @@
-//! An engine's socket with answers written by hand.
+//! A fake engine socket with scripted responses.
 
 use std::{
     path::PathBuf,
@@ -11,21 +11,21 @@ use tokio::{
     task::JoinHandle,
 };
 
-/// A request as it came in.
+/// A received request.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Request {
     /// Method and path with query.
     pub(crate) line: String,
-    /// Lower-case names.
+    /// Headers, with lowercase names.
     pub(crate) headers: Vec<(String, String)>,
     pub(crate) body: String,
 }
 
-/// What the engine says; `None` is silence for ever.
+/// A status and body, or `None` to never respond.
 pub(crate) type Answer = Option<(u16, String)>;
 type Script = Arc<dyn Fn(&Request) -> Answer + Send + Sync>;
 
-/// Listens until dropped.
+/// A fake engine that listens until dropped.
 pub(crate) struct Fake {
     pub(crate) path: PathBuf,
     seen: Arc<Mutex<(usize, Vec<Request>)>>,
@@ -42,7 +42,7 @@ impl Fake {
         let seen = Arc::new(Mutex::new((0, Vec::new())));
         let (log, script): (_, Script) = (Arc::clone(&seen), Arc::new(answer));
         let task = tokio::spawn(async move {
-            // Connections end with the listener, as with a process that ends.
+            // Connections close with the listener, as when a process exits.
             let mut connections = tokio::task::JoinSet::new();
             while let Ok((stream, _)) = listener.accept().await {
                 log.lock().unwrap().0 += 1;
@@ -60,7 +60,7 @@ impl Fake {
         self.seen.lock().unwrap().1.clone()
     }
 
-    /// Ends as a process does: its connections are closed when this returns.
+    /// Stops the fake like an exiting process. Its connections are closed when this returns.
     pub(crate) async fn stop(mut self) {
         self.task.abort();
         let _ = (&mut self.task).await;

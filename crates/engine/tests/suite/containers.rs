@@ -1,4 +1,4 @@
-//! Containers from creation to removal.
+//! The container lifecycle.
 
 use std::time::Duration;
 
@@ -217,12 +217,12 @@ pub(crate) async fn taken_ports_are_named(f: &Fixture) {
 pub(crate) async fn names_change(f: &Fixture) {
     let first = f.spec("renamed");
     let id = f.run(&first, "renamed").await;
-    // Listed before, so that what is remembered of it has to follow.
+    // List first, so that the rename has to update the cached entry.
     f.engine.list().await.unwrap();
     let aside = format!("{}.previous", first.name);
     f.engine.rename(&id, &aside).await.unwrap();
     f.engine.rename(&id, &aside).await.expect("it has that name already");
-    // The name is free: another container takes it, with the same owner.
+    // The old name is free for another container with the same owner.
     let other = f.run(&first, "renamed").await;
     let names = async || {
         let all = f.engine.list().await.unwrap();

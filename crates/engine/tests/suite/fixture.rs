@@ -1,4 +1,4 @@
-//! What the cases of the suite share.
+//! The fixture shared by the suite's tests.
 
 use std::{sync::Arc, time::Duration};
 
@@ -8,11 +8,11 @@ use smr_model::{EngineSpec, ReplicaKey};
 /// A small image with the usual commands, present in every engine under test.
 pub(crate) const IMAGE: &str = "busybox:latest";
 
-/// An engine under test, and the same one as another node sees it.
+/// An engine under test, and a handle to the same engine for another node.
 pub(crate) struct Fixture {
     pub(crate) engine: Arc<dyn ContainerEngine>,
     pub(crate) other: Arc<dyn ContainerEngine>,
-    /// Keeps runs apart in an engine that outlives them.
+    /// A unique id that separates test runs on a persistent engine.
     pub(crate) run: String,
 }
 
@@ -25,7 +25,7 @@ impl Fixture {
         format!("t{}-{name}", self.run)
     }
 
-    /// A container that sleeps for an hour and obeys signals.
+    /// Returns the spec of a container that sleeps for an hour and exits on signals.
     pub(crate) fn spec(&self, name: &str) -> EngineSpec {
         EngineSpec {
             name: self.key(name).generated_name(),

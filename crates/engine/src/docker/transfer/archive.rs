@@ -1,4 +1,5 @@
-//! Archives of images on their way: entries left out, the list of layers read. A few pieces are in memory at a time.
+//! Streaming operations on image archives: omitting entries and reading the layer list. Only a few
+//! chunks are buffered at a time.
 
 use std::{
     collections::BTreeSet,
@@ -12,14 +13,14 @@ use tokio::sync::mpsc;
 
 use crate::{error::Error, image_store::Archive};
 
-/// Pieces between two tasks.
+/// Channel capacity, in chunks.
 const WAITING: usize = 8;
-/// Bytes of a piece that is sent on.
+/// Size of an output chunk in bytes.
 const PIECE: usize = 256 << 10;
-/// Most bytes of the list of layers.
+/// Maximum size of the manifest in bytes.
 const LIST: u64 = 4 << 20;
 
-/// The archive without the files of these names.
+/// Streams the archive without the named entries.
 pub(super) fn without(
     archive: Archive<Error>,
     names: BTreeSet<String>,
@@ -31,7 +32,7 @@ pub(super) fn without(
     tokio::task::spawn_blocking(move || {
         let output = BufWriter::with_capacity(PIECE, Outlet(sender));
         if let Err(error) = copy(pieces, output, &names) {
-            // Nobody listens any more, or somebody has to hear of it.
+            // Pass the error on. If the receiver is gone, it no longer matters.
             let _ = end.blocking_send(Err(error));
         }
     });
@@ -41,7 +42,7 @@ pub(super) fn without(
     pieces.map(move |piece| piece.map_err(|error| failed(error.to_string()))).boxed()
 }
 
-/// Copies an archive but for the files of these names.
+/// Copies an archive, skipping the named entries.
 fn copy(input: impl Read, output: impl Write, names: &BTreeSet<String>) -> io::Result<()> {
     let (mut input, mut output) = (tar::Archive::new(input), tar::Builder::new(output));
     for entry in input.entries()? {
@@ -50,7 +51,7 @@ fn copy(input: impl Read, output: impl Write, names: &BTreeSet<String>) -> io::R
             continue;
         }
         let mut header = entry.header().clone();
-        // A large file has its size somewhere else.
+        // A large file's size is stored in an extended header.
         header.set_size(entry.size());
         header.set_cksum();
         output.append(&header, entry)?;
@@ -58,7 +59,7 @@ fn copy(input: impl Read, output: impl Write, names: &BTreeSet<String>) -> io::R
     output.into_inner()?.flush()
 }
 
-/// Where the layers of the one image in an archive are; nothing if that cannot be told.
+/// Returns the layer paths of the single image in an archive, or none if they cannot be determined.
 pub(super) async fn layers(archive: Archive<Error>) -> Vec<String> {
     let pieces = Pieces::of(archive);
     let read = tokio::task::spawn_blocking(move || listed(pieces));
@@ -89,7 +90,7 @@ fn listed(input: impl Read) -> io::Result<Vec<String>> {
     Ok(Vec::new())
 }
 
-/// A stream that is read by a thread.
+/// A blocking reader over an async stream.
 struct Pieces {
     receiver: mpsc::Receiver<io::Result<Bytes>>,
     piece: Bytes,
@@ -101,7 +102,7 @@ impl Pieces {
         tokio::spawn(async move {
             while let Some(piece) = archive.next().await {
                 let piece = piece.map_err(|error| io::Error::other(error.full_message()));
-                // Who reads has read enough.
+                // The reader was dropped.
                 if sender.send(piece).await.is_err() {
                     return;
                 }
@@ -125,7 +126,7 @@ impl Read for Pieces {
     }
 }
 
-/// A stream that is written by a thread.
+/// A blocking writer into an async stream.
 struct Outlet(mpsc::Sender<io::Result<Bytes>>);
 
 impl Write for Outlet {
