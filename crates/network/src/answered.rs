@@ -1,18 +1,19 @@
-//! How new the answers of this node are: those about names, and where it leads connections to services.
+//! Tracks which state this node's DNS answers and service rules reflect.
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use tokio::sync::watch;
 
-/// Longest time another node waits for an answer about this one.
+/// The maximum time to wait for DNS and service rules to catch up.
 const PATIENCE: Duration = Duration::from_secs(1);
 
-/// How new what one part answers is.
+/// The state that one component has applied.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 struct Applied {
-    /// Of its own replicas: [`LocalEndpoints::number`](smr_endpoints::LocalEndpoints::number).
+    /// The version of the local endpoints:
+    /// [`LocalEndpoints::number`](smr_endpoints::LocalEndpoints::number).
     own: u64,
-    /// Of the keyspace.
+    /// The keyspace revision.
     revision: u64,
 }
 
@@ -20,7 +21,7 @@ impl Applied {
     const ALWAYS: Self = Self { own: u64::MAX, revision: u64::MAX };
 }
 
-/// How new the answers of one part are.
+/// The progress of one component: DNS or service rules.
 #[derive(Debug, Clone)]
 pub(crate) struct Progress(Arc<watch::Sender<Applied>>);
 
@@ -30,12 +31,12 @@ impl Progress {
         Self(Arc::new(watch::Sender::new(applied)))
     }
 
-    /// No answer is older than this any more.
+    /// Records that no answer is older than this state any more.
     pub(crate) fn reached(&self, own: u64, revision: u64) {
         self.0.send_replace(Applied { own, revision });
     }
 
-    /// Nobody waits for a part that does not answer any more.
+    /// Marks the component as stopped, so that callers no longer wait for it.
     pub(crate) fn ended(&self) {
         self.0.send_replace(Applied::ALWAYS);
     }
@@ -46,29 +47,30 @@ impl Progress {
     }
 }
 
-/// How new this node's answers are, for those who wait for it.
+/// A handle for waiting until this node's DNS and service rules have caught up.
 #[derive(Debug, Clone)]
 pub struct Answered {
     pub(crate) names: Progress,
     pub(crate) services: Progress,
-    /// Group and name of the objects that this node leads to by virtual addresses.
+    /// The group and name of each object that this node routes through a virtual address.
     pub(crate) led: Arc<watch::Sender<BTreeSet<(String, String)>>>,
 }
 
 impl Answered {
-    /// Says which parts answer.
+    /// Creates the tracker. The flags say which components are running.
     pub(crate) fn new(names: bool, services: bool) -> Self {
         let led = Arc::new(watch::Sender::default());
         Self { names: Progress::new(names), services: Progress::new(services), led }
     }
 
-    /// Waits, for a second at most, until no answer is older than `revision`; how new they are.
+    /// Waits up to a second for both components to apply `revision`. Returns the revision that both
+    /// have reached.
     pub async fn reached(&self, revision: u64) -> u64 {
         self.both(|applied| applied.revision >= revision).await;
         self.names.0.borrow().revision.min(self.services.0.borrow().revision)
     }
 
-    /// The same for this node's own replicas.
+    /// Waits up to a second for both components to apply this version of the local endpoints.
     pub(crate) async fn reached_own(&self, number: u64) {
         self.both(|applied| applied.own >= number).await;
     }

@@ -1,4 +1,4 @@
-//! Whose container asks for a name, by the address that the question comes from. Pure.
+//! Maps the source address of a DNS query to the container that sent it. Pure.
 
 use std::{
     collections::{HashMap, HashSet},
@@ -9,16 +9,16 @@ use std::{
 use smr_dns::Asker;
 use smr_endpoints::{CLUSTER, LocalEndpoints};
 
-/// The engine's own network, which ends with the node.
+/// The engine's default network, which is local to the node.
 const BRIDGE: &str = "bridge";
 
-/// The containers of this node by address.
+/// Returns this node's containers by address.
 pub(crate) fn askers(own: &LocalEndpoints) -> HashMap<IpAddr, Arc<Asker>> {
     let mut found: HashMap<IpAddr, Arc<Asker>> = HashMap::new();
     let mut doubtful = HashSet::new();
     for (key, containers) in &own.containers {
         for addresses in containers {
-            // Not made by smr with such names; then the container is like any other.
+            // smr does not create such names; treat the container as unmanaged.
             let Ok(asker) = Asker::new(&key.group, in_order(addresses.keys().map(String::as_str)))
             else {
                 continue;
@@ -32,12 +32,14 @@ pub(crate) fn askers(own: &LocalEndpoints) -> HashMap<IpAddr, Arc<Asker>> {
             }
         }
     }
-    // One container has ended, and the engine gave its address to another before it said so.
+    // Drop ambiguous addresses: the engine reused one before reporting that its previous container
+    // exited.
     found.retain(|address, _| !doubtful.contains(address));
     found
 }
 
-/// The networks of a container in the order of its search domains: what can be reached from elsewhere first.
+/// Sorts a container's networks in search domain order: `cluster` first and the node-local `bridge`
+/// last.
 pub(crate) fn in_order<'n>(networks: impl IntoIterator<Item = &'n str>) -> Vec<&'n str> {
     let mut networks: Vec<&str> = networks.into_iter().collect();
     networks.sort_by_key(|network| (*network != CLUSTER, *network == BRIDGE));

@@ -1,4 +1,4 @@
-//! The ways packets get to other nodes, each with what differs from the others.
+//! The overlay backends, behind a trait that covers their differences.
 
 mod host_gw;
 mod vxlan;
@@ -17,46 +17,48 @@ use smr_wire::NetworkPeer;
 
 use crate::{Part, lease::Place, status::Carrier};
 
-/// What a node says in its lease.
+/// The input for building a node's lease.
 pub(crate) struct Said<'a> {
-    /// Its id.
+    /// The node ID.
     pub(crate) node: u64,
-    /// Where other nodes send to.
+    /// The address that other nodes send to.
     pub(crate) public: IpAddr,
     /// `overlay.port`.
     pub(crate) port: u16,
-    /// The network of the cluster.
+    /// The cluster's network configuration.
     pub(crate) network: &'a NetworkConfig,
-    /// Its WireGuard keys.
+    /// The node's WireGuard keys.
     pub(crate) keys: Announced,
 }
 
-/// One way packets get to other nodes.
+/// A transport for packets between nodes.
 #[async_trait]
 pub(crate) trait Backend: Send + Sync {
-    /// The word flannel has for it.
+    /// Returns flannel's name for the backend.
     fn kind(&self) -> &'static str;
 
-    /// Whether nobody on the way reads or changes what containers say.
+    /// Returns whether container traffic is encrypted and authenticated in transit.
     fn is_encrypted(&self) -> bool {
         false
     }
 
-    /// Whether routes to other nodes may be the administrator's.
+    /// Returns whether routes to other nodes may be managed by the administrator.
     fn has_foreign_routes(&self) -> bool {
         false
     }
 
-    /// Writes `overlay.port` into a network that is about to be made.
+    /// Stores `overlay.port` in the configuration of a new network.
     fn set_port(&self, network: &mut NetworkConfig, port: u16);
 
-    /// UDP port that other nodes send to, `own` being that of this node's configuration; 0 if there is none.
+    /// Returns the UDP port that other nodes send to, or 0 if there is none. `own` is this node's
+    /// configured port.
     fn port(&self, own: u16, network: Option<&NetworkConfig>) -> u16;
 
-    /// What this node's lease says.
+    /// Builds this node's lease.
     fn lease(&self, said: &Said<'_>) -> Lease;
 
-    /// Makes what carries packets; nothing where the kernel does it with the rest of the host.
+    /// Creates the device that carries packets. Returns `None` if that fails or the host plan alone
+    /// sets up the transport.
     async fn carrier(
         &self,
         part: &Part,
@@ -68,8 +70,8 @@ pub(crate) trait Backend: Send + Sync {
         None
     }
 
-    /// Changes the plans from those of a node with WireGuard to its own; returns whom the kernel's routes lead to.
-    /// `public` is where other nodes send to.
+    /// Adapts the plans, which assume WireGuard, to this backend. Returns the peers that are
+    /// reached through kernel routes. `public` is the address that other nodes send to.
     fn fit(
         &self,
         public: IpAddr,
@@ -82,7 +84,7 @@ pub(crate) trait Backend: Send + Sync {
     }
 }
 
-/// The backend of this word.
+/// Returns the backend for a value of `overlay.backend`.
 pub(crate) fn of(word: Word) -> &'static dyn Backend {
     match word {
         Word::Wireguard => &wireguard::Wireguard { in_kernel: false },
@@ -92,7 +94,7 @@ pub(crate) fn of(word: Word) -> &'static dyn Backend {
     }
 }
 
-/// The values of `overlay.backend` that a network can have, for people.
+/// Returns the values of `overlay.backend` that are compatible with a network, for error messages.
 pub(crate) fn words(network: &NetworkConfig) -> &str {
     match network.backend.family() {
         "wireguard" => "wireguard` or `wireguard-kernel",
@@ -100,7 +102,7 @@ pub(crate) fn words(network: &NetworkConfig) -> &str {
     }
 }
 
-/// What is to be said at the start of a backend that encrypts nothing.
+/// Logs a startup warning if the backend does not encrypt.
 pub(crate) fn warn(word: Word) {
     if !of(word).is_encrypted() {
         tracing::warn!(
@@ -111,13 +113,14 @@ pub(crate) fn warn(word: Word) {
     }
 }
 
-/// What is wrong with the host. A device that could not be made is told once, by who wanted to make it.
+/// Returns the host's warnings. A missing device is omitted if the failure to create it was already
+/// reported.
 pub(crate) fn warnings(ensured: &Ensured, is_device_missing: bool) -> Vec<String> {
     let told = |it: &&Warning| !(is_device_missing && matches!(it, Warning::NoDevice(_)));
     ensured.warnings.iter().filter(told).map(ToString::to_string).collect()
 }
 
-/// Names of the bridges that the host should have and has not.
+/// Returns the names of planned bridges that are missing on the host.
 pub(crate) fn lost_bridges(ensured: &Ensured) -> BTreeSet<String> {
     let lost = ensured.warnings.iter().filter_map(|warning| match warning {
         Warning::NoBridge(name) => Some(name.clone()),
@@ -126,7 +129,7 @@ pub(crate) fn lost_bridges(ensured: &Ensured) -> BTreeSet<String> {
     lost.collect()
 }
 
-/// A node that the kernel's routes lead to.
+/// Describes a peer that is reached through a kernel route.
 fn routed(view: &View<'_>, subnet: &ipnet::IpNet, endpoint: String) -> NetworkPeer {
     let key = SubnetKey::parse(&subnet.to_string().replace('/', "-")).ok();
     NetworkPeer {

@@ -1,4 +1,4 @@
-//! Routes inside of containers, as the agent asks for them.
+//! Adds routes inside containers at the agent's request.
 
 use std::sync::Arc;
 
@@ -7,7 +7,7 @@ use smr_overlay::container_routes::{InnerRoute, ensure};
 
 use crate::{overlay::explained, status::Shared};
 
-/// The agent's hand in containers.
+/// The implementation of `smr_agent::Interior`.
 pub(crate) struct Interior {
     pub(crate) shared: Arc<Shared>,
 }

@@ -1,5 +1,6 @@
-//! The sockets of the resolver. Containers ask at port 53 of their bridge, which the firewall redirects to another port:
-//! the host's port 53 stays free for programs that want it on every address, like Pi-hole.
+//! The resolver's sockets. Containers query port 53 on their bridge, and the firewall redirects
+//! that to another port. This keeps port 53 free for programs that bind it on all addresses, such
+//! as Pi-hole.
 
 use std::{
     collections::BTreeSet,
@@ -9,35 +10,37 @@ use std::{
 use smr_dns::{ListenError, Server};
 use smr_overlay::host::{Protocol, Redirect, Redirects};
 
-/// The only port containers ask at.
+/// The port that containers send queries to.
 const DNS: u16 = 53;
 
 /// Addresses of the resolver.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct DnsAddresses {
-    /// Where containers ask.
+    /// The addresses that containers send queries to.
     pub(crate) asked: BTreeSet<SocketAddr>,
-    /// Where it listens.
+    /// The addresses that the resolver listens on.
     pub(crate) sockets: BTreeSet<SocketAddr>,
 }
 
-/// Listens for containers, and redirects port 53 there.
+/// The manager of the resolver's sockets and port 53 redirects.
 pub(crate) struct DnsListener {
     redirects: Redirects,
-    /// The port that it listens on.
+    /// The listen port.
     port: u16,
-    /// Addresses where port 53 itself is listened on, as it is not redirected.
+    /// The addresses on which port 53 is bound directly, because it is not redirected.
     direct: BTreeSet<Ipv4Addr>,
 }
 
 impl DnsListener {
-    /// `interface` is the one of the overlay, which all that is ours on the host is called after.
+    /// Creates the listener. `interface` is the overlay interface, whose name tags all our objects
+    /// on the host.
     pub(crate) fn new(interface: &str) -> Self {
         let redirects = Redirects::new(interface);
         Self { redirects, port: DNS, direct: BTreeSet::new() }
     }
 
-    /// Listens for containers that ask at these addresses, and no others. What cannot be had is told.
+    /// Serves DNS on exactly these bridge addresses. Returns the resulting addresses, and errors
+    /// for those that failed.
     pub(crate) fn listen(
         &mut self,
         server: &Server,
@@ -67,7 +70,8 @@ impl DnsListener {
         own.chain(self.direct.iter().map(at(DNS))).collect()
     }
 
-    /// Redirects port 53 of these addresses to the port that is listened on. Returns those where that worked.
+    /// Redirects port 53 on these addresses to the listen port. Returns the addresses for which
+    /// that succeeded.
     fn redirect(&mut self, to: &BTreeSet<Ipv4Addr>) -> BTreeSet<Ipv4Addr> {
         let both = |to: &Ipv4Addr| {
             let (to, served) = (*to, self.port);
@@ -80,7 +84,7 @@ impl DnsListener {
         };
         match self.redirects.ensure(&to.iter().flat_map(both).collect()) {
             Ok(()) => to.clone(),
-            // Then the port itself is listened on.
+            // The caller falls back to binding port 53 directly.
             Err(error) => {
                 tracing::debug!(%error, "port {DNS} cannot be redirected");
                 BTreeSet::new()
@@ -93,7 +97,7 @@ fn at(port: u16) -> impl Fn(&Ipv4Addr) -> SocketAddr {
     move |address| SocketAddr::from((*address, port))
 }
 
-/// Addresses where a port other than 53 is listened on, to which 53 can be redirected.
+/// Returns the addresses on which a port other than 53 is open as a redirect target.
 fn redirectable(
     bridges: &BTreeSet<Ipv4Addr>,
     port: u16,

@@ -1,4 +1,5 @@
-//! Waits until no node leads clients to a container that is about to be stopped, and until its connections are quiet.
+//! Drains a container before it is stopped: waits until no node sends clients to it and its
+//! connections are idle.
 
 use std::{net::IpAddr, time::Duration};
 
@@ -11,14 +12,14 @@ use smr_peer::Peers;
 
 use crate::{Answered, overlay::explained};
 
-/// Longest time a stop is held up for the sake of other nodes.
+/// The maximum time that a stop waits for other nodes.
 const PATIENCE: Duration = Duration::from_millis(1000);
-/// The same for the sake of requests that are under way.
+/// The maximum time that a stop waits for requests in progress.
 const LONGEST_REQUEST: Duration = Duration::from_secs(5);
-/// The kernel does not say when a connection becomes quiet, so it is asked this often.
+/// The polling interval; the kernel sends no notification when a connection becomes idle.
 const LOOK: Duration = Duration::from_millis(200);
 
-/// Asks the other nodes.
+/// The implementation of `smr_agent::DrainBarrier`, which queries the other nodes.
 pub(crate) struct DrainBarrier {
     pub(crate) control: Control,
     pub(crate) peers: Peers,
@@ -31,14 +32,14 @@ impl smr_agent::DrainBarrier for DrainBarrier {
         let Withdrawn { replica, addresses, number, revision } = withdrawn;
         self.answered.reached_own(number).await;
         self.others_reached(revision).await;
-        // Only clients of a virtual address connect to another replica by themselves.
+        // Only clients of a virtual address reconnect to another replica automatically.
         if self.answered.led.borrow().contains(&(replica.group, replica.name)) {
             let _ = tokio::time::timeout(LONGEST_REQUEST, quiet(&addresses)).await;
         }
     }
 }
 
-/// Returns when no connection to these addresses has carried anything for a second.
+/// Waits until all connections to these addresses have been idle for a second.
 async fn quiet(addresses: &[IpAddr]) {
     let mut look = tokio::time::interval(LOOK);
     loop {
@@ -55,7 +56,7 @@ async fn quiet(addresses: &[IpAddr]) {
 }
 
 impl DrainBarrier {
-    /// Waits until the other nodes know what is stored in this revision.
+    /// Waits until the other nodes have applied this revision.
     async fn others_reached(&self, revision: Option<u64>) {
         let Some(revision) = revision.filter(|revision| *revision > 0) else { return };
         let others = match self.others() {
@@ -71,14 +72,14 @@ impl DrainBarrier {
                 Ok(_) => {
                     tracing::warn!(node, "a node still tells of a container that is stopped now")
                 }
-                // Who cannot be reached is not waited for: it will be found out, or come back.
+                // Do not wait for an unreachable node: it will either be marked down or come back.
                 Err(error) => tracing::debug!(node, %error, "not asked before a stop"),
             }
         });
         let _ = tokio::time::timeout(PATIENCE, join_all(asked)).await;
     }
 
-    /// The members that are not down.
+    /// Returns the other members that are not down.
     fn others(&self) -> Result<Vec<u64>, smr_control::Error> {
         let health = self.control.node_health()?;
         let members = self.control.members()?.into_iter().map(|member| member.id);

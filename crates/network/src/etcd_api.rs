@@ -1,4 +1,5 @@
-//! The view for etcd clients: all of the network on loopback, `custom` objects for containers.
+//! Runs the etcd-compatible API: the full network view on loopback, and `custom` objects for
+//! containers.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -15,11 +16,11 @@ use crate::Part;
 
 /// Port at which containers expect etcd.
 pub(crate) const PORT: u16 = 2379;
-/// Pause before addresses that could not be had are tried again.
+/// The delay before retrying addresses that could not be bound.
 const RETRY: Duration = Duration::from_secs(5);
 
-/// Answers until the node stops; in a container with a network of its own also where a published port leads, with what
-/// containers may see.
+/// Serves until the node stops. In a container with its own network, also serves the restricted
+/// view on the container's addresses, so that a published port reaches it.
 pub(crate) async fn run(
     part: Part,
     mut networks: watch::Receiver<Networks>,
@@ -93,7 +94,8 @@ fn options(part: &Part, listen: SocketAddr, full: bool) -> Options {
             id: member.id,
             name: member.name,
             learner: !consensus.voters.contains(&member.id),
-            // Clients go on with the addresses that they are told here. Those of other nodes reach nobody.
+            // Clients switch to the URLs listed here, so omit those of other nodes, which they
+            // cannot reach.
             client_urls: (member.id == consensus.node_id)
                 .then(|| format!("http://{listen}"))
                 .into_iter()

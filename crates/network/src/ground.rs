@@ -1,4 +1,5 @@
-//! What this host needs for itself: objects are compared with it before they are stored, and networks before they are made.
+//! The addresses, ports and paths that this host needs for itself. Objects are checked against them
+//! before they are stored, and networks before they are created.
 
 use std::{
     collections::BTreeSet,
@@ -20,11 +21,11 @@ use crate::{
     status::Shared,
 };
 
-/// The host may get other addresses and name servers; nobody tells of that.
+/// The polling interval: the host's addresses and name servers can change without notification.
 const LOOK: Duration = Duration::from_mins(1);
 const RETRY: Duration = Duration::from_secs(1);
 
-/// What the kernel and the configuration of the host say.
+/// The host's addresses, routes and name servers.
 #[derive(Debug, Default)]
 struct Surroundings {
     addresses: Vec<(String, IpAddr)>,
@@ -43,7 +44,7 @@ impl Surroundings {
         self.routes.iter().filter_map(|route| route.gateway).collect()
     }
 
-    /// Addresses on links with a router: those that lead to others.
+    /// Returns the addresses of interfaces that have a gateway.
     fn uplinks(&self) -> BTreeSet<IpAddr> {
         let leads = |name: &String| {
             let mut routes = self.routes.iter().filter(|route| route.gateway.is_some());
@@ -52,7 +53,8 @@ impl Surroundings {
         self.addresses.iter().filter(|(name, _)| leads(name)).map(|(_, address)| *address).collect()
     }
 
-    /// Everything that the host has to reach besides the nodes of the cluster. What the interface `besides` has is left out.
+    /// Returns the addresses that must stay reachable, other than those of cluster nodes. Addresses
+    /// of the interface `besides` are omitted.
     fn landmarks(&self, besides: Option<&str>) -> Vec<Landmark> {
         let own = self.addresses.iter().filter(|(name, address)| {
             name != "lo" && Some(name.as_str()) != besides && !address.is_loopback()
@@ -69,7 +71,8 @@ impl Surroundings {
     }
 }
 
-/// Where this node listens, by its configuration. `resolver` is where its resolver does on the engine's own network.
+/// Returns the ports that this node is configured to listen on. `resolver` holds the resolver's
+/// sockets on the engine's default bridge.
 fn ports(config: &Config, resolver: &[SocketAddr]) -> Vec<Listening> {
     let listening = |key: &str, protocol, port, address: Option<IpAddr>| Listening {
         port,
@@ -91,7 +94,7 @@ fn ports(config: &Config, resolver: &[SocketAddr]) -> Vec<Listening> {
         .map(|(key, at)| listening(key, Protocol::Tcp, at.port(), Some(at.ip())))
         .collect();
     let overlay = &config.overlay;
-    // Ports that were not set make way for published ones.
+    // Default ports move when a replica publishes them, so only explicit ones are reserved.
     if overlay.enabled && overlay.is_port_set && backend::of(overlay.backend).is_encrypted() {
         ports.push(listening("overlay.port", Protocol::Udp, overlay.port, None));
     }
@@ -99,16 +102,17 @@ fn ports(config: &Config, resolver: &[SocketAddr]) -> Vec<Listening> {
         let at = |it: &SocketAddr| listening("dns.port", protocol, it.port(), Some(it.ip()));
         ports.extend(resolver.iter().filter(|_| config.dns.is_port_set).map(at));
     }
-    // One that the kernel chooses is never somebody else's.
+    // Port 0 is assigned by the kernel and cannot conflict.
     ports.retain(|it| it.port != 0);
     ports
 }
 
-/// Says what this node needs, until it stops.
+/// Publishes this node's requirements until the node stops.
 pub(crate) async fn run(part: Part) {
     let stop = part.stop.clone();
     let mut addresses = part.shared.dns_addresses();
-    // The resolver on the engine's own network: where it is asked is known by the network, where it listens by address.
+    // Finds the resolver's sockets on the default bridge: its address by network name, then the
+    // sockets on that address.
     let of_bridge = |all: &DnsAddresses| -> Vec<SocketAddr> {
         let facts = part.shared.facts.borrow();
         let bridge = facts.resolver.as_ref().and_then(|it| it.listens.get("bridge").copied());
@@ -143,7 +147,7 @@ fn absolute(path: &Path) -> String {
     path.map(|path| path.display().to_string()).unwrap_or_default()
 }
 
-/// The agent's hand on the host.
+/// The implementation of `smr_agent::Host`.
 pub(crate) struct Hand {
     pub(crate) config: Config,
     pub(crate) control: Control,
@@ -168,7 +172,7 @@ impl smr_agent::Host for Hand {
                     .filter(|route| besides.is_none() || route.interface.as_deref() != besides);
                 routes.extend(others.map(|route| route.network));
             }
-            // The other nodes are known all the same.
+            // The addresses of the nodes can still be checked.
             Err(error) => {
                 tracing::debug!(error = %explained(&error), "what the host needs is not known");
             }

@@ -1,4 +1,4 @@
-//! What containers may ask this host, whatever its firewall keeps out: names, and the view for etcd clients.
+//! Opens the host's firewall so that containers can reach DNS and the etcd API.
 
 use std::{
     collections::BTreeSet,
@@ -14,7 +14,7 @@ use tokio::sync::watch;
 
 use crate::{Part, etcd_api, overlay::explained};
 
-/// Keeps the host open for them until the node stops. The rules stay, as those of the overlay do.
+/// Maintains the rules until the node stops. They remain afterwards, like the overlay's rules.
 pub(crate) async fn run(part: Part, mut networks: watch::Receiver<Networks>) {
     let stop = part.stop.clone();
     let (wanted, kept) = watch::channel(Vec::new());
@@ -62,7 +62,7 @@ pub(crate) async fn run(part: Part, mut networks: watch::Receiver<Networks>) {
     }
 }
 
-/// What containers of these networks ask the host, whose resolver listens on these sockets.
+/// Returns the host ports that containers on these networks need, given the resolver's sockets.
 fn asked(config: &Config, resolver: &BTreeSet<SocketAddr>, networks: &Networks) -> Vec<Ingress> {
     let etcd = (config.etcd.enabled && config.etcd.containers).then_some(etcd_api::PORT);
     let ports = |to: Ipv4Addr| {

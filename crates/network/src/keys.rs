@@ -1,5 +1,5 @@
-//! The WireGuard keys on the disk of this node: the one that is always there, and beside it, while the key is being
-//! changed, the one that takes its place ([`smr_mesh::rotation`]).
+//! This node's WireGuard key files: the primary key and, during rotation, its successor
+//! ([`smr_mesh::rotation`]).
 
 use std::{
     fs::{self, File},
@@ -16,12 +16,12 @@ use smr_mesh::{
 use smr_overlay::device::PrivateKey;
 use smr_pki::{PkiError, write_private};
 
-/// File of the key.
+/// The file of the primary key.
 const FIRST: &str = "overlay.key";
-/// File of the key that takes its place.
+/// The file of the next key.
 const SECOND: &str = "overlay.key.next";
 
-/// The keys, with the files that hold them.
+/// The keys and the directory that stores them.
 pub(crate) struct Keys {
     dir: PathBuf,
     inner: Mutex<Inner>,
@@ -34,13 +34,13 @@ struct Inner {
 }
 
 impl Keys {
-    /// Reads the keys; makes the first one at the first start.
+    /// Loads the keys, generating the primary key on first start.
     pub(crate) fn load(dir: &Path) -> anyhow::Result<Self> {
         let (first, second) = (dir.join(FIRST), dir.join(SECOND));
         let first = match read(&first)? {
             Some(key) => key,
             None => {
-                // The other one without it was left behind by somebody's hand.
+                // A next key without a primary key is left over from a manual deletion.
                 forget(&second)?;
                 let key = PrivateKey::generate();
                 write(&first, &key)?;
@@ -53,7 +53,7 @@ impl Keys {
                 None
             }
             Ok(key) => key,
-            // It may be the key in use, and be read at the next try.
+            // Keep an unreadable key: it may be in use, and the next attempt may succeed.
             Err(error) if error.is::<PkiError>() => return Err(error),
             Err(error) => {
                 tracing::warn!("{error:#}; the change of the key begins again");
@@ -70,19 +70,20 @@ impl Keys {
         self.inner.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// What others know them by.
+    /// Returns the public keys.
     pub(crate) fn own(&self) -> OwnKeys {
         let inner = self.inner();
         let second = inner.second.as_ref().map(|key| PublicKey::from(key.public()));
         OwnKeys { first: inner.first.public().into(), second }
     }
 
-    /// When the key that is always there was made, as far as its file tells.
+    /// Returns when the primary key was created, according to its file.
     pub(crate) fn made(&self) -> Timestamp {
         self.inner().made
     }
 
-    /// The key that the device has to send by, and the other one it accepts, after what the lease says.
+    /// Returns the key that the device must send with and the other key it must accept, according
+    /// to the lease.
     pub(crate) fn of_device(&self, lease: Option<&Announced>) -> (PrivateKey, Option<PrivateKey>) {
         let own = self.own();
         let kept = lease.copied().unwrap_or_else(|| own.kept(None));
@@ -95,7 +96,7 @@ impl Keys {
         (secret(current).unwrap_or_else(|| inner.first.clone()), other.and_then(secret))
     }
 
-    /// Makes the second key. It is on disk when this returns.
+    /// Generates the next key and persists it before returning.
     pub(crate) fn make(&self) -> anyhow::Result<()> {
         let key = PrivateKey::generate();
         write(&self.dir.join(SECOND), &key)?;
@@ -103,7 +104,7 @@ impl Keys {
         Ok(())
     }
 
-    /// Lets the second key take the place of the first one, of which nothing is left.
+    /// Replaces the primary key with the next key, destroying the old one.
     pub(crate) fn finish(&self) -> anyhow::Result<()> {
         let (first, second) = (self.dir.join(FIRST), self.dir.join(SECOND));
         let failed = || format!("cannot replace `{}`", first.display());
@@ -148,7 +149,7 @@ fn forget(file: &Path) -> anyhow::Result<()> {
     }
 }
 
-/// When a file was written, now at the latest.
+/// Returns a file's modification time, capped at the current time.
 fn made(file: &Path) -> Timestamp {
     let now = Timestamp::now();
     let modified = fs::metadata(file).and_then(|metadata| metadata.modified());

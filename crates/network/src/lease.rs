@@ -1,4 +1,4 @@
-//! The subnet of this node: leased once, remembered, kept.
+//! Leases this node's subnet and remembers it across restarts.
 
 use std::{
     collections::BTreeSet,
@@ -21,20 +21,21 @@ use crate::{
     networks,
 };
 
-/// What this node is in the overlay.
+/// This node's settings in the overlay: network, subnet, public address and MTU.
 #[derive(Debug, Clone)]
 pub(crate) struct Place {
     pub(crate) network: NetworkConfig,
     pub(crate) subnet: SubnetKey,
     pub(crate) public: IpAddr,
-    /// Largest packet of containers.
+    /// The MTU for containers.
     pub(crate) mtu: u16,
 }
 
-/// An address that nobody has.
+/// An unassigned address from the documentation range.
 const DOCUMENTATION: Ipv6Addr = Ipv6Addr::new(0x2001, 0xdb8, 0, 0, 0, 0, 0, 1);
 
-/// Ranges that a new network gets in place of the default where the host uses that itself, as some providers have it.
+/// Fallback ranges for a new network if the host already uses the default range, as with some
+/// providers.
 const OTHERS: [Ipv4Net; 4] = [
     Ipv4Net::new_assert(Ipv4Addr::new(10, 66, 0, 0), 16),
     Ipv4Net::new_assert(Ipv4Addr::new(10, 142, 0, 0), 16),
@@ -42,7 +43,7 @@ const OTHERS: [Ipv4Net; 4] = [
     Ipv4Net::new_assert(Ipv4Addr::new(192, 168, 0, 0), 16),
 ];
 
-/// The network as this node's configuration has it, in this range.
+/// Returns the network configuration that this node's settings specify, with this range.
 fn wanted(config: &Config, range: Ipv4Net) -> NetworkConfig {
     let overlay = &config.overlay;
     let backend = backend::of(overlay.backend);
@@ -51,7 +52,7 @@ fn wanted(config: &Config, range: Ipv4Net) -> NetworkConfig {
     network
 }
 
-/// Gets the subnet of a node that starts, in a range that its host does not use.
+/// Leases a subnet at startup, in a range that does not conflict with the host.
 pub(crate) async fn begin(
     config: &Config,
     control: &Control,
@@ -62,7 +63,8 @@ pub(crate) async fn begin(
         return take(config, control, host, keys, config.overlay.cidr).await;
     };
     let place = take(config, control, host, keys, range(config, control, known).await?).await?;
-    // Another node may have made the network at the same time, in a range that only its own host does not use.
+    // Another node may have created the network concurrently, with a range checked only against its
+    // own host.
     ensure!(
         range(config, control, known).await? == place.network.network,
         "the network was made by another node just now; its range is looked at again"
@@ -70,7 +72,7 @@ pub(crate) async fn begin(
     Ok(place)
 }
 
-/// Gets the subnet. A network that does not exist yet is made in this range.
+/// Leases the subnet. If the network does not exist yet, creates it with this range.
 pub(crate) async fn take(
     config: &Config,
     control: &Control,
@@ -119,7 +121,7 @@ pub(crate) async fn take(
     Ok(Place { network, subnet, public, mtu })
 }
 
-/// Says where this node is in the network.
+/// Publishes this node's subnet and range to the status and the agent.
 pub(crate) fn settle(part: &Part, place: &Place) {
     part.shared.set_place(place.clone());
     let here = ClusterNetwork::Here {
@@ -137,13 +139,13 @@ pub(crate) fn settle(part: &Part, place: &Place) {
     });
 }
 
-/// The range of the network, which the host must not use for something else: the cluster's, or what is configured, or
-/// the first free one.
+/// Returns the network's range: the cluster's, else the configured one, else the first free
+/// fallback. Fails if it conflicts with the host.
 async fn range(config: &Config, control: &Control, host: &HostNet) -> anyhow::Result<Ipv4Net> {
     let known = control.network()?.config.map(|config| config.network);
     let range = known.unwrap_or(config.overlay.cidr);
     let Ok(mut routes) = host.routes().await else { return Ok(range) };
-    // There the administrator's routes are what leads to other nodes.
+    // With `host-gw`, the administrator's routes lead to other nodes and are not conflicts.
     let backend = backend::of(config.overlay.backend);
     routes.retain(|route| !backend.has_foreign_routes() || route.origin == Origin::Address);
     let bridge = config.overlay.bridge();
@@ -173,19 +175,19 @@ async fn range(config: &Config, control: &Control, host: &HostNet) -> anyhow::Re
 async fn mtu_of(config: &Config, host: Option<&HostNet>, public: IpAddr) -> u16 {
     const ETHERNET: u32 = 1500;
     let link = match host {
-        // Behind address translation no interface has it.
+        // Behind NAT, no interface has the public address.
         Some(host) => match host.interface_of(public).await.ok().flatten() {
             Some(link) => Some(link),
             None => host.uplink(public).await.ok().flatten(),
         },
         None => None,
     };
-    // Loopback has room for packets that no network has.
+    // Cap the MTU, because loopback's is larger than any real network's.
     let link = link.map_or(ETHERNET, |link| link.mtu).min(9216);
     smr_mesh::mtu(link, backend::of(config.overlay.backend).kind())
 }
 
-/// Where other nodes send packets.
+/// Returns the address that other nodes send packets to.
 async fn public_address(config: &Config, host: Option<&HostNet>) -> anyhow::Result<IpAddr> {
     if let Some(address) = config.overlay.public_address {
         return Ok(address);
@@ -213,7 +215,7 @@ async fn public_address(config: &Config, host: Option<&HostNet>) -> anyhow::Resu
     if let Some(ip) = found.filter(|ip| !ip.is_loopback() && !ip.is_unspecified()) {
         return Ok(ip);
     }
-    // A node that stays alone: the address it would leave with.
+    // A standalone node: use the source address for outgoing traffic.
     let anywhere = [IpAddr::V4(Ipv4Addr::new(192, 0, 2, 1)), IpAddr::V6(DOCUMENTATION)];
     for somewhere in anywhere {
         let Some(host) = host else { break };

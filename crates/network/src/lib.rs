@@ -1,25 +1,30 @@
-//! The network of containers on a node: a subnet, the overlay, names, and the view for etcd clients.
+//! Container networking on a node: its subnet, the overlay, DNS, service addresses and the etcd
+//! API.
 //!
-//! Start reading at [`Network`], which starts the parts that run. The modules:
+//! Start reading at [`Network`], which starts the components. The modules:
 //!
-//! * `lease` gets the subnet of the node, `range` changes the address range of the cluster on request;
-//! * `overlay` asks `smr_mesh::plan` who is a peer and which way packets go, and has `smr_overlay` make it so, again
-//!   when somebody takes something away; what backends differ in is in `backend`; `rotation` changes keys;
-//! * `networks` leases for networks with driver `overlay`;
-//! * `names` answers; `zone_diff` says what changes in the zone when endpoints do;
-//! * `services` leads virtual addresses to ready replicas by the kernel's rules; `service_plan` says where each leads;
-//! * `answered` says how new names and these rules are; `endpoint_drain` waits until no node leads to a container that is
-//!   about to be stopped, and until its connections are quiet;
-//! * `ingress` lets containers past the host's firewall to ask, `etcd_api` shows leases and `custom` objects;
-//! * `ground` says what objects have to leave to the host.
+//! - `lease` leases the node's subnet; `range` changes the cluster's address range on request.
+//! - `overlay` gets peers and paths from `smr_mesh::plan` and applies them through `smr_overlay`,
+//!   recreating anything that is removed. `backend` has the differences between backends, and
+//!   `rotation` rotates keys.
+//! - `networks` leases subnets for networks with the `overlay` driver.
+//! - `names` serves DNS; `zone_diff` computes zone updates from endpoint changes.
+//! - `services` maintains the kernel rules that forward virtual addresses to ready replicas;
+//!   `service_plan` computes them.
+//! - `answered` tracks which revision DNS and those rules reflect. `endpoint_drain` delays stopping
+//!   a container until no node routes to it and its connections are idle.
+//! - `ingress` opens the host's firewall for containers; `etcd_api` serves leases and `custom`
+//!   objects.
+//! - `ground` publishes the addresses and ports that objects must leave to the host.
 //!
-//! With WireGuard, each end notices a silent peer itself (`smr-overlay`, `device/liveness.rs`) and sends by way of another
-//! node, also without a leader.
+//! With WireGuard, each node detects a silent peer on its own (`smr-overlay`, `device/liveness.rs`)
+//! and relays through another node, even without a leader.
 //!
-//! Not here: networks and volumes of the engine (`smr-agent`, `infrastructure`), what the kernel is told
-//! (`smr-overlay`).
+//! The engine's networks and volumes are in `smr-agent` (`infrastructure`), and kernel
+//! configuration is in `smr-overlay`.
 //!
-//! Invariants: what is missing on the machine is told in the status and keeps no node from starting.
+//! Invariant: a feature that the machine lacks is reported in the status and never prevents the
+//! node from starting.
 
 mod answered;
 mod askers;

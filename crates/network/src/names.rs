@@ -1,4 +1,4 @@
-//! The resolver: names from the keyspace, on the addresses of bridges.
+//! The DNS resolver: serves names from the keyspace on the bridge addresses.
 
 use std::{
     collections::{BTreeMap, BTreeSet, HashSet},
@@ -22,33 +22,33 @@ use crate::{
     zone_diff::{Diff, Surroundings, ZoneDiff},
 };
 
-/// Where the host says what its resolvers are.
+/// The host's resolver configuration.
 const RESOLV_CONF: &str = "/etc/resolv.conf";
-/// Where systemd-resolved says whom it asks itself: `/etc/resolv.conf` names only its own address on loopback, which no
-/// container reaches.
+/// The upstream configuration of systemd-resolved. With resolved, `/etc/resolv.conf` lists only a
+/// loopback address, which containers cannot reach.
 const BEHIND_RESOLVED: &str = "/run/systemd/resolve/resolv.conf";
-/// Pause before something that failed is tried again, and before files are looked at again.
+/// The interval for retrying after a failure and for rereading the files.
 const RETRY: Duration = Duration::from_secs(5);
-/// The part that answers.
+/// The DNS component.
 pub(crate) struct Names {
     pub(crate) part: Part,
     pub(crate) own: watch::Receiver<Arc<LocalEndpoints>>,
     pub(crate) networks: watch::Receiver<Networks>,
     pub(crate) answered: Answered,
-    /// Who is told of the cluster's names only.
+    /// The clients that get answers for cluster names only.
     pub(crate) referred: HashSet<IpAddr>,
-    /// Virtual addresses that lead to replicas.
+    /// The virtual addresses that are currently routed to replicas.
     pub(crate) led: watch::Receiver<Arc<BTreeSet<Ipv4Addr>>>,
-    /// Those that the server knows, to tell who asks.
+    /// The containers last given to the server for identifying clients.
     pub(crate) containers: BTreeMap<ReplicaKey, Vec<BTreeMap<String, String>>>,
     pub(crate) diff: ZoneDiff,
-    /// Ports that the resolver has to leave to replicas.
+    /// The host ports that replicas publish, which the resolver must avoid.
     pub(crate) published: watch::Receiver<smr_agent::HostPorts>,
     pub(crate) listener: DnsListener,
 }
 
 impl Names {
-    /// Answers until the node stops.
+    /// Serves DNS until the node stops.
     pub(crate) async fn run(mut self) {
         let server = match self.start() {
             Ok(server) => Arc::new(server),
@@ -66,7 +66,7 @@ impl Names {
             () = self.answer(&server) => {}
         }
         self.part.shared.set_server(None);
-        // Nobody waits for a node that does not answer any more.
+        // Release callers that are waiting for DNS to catch up.
         self.answered.names.ended();
         if let Some(server) = Arc::into_inner(server) {
             server.stop().await;
@@ -88,7 +88,7 @@ impl Names {
         let mut look = tokio::time::interval(RETRY);
         let mut endpoints = Endpoints::new(self.part.control.node_id());
         let mut changes = Reflector::of::<Endpoints>(self.part.control.store());
-        // Nothing is answered before everything was read.
+        // Load the full state before answering for the zone.
         changes.update(&mut endpoints).await;
         self.publish(server, &mut endpoints, &host);
         loop {
@@ -124,9 +124,9 @@ impl Names {
         }
     }
 
-    /// Makes the names of `endpoints` those that are answered.
+    /// Updates the served zone from `endpoints`.
     fn publish(&mut self, server: &Server, endpoints: &mut Endpoints, host: &HostResolver) {
-        // The network may be there later than its names, and may get another range.
+        // The network may be set up after DNS, and its range may change.
         let place = self.part.shared.place();
         let cidr = place.map_or(self.part.config.overlay.cidr, |it| it.network.network);
         endpoints.know_range(cidr.into());
@@ -161,10 +161,10 @@ impl Names {
         self.answered.names.reached(own.number, endpoints.revision());
     }
 
-    /// Listens on the bridges that are there, and tells containers so.
+    /// Listens on the existing bridges and publishes the resolver settings for containers.
     fn listen(&mut self, server: &Server, host: &HostResolver, addresses: &[IpAddr]) {
         let networks = self.networks.borrow_and_update().clone();
-        // Nobody has looked at the engine yet.
+        // The engine's networks have not been listed yet.
         if networks.is_empty() {
             return;
         }
@@ -176,8 +176,8 @@ impl Names {
                 members.extend(network.subnets.iter().filter_map(|it| it.parse::<IpNet>().ok()));
             }
         }
-        // What the host asks itself there may come from any of its addresses: the engine masquerades it. From
-        // elsewhere nothing with such an address gets in.
+        // The host's own queries may come from any of its addresses, because the engine masquerades
+        // them. External packets with such a source are dropped.
         members.extend(addresses.iter().copied().map(IpNet::from));
         server.allow(&members);
         let port =
@@ -208,7 +208,7 @@ impl Names {
     }
 }
 
-/// The addresses of this host; none when the kernel does not tell.
+/// Returns the addresses of this host, or none if they cannot be listed.
 async fn own_addresses() -> Vec<IpAddr> {
     match smr_overlay::container_routes::own_addresses().await {
         Ok(addresses) => addresses.into_iter().collect(),
@@ -227,7 +227,8 @@ fn resolver_of(path: &str) -> HostResolver {
     HostResolver::parse(&std::fs::read_to_string(path).unwrap_or_default())
 }
 
-/// The host's resolvers that containers reach too, or those behind the one it has on loopback.
+/// Returns the host's resolvers that containers can reach, or else the upstreams of its loopback
+/// resolver.
 fn reachable(host: &HostResolver, behind: impl FnOnce() -> HostResolver) -> Vec<IpAddr> {
     let of = |resolver: &HostResolver| -> Vec<IpAddr> {
         let all = resolver.upstreams.iter().map(SocketAddr::ip);

@@ -1,4 +1,4 @@
-//! Starts and stops the parts.
+//! Starts and stops the network components.
 
 use std::{
     collections::{BTreeMap, HashSet},
@@ -18,22 +18,23 @@ use crate::{
     runtime::NodeNetworkControl, services, zone_diff::ZoneDiff,
 };
 
-/// The parts of the network, started or about to be.
+/// The network components of a node.
 pub struct Network {
     config: Config,
     control: Control,
     peers: Peers,
     shared: Arc<Shared>,
     answered: Answered,
-    /// This process does not see the network of the machine.
+    /// Whether this process is outside the host's network namespace.
     has_own_network: bool,
     tasks: Vec<JoinHandle<()>>,
     stop: CancellationToken,
 }
 
 impl Network {
-    /// Prepares everything the agent needs to know from the beginning. `names` is what other nodes ask; `has_own_network` says that
-    /// this process is in a container with a network of its own.
+    /// Prepares the state that the agent needs from the start. `names` receives the progress handle
+    /// that other nodes query. `has_own_network` is whether this process runs in a container with
+    /// its own network.
     pub fn prepare(
         config: &Config,
         control: &Control,
@@ -65,12 +66,13 @@ impl Network {
         }
     }
 
-    /// What containers get.
+    /// Subscribes to the network settings for containers.
     pub fn facts(&self) -> watch::Receiver<NodeNetwork> {
         self.shared.facts.subscribe()
     }
 
-    /// Takes containers out of all nodes' answers before they are stopped.
+    /// Returns the barrier that withdraws containers from all nodes' DNS and service rules before
+    /// they stop.
     pub fn drain_barrier(&self) -> Arc<dyn smr_agent::DrainBarrier> {
         Arc::new(DrainBarrier {
             control: self.control.clone(),
@@ -79,12 +81,12 @@ impl Network {
         })
     }
 
-    /// Makes routes inside of containers.
+    /// Returns the handle that adds routes inside containers.
     pub fn interior(&self) -> Arc<dyn smr_agent::Interior> {
         Arc::new(container_routes::Interior { shared: Arc::clone(&self.shared) })
     }
 
-    /// Knows what the host needs, and puts back what is taken from it.
+    /// Returns the handle that checks ranges against the host and restores deleted bridges.
     pub fn host(&self) -> Arc<dyn smr_agent::Host> {
         Arc::new(ground::Hand {
             config: self.config.clone(),
@@ -93,7 +95,7 @@ impl Network {
         })
     }
 
-    /// What the fronts ask of it.
+    /// Returns the implementation of the network API for the frontends.
     pub fn control(&self, agent: &Agent, others: OtherNodes) -> Arc<dyn NetworkControl> {
         Arc::new(NodeNetworkControl {
             config: self.config.clone(),
@@ -104,12 +106,12 @@ impl Network {
         })
     }
 
-    /// What is told of it.
+    /// Returns the shared status.
     pub fn shared(&self) -> Arc<Shared> {
         Arc::clone(&self.shared)
     }
 
-    /// Starts all parts.
+    /// Starts all components.
     pub fn start(&mut self, agent: &Agent) {
         let parts = Part {
             config: self.config.clone(),
@@ -163,8 +165,8 @@ impl Network {
         }
     }
 
-    /// Stops all parts; rules and routes on the host stay, so that containers of this node go on talking to
-    /// each other.
+    /// Stops all components. Rules and routes stay on the host, so that local containers can still
+    /// reach each other.
     pub async fn shutdown(self) {
         self.stop.cancel();
         for task in self.tasks {
@@ -175,7 +177,7 @@ impl Network {
     }
 }
 
-/// What every part has.
+/// The context shared by all components.
 #[derive(Clone)]
 pub(crate) struct Part {
     pub(crate) config: Config,

@@ -1,7 +1,7 @@
-//! Networks with driver `overlay`: this node's subnets of them, and what the host needs for them.
+//! Networks with the `overlay` driver: this node's subnets and the bridges they need.
 //!
-//! A node leases a subnet when a replica here needs the network for the first time, keeps it over restarts, and
-//! gives it back when the object is gone and the engine has no network of it any more.
+//! A node leases a subnet when a local replica first needs the network, and keeps it across
+//! restarts. It releases the subnet once both the object and the engine's network are gone.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -24,30 +24,30 @@ use tokio::sync::watch;
 
 use crate::{Part, lease::Place, status::Shared};
 
-/// Pause before something that failed is tried again.
+/// The retry delay after a failure.
 const RETRY: Duration = Duration::from_secs(1);
-/// All leases and the configuration.
+/// The key prefix of all leases and the configuration.
 const NETWORK: &str = "/coreos.com/network/";
 
-/// The part that leases.
+/// The component that leases subnets for isolated networks.
 pub(crate) struct Closed {
     pub(crate) part: Part,
-    /// Names of networks that replicas here need.
+    /// The names of the networks that local replicas need.
     pub(crate) asked: watch::Receiver<BTreeSet<String>>,
-    /// Networks of the engine.
+    /// The engine's networks.
     pub(crate) there: watch::Receiver<Networks>,
-    /// Networks that no subnet could be leased of, and why.
+    /// The networks for which leasing failed, with the reason.
     pub(crate) missing: BTreeMap<String, String>,
 }
 
-/// What one look at everything finds to be done.
+/// The difference between this node's leases and its needs.
 #[derive(Debug, Default, PartialEq, Eq)]
 struct Found {
-    /// Subnets that are as they should be.
+    /// Subnets whose leases are up to date.
     here: BTreeMap<String, SubnetKey>,
-    /// Networks to lease for, with the subnet they had.
+    /// Networks to lease a subnet for, with the previous subnet.
     lease: BTreeMap<String, Option<SubnetKey>>,
-    /// Subnets to give back.
+    /// Subnets to release.
     release: Vec<SubnetKey>,
 }
 
@@ -80,7 +80,7 @@ impl Closed {
         }
     }
 
-    /// Brings leases to what is needed, and says what there is. Whether something has to be tried again.
+    /// Reconciles the leases and publishes the result. Returns whether a retry is needed.
     async fn keep(&mut self) -> bool {
         let Some(place) = self.part.shared.place() else { return false };
         let control = self.part.control.clone();
@@ -99,7 +99,7 @@ impl Closed {
         let there = self.there.borrow_and_update().clone();
         let Found { mut here, lease, release } = found(me, &state, &networks, &asked, &there);
         let mut again = false;
-        // What is there is told before anything is waited for.
+        // Publish the existing subnets before any call that may block.
         self.missing.retain(|name, _| lease.contains_key(name));
         self.tell(&place, &state, &networks, &here);
         for (name, previous) in lease {
@@ -137,7 +137,7 @@ impl Closed {
         state.config.as_ref().map(|config| blocks(config, &services)).unwrap_or_default()
     }
 
-    /// Tells containers and people.
+    /// Publishes the subnets to the agent and the problems to the status.
     fn tell(
         &self,
         place: &Place,
@@ -167,7 +167,7 @@ impl Closed {
         };
         let mut ranges: BTreeMap<String, BTreeSet<IpNet>> = here.keys().map(spanned).collect();
         for (network, block) in self.service_blocks(state) {
-            // Containers here are on no isolated network that this node has no subnet of.
+            // Skip isolated networks without a local subnet: no local container is on them.
             if here.contains_key(&network) || !networks.contains_key(&network) {
                 ranges.entry(network).or_default().insert(block);
             }
@@ -183,13 +183,13 @@ impl Closed {
     }
 }
 
-/// What virtual addresses are of, each with its network.
+/// Returns the blocks of virtual addresses, each with its network.
 fn blocks(
     config: &NetworkConfig,
     services: &BTreeMap<(String, String), ServiceAddresses>,
 ) -> BTreeSet<(String, IpNet)> {
     let addresses = services.values().flat_map(|it| &it.addresses);
-    // The network of all has the whole range.
+    // The `cluster` network already has a route for the whole range.
     let addresses = addresses.filter(|(network, _)| network.as_str() != CLUSTER);
     addresses
         .map(|(network, address)| (network.clone(), service_block(config, *address).into()))
@@ -200,7 +200,7 @@ fn is_mine(me: u64, state: &NetworkState, subnet: &SubnetKey) -> bool {
     state.leases.get(subnet).and_then(Lease::node) == Some(me)
 }
 
-/// Compares what this node has leased with what it needs.
+/// Compares this node's leases with the networks it needs.
 fn found(
     me: u64,
     state: &NetworkState,
@@ -212,7 +212,7 @@ fn found(
     let mut found = Found::default();
     for (subnet, lease) in state.leases.iter().filter(|(_, lease)| lease.node() == Some(me)) {
         let Some(name) = lease.network() else { continue };
-        // Nobody has looked at the engine yet, or it still has the network.
+        // Keep the lease if the engine still has the network or has not been listed yet.
         let is_used = there.is_empty()
             || there.get(name).is_some_and(|it| it.subnets.contains(&subnet.v4.to_string()));
         if !networks.contains_key(name) {
@@ -225,14 +225,14 @@ fn found(
         {
             found.here.insert(name.to_owned(), *subnet);
         } else {
-            // Two of them, or one that tells others of a former address or key of this node.
+            // A duplicate lease, or one with an outdated address or key of this node.
             let first = found.here.remove(name).unwrap_or(*subnet);
             found.lease.entry(name.to_owned()).or_insert(Some(first));
         }
     }
     for name in asked.iter().filter(|name| networks.contains_key(*name)) {
         if !found.here.contains_key(name) && !found.lease.contains_key(name) {
-            // The engine may remember what the keyspace has lost.
+            // The engine's network may still have the subnet that the keyspace lost.
             let before = there.get(name).and_then(|it| it.subnets.first()?.parse().ok());
             found.lease.insert(name.clone(), before.map(SubnetKey::new));
         }
@@ -240,8 +240,8 @@ fn found(
     found
 }
 
-/// The bridges that this node's leases ask for: those of networks whose objects are gone stay closed until
-/// their subnets are given back.
+/// Returns the bridges that this node's leases require. A deleted network stays isolated until its
+/// subnet is released.
 pub(crate) fn bridges(
     interface: &str,
     me: u64,
@@ -262,7 +262,7 @@ pub(crate) fn bridges(
     bridges.into_values().collect()
 }
 
-/// The names of all bridges of this node that are, or were, those of such networks, of interfaces of the host.
+/// Filters the host's interface names to current or former bridges of isolated networks.
 pub(crate) fn ours<'a>(
     interface: &'a str,
     interfaces: impl Iterator<Item = &'a str>,
@@ -270,7 +270,7 @@ pub(crate) fn ours<'a>(
     interfaces.filter(move |name| is_isolated_bridge(interface, name))
 }
 
-/// What people see of them.
+/// Returns the status of each `overlay` network, for display.
 pub(crate) fn subnets(
     shared: &Shared,
     control: &Control,
@@ -302,10 +302,10 @@ pub(crate) fn subnets(
     names.into_iter().map(subnet).collect()
 }
 
-/// Objects that are named where one sentence is about many.
+/// The maximum number of objects listed in one message.
 const NAMED: usize = 5;
 
-/// The virtual addresses of services, and why some services have none.
+/// Returns the virtual addresses of services, and messages for the services that have none.
 pub(crate) fn services(shared: &Shared, control: &Control) -> (Vec<NetworkService>, Vec<String>) {
     let led = shared.led_addresses().borrow().clone();
     let (mut found, mut without) = (Vec::new(), BTreeMap::<String, Vec<String>>::new());

@@ -1,4 +1,4 @@
-//! The overlay of this node: its subnet, the device, and what the host needs; all of it follows the keyspace.
+//! Keeps this node's subnet, overlay device and host configuration in line with the keyspace.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -31,20 +31,21 @@ use crate::{
     status::Carrier,
 };
 
-/// Pause before something that failed is tried again.
+/// The retry delay after a failure.
 const RETRY: Duration = Duration::from_secs(1);
-/// Reports about links are gathered this long.
+/// The debounce delay for link reports.
 const GATHER: Duration = Duration::from_millis(100);
-/// The kernel's WireGuard is asked so often what came from whom.
+/// The polling interval for kernel WireGuard's peer counters.
 const LOOK: Duration = Duration::from_secs(5);
-/// Everything of the overlay in the keyspace.
+/// The key prefix of the overlay's configuration and leases.
 pub(crate) const NETWORK: &str = "/coreos.com/network/";
 
 /// Runs until the node stops.
 pub(crate) async fn run(part: Part, published: watch::Receiver<HostPorts>) {
     tokio::select! {
         () = carry(&part, published) => {}
-        // Also before there is a subnet: containers wait for it then, and do not join what has its name.
+        // Create the object even before there is a subnet, so that containers wait for it instead
+        // of joining another network with that name.
         () = keep_object(&part.control) => {}
     }
 }
@@ -60,7 +61,8 @@ async fn carry(configured: &Part, mut published: watch::Receiver<HostPorts>) {
             () = stop.cancelled() => return,
             mesh = begin(part) => mesh,
         };
-        // What was missing for the device, a module or a port, may be there now. Nobody tells of that.
+        // Without a device, retry periodically: the missing module or port can become available
+        // without notification.
         let lacks_device =
             mesh.carrier.is_none() && backend::of(part.config.overlay.backend).is_encrypted();
         let deleted = Arc::clone(&mesh.deleted);
@@ -82,7 +84,8 @@ async fn carry(configured: &Part, mut published: watch::Receiver<HostPorts>) {
     }
 }
 
-/// The overlay's part with the port that it really uses. If that is not the usual one, `net status` says what to open.
+/// Returns the context with the port actually in use. If the port has moved, `net status` reports
+/// which one to open.
 fn with_port(configured: &Part, port: u16) -> Part {
     let usual = configured.config.overlay.port;
     let moved = (port != usual).then(|| {
@@ -97,7 +100,7 @@ fn with_port(configured: &Part, port: u16) -> Part {
     part
 }
 
-/// Gets the subnet and everything the machine can do for it.
+/// Leases the subnet and sets up as much of the overlay as the machine supports.
 async fn begin(part: &Part) -> Mesh {
     let overlay = &part.config.overlay;
     let host = match HostNet::new(&overlay.interface) {
@@ -158,7 +161,7 @@ async fn begin(part: &Part) -> Mesh {
         let shared = Arc::clone(&part.shared);
         let interface = overlay.interface.clone();
         tokio::spawn(async move {
-            // Another backend may have left one.
+            // Another backend may have left its device behind.
             if backend.has_foreign_routes()
                 && let Err(error) = host.remove_device(&interface).await
             {
@@ -212,7 +215,7 @@ async fn begin(part: &Part) -> Mesh {
     }
 }
 
-/// Makes the object of the network of all, and again whenever somebody removes it.
+/// Creates the object of the `cluster` network, and recreates it whenever it is deleted.
 async fn keep_object(control: &Control) {
     let key = keyspace::object(&smr_agent::cluster_network());
     let mut changes = Reflector::new(control.store(), [KeyRange::key(key)]);
@@ -235,33 +238,33 @@ pub(crate) fn explained(error: &dyn std::error::Error) -> String {
     text
 }
 
-/// The overlay while it runs.
+/// The state of the running overlay.
 struct Mesh {
     part: Part,
     place: Place,
     keys: Arc<Keys>,
     rotation: Option<JoinHandle<()>>,
-    /// The revision that the device follows.
+    /// The revision last applied to the device.
     applied: watch::Sender<u64>,
-    /// Other keys of nodes that change theirs.
+    /// The second keys of nodes that are rotating, mapped to their current keys.
     stand_ins: BTreeMap<PublicKey, PublicKey>,
-    /// The lease is not what it should be.
+    /// Whether the last attempt to retake the lease failed.
     is_unsettled: bool,
     host: Option<Arc<HostNet>>,
     carrier: Option<Arc<Carrier>>,
     events: Option<broadcast::Receiver<Event>>,
     plans: watch::Sender<Option<HostPlan>>,
     keeper: Option<JoinHandle<()>>,
-    /// Told when somebody has deleted the device.
+    /// Notified when another program deletes the device.
     deleted: Arc<Notify>,
     report: LinkReport,
-    /// Nodes that do not answer.
+    /// The nodes that do not reply.
     silent: BTreeSet<u64>,
-    /// Where nodes were seen.
+    /// The observed endpoints of nodes.
     roamed: BTreeMap<u64, std::net::SocketAddr>,
     down: BTreeSet<u64>,
     plan: Plan,
-    /// What this node says of its links is what it should.
+    /// Whether `report` has been stored.
     reported: bool,
 }
 
@@ -307,8 +310,9 @@ impl Mesh {
         }
     }
 
-    /// Makes device and host what the keyspace says, and this node's own report, as far as it says more: who is cut
-    /// off from the leader cannot store it, and others would learn of it late.
+    /// Applies the keyspace state to the device and host, together with this node's local link
+    /// report. The local report is needed because a node that is partitioned from the leader cannot
+    /// store it.
     async fn update(&mut self) {
         self.follow_plan().await;
         if self.review() {
@@ -334,7 +338,8 @@ impl Mesh {
         let me = self.part.control.node_id();
         let mut reports = state.reports.clone();
         if !self.report.unreachable.is_empty() {
-            // What is stored holds until it is taken back there: both ends of a link return to it at the same time.
+            // Only add to the stored report. A link counts as restored once the keyspace says so,
+            // so that both ends switch back together.
             let own = reports.entry(me).or_default();
             own.unreachable.extend(&self.report.unreachable);
         }
@@ -378,7 +383,8 @@ impl Mesh {
         self.down = down;
         if self.stand_ins != stand_ins {
             self.stand_ins = stand_ins;
-            // What was heard of a key before it was in use was nobody's.
+            // Events for a key that was not yet current matched no node, so reread the device's
+            // status.
             self.heard(None);
         }
     }
@@ -390,7 +396,7 @@ impl Mesh {
                 if *plan != self.plan || *stand_ins != self.stand_ins {
                     device.apply(&PeerConfig::with_stand_ins(plan, stand_ins));
                 }
-                // Who is back is spoken to at once.
+                // Handshake immediately with nodes that have come back up.
                 let back = plan.peers.iter().filter(|(_, peer)| {
                     peer.node.is_some_and(|node| self.down.contains(&node) && !down.contains(&node))
                 });
@@ -409,7 +415,8 @@ impl Mesh {
         }
     }
 
-    /// Somebody took the lease away: it is taken again, the same one if that is still free.
+    /// Retakes the lease if it was removed or the configuration changed, keeping the subnet if it
+    /// is still free.
     async fn keep_lease(&mut self, state: &NetworkState) {
         let me = self.part.control.node_id();
         let mine = state.leases.get(&self.place.subnet).and_then(smr_mesh::Lease::node) == Some(me);
@@ -440,7 +447,8 @@ impl Mesh {
                 self.is_unsettled = true;
                 let text = format!("{error:#}");
                 if changed.is_some() {
-                    // Containers with addresses of a range that is no longer the cluster's would reach nobody.
+                    // Hold back new containers: addresses from the previous range would reach
+                    // nothing.
                     self.part.shared.facts.send_modify(|facts| {
                         facts.cluster = ClusterNetwork::Missing(text.clone());
                     });
@@ -450,7 +458,8 @@ impl Mesh {
         }
     }
 
-    /// The device has noticed something. Returns whether the report changes.
+    /// Handles a device event, or resynchronizes for `None`. Returns whether the link report
+    /// changed.
     fn heard(&mut self, event: Option<Event>) -> bool {
         let node = |key: smr_overlay::device::PublicKey, plan: &Plan| {
             plan.peers.get(&key.into()).and_then(|peer| peer.node)
@@ -471,7 +480,7 @@ impl Mesh {
                     self.roamed.insert(node, endpoint);
                 }
             }
-            // Some were missed: the device knows.
+            // Events were missed: read the state from the device.
             None => {
                 let Some(Carrier::Device(device)) = self.carrier.as_deref() else { return false };
                 self.silent = device
@@ -486,7 +495,7 @@ impl Mesh {
         self.review()
     }
 
-    /// Says which firewall of this host probably keeps out what others send, once nothing arrives.
+    /// If nothing arrives from peers, reports the firewall chains that probably block the port.
     async fn look_at_port(&self) {
         let (Some(Carrier::Device(device)), Some(host)) =
             (self.carrier.as_deref(), self.host.as_deref())
@@ -513,7 +522,7 @@ impl Mesh {
         self.part.shared.problems("port", closed.iter().map(text).collect());
     }
 
-    /// The kernel's WireGuard tells nothing by itself, so it is asked. Returns whether the report changes.
+    /// Polls kernel WireGuard, which emits no events. Returns whether the link report changed.
     fn look(&mut self) -> bool {
         let Some(Carrier::Kernel(kernel)) = self.carrier.as_deref() else { return false };
         let peers = kernel.lock().unwrap_or_else(PoisonError::into_inner).status();
@@ -533,7 +542,7 @@ impl Mesh {
         self.review()
     }
 
-    /// What this node should say of its links. Returns whether that has changed.
+    /// Recomputes this node's link report. Returns whether it changed.
     fn review(&mut self) -> bool {
         let peers: BTreeMap<u64, &smr_mesh::Peer> =
             self.plan.peers.values().filter_map(|peer| Some((peer.node?, peer))).collect();
@@ -547,7 +556,7 @@ impl Mesh {
             .collect();
         let endpoints = self.roamed.iter().filter(|(node, at)| announced.get(*node) != Some(*at));
         let report = LinkReport {
-            // A node that is down is nobody's link.
+            // A node that is down does not indicate a broken link.
             unreachable: self.silent.difference(&self.down).copied().collect(),
             endpoints: endpoints.map(|(node, at)| (*node, *at)).collect(),
         };
@@ -559,8 +568,8 @@ impl Mesh {
         changed
     }
 
-    /// Stores the report; returns it when it is stored. Without a leader that takes long, and meanwhile the links are
-    /// looked after.
+    /// Returns a future that stores the report and yields it on success. It runs concurrently with
+    /// link handling, because it can take long without a leader.
     fn tell(&self) -> BoxFuture<'static, Option<LinkReport>> {
         let (control, report) = (self.part.control.clone(), self.report.clone());
         Box::pin(async move {
@@ -575,10 +584,10 @@ impl Mesh {
         })
     }
 
-    /// Lets go of the device; what is on the host stays for the next start.
+    /// Releases the device. The host configuration stays for the next start.
     async fn end(self) {
         drop(self.plans);
-        // It holds the device.
+        // The rotation task holds a reference to the device.
         if let Some(rotation) = self.rotation {
             rotation.abort();
             let _ = rotation.await;
@@ -591,12 +600,13 @@ impl Mesh {
         self.part.shared.set_host(None);
         drop(self.events);
         let carrier = self.carrier;
-        // The device waits for its threads.
+        // Dropping the device blocks until its threads exit.
         let _ = tokio::task::spawn_blocking(move || drop(carrier)).await;
     }
 }
 
-/// The next event; `None` when some were missed. Never, without a device that tells.
+/// Returns the next event, or `None` if events were missed. Never returns without a device that
+/// emits events.
 async fn next_event(events: &mut Option<broadcast::Receiver<Event>>) -> Option<Event> {
     let Some(receiver) = events else { return std::future::pending().await };
     match receiver.recv().await {

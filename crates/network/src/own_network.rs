@@ -1,17 +1,19 @@
-//! Whether this process is in a container with a network of its own, and what it cannot do there.
+//! Detects whether this process runs in a container with its own network, where the overlay and DNS
+//! are unavailable.
 
 use std::time::Duration;
 
 use smr_config::Config;
 use smr_engine::{NodeContainer, container_of};
 
-/// What is missing, and what to do.
+/// The message that explains the limitation and its remedy.
 pub(crate) const REMEDY: &str = "smr runs in a container with a network of its own, so containers get neither the network \
      `cluster` nor names; make it anew with `docker run --network host --pid host --privileged ...`";
-/// An engine that answers does so at once, and without one nothing can be done for containers anyway.
+/// The timeout for asking the engine. A working engine replies at once, and without one no
+/// containers can run anyway.
 const PATIENCE: Duration = Duration::from_secs(3);
 
-/// Whether the network that this process sees is not that of the machine.
+/// Returns whether this process runs in a container that does not use the host's network.
 pub async fn has_own_network(config: &Config) -> bool {
     let own = i32::try_from(std::process::id()).ok().and_then(container_of);
     let Some(id) = own else { return false };

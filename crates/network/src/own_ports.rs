@@ -1,10 +1,11 @@
-//! The ports of the overlay and the resolver. What users publish comes first: a default port makes way. Pure.
+//! Chooses the overlay and DNS ports. A default port moves if a user publishes it. Pure.
 
 use smr_agent::HostPorts;
 use smr_config::{Backend, Dns, Overlay};
 use smr_model::Protocol;
 
-/// Whether the overlay can change its port. Leases tell the others where WireGuard listens; VXLAN has one port for all.
+/// Returns whether the overlay can change its port. WireGuard nodes announce theirs in the lease;
+/// VXLAN uses one port on all nodes.
 fn overlay_can_move(overlay: &Overlay) -> bool {
     !overlay.is_port_set && matches!(overlay.backend, Backend::Wireguard | Backend::WireguardKernel)
 }

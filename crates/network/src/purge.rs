@@ -1,4 +1,4 @@
-//! Takes everything of the overlay off this machine.
+//! Removes the overlay from this machine.
 
 use std::{path::Path, sync::Arc};
 
@@ -9,14 +9,15 @@ use smr_engine::{ContainerEngine, DockerEngine, Owner};
 use smr_mesh::is_isolated_bridge;
 use smr_overlay::host::HostNet;
 
-/// Option of Docker's bridges with the name of the interface.
+/// The Docker bridge option that holds the interface name.
 pub(crate) const BRIDGE_NAME: &str = "com.docker.network.bridge.name";
 
-/// Removes rules, routes and links of the overlay, and the engine's network `cluster` and those of driver
-/// `overlay`, unless containers are on them; these are told by their `owner`. The node must not run.
+/// Removes the overlay's rules, routes and links. With an `owner`, also removes that owner's
+/// `cluster` and `overlay` networks from the engine, which fails while containers use them. The
+/// node must be stopped.
 ///
 /// # Errors
-/// When something of it could not be removed.
+/// If anything could not be removed.
 pub fn purge_network(config: &Config, owner: Option<Owner>) -> anyhow::Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     runtime.block_on(async {
@@ -29,10 +30,10 @@ pub fn purge_network(config: &Config, owner: Option<Owner>) -> anyhow::Result<()
     })
 }
 
-/// Takes rules, routes and links of the overlay away.
+/// Removes the overlay's rules, routes and links.
 ///
 /// # Errors
-/// When something of it could not be removed.
+/// If anything could not be removed.
 pub async fn remove_rules(config: &Config) -> anyhow::Result<()> {
     let host = HostNet::new(&config.overlay.interface)?;
     host.remove().await.context("rules and routes of the overlay cannot be removed")
@@ -64,7 +65,7 @@ async fn remove_bridge(config: &Config, owner: Owner) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// The socket that `wg show` asks is of no use without a device.
+/// Removes the socket for `wg show`, which is useless without a device.
 fn remove_socket(interface: &str) {
     let _ = std::fs::remove_file(Path::new("/var/run/wireguard").join(format!("{interface}.sock")));
 }

@@ -1,5 +1,5 @@
-//! Another range for the network of the cluster: what is in the way of it on this node, what all nodes say, and the
-//! change. The nodes do the rest by themselves when they hear of it ([`crate::overlay`]).
+//! Changes the cluster's address range after checking every node for conflicts. The nodes then move
+//! on their own when they see the new configuration ([`crate::overlay`]).
 
 use std::time::Duration;
 
@@ -15,10 +15,10 @@ use smr_wire::{ApiError, Code, NetworkChange, NetworkChanged, NetworkFit, Networ
 
 use crate::{backend, overlay::explained};
 
-/// A node that does not answer within this cannot be asked.
+/// The timeout for a node's conflict check.
 const ANSWER: Duration = Duration::from_secs(15);
 
-/// What is in the way of the range on this node.
+/// Returns this node's conflicts with the range.
 pub(crate) async fn fit(
     config: &Config,
     node: &str,
@@ -52,7 +52,7 @@ pub(crate) async fn fit(
             return Ok(fit);
         }
     };
-    // There the administrator's routes are what leads to other nodes.
+    // With `host-gw`, the administrator's routes lead to other nodes and are not conflicts.
     let backend = backend::of(overlay.backend);
     routes.retain(|route| !backend.has_foreign_routes() || route.origin == Origin::Address);
     let is_ours = |name: &str| {
@@ -70,7 +70,8 @@ pub(crate) async fn fit(
     Ok(fit)
 }
 
-/// Changes the range, unless something is in the way; or says what is. `client` makes the client of another node.
+/// Changes the range, or reports the conflicts that prevent it. `client` creates a client for
+/// another node.
 pub(crate) async fn change(
     config: &Config,
     control: &Control,
@@ -133,7 +134,7 @@ pub(crate) async fn change(
         subnet_len: Some(judged.current.subnet_len()),
     };
     if !change.dry_run {
-        // Containers may have started while others were asked.
+        // Check again: containers may have started while the other nodes were queried.
         let again = control.judge_network(cidr, subnet_len).await?;
         let is_new = |reason: &String| !judged.reasons.contains(reason);
         let new: Vec<String> = again.reasons.into_iter().filter(is_new).collect();
@@ -150,7 +151,7 @@ pub(crate) async fn change(
     })
 }
 
-/// The range of a request.
+/// Parses and validates the range in a request.
 fn read(range: &NetworkRange) -> Result<(Ipv4Net, Option<u8>), ApiError> {
     let refused = |text: String| ApiError::new(Code::BadRequest, text);
     let cidr = overlay_range(&range.cidr).map_err(|text| refused(format!("the range {text}")))?;

@@ -1,5 +1,5 @@
-//! This node changes its WireGuard key: when that is due or somebody asks for it, one step after the other as
-//! [`smr_mesh::rotation`] says. For the others' changes it says what it has applied.
+//! Rotates this node's WireGuard key when it is due or on request, following
+//! [`smr_mesh::rotation`]. Also reports which keys of other nodes this node has applied.
 
 use std::{
     sync::{Arc, PoisonError},
@@ -22,23 +22,23 @@ use crate::{
     status::{Carrier, KeyFacts},
 };
 
-/// Pause before something that failed is tried again.
+/// The retry delay after a failure.
 const RETRY: Duration = Duration::from_secs(1);
-/// Pause before the local copy is looked at again that somebody else has changed.
+/// The delay before rereading the local copy after a conflicting write.
 const BEHIND: Duration = Duration::from_millis(50);
-/// The clock is looked at so often, at the least.
+/// The maximum interval between checks whether rotation is due.
 const LOOK: Duration = Duration::from_secs(600);
 
-/// What changes keys.
+/// The key rotation task.
 pub(crate) struct Rotation {
     part: Part,
     keys: Arc<Keys>,
     carrier: Option<Arc<Carrier>>,
-    /// The revision of what the device was told of others last.
+    /// The revision of the peer configuration last applied to the device.
     applied: watch::Receiver<u64>,
-    /// The last announcement, and when this process saw it.
+    /// The revision of the last announcement, and when this process first saw it.
     seen: Option<(u64, Instant)>,
-    /// What the device was told.
+    /// The keys last set on the device.
     told: Option<(PublicKey, Option<PublicKey>)>,
 }
 
@@ -72,7 +72,7 @@ impl Rotation {
         }
     }
 
-    /// Does what can be done now. Returns how long nothing has to be done if nothing happens.
+    /// Performs all steps that are possible now. Returns how long to sleep if nothing changes.
     async fn turn(&mut self) -> Duration {
         let applied = *self.applied.borrow_and_update();
         if let Err(error) = self.part.control.put_keys_applied(applied).await {
@@ -95,10 +95,10 @@ impl Rotation {
         }
     }
 
-    /// One step. Returns a pause if there was none to do.
+    /// Performs one step. Returns a delay if there is nothing more to do now.
     async fn step(&mut self) -> anyhow::Result<Option<Duration>> {
         let control = &self.part.control;
-        // Without a lease nobody knows this node, and whoever takes one says the key.
+        // Without a lease, no peer knows this node, and taking the lease announces the key.
         let Some(own) = control.own_announcement()? else { return Ok(Some(LOOK)) };
         let now = Instant::now();
         let at = match self.seen {
@@ -147,13 +147,13 @@ impl Rotation {
         Ok((!is_done).then_some(BEHIND))
     }
 
-    /// When another key is due.
+    /// Returns when the next rotation is due.
     fn due(&self) -> Option<Timestamp> {
         let interval = self.part.config.overlay.key_rotation?;
         self.keys.made().checked_add(lifetime(interval, &self.keys.own().first)).ok()
     }
 
-    /// Makes the device send by the key that the lease says, and accept the other one.
+    /// Configures the device to send with the lease's current key and accept the other one.
     fn tell_device(&mut self, own: &OwnAnnouncement) -> anyhow::Result<()> {
         let (current, other) = self.keys.of_device(Some(&own.keys));
         let public = |key: &smr_overlay::device::PrivateKey| PublicKey::from(key.public());
@@ -164,7 +164,8 @@ impl Rotation {
         }
         match self.carrier.as_deref() {
             Some(Carrier::Device(device)) => device.keys(current, other),
-            // The kernel has one key for a device: it changes at once, and peers make a new session.
+            // A kernel device has only one key: it switches immediately, and peers establish new
+            // sessions.
             Some(Carrier::Kernel(kernel)) if told.map(|(key, _)| key) != Some(wanted.0) => {
                 let mut kernel = kernel.lock().unwrap_or_else(PoisonError::into_inner);
                 if let Err(error) = kernel.configure(&current, self.part.config.overlay.port) {

@@ -1,4 +1,4 @@
-//! What the fronts ask of the network.
+//! The network operations that the API frontends call.
 
 use std::sync::Arc;
 
@@ -14,10 +14,10 @@ use tokio::sync::watch;
 
 use crate::{Shared, range, trace::trace};
 
-/// Gives a client of the control API of a node, and the name of that node.
+/// A function that returns a control API client for a node, and the node's name.
 pub type OtherNodes = Arc<dyn Fn(u64) -> Result<(Client, String), ApiError> + Send + Sync>;
 
-/// The network as the fronts see it.
+/// The implementation of `NetworkControl` for this node.
 pub(crate) struct NodeNetworkControl {
     pub(crate) config: Config,
     pub(crate) control: Control,

@@ -1,4 +1,4 @@
-//! Which virtual address leads to which replicas, as this node sees them. Pure.
+//! Computes the replicas behind each virtual address, as seen from this node. Pure.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -12,7 +12,7 @@ use smr_overlay::host::{Service, ServiceBridge, ServiceRouting};
 /// Group and name.
 pub(crate) type Object = (String, String);
 
-/// What rules are made of besides endpoints.
+/// The inputs of the service rules other than endpoints.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct ServiceSurroundings {
     /// The bridges of this node, by the name of their network.
@@ -21,16 +21,16 @@ pub(crate) struct ServiceSurroundings {
     pub(crate) device: Option<(String, Ipv4Addr)>,
 }
 
-/// Follows endpoints, and knows where every address leads.
+/// An incrementally updated map from virtual addresses to replicas.
 #[derive(Debug, Default)]
 pub(crate) struct ServicePlanner {
-    /// What each object with addresses has, by address, with the name of the network.
+    /// For each object with virtual addresses: the network name and replicas of each address.
     objects: BTreeMap<Object, BTreeMap<Ipv4Addr, (String, BTreeSet<Ipv4Addr>)>>,
     local: Arc<LocalEndpoints>,
 }
 
 impl ServicePlanner {
-    /// Takes in what has changed since the last call.
+    /// Applies the changes since the last call.
     pub(crate) fn update(&mut self, endpoints: &mut Endpoints, local: &Arc<LocalEndpoints>) {
         let changed = endpoints.take_changed();
         let objects: BTreeSet<Object> = if changed.all {
@@ -53,12 +53,12 @@ impl ServicePlanner {
         self.local = Arc::clone(local);
     }
 
-    /// Group and name of the objects that have addresses.
+    /// Returns the group and name of each object that has virtual addresses.
     pub(crate) fn objects(&self) -> BTreeSet<Object> {
         self.objects.keys().cloned().collect()
     }
 
-    /// The rules that there shall be.
+    /// Returns the desired routing.
     pub(crate) fn plan(&self, around: &ServiceSurroundings) -> ServiceRouting {
         let device = around.device.clone();
         let mut plan = ServiceRouting { device, ..ServiceRouting::default() };
@@ -108,18 +108,18 @@ mod tests {
 
     const NETWORKS: [&str; 2] = ["cluster", "bridge"];
 
-    /// One thing that happens to an object.
+    /// One change to an object.
     #[derive(Debug, Clone)]
     enum Step {
-        /// It has an address in each of so many networks.
+        /// The object has an address in each of this many networks.
         Addresses(u8, usize),
-        /// Another node answers for a replica, or does not.
+        /// Another node starts or stops serving a replica.
         Elsewhere(u8, u64, Option<u8>),
-        /// This node does.
+        /// This node starts or stops serving a replica.
         Here(u8, Option<u8>),
-        /// A node is down or up.
+        /// A node goes down or comes up.
         Down(u64, bool),
-        /// Everything is read again.
+        /// The full state is reloaded.
         Everything,
     }
 
@@ -231,7 +231,8 @@ mod tests {
                     for (network, last) in NETWORKS.iter().zip(1..).take(*count) {
                         let is_cluster = *network == "cluster";
                         let there = replicas.iter().filter(|((of, node), _)| {
-                            // What is not on the network of all nodes is reached on its own node only.
+                            // Outside the `cluster` network, a replica is reachable only on its own
+                            // node.
                             of == object && !down.contains(node) && (is_cluster || *node == 1)
                         });
                         let there = there.filter_map(|((_, node), address)| {

@@ -1,4 +1,5 @@
-//! The part that leads virtual addresses of services to ready replicas: it has the kernel's rules follow the endpoints.
+//! Keeps the kernel rules that forward virtual addresses to ready replicas in line with the
+//! endpoints.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -24,10 +25,10 @@ use crate::{
     service_plan::{ServicePlanner, ServiceSurroundings},
 };
 
-/// Pause before something that failed is tried again.
+/// The retry delay after a failure.
 const RETRY: Duration = Duration::from_secs(2);
 
-/// The part that leads.
+/// The service routing component.
 pub(crate) struct Services {
     pub(crate) part: Part,
     pub(crate) own: watch::Receiver<Arc<LocalEndpoints>>,
@@ -36,7 +37,7 @@ pub(crate) struct Services {
 }
 
 impl Services {
-    /// Runs until the node stops. The rules stay, so that connections do too.
+    /// Runs until the node stops. The rules remain afterwards, so that connections survive.
     pub(crate) async fn run(mut self) {
         let stop = self.part.stop.clone();
         match ServiceRules::new(&self.part.config.overlay.interface) {
@@ -58,7 +59,7 @@ impl Services {
         self.part.shared.set_led_addresses(BTreeSet::new());
     }
 
-    /// Makes the rules, and says which addresses they lead to; returns what there is.
+    /// Applies the rules and publishes the routed addresses. Returns the plan on success.
     async fn apply(
         &self,
         rules: &mut ServiceRules,
@@ -82,7 +83,7 @@ impl Services {
         let mut changes = Reflector::of::<Endpoints>(self.part.control.store());
         let mut facts = self.part.shared.facts.subscribe();
         let mut planner = ServicePlanner::default();
-        // The rules of the previous process stay until everything was read.
+        // Keep the previous process's rules until the full state is loaded.
         changes.update(&mut endpoints).await;
         let mut made: Option<ServiceRouting> = None;
         loop {
@@ -100,7 +101,8 @@ impl Services {
             let around =
                 ServiceSurroundings { bridges: bridges(&self.part.config, &networks), device };
             let plan = planner.plan(&around);
-            // The rules of the previous process are right until the engine and the overlay are known.
+            // Keep the previous process's rules until the engine's networks and the overlay are
+            // known.
             let is_settled =
                 !networks.is_empty() && (place.is_some() || !self.part.config.overlay.enabled);
             if is_settled && made.as_ref() != Some(&plan) {
@@ -108,7 +110,8 @@ impl Services {
             }
             if is_settled {
                 self.answered.led.send_replace(planner.objects());
-                // A kernel that refuses is not waited for: names lead around it.
+                // Report progress even if the kernel rejected the rules: DNS then returns replica
+                // addresses instead.
                 self.answered.services.reached(own.number, endpoints.revision());
             }
             tokio::select! {
@@ -141,12 +144,12 @@ fn hidden(bridges: &BTreeSet<String>) -> Vec<String> {
     bridges.iter().map(text).collect()
 }
 
-/// The bridges of the engine's networks, by the network's name.
+/// Returns the bridges of the engine's networks, by network name.
 fn bridges(config: &Config, networks: &Networks) -> BTreeMap<String, (String, ServiceBridge)> {
     let interface = &config.overlay.interface;
     let bridge = |network: &Network| {
         let chosen = network.options.get(BRIDGE_NAME).cloned();
-        // As Docker names the bridges of networks that say nothing else.
+        // Docker's default bridge name.
         let name = chosen.or_else(|| Some(format!("br-{}", network.id.get(..12)?)))?;
         let subnets = network.subnets.iter().filter_map(|it| it.parse::<Ipv4Net>().ok());
         let bridge = ServiceBridge {

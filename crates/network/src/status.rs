@@ -1,4 +1,4 @@
-//! What is told of the network: what containers get, and what people see.
+//! Shared network state: the settings for containers and the status for users.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -23,32 +23,32 @@ use tokio::sync::watch;
 
 use crate::{backend, dns_listener::DnsAddresses, lease::Place};
 
-/// What carries packets to other nodes.
+/// The transport that carries packets to other nodes.
 pub(crate) enum Carrier {
-    /// WireGuard in this process.
+    /// Userspace WireGuard.
     Device(Device),
-    /// WireGuard of the kernel.
+    /// Kernel WireGuard.
     Kernel(Mutex<KernelWireGuard>),
-    /// The kernel's routes, with a VXLAN device or without any.
+    /// Kernel routes, with or without a VXLAN device.
     Routes,
 }
 
-/// What parts tell and others read.
+/// The state that the network components publish.
 pub struct Shared {
-    /// What containers get.
+    /// The network settings for containers.
     pub(crate) facts: watch::Sender<NodeNetwork>,
     dns_addresses: watch::Sender<DnsAddresses>,
     led_addresses: watch::Sender<Arc<BTreeSet<Ipv4Addr>>>,
     state: Mutex<State>,
 }
 
-/// The WireGuard key of this node, as people see it.
+/// The status of this node's WireGuard key, for display.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct KeyFacts {
     pub(crate) made: Option<Timestamp>,
-    /// When it makes another one by itself.
+    /// When the next automatic rotation is due.
     pub(crate) due: Option<Timestamp>,
-    /// How far a change is; empty while there is none.
+    /// The stage of the current rotation; empty if there is none.
     pub(crate) change: String,
 }
 
@@ -59,12 +59,12 @@ struct State {
     overlay_port: Option<u16>,
     key: KeyFacts,
     carrier: Option<Arc<Carrier>>,
-    /// The one that keeps the host as planned.
+    /// The manager of the host's network configuration.
     host: Option<Arc<HostNet>>,
     plan: Plan,
-    /// Whom the kernel's routes lead to, without their names.
+    /// The peers reached through kernel routes, without their names.
     routed: Vec<NetworkPeer>,
-    /// What is wrong, by the part that says so.
+    /// The current problems by component.
     problems: BTreeMap<&'static str, Vec<String>>,
     server: Option<Arc<smr_dns::Server>>,
     etcd: Vec<SocketAddr>,
@@ -84,7 +84,7 @@ impl Shared {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Says what is wrong with a part, once.
+    /// Replaces a component's problems and logs the new ones.
     pub(crate) fn problems(&self, part: &'static str, problems: Vec<String>) {
         let known = self.state().problems.insert(part, problems.clone()).unwrap_or_default();
         for problem in problems.iter().filter(|problem| !known.contains(problem)) {
@@ -92,7 +92,7 @@ impl Shared {
         }
     }
 
-    /// Whether this part has said that something is wrong.
+    /// Returns whether this component currently reports a problem.
     pub(crate) fn has_problem(&self, part: &str) -> bool {
         self.state().problems.get(part).is_some_and(|problems| !problems.is_empty())
     }
@@ -133,7 +133,7 @@ impl Shared {
         self.state().host.clone()
     }
 
-    /// Says which bridges the host lacks.
+    /// Publishes the bridges that are missing on the host.
     pub(crate) fn set_lost_bridges(&self, lost: BTreeSet<String>) {
         self.facts.send_if_modified(|facts| {
             let changed = facts.lost_bridges != lost;
@@ -150,7 +150,7 @@ impl Shared {
         self.state().plan.clone()
     }
 
-    /// Says where the resolver is asked, and where it listens.
+    /// Publishes the resolver's query and listen addresses.
     pub(crate) fn set_dns_addresses(&self, new: DnsAddresses) {
         self.dns_addresses.send_if_modified(|known| {
             let changed = *known != new;
@@ -163,8 +163,8 @@ impl Shared {
         self.dns_addresses.subscribe()
     }
 
-    /// Sets the virtual addresses that the kernel's rules of this node lead to replicas. Names are answered with a
-    /// virtual address only while it is among these, so call it after the rules changed.
+    /// Sets the virtual addresses that this node's kernel rules route to replicas. DNS returns a
+    /// virtual address only while it is in this set, so call this after changing the rules.
     pub fn set_led_addresses(&self, addresses: BTreeSet<Ipv4Addr>) {
         self.led_addresses.send_if_modified(|known| {
             let changed = **known != addresses;
@@ -175,7 +175,7 @@ impl Shared {
         });
     }
 
-    /// The virtual addresses that this node leads to replicas.
+    /// Subscribes to the virtual addresses that this node routes to replicas.
     pub fn led_addresses(&self) -> watch::Receiver<Arc<BTreeSet<Ipv4Addr>>> {
         self.led_addresses.subscribe()
     }
@@ -188,7 +188,7 @@ impl Shared {
         self.state().etcd = listening;
     }
 
-    /// The peers of the device with what they did.
+    /// Returns the peers with their traffic counters.
     pub fn peers(&self, names: &BTreeMap<u64, String>) -> Vec<NetworkPeer> {
         let (carrier, plan, routed) = {
             let state = self.state();
@@ -199,7 +199,7 @@ impl Shared {
         let mut peers: Vec<NetworkPeer> = match carrier.as_ref() {
             Carrier::Device(device) => {
                 let peers = device.status().peers.into_iter();
-                // Under its other key a peer is shown once only.
+                // Hide the entry for a rotating peer's second key.
                 let peers = peers.filter(|peer| peer.stands_for.is_none());
                 peers.map(|peer| of_device(&peer, planned)).collect()
             }
@@ -228,7 +228,7 @@ impl Shared {
         peers
     }
 
-    /// Counters of device and resolver, as metrics.
+    /// Appends the device and resolver counters as Prometheus metrics.
     pub fn counters(&self, text: &mut String) {
         let (carrier, server) = {
             let state = self.state();
@@ -262,7 +262,7 @@ impl Shared {
         }
     }
 
-    /// Everything, for people and programs.
+    /// Returns the full network status.
     pub(crate) fn status(&self, config: &Config, control: &Control) -> NetworkStatus {
         let state = control.network().unwrap_or_else(|error| NetworkState {
             problems: vec![error.to_string()],
@@ -352,12 +352,12 @@ impl Shared {
     }
 }
 
-/// Whether handshakes are sent to a peer and nothing of it ever came.
+/// Returns whether handshakes were sent to a peer but nothing was ever received from it.
 pub(crate) fn is_unheard(peer: &NetworkPeer) -> bool {
     peer.alive == Some(false) && peer.rx_bytes == 0 && peer.tx_bytes > 0
 }
 
-/// What that means.
+/// Returns the diagnostic message for such a peer.
 pub(crate) fn unheard(peer: &NetworkPeer) -> String {
     let port = peer.endpoint.rsplit_once(':').map_or("", |(_, port)| port);
     let whose = if peer.name.is_empty() { &peer.public_key } else { &peer.name };

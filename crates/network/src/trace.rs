@@ -1,4 +1,4 @@
-//! The way of a packet from this node to a container, a node or an address, as far as this node knows it.
+//! Traces the path from this node to a container, node or address, using this node's state.
 
 use std::{collections::BTreeMap, net::IpAddr};
 
@@ -11,7 +11,7 @@ use crate::{
     trace_names::{Explained, Names},
 };
 
-/// What a host name or address leads to.
+/// Resolves a host name or address and traces the path to each target.
 pub(crate) fn trace(
     shared: &Shared,
     control: &Control,
@@ -153,15 +153,16 @@ pub(crate) fn trace(
     Ok(NetworkTrace { host: host.to_owned(), addresses, steps })
 }
 
-/// Bytes of the first message of a handshake.
+/// The size of a handshake initiation in bytes.
 const INITIATION: u64 = 148;
 
-/// Whether a peer begins handshakes, and never sent anything else: our answers do not reach it.
+/// Returns whether a peer has sent only handshake initiations, which means that our responses do
+/// not reach it.
 fn only_asks(peer: &NetworkPeer) -> bool {
     peer.alive == Some(true) && peer.rx_bytes > 0 && peer.rx_bytes.is_multiple_of(INITIATION)
 }
 
-/// Whether `node` says that it hears nothing of `me`, and not the other way round.
+/// Returns whether `node` reports `me` as unreachable, but not the other way round.
 fn is_deaf(state: &NetworkState, me: u64, node: u64) -> bool {
     let misses = |one: u64, other: u64| {
         state.reports.get(&one).is_some_and(|report| report.unreachable.contains(&other))

@@ -1,4 +1,4 @@
-//! What a name or a virtual address leads to, as `net trace` explains it. Pure.
+//! Explains for `net trace` how a name or virtual address resolves. Pure.
 
 use std::{
     collections::BTreeSet,
@@ -10,13 +10,13 @@ use smr_wire::TraceStep;
 
 use crate::askers::in_order;
 
-/// What is known of a host before the ways to its addresses.
+/// The result of resolving a host, before tracing the paths to its addresses.
 #[derive(Debug, Default)]
 pub(crate) struct Explained {
     pub(crate) steps: Vec<TraceStep>,
-    /// The virtual address that the name gives here.
+    /// The virtual address that the name resolves to on this node.
     pub(crate) virtual_address: Option<Ipv4Addr>,
-    /// Where packets go: to replicas, or to the address that was asked for.
+    /// The final destinations: the replicas, or the requested address itself.
     pub(crate) targets: Vec<IpAddr>,
 }
 
@@ -26,17 +26,17 @@ impl Explained {
     }
 }
 
-/// What names are looked up in.
+/// The data that names are resolved against.
 pub(crate) struct Names<'a> {
     pub(crate) endpoints: &'a Endpoints,
     pub(crate) own: &'a LocalEndpoints,
-    /// Virtual addresses that this node leads to replicas.
+    /// The virtual addresses that this node routes to replicas.
     pub(crate) led: &'a BTreeSet<Ipv4Addr>,
     pub(crate) domain: &'a str,
 }
 
 impl Names<'_> {
-    /// What a host name, or a virtual address, leads to.
+    /// Resolves a host name or virtual address and records the steps.
     pub(crate) fn explain(&self, host: &str) -> Explained {
         let mut explained = Explained::default();
         if let Ok(address) = host.parse::<IpAddr>() {
@@ -66,7 +66,7 @@ impl Names<'_> {
         explained
     }
 
-    /// A name without the domain, whose meaning depends on the container that asks.
+    /// Resolves a short name, whose meaning depends on the querying container.
     fn short(&self, host: &str, explained: &mut Explained) {
         let mut objects: Vec<(&str, &str)> = self.endpoints.objects_named(host).collect();
         if objects.is_empty()
@@ -108,7 +108,7 @@ impl Names<'_> {
         }
     }
 
-    /// An object by its short name.
+    /// Resolves an object to its virtual address and replicas.
     fn service(
         &self,
         host: &str,
@@ -131,7 +131,7 @@ impl Names<'_> {
         self.add_replicas((group, name), network, explained);
     }
 
-    /// An address, which may be a virtual one.
+    /// Resolves an address, which may be virtual.
     fn address(&self, address: IpAddr, explained: &mut Explained) {
         for (group, name) in self.endpoints.with_service_addresses() {
             for (network, own) in self.endpoints.service_addresses(group, name) {
@@ -164,7 +164,7 @@ impl Names<'_> {
         }
     }
 
-    /// The network that a name without one is looked up on first.
+    /// Returns the network that is tried first for a name that specifies none.
     fn network(&self, (group, name): (&str, &str)) -> Option<&str> {
         in_order(self.endpoints.networks(group, name)).into_iter().next()
     }
@@ -180,7 +180,7 @@ impl Names<'_> {
         explained.targets.extend(found.map(|it| it.address));
     }
 
-    /// The addresses behind a name of one replica, or of all replicas of an object.
+    /// Returns the addresses for the name of one replica or of all replicas of an object.
     fn replicas(&self, path: &str) -> Vec<IpAddr> {
         let found =
             self.endpoints.all(self.own).filter(|Endpoint { replica: key, network, .. }| {
@@ -203,7 +203,8 @@ mod tests {
 
     const VIRTUAL: Ipv4Addr = Ipv4Addr::new(10, 10, 200, 3);
 
-    /// `app` and its alias `api` in group `shop`, `app` in `blog`, and `db` in `blog` with a virtual address.
+    /// Returns endpoints with `app` (alias `api`) in group `shop`, `app` in `blog`, and `db` with a
+    /// virtual address in `blog`.
     fn endpoints() -> Endpoints {
         let kv = |key: String, value: Value| KeyValue {
             key,
@@ -228,7 +229,7 @@ mod tests {
         endpoints
     }
 
-    /// Whether every step is passed, what they say, and where packets go.
+    /// Returns whether all steps succeed, their text, and the targets.
     fn explain(host: &str, led: &BTreeSet<Ipv4Addr>) -> (bool, String, Vec<String>) {
         let (endpoints, own) = (endpoints(), LocalEndpoints::default());
         let names = Names { endpoints: &endpoints, own: &own, led, domain: "private" };

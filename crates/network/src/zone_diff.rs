@@ -1,4 +1,4 @@
-//! What the resolver has to be told: everything once, then what changes. Pure.
+//! Computes updates for the DNS zone: the full zone first, then increments. Pure.
 
 use std::{
     collections::BTreeSet,
@@ -10,42 +10,42 @@ use smr_dns::{NameError, Part, Port, Protocol, Replica, Zone, ZoneBuilder};
 use smr_endpoints::{Changed, Endpoint, Endpoints, LocalEndpoints};
 use smr_model::PortMapping;
 
-/// Part of the zone with the names of nodes. Those of objects have a slash.
+/// The key of the zone part that holds node names. Keys of objects contain a slash.
 const NODES: &str = "nodes";
 
-/// So many replicas are told of one by one; of more, everything is told anew, as nobody is answered while parts are
-/// exchanged.
+/// The maximum number of changed replicas for an incremental update. Beyond it the zone is rebuilt,
+/// because queries are blocked while parts are replaced.
 const SOME: usize = 256;
 
-/// What names are made of besides endpoints.
+/// The inputs of the zone other than endpoints.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Surroundings {
-    /// Last label of all names.
+    /// The cluster's DNS domain.
     pub(crate) domain: String,
     /// Search domains of the host.
     pub(crate) suffixes: Vec<String>,
-    /// Where the node answers.
+    /// The addresses that the resolver listens on.
     pub(crate) here: Vec<IpAddr>,
-    /// Virtual addresses that it leads to replicas. Others are not answered.
+    /// The virtual addresses that this node routes to replicas. Others are never returned.
     pub(crate) led: Arc<BTreeSet<Ipv4Addr>>,
 }
 
-/// What has to be told now.
+/// An update to the zone.
 pub(crate) enum Diff {
-    /// Everything, in place of all that was told.
+    /// A full zone that replaces the current one.
     Whole(Box<Zone>),
-    /// These parts, and that the rest is as it was at this revision.
+    /// Replacements for these parts; the rest is unchanged at this revision.
     Parts(Vec<(String, Part)>, u64),
 }
 
-/// Knows what was told last.
+/// The inputs of the last update, for computing the next one.
 #[derive(Debug, Default)]
 pub(crate) struct ZoneDiff {
     told: Option<(Surroundings, Arc<LocalEndpoints>)>,
 }
 
 impl ZoneDiff {
-    /// What is new since the last call.
+    /// Returns the update since the last call.
     pub(crate) fn next(
         &mut self,
         endpoints: &mut Endpoints,
@@ -60,7 +60,7 @@ impl ZoneDiff {
         let is_same = |told: &Surroundings| {
             (&told.domain, &told.suffixes) == (&around.domain, &around.suffixes)
         };
-        // After an error everything is told anew.
+        // Taking `told` forces a full rebuild after an error.
         let diff = match self.told.take().filter(|(told, _)| is_same(told) && !changed.all) {
             Some((before, former)) => {
                 changed.members |= before.here != around.here;
@@ -145,7 +145,7 @@ fn parts(
     for (group, object) in objects {
         let part = format!("{group}/{object}");
         make(part, &|zone| {
-            // The names of all replicas together exist even if none is ready.
+            // The names for all replicas of an object exist even if none is ready.
             let names = || [object.as_str()].into_iter().chain(endpoints.aliases(&group, &object));
             for network in endpoints.networks(&group, &object) {
                 for name in names() {
@@ -215,10 +215,10 @@ mod tests {
 
     const OBJECTS: [(&str, &str); 3] = [("a", "b-c"), ("a-b", "c"), ("a", "d")];
 
-    /// One thing that happens; numbers choose what it concerns.
+    /// One change; the numbers select what it applies to.
     #[derive(Debug, Clone)]
     enum Step {
-        /// What a node says of a replica: its address, if it answers.
+        /// A node's status for a replica, with its address if it is serving.
         Status {
             object: usize,
             index: u32,
@@ -230,7 +230,7 @@ mod tests {
             index: u32,
             node: u64,
         },
-        /// Its containers are on these networks besides `bridge`, and found by these further names.
+        /// An object with its networks (besides `bridge`) and aliases.
         Object {
             object: usize,
             networks: Vec<&'static str>,
@@ -243,7 +243,7 @@ mod tests {
             node: u64,
             down: bool,
         },
-        /// It is known by a name if it has no address.
+        /// A member, which is registered under a host name if it has no address.
         Member {
             node: u64,
             address: Option<u8>,
@@ -252,7 +252,7 @@ mod tests {
             node: u64,
             address: Option<u8>,
         },
-        /// This node answers for a replica, or does not.
+        /// This node starts or stops serving a replica.
         Own {
             object: usize,
             index: u32,
@@ -263,13 +263,13 @@ mod tests {
             object: usize,
             address: Option<u8>,
         },
-        /// This node leads to these virtual addresses.
+        /// This node routes these virtual addresses.
         Led(BTreeSet<u8>),
         Here(u8),
         Suffix(bool),
-        /// A range that addresses of other nodes' containers are reached in.
+        /// The range in which containers on other nodes are reachable.
         Range(u8),
-        /// Everything is read anew.
+        /// The full state is reloaded.
         Anew,
     }
 
@@ -316,7 +316,7 @@ mod tests {
         keyspace::object(&ObjectKey::new(Kind::Containers, group, name))
     }
 
-    /// Key, and value unless it is deleted.
+    /// Returns the key that a step writes and its value, or no value for a deletion.
     fn stored(step: &Step) -> Option<(String, Option<Value>)> {
         Some(match *step {
             Step::Status { object, index, node, address } => {
@@ -377,7 +377,7 @@ mod tests {
         [10, 10, 9, address].into()
     }
 
-    /// Every answer about names that there may be.
+    /// Returns the answers to all possible queries.
     fn answers(zone: &Zone) -> BTreeMap<String, Option<Vec<u8>>> {
         const KINDS: [u16; 4] = [1, 12, 16, 33];
         let mut names = vec!["private".to_owned(), "node.private".to_owned()];
@@ -417,7 +417,7 @@ mod tests {
         KeyValue { key, value, mod_revision: revision, ..KeyValue::default() }
     }
 
-    /// What is stored after all this.
+    /// Returns the keyspace contents after these steps.
     fn kept(happened: &[(u64, Step)]) -> Vec<KeyValue> {
         let mut kept = BTreeMap::new();
         for (revision, step) in happened {
@@ -488,8 +488,8 @@ mod tests {
     }
 
     proptest! {
-        /// Whatever happens, and however much of it between two calls: who is told what is new knows what somebody who
-        /// is told everything knows.
+        /// For any changes and any batching, incremental updates yield the same zone as a full
+        /// rebuild.
         #[test]
         fn what_is_new_is_enough(steps in proptest::collection::vec((step(), any::<bool>()), 1..40)) {
             let (mut endpoints, mut own) = (Endpoints::new(1), LocalEndpoints::default());

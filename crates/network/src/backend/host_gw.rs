@@ -1,4 +1,4 @@
-//! Packets travel as they are, by routes: flannel's `host-gw`.
+//! Flannel's `host-gw` backend: plain routing without encapsulation.
 
 use std::net::IpAddr;
 
@@ -8,7 +8,8 @@ use smr_wire::NetworkPeer;
 
 use super::{Backend, Said, routed};
 
-/// Routes to nodes on the same link; those to others are the administrator's.
+/// The backend that adds routes to on-link nodes. Routes to other nodes are up to the
+/// administrator.
 pub(super) struct Routes;
 
 impl Backend for Routes {
@@ -44,7 +45,7 @@ impl Backend for Routes {
         host.addresses.clear();
         host.routes.clear();
         host.confine = false;
-        // With `alloc` subnets are leased, and all routes are the administrator's.
+        // `alloc` only leases subnets and leaves all routes to the administrator.
         if view.config.backend.kind != "alloc" {
             host.gateways = found;
         }

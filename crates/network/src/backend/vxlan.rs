@@ -1,4 +1,4 @@
-//! VXLAN of the kernel.
+//! The kernel VXLAN backend.
 
 use std::net::{IpAddr, SocketAddr};
 
@@ -8,12 +8,12 @@ use smr_wire::NetworkPeer;
 
 use super::{Backend, Said, routed};
 
-/// Network identifier where nothing else is said, as flannel's.
+/// The default VXLAN network identifier, the same as flannel's.
 const VNI: u32 = 1;
-/// UDP port where nothing else is said, as flannel's.
+/// The default UDP port, the same as flannel's.
 const PORT: u16 = 8472;
 
-/// A device that the kernel has with the rest of the host's network.
+/// The VXLAN backend, whose kernel device is created as part of the host plan.
 pub(super) struct Kernel;
 
 fn vni(network: &NetworkConfig) -> u32 {

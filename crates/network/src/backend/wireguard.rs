@@ -1,4 +1,4 @@
-//! WireGuard, in this process or of the kernel.
+//! The userspace and kernel WireGuard backends.
 
 use std::sync::{Arc, Mutex};
 
@@ -13,7 +13,8 @@ use super::{Backend, Said};
 use crate::{Part, lease::Place, overlay::explained, status::Carrier};
 
 pub(super) struct Wireguard {
-    /// The device is one of the kernel, not of this process, which any kernel with TUN can have.
+    /// Whether to use the kernel's device instead of the userspace one, which needs only TUN
+    /// support.
     pub(super) in_kernel: bool,
 }
 
@@ -63,7 +64,7 @@ async fn device(
     key: &PrivateKey,
 ) -> Option<Arc<Carrier>> {
     let overlay = &part.config.overlay;
-    // Another backend may have left one of this name.
+    // Another backend may have left an interface with this name.
     if let Some(host) = host
         && let Err(error) = host.remove_device(&overlay.interface).await
     {
