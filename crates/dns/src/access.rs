@@ -1,22 +1,23 @@
-//! Who may ask: this is no open resolver.
+//! Access control by source address, so that the server is not an open resolver.
 
 use std::net::IpAddr;
 
 use ipnet::IpNet;
 
-/// Networks whose members are answered.
+/// The networks whose clients are served.
 #[derive(Debug, Clone)]
 pub(crate) struct Access {
     networks: Vec<IpNet>,
 }
 
 impl Access {
-    /// Loopback and these.
+    /// Allows loopback and these networks.
     pub(crate) fn new(networks: &[IpNet]) -> Self {
         Self { networks: networks.to_vec() }
     }
 
-    /// Whether an address can be one of a container: single addresses are those of the host.
+    /// Returns whether the address may belong to a container. Single-address entries belong to the
+    /// host.
     pub(crate) fn may_be_container(&self, source: IpAddr) -> bool {
         let source = source.to_canonical();
         let mut around =

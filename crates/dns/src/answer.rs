@@ -1,4 +1,4 @@
-//! Answers from the zone, copied together from what was encoded when the zone was made.
+//! Assembles responses from the zone's pre-encoded records.
 
 use crate::{
     name::{self, NameError},
@@ -6,8 +6,8 @@ use crate::{
     zone::{Asker, Found, Node, RrSet, Zone},
 };
 
-/// Writes the answer of the zone to a query, at most `limit` bytes long. `turn` rotates answers.
-/// Says `false` if the name is not ours, and writes nothing then.
+/// Writes the zone's response to a query, at most `limit` bytes long. `turn` rotates the records.
+/// Returns `false` and writes nothing if the name is outside the zone.
 pub(crate) fn answer(
     out: &mut Vec<u8>,
     packet: &[u8],
@@ -29,8 +29,8 @@ pub(crate) fn answer(
     true
 }
 
-/// Writes what a name without the domain means to the container that asks. Says `false` if that is nothing, and writes
-/// nothing then.
+/// Writes the response for a short name as seen by the querying container. Returns `false` and
+/// writes nothing if no object matches.
 pub(crate) fn answer_short(
     out: &mut Vec<u8>,
     packet: &[u8],
@@ -40,12 +40,12 @@ pub(crate) fn answer_short(
     limit: usize,
 ) -> bool {
     let Some(node) = zone.find_short(query.name(), asker) else { return false };
-    // The name is answered like a zone of its own: nothing is said of others.
+    // Treat the name as its own zone, so that the response implies nothing about other names.
     write(out, packet, query, zone, (Some(node), 0), turn, limit);
     true
 }
 
-/// Writes what is at a name. `apex` is where the name of the zone begins in it.
+/// Writes the response for a name. `apex` is the offset of the zone name within it.
 fn write(
     out: &mut Vec<u8>,
     packet: &[u8],
@@ -69,7 +69,7 @@ fn write(
         if usize::from(counts[0]) < wanted {
             out[2] |= (flag::TC >> 8) as u8;
         } else {
-            // Left out if there is no room: who needs them asks.
+            // Additional records are omitted if they do not fit; a client can query them.
             counts[2] = push_all(out, &set.extra, &set.extra_ends, budget);
         }
     } else {
@@ -79,7 +79,7 @@ fn write(
     wire::set_counts(out, counts);
 }
 
-/// Appends so many records of a set, beginning at another one each time; says how many had room.
+/// Appends `wanted` records of a set, starting at one chosen by `turn`. Returns how many fit.
 fn push_rotated(out: &mut Vec<u8>, set: &RrSet, wanted: usize, turn: usize, budget: usize) -> u16 {
     let count = set.ends.len();
     let first = pick(turn, count);
@@ -102,10 +102,11 @@ fn push_rotated(out: &mut Vec<u8>, set: &RrSet, wanted: usize, turn: usize, budg
     pushed
 }
 
-/// One of `count`, evenly over consecutive turns, and over every second or third of them too: programs ask for
-/// addresses of both kinds, and for several names, in a fixed order.
+/// Picks an index below `count`. The distribution is even over consecutive turns and also over
+/// every second or third turn, because clients query A and AAAA, or several names, in a fixed
+/// order.
 fn pick(turn: usize, count: usize) -> usize {
-    // The golden ratio of 2^64.
+    // 2^64 divided by the golden ratio.
     let even = (turn as u64).wrapping_mul(0x9e37_79b9_7f4a_7c15);
     ((u128::from(even) * count as u128) >> 64) as usize
 }
@@ -124,7 +125,8 @@ fn push_all(out: &mut Vec<u8>, bytes: &[u8], ends: &[u32], budget: usize) -> u16
     pushed
 }
 
-/// The SOA record of a negative answer (RFC 2308); its owner points into the question.
+/// Appends the SOA record of a negative response (RFC 2308). Its owner name points into the
+/// question.
 fn push_soa(out: &mut Vec<u8>, zone: &Zone, apex: usize, budget: usize) -> u16 {
     if out.len() + 2 + zone.soa().len() > budget {
         return 0;
@@ -136,15 +138,16 @@ fn push_soa(out: &mut Vec<u8>, zone: &Zone, apex: usize, budget: usize) -> u16 {
 }
 
 impl Zone {
-    /// What a server would answer to a question over TCP, without a server. `kind` is the number of
-    /// the type (A is 1, AAAA 28). `None` if the name is not the zone's.
+    /// Returns the response that a server would send over TCP, or `None` if the name is outside the
+    /// zone. `kind` is the record type (A is 1, AAAA 28).
     pub fn answer(&self, name: &str, kind: u16) -> Result<Option<Vec<u8>>, NameError> {
         let (packet, query) = question(name, kind)?;
         let mut out = Vec::new();
         Ok(answer(&mut out, &packet, &query, self, 0, wire::TCP_SIZE).then_some(out))
     }
 
-    /// The same for a name without the domain, which a container asks for. `None` if it is none of the cluster's.
+    /// Like `answer`, for a short name queried by a container. Returns `None` if it is not a
+    /// cluster name.
     pub fn answer_short(
         &self,
         name: &str,

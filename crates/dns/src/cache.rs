@@ -1,4 +1,4 @@
-//! Answers of other servers, by question, in bounded memory.
+//! A size-bounded cache of upstream responses, keyed by question.
 
 use std::sync::{Arc, atomic::AtomicU64};
 
@@ -9,13 +9,13 @@ use crate::{
     reply::{Entry, Reply},
 };
 
-/// Bytes of bookkeeping per entry, about.
+/// The approximate bookkeeping overhead per entry, in bytes.
 const OVERHEAD: usize = 160;
 
-/// An answer larger than this is not kept.
+/// The size of the largest response that is cached.
 const LARGEST: usize = 16 << 10;
 
-/// Many threads read it without waiting for each other.
+/// The response cache. Readers do not block each other.
 #[derive(Debug)]
 pub(crate) struct Cache {
     store: Store<Box<[u8]>, Arc<Entry>, Bytes>,
@@ -41,8 +41,8 @@ impl Cache {
         self.store.get(key)
     }
 
-    /// Keeps a reply as long as it says, and we want. What may not be kept is handed back all the
-    /// same, for those who wait for it.
+    /// Caches a reply for its TTL, capped by the options. Returns the entry even if it is not
+    /// cacheable, for the clients waiting for it.
     pub(crate) fn keep(&self, key: &[u8], reply: Reply, now: u64) -> Arc<Entry> {
         let most = if reply.negative { self.options.negative } else { self.options.longest };
         let seconds = u64::from(reply.lifetime).min(most.as_secs());
@@ -62,17 +62,17 @@ impl Cache {
         entry
     }
 
-    /// Number of answers.
+    /// Returns the number of entries.
     pub(crate) fn len(&self) -> usize {
         self.store.len()
     }
 
-    /// Bytes they take, about.
+    /// Returns the approximate memory use in bytes.
     pub(crate) fn bytes(&self) -> u64 {
         self.store.weight()
     }
 
-    /// Forgets everything.
+    /// Removes all entries.
     pub(crate) fn clear(&self) {
         self.store.clear();
     }

@@ -1,19 +1,19 @@
-//! Why a server cannot listen.
+//! Errors from starting the server and binding addresses.
 
 use std::{io, net::SocketAddr};
 
-/// Why an address is not listened on.
+/// An error listening on an address.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum ListenError {
-    /// A wildcard would take the port of the whole host, and answer from another address than the
-    /// one that was asked.
+    /// The address is a wildcard, which would occupy the port on the whole host and could reply
+    /// from a different address than the one queried.
     #[error("`{address}` means all addresses of the host; name one address")]
     Wildcard {
         /// The address.
         address: SocketAddr,
     },
-    /// Somebody else has the port.
+    /// Another process holds the port.
     #[error(
         "port {port} of `{ip}` is taken by another program; see `ss -lnup sport = :{port}`, and \
          have it listen on its own addresses only",
@@ -22,31 +22,31 @@ pub enum ListenError {
     Taken {
         /// The address.
         address: SocketAddr,
-        /// What the system said.
+        /// The OS error.
         source: io::Error,
     },
-    /// The address is not one of this host.
+    /// The address does not belong to this host.
     #[error("`{address}` is not an address of this host; its interface may not be there yet")]
     NotHere {
         /// The address.
         address: SocketAddr,
-        /// What the system said.
+        /// The OS error.
         source: io::Error,
     },
-    /// A port below 1024 needs a right.
+    /// The process may not bind a port below 1024.
     #[error("no right to listen on `{address}`; ports below 1024 need CAP_NET_BIND_SERVICE")]
     Denied {
         /// The address.
         address: SocketAddr,
-        /// What the system said.
+        /// The OS error.
         source: io::Error,
     },
-    /// Anything else.
+    /// Any other error.
     #[error("cannot listen on `{address}`")]
     System {
         /// The address.
         address: SocketAddr,
-        /// What the system said.
+        /// The OS error.
         source: io::Error,
     },
 }
@@ -61,7 +61,7 @@ impl ListenError {
         }
     }
 
-    /// The address that is not listened on.
+    /// Returns the address that could not be bound.
     pub fn address(&self) -> SocketAddr {
         match self {
             Self::Wildcard { address }
@@ -73,19 +73,19 @@ impl ListenError {
     }
 }
 
-/// Why a server does not start.
+/// An error starting the server.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum StartError {
-    /// It must be started inside a runtime, which forwards and serves TCP.
+    /// There is no tokio runtime, which is needed for forwarding and TCP.
     #[error("the DNS server must be started inside a tokio runtime")]
     NoRuntime,
-    /// The system gives no threads or descriptors.
+    /// Threads or file descriptors could not be created.
     #[error(
         "cannot make the threads that answer DNS queries; raise the limits of processes and open files"
     )]
     Threads {
-        /// What the system said.
+        /// The OS error.
         source: io::Error,
     },
 }

@@ -1,4 +1,4 @@
-//! Everything that is not ours: asked of other servers, each question once at a time.
+//! Forwards queries for names outside the zone to upstream servers, coalescing identical ones.
 
 mod upstream;
 
@@ -28,32 +28,32 @@ use crate::{
     wire::{Query, kind, rcode},
 };
 
-/// How often each upstream is asked one question, at most.
+/// The maximum number of attempts per upstream for one query.
 const ROUNDS: usize = 3;
 
-/// Longest pause between probes, as a multiple of the first.
+/// The maximum probe backoff, as a multiple of the initial interval.
 const SLOWEST: u32 = 16;
 
-/// Pause between probes of upstreams that are well.
+/// The probe interval while all upstreams are healthy.
 const REGULAR: Duration = Duration::from_mins(1);
 
-/// Where probes are asked for. Does not exist, and no resolver treats it specially.
+/// The domain of probe queries. It does not exist, and no resolver treats it specially.
 const PROBE: &str = "smr-loop-probe.internal";
 
-/// Asks upstreams and remembers what they said.
+/// The forwarder, which queries upstreams and caches their responses.
 #[derive(Debug)]
 pub(crate) struct Forwarder {
     pub(crate) cache: Cache,
     pub(crate) counters: Counters,
     options: ForwardOptions,
     upstreams: RwLock<Arc<[Arc<Upstream>]>>,
-    /// Addresses this server listens on, which are no upstreams.
+    /// The addresses this server listens on, which are never used as upstreams.
     own: RwLock<BTreeSet<SocketAddr>>,
-    /// Other addresses that lead there.
+    /// Other addresses that reach this server.
     aliases: RwLock<BTreeSet<SocketAddr>>,
     in_flight: Mutex<HashMap<Box<[u8]>, watch::Receiver<Asked>>>,
     permits: Arc<Semaphore>,
-    /// Names of probes that are under way, and whether each came back to us.
+    /// The names of probes in flight, and whether each looped back to us.
     probes: Mutex<HashMap<Vec<u8>, bool>>,
     sick: Notify,
     began: Instant,
@@ -61,7 +61,7 @@ pub(crate) struct Forwarder {
     stop: CancellationToken,
 }
 
-/// What became of a question that was sent on.
+/// The state of a forwarded query.
 #[derive(Debug, Clone)]
 enum Asked {
     Pending,
@@ -93,12 +93,12 @@ impl Forwarder {
         }
     }
 
-    /// Milliseconds since the server started.
+    /// Returns the milliseconds since the server started.
     pub(crate) fn now(&self) -> u64 {
         self.began.elapsed().as_millis() as u64
     }
 
-    /// Exchanges the upstreams. Health of those that stay is kept.
+    /// Replaces the upstreams, keeping the health state of those that remain.
     pub(crate) fn set_upstreams(&self, addresses: &[SocketAddr]) {
         let mut current = self.upstreams.write().unwrap_or_else(PoisonError::into_inner);
         let mut seen = BTreeSet::new();
@@ -114,17 +114,17 @@ impl Forwarder {
         self.sick.notify_one();
     }
 
-    /// Says where this server listens.
+    /// Sets the addresses that this server listens on.
     pub(crate) fn set_own(&self, own: BTreeSet<SocketAddr>) {
         *self.own.write().unwrap_or_else(PoisonError::into_inner) = own;
     }
 
-    /// Says which other addresses lead there.
+    /// Sets the other addresses that reach this server.
     pub(crate) fn set_aliases(&self, aliases: BTreeSet<SocketAddr>) {
         *self.aliases.write().unwrap_or_else(PoisonError::into_inner) = aliases;
     }
 
-    /// Whether who asks there asks this server.
+    /// Returns whether this address reaches this server.
     fn is_own(&self, address: &SocketAddr) -> bool {
         let is_in = |all: &RwLock<BTreeSet<SocketAddr>>| {
             all.read().unwrap_or_else(PoisonError::into_inner).contains(address)
@@ -136,12 +136,12 @@ impl Forwarder {
         self.all().iter().map(|upstream| upstream.stats()).collect()
     }
 
-    /// Whether a question is a probe of ours that came back; if so that is noted.
+    /// Returns whether a query is one of our probes that looped back, and records it if so.
     pub(crate) fn is_own_probe(&self, query: &Query) -> bool {
         lock(&self.probes).get_mut(query.name()).map(|came_back| *came_back = true).is_some()
     }
 
-    /// Answers a question that is not in the cache, or was there too long. `None` for SERVFAIL.
+    /// Resolves a query that is not cached or has expired. Returns `None` for SERVFAIL.
     pub(crate) async fn resolve(self: &Arc<Self>, query: &Query) -> Option<Arc<Entry>> {
         let now = self.now();
         let stale = self.cache.get(query.key()).filter(|entry| entry.is_usable(now));
@@ -172,10 +172,11 @@ impl Forwarder {
         stale
     }
 
-    /// Waits for a question that is under way, or begins to ask it.
+    /// Joins an identical query in flight or starts a new one. Returns `None` if too many are in
+    /// flight.
     fn join(self: &Arc<Self>, query: &Query) -> Option<watch::Receiver<Asked>> {
         let mut in_flight = lock(&self.in_flight);
-        // Without a sender its task is gone, and so will be the answer.
+        // If the sender is gone, its task has ended and no response will arrive.
         let alive = |it: &&watch::Receiver<Asked>| it.has_changed().is_ok();
         if let Some(receiver) = in_flight.get(query.key()).filter(alive) {
             self.counters.coalesced.fetch_add(1, Relaxed);
@@ -201,7 +202,7 @@ impl Forwarder {
         Some(receiver)
     }
 
-    /// Asks the upstreams and keeps the answer.
+    /// Queries the upstreams and caches the response.
     async fn fetch(&self, query: &Query) -> Asked {
         self.counters.forwarded.fetch_add(1, Relaxed);
         let reply = self.ask(query).await;
@@ -218,13 +219,12 @@ impl Forwarder {
         })
     }
 
-    /// Asks one upstream after the other: the next one when one fails, and also when one takes
-    /// long.
+    /// Queries the upstreams in order, starting the next one when the current one fails or is slow.
     async fn ask(&self, query: &Query) -> Option<Reply> {
         let mut queue = self.queue();
         let deadline = Instant::now() + self.options.deadline;
         let mut running = FuturesUnordered::new();
-        // Who was asked and has not answered, and since when.
+        // The upstreams that have not responded yet, and when each was queried.
         let mut pending: BTreeMap<SocketAddr, (Arc<Upstream>, Instant)> = BTreeMap::new();
         let mut refusal = None;
         let mut next_at = Instant::now();
@@ -242,7 +242,7 @@ impl Forwarder {
             }
                                 return Some(reply);
                             }
-                            // It answers, but does not want to: no use asking it again.
+                            // The upstream responded with an error, so retrying it is pointless.
                             Ok(reply) => {
                                 queue.retain(|it| it.address != upstream.address);
                                 refusal = Some(reply);
@@ -276,7 +276,7 @@ impl Forwarder {
         refusal
     }
 
-    /// Upstreams in the order in which they are asked: healthy ones first.
+    /// Returns the upstreams in query order, healthy ones first.
     fn queue(&self) -> VecDeque<Arc<Upstream>> {
         let all = self.all();
         let fit = |it: &&Arc<Upstream>| !it.is_looping() && !self.is_own(&it.address);
@@ -291,14 +291,14 @@ impl Forwarder {
         }
     }
 
-    /// Probes upstreams: new ones at once, those that fail or lead back here until they do not,
-    /// and all of them now and then.
+    /// Probes upstreams: new ones immediately, failing or looping ones until they recover, and all
+    /// of them periodically.
     pub(crate) async fn tend(self: Arc<Self>) {
         let mut pause = self.options.probe;
         let mut everyone = false;
         loop {
-            // Two servers that lead to each other must not look at the same moment: each would
-            // find that the other does not ask it any more.
+            // Add jitter. If two servers that forward to each other probed at the same time, each
+            // would conclude that the loop is gone.
             let scatter = self.options.probe.mul_f64(rand::random::<f64>() / 8.0);
             tokio::select! {
                 () = self.stop.cancelled() => return,
@@ -322,7 +322,8 @@ impl Forwarder {
         }
     }
 
-    /// Asks for a name that nobody else knows. If somebody asks us for it, there is a loop.
+    /// Queries a random name. If that query arrives back at this server, there is a forwarding
+    /// loop.
     async fn probe(&self, upstream: &Arc<Upstream>) {
         if self.is_own(&upstream.address) {
             return upstream.probed(true, true);
@@ -347,7 +348,7 @@ impl Forwarder {
     }
 }
 
-/// Whether it says what is, or that it is not.
+/// Returns whether the reply is definitive: NOERROR or NXDOMAIN.
 fn is_good(reply: &Reply) -> bool {
     matches!(reply.rcode, rcode::OK | rcode::NXDOMAIN)
 }

@@ -1,4 +1,4 @@
-//! Whatever comes in: no panic, no growth, and answers that the library can read.
+//! Fuzz tests: no input causes a panic or memory growth, and hickory can parse the responses.
 
 use std::{
     net::SocketAddr,
@@ -22,7 +22,7 @@ use crate::{
 
 static ANSWERING: LazyLock<Answering> = LazyLock::new(answering);
 
-/// A server without sockets.
+/// Returns a server without sockets.
 fn answering() -> Answering {
     let mut builder = ZoneBuilder::new("private").unwrap();
     for index in 1..60_u8 {
@@ -52,7 +52,7 @@ fn answering() -> Answering {
     Answering::new(view, Arc::new(forwarder), forward, TcpOptions::default())
 }
 
-/// Queries that mean something, to be damaged.
+/// Generates valid queries, to be corrupted.
 fn query() -> impl Strategy<Value = Vec<u8>> {
     let name = prop_oneof![
         Just(b"\x01c\x01g\x01n\x07private\0".to_vec()),
@@ -77,7 +77,7 @@ fn query() -> impl Strategy<Value = Vec<u8>> {
     })
 }
 
-/// Bytes changed, cut off, put in.
+/// Corrupts messages by changing, truncating or inserting bytes.
 fn damaged(whole: impl Strategy<Value = Vec<u8>>) -> impl Strategy<Value = Vec<u8>> {
     let changes = proptest::collection::vec((any::<u16>(), any::<u8>(), 0..4_u8), 0..6);
     (whole, changes).prop_map(|(mut bytes, changes)| {
@@ -97,7 +97,7 @@ fn damaged(whole: impl Strategy<Value = Vec<u8>>) -> impl Strategy<Value = Vec<u
     })
 }
 
-/// Sends a message through everything that needs no upstream.
+/// Runs a message through all paths that need no upstream.
 fn feed(answering: &Answering, packet: &[u8], transport: Transport) {
     let source: SocketAddr = "127.0.0.1:1000".parse().unwrap();
     let mut out = Vec::new();
@@ -121,7 +121,7 @@ fn feed(answering: &Answering, packet: &[u8], transport: Transport) {
         assert_ne!(out[2] & 0x80, 0, "it is an answer");
         let limit = if transport == Transport::Udp { 1232 } else { 65535 };
         assert!(out.len() <= limit);
-        // Opcodes and types the library does not know are repeated all the same.
+        // Opcodes and types that hickory does not know are still echoed.
         if packet[2] & 0x78 == 0 {
             Message::from_vec(&out).unwrap();
         }

@@ -1,4 +1,4 @@
-//! What the host's resolver configuration says.
+//! The host's resolver configuration.
 
 use std::{
     collections::BTreeSet,
@@ -10,12 +10,12 @@ use std::{
 pub struct HostResolver {
     /// Servers in order, port 53.
     pub upstreams: Vec<SocketAddr>,
-    /// Search domains in order; of several lines the last counts.
+    /// The search domains in order. If there are several lines, the last one wins.
     pub search: Vec<String>,
 }
 
 impl HostResolver {
-    /// Reads the text of a `resolv.conf`. Lines that say nothing to us are passed over.
+    /// Parses the text of a `resolv.conf`, ignoring unknown lines.
     pub fn parse(text: &str) -> Self {
         let mut found = Self::default();
         let mut seen = BTreeSet::new();
@@ -23,7 +23,8 @@ impl HostResolver {
             let mut words = line.split_whitespace();
             match words.next() {
                 Some("nameserver") => {
-                    // A zone (`fe80::1%eth0`) names an interface of the host; those are left out.
+                    // Addresses with a scope (`fe80::1%eth0`) refer to a host interface and are
+                    // skipped.
                     let address = words.next().and_then(|word| word.parse::<IpAddr>().ok());
                     if let Some(address) = address.filter(|address| seen.insert(*address)) {
                         found.upstreams.push(SocketAddr::new(address, 53));

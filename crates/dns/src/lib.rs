@@ -1,12 +1,12 @@
-//! DNS of a node: the names of the cluster, and everything else by forwarding.
+//! A node's DNS server: authoritative for cluster names, and a caching forwarder for all others.
 //!
-//! A [`ZoneBuilder`] collects ready replicas and nodes and makes a [`Zone`], whose answers are encoded once, or a
-//! [`Part`] of one, so that a change costs what changes. A [`Server`] answers from it, over UDP and TCP, on addresses that can
-//! change while it runs; other names are asked of upstreams and kept. Start reading at `zone.rs`
-//! and `server.rs`; what a query goes through is in `server/answering.rs`.
+//! A [`ZoneBuilder`] collects ready replicas and nodes into a [`Zone`] with pre-encoded records, or
+//! into a [`Part`] of one, so that the cost of an update depends only on what changed. A [`Server`]
+//! serves the zone over UDP and TCP on addresses that can change at runtime. Start reading at
+//! `zone.rs` and `server.rs`; the path of a query is in `server/answering.rs`.
 //!
-//! Ordinary queries are answered without the library: read by `wire.rs`, copied together by
-//! `answer.rs`. The library reads what is out of the ordinary (`slow_path.rs`).
+//! Ordinary queries take a fast path: `wire.rs` parses them and `answer.rs` assembles the response.
+//! Unusual ones are parsed by hickory (`slow_path.rs`).
 
 mod access;
 mod answer;

@@ -1,11 +1,11 @@
-//! Names as they travel: length-prefixed labels, lower case.
+//! Names in wire format: length-prefixed, lowercase labels.
 
 use std::net::IpAddr;
 
 /// Longest name in wire form, with the root label (RFC 1035, 2.3.4).
 pub(crate) const LONGEST: usize = 255;
 
-/// Why text is no name.
+/// The error for text that is not a valid DNS name.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("`{text}` is no DNS name: labels have 1 to 63 bytes, a name at most 253")]
 pub struct NameError {
@@ -13,8 +13,8 @@ pub struct NameError {
     pub text: String,
 }
 
-/// Labels of dotted text, lower case, without the root label. A trailing dot is allowed, an empty
-/// text is the root.
+/// Encodes dotted text as lowercase labels, without the root label. A trailing dot is allowed, and
+/// empty text is the root.
 pub(crate) fn labels(text: &str) -> Result<Vec<u8>, NameError> {
     let wrong = || NameError { text: text.to_owned() };
     let trimmed = text.strip_suffix('.').unwrap_or(text);
@@ -32,14 +32,14 @@ pub(crate) fn labels(text: &str) -> Result<Vec<u8>, NameError> {
     if out.len() + 1 > LONGEST { Err(wrong()) } else { Ok(out) }
 }
 
-/// A whole name: labels and the root.
+/// Encodes an absolute name: the labels followed by the root label.
 pub(crate) fn absolute(text: &str) -> Result<Vec<u8>, NameError> {
     let mut out = labels(text)?;
     out.push(0);
     Ok(out)
 }
 
-/// Dotted text of a name in wire form, without a trailing dot.
+/// Converts a wire-format name to dotted text without a trailing dot.
 #[cfg(test)]
 pub(crate) fn shown(wire: &[u8]) -> String {
     let mut parts = Vec::new();
@@ -56,7 +56,8 @@ pub(crate) fn shown(wire: &[u8]) -> String {
     parts.join(".")
 }
 
-/// Where the suffix `apex` begins in `name`, if `name` is in it. Both are absolute and lower case.
+/// Returns the offset of the suffix `apex` in `name`, if `name` is within it. Both must be absolute
+/// and lowercase.
 pub(crate) fn suffix_at(name: &[u8], apex: &[u8]) -> Option<usize> {
     let at = name.len().checked_sub(apex.len())?;
     let mut boundary = 0;
@@ -66,7 +67,7 @@ pub(crate) fn suffix_at(name: &[u8], apex: &[u8]) -> Option<usize> {
     (boundary == at && &name[at..] == apex).then_some(at)
 }
 
-/// The name under which the owner of an address is looked up.
+/// Returns the reverse lookup name of an address.
 pub(crate) fn reverse(address: IpAddr) -> Vec<u8> {
     let mut out = Vec::with_capacity(74);
     let mut push = |label: &[u8]| {

@@ -1,4 +1,4 @@
-//! What a server is started with.
+//! Server options.
 
 use std::{net::SocketAddr, time::Duration};
 
@@ -6,77 +6,77 @@ use ipnet::IpNet;
 
 use crate::Zone;
 
-/// Settings of a [`crate::Server`]. Zone, upstreams and networks can be exchanged while it runs.
+/// The settings of a [`crate::Server`]. The zone, upstreams and allowed networks can be replaced at
+/// runtime.
 #[derive(Debug)]
 pub struct Options {
     /// The names of the cluster.
     pub zone: Zone,
-    /// Servers that are asked for everything else, the preferred one first. Without any, other
-    /// names are answered with SERVFAIL.
+    /// The upstream servers for all other names, in order of preference. Without any, those names
+    /// get SERVFAIL.
     pub upstreams: Vec<SocketAddr>,
-    /// Networks whose members are answered, besides loopback. Others get REFUSED.
+    /// The networks whose clients are served, in addition to loopback. Others get REFUSED.
     pub allow: Vec<IpNet>,
-    /// What is kept of the upstreams' answers.
+    /// The cache settings.
     pub cache: CacheOptions,
-    /// How upstreams are asked.
+    /// The forwarding settings.
     pub forward: ForwardOptions,
-    /// Threads that answer over UDP; 0 for one per processor, at most 4.
+    /// The number of UDP threads; 0 means one per processor, up to 4.
     pub workers: usize,
-    /// How TCP connections are treated.
+    /// The TCP settings.
     pub tcp: TcpOptions,
 }
 
-/// What is kept of the upstreams' answers.
+/// Settings for caching upstream responses.
 #[derive(Debug, Clone)]
 pub struct CacheOptions {
-    /// Memory it may take, about; 0 for none.
+    /// The approximate memory limit in bytes; 0 disables the cache.
     pub bytes: usize,
-    /// Longest time an answer is kept, whatever it says.
+    /// The maximum time that a response is cached, regardless of its TTL.
     pub longest: Duration,
-    /// Longest time it is remembered that something does not exist.
+    /// The maximum time that a negative response is cached.
     pub negative: Duration,
-    /// How long an answer whose time is over may be given out when no upstream answers
-    /// (RFC 8767); 0 for never.
+    /// How long an expired response may be served when no upstream responds (RFC 8767); 0 disables
+    /// this.
     pub stale: Duration,
 }
 
-/// How upstreams are asked.
+/// Settings for querying upstreams.
 #[derive(Debug, Clone)]
 pub struct ForwardOptions {
-    /// How long a probe of an upstream may take.
+    /// The timeout of a probe.
     pub patience: Duration,
-    /// How long the upstreams may take, together. Resolvers ask again after 5 s.
+    /// The overall timeout across all upstreams. Clients retry after 5 s.
     pub deadline: Duration,
-    /// After that long without an answer the next one is asked as well.
+    /// The delay after which the next upstream is queried in parallel.
     pub hedge: Duration,
-    /// After that long an answer whose time is over is given out, if there is one.
+    /// The delay after which an expired response is served, if there is one.
     pub stale_after: Duration,
-    /// How long upstreams are left alone about a question that none of them answered, while there
-    /// is such an answer.
+    /// How long an expired response is served without retrying after all upstreams failed for it.
     pub rest: Duration,
-    /// Pause between probes of an upstream that does not answer.
+    /// The initial probe interval for an unresponsive upstream.
     pub probe: Duration,
-    /// Questions that may be under way at once; more are answered with SERVFAIL.
+    /// The maximum number of forwarded queries in flight; further ones get SERVFAIL.
     pub in_flight: usize,
-    /// Askers that may wait at once, for all questions together.
+    /// The maximum number of waiting clients across all queries.
     pub waiting: usize,
 }
 
-/// How TCP connections are treated.
+/// Limits for TCP connections.
 #[derive(Debug, Clone)]
 pub struct TcpOptions {
-    /// A connection without questions is closed after that long.
+    /// The idle timeout of a connection.
     pub idle: Duration,
-    /// Connections at once.
+    /// The maximum number of concurrent connections.
     pub connections: usize,
-    /// Connections of one address at once.
+    /// The maximum number of concurrent connections per client address.
     pub per_client: usize,
-    /// Questions of one connection that are worked on at once.
+    /// The maximum number of queries processed concurrently per connection.
     pub pipeline: usize,
 }
 
 impl Options {
-    /// Usual settings; nothing is forwarded and only loopback is answered until said.
+    /// Returns the default settings: no upstreams, and only loopback clients.
     pub fn new(zone: Zone) -> Self {
         Self {
             zone,

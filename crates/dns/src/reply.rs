@@ -1,4 +1,4 @@
-//! Answers of other servers: checked, kept, and given out again with the time that is left.
+//! Upstream responses: validated, stored, and replayed with their remaining TTL.
 
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
@@ -6,56 +6,56 @@ use hickory_proto::op::Message;
 
 use crate::wire::{self, HEADER, OPT_LENGTH, Query, flag, kind, rcode, u16_at, u32_at};
 
-/// Time to live given out with an answer whose time is over (RFC 8767, 5).
+/// The TTL of an expired response (RFC 8767, section 5).
 const STALE_TTL: u32 = 30;
 
-/// A checked answer of another server.
+/// A validated upstream response.
 #[derive(Debug)]
 pub(crate) struct Reply {
     /// The message without its OPT record.
     wire: Box<[u8]>,
-    /// Where times to live are in it.
+    /// The offsets of the TTL fields in the message.
     ttls: Box<[u16]>,
-    /// Response code with its upper bits.
+    /// The response code, including its extended bits.
     pub(crate) rcode: u16,
-    /// Whether it says that something does not exist, or that there is no answer.
+    /// Whether the response is an error or has no answer records.
     pub(crate) negative: bool,
-    /// Whether it was cut off.
+    /// Whether the response is truncated.
     pub(crate) truncated: bool,
-    /// Seconds it may be kept; 0 for not at all.
+    /// How many seconds the response may be cached; 0 means not at all.
     pub(crate) lifetime: u32,
 }
 
-/// A reply with the times it was got and runs out, in milliseconds of the server's clock.
+/// A cached reply with the times it was stored and expires, in milliseconds on the server's clock.
 #[derive(Debug)]
 pub(crate) struct Entry {
     pub(crate) reply: Reply,
     pub(crate) stored: u64,
     pub(crate) expires: u64,
-    /// Until when it may be given out although it ran out.
+    /// The time until which the reply may be served after it has expired.
     pub(crate) stale_until: u64,
-    /// No other server is asked before that, because none answered lately.
+    /// The time before which upstreams are not retried, after they all failed.
     pub(crate) retry_at: AtomicU64,
 }
 
-/// Why a message is no answer to the question.
+/// The reason a message is not a valid response to the query.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Mismatch {
-    /// Another id, question, or no answer at all: somebody lies, or an answer comes late.
+    /// The ID or question differs, or it is not a response: it is spoofed or late.
     Foreign,
-    /// The right id and question, and then garbage.
+    /// The ID and question match, but the rest is malformed.
     Malformed,
 }
 
 impl Reply {
-    /// Reads the answer to `query`.
+    /// Parses the response to `query`.
     pub(crate) fn parse(packet: &[u8], query: &Query) -> Result<Self, Mismatch> {
         let flags = u16_at(packet, 2).ok_or(Mismatch::Foreign)?;
         if u16_at(packet, 0) != Some(query.id) || flags & (flag::QR | flag::OPCODE) != flag::QR {
             return Err(Mismatch::Foreign);
         }
         let code = flags & 15;
-        // Servers that do not understand the question may leave it out.
+        // A server that does not understand the question may omit it.
         if u16_at(packet, 4) == Some(0) && code != rcode::OK && code != rcode::NXDOMAIN {
             return Ok(Self::without_records(code));
         }
@@ -71,7 +71,7 @@ impl Reply {
         }
         match Records::walk(packet, end).ok_or(Mismatch::Malformed)? {
             Records { opt: Some(opt), .. } if opt.1 != packet.len() => {
-                // The OPT record is not the last: written anew without it.
+                // The OPT record is not the last one: re-encode the message without it.
                 let mut message = Message::from_vec(packet).map_err(|_| Mismatch::Malformed)?;
                 message.edns = None;
                 let bytes = message.to_vec().map_err(|_| Mismatch::Malformed)?;
@@ -92,7 +92,7 @@ impl Reply {
         let rcode = (flags & 15) | u16::from(records.high) << 4;
         let kept = match rcode {
             rcode::OK | rcode::NXDOMAIN => records.lifetime(rcode),
-            // A failure is remembered for a moment (RFC 9520).
+            // Cache a failure briefly (RFC 9520).
             _ => 1,
         };
         let truncated = flags & flag::TC != 0;
@@ -106,7 +106,7 @@ impl Reply {
         }
     }
 
-    /// A failure without a message.
+    /// Creates a failure reply without a message.
     pub(crate) fn without_records(rcode: u16) -> Self {
         Self {
             wire: [].into(),
@@ -118,14 +118,14 @@ impl Reply {
         }
     }
 
-    /// Bytes it takes, about.
+    /// Returns the approximate size in bytes.
     pub(crate) fn size(&self) -> usize {
         self.wire.len() + 2 * self.ttls.len()
     }
 }
 
 impl Entry {
-    /// Writes the answer to a query, at most `limit` bytes long.
+    /// Writes the response to a query, at most `limit` bytes long.
     pub(crate) fn write(
         &self,
         out: &mut Vec<u8>,
@@ -143,7 +143,7 @@ impl Entry {
         wire::begin(out, query, packet, 0, reply.rcode);
         out.extend_from_slice(body);
         let age = u32::try_from(now.saturating_sub(self.stored) / 1000).unwrap_or(u32::MAX);
-        // What may not be kept at all is given to those who waited for it, as it is.
+        // An uncacheable reply goes unchanged to the clients that waited for it.
         let stale = reply.lifetime > 0 && now >= self.expires;
         for at in reply.ttls.iter().map(|at| usize::from(*at)) {
             let ttl = u32_at(out, at).unwrap_or_default();
@@ -163,18 +163,18 @@ impl Entry {
         now < self.stale_until && matches!(self.reply.rcode, rcode::OK | rcode::NXDOMAIN)
     }
 
-    /// Whether asking again waits because nobody answered a moment ago.
+    /// Returns whether retries are suspended because the upstreams failed recently.
     pub(crate) fn rests(&self, now: u64) -> bool {
         now < self.retry_at.load(Relaxed)
     }
 }
 
-/// What was found behind the question.
+/// A summary of the records after the question.
 #[derive(Debug, Default)]
 struct Records {
     ttls: Vec<u16>,
     least: Option<u32>,
-    /// Of the SOA record of a negative answer.
+    /// The negative caching TTL, from the SOA record.
     negative: Option<u32>,
     answers: bool,
     /// Start and end of the OPT record.
@@ -198,7 +198,7 @@ impl Records {
                     }
                     found.high = packet[at + 4];
                 } else {
-                    // Times beyond 31 bits are none (RFC 2181, 8).
+                    // A TTL above 31 bits counts as zero (RFC 2181, section 8).
                     let ttl = if ttl > i32::MAX as u32 { 0 } else { ttl };
                     found.ttls.push(u16::try_from(at + 4).ok()?);
                     found.answers |= section == 0;
@@ -220,14 +220,14 @@ impl Records {
         match self.negative {
             Some(negative) if code == rcode::NXDOMAIN || !self.answers => negative.min(least),
             Some(_) => least,
-            // Without an SOA record nothing says how long a name does not exist.
+            // A negative response without an SOA record has no TTL and is not cached.
             None if code == rcode::NXDOMAIN || !self.answers => 0,
             None => least,
         }
     }
 }
 
-/// Where a name ends. Pointers are not followed.
+/// Returns the offset after a name, without following compression pointers.
 fn skip_name(packet: &[u8], mut at: usize) -> Option<usize> {
     let start = at;
     loop {

@@ -29,7 +29,7 @@ use crate::{
 use answering::{Answering, View};
 use udp::Worker;
 
-/// Threads for UDP at most, when nothing is said.
+/// The default maximum number of UDP threads.
 const WORKERS: usize = 4;
 
 /// A running server. Dropping it stops it; [`Server::stop`] also waits for that.
@@ -43,18 +43,18 @@ pub struct Server {
     stop: CancellationToken,
 }
 
-/// What belongs to one address.
+/// The listener on one address.
 #[derive(Debug)]
 struct Listener {
-    /// Where it is; differs from what was asked for if that said port 0.
+    /// The bound address, which differs from the requested one if that had port 0.
     address: SocketAddr,
-    /// Ends the TCP side. Connections that are open are served until they are idle.
+    /// Stops the TCP listener and closes its open connections.
     stop: CancellationToken,
 }
 
 impl Server {
-    /// Starts threads and tasks. Listens nowhere until [`Server::listen`]. Must be called inside
-    /// a tokio runtime, which must outlive the server.
+    /// Starts the threads and tasks. No address is bound until [`Server::listen`]. Must be called
+    /// inside a tokio runtime, which must outlive the server.
     pub fn start(options: Options) -> Result<Self, StartError> {
         let runtime = Handle::try_current().map_err(|_| StartError::NoRuntime)?;
         let (tasks, stop) = (TaskTracker::new(), CancellationToken::new());
@@ -96,60 +96,59 @@ impl Server {
         Ok(server)
     }
 
-    /// Exchanges the zone. Waits, usually for microseconds, until answers that were begun are sent:
-    /// after it returns no ordinary query over UDP is answered from the former one.
+    /// Replaces the zone. Blocks, usually for microseconds, until responses in progress are sent.
+    /// After this returns, no ordinary UDP query is answered from the previous zone.
     pub fn zone(&self, zone: Zone) {
         let former = self.answering.change(|view| std::mem::replace(&mut view.zone, zone));
-        // Taking it apart takes longer than anybody should wait for an answer.
+        // Drop the old zone outside the lock; freeing it is too slow to block queries for.
         drop(former);
     }
 
-    /// Changes the zone; the same is true after it returns. Nobody is answered meanwhile, so what can be made before
-    /// should be.
+    /// Modifies the zone in place, with the same guarantee as `zone`. Queries are blocked
+    /// meanwhile, so prepare as much as possible beforehand.
     pub fn change_zone(&self, change: impl FnOnce(&mut Zone)) {
         self.answering.change(|view| change(&mut view.zone));
     }
 
-    /// Exchanges the networks whose members are answered; loopback always is. Single addresses are those of the host.
+    /// Replaces the networks whose clients are served; loopback always is. Single-address entries
+    /// denote the host.
     pub fn allow(&self, networks: &[IpNet]) {
         self.answering.change(|view| view.access = Access::new(networks));
     }
 
-    /// Exchanges the addresses that are told of names of the cluster only: they have resolvers of their own for
-    /// all others, and go on to those when they get REFUSED.
+    /// Replaces the clients that are served cluster names only. They have their own resolvers for
+    /// other names and fall back to those on REFUSED.
     pub fn refer(&self, addresses: HashSet<IpAddr>) {
         self.answering.change(|view| view.elsewhere = addresses);
     }
 
-    /// Exchanges the containers that may leave the domain out of names, by address.
+    /// Replaces the containers that may use short names, by address.
     pub fn set_askers(&self, askers: HashMap<IpAddr, Arc<Asker>>) {
         let former = self.answering.change(|view| std::mem::replace(&mut view.askers, askers));
         drop(former);
         self.answering.askers_changed.send_replace(());
     }
 
-    /// Exchanges the search domains of the host, in which a single word of a container is looked for after the cluster:
-    /// not all programs do that themselves.
+    /// Replaces the host's search domains. A container's single-label name that is not in the
+    /// cluster is tried under each, because some programs do not do that themselves.
     pub fn set_search(&self, domains: &[String]) {
         let domains = domains.iter().filter_map(|domain| name::absolute(domain).ok());
         let domains: Arc<[Vec<u8>]> = domains.filter(|domain| domain.len() > 1).collect();
         self.answering.change(|view| view.search = domains);
     }
 
-    /// Exchanges the upstreams. What is known about the health of those that stay is kept, and so
-    /// is the cache.
+    /// Replaces the upstreams, keeping the cache and the health state of those that remain.
     pub fn upstreams(&self, addresses: &[SocketAddr]) {
         self.answering.forwarder.set_upstreams(addresses);
     }
 
-    /// Forgets everything upstreams said.
+    /// Clears the cache.
     pub fn flush(&self) {
         self.answering.forwarder.cache.clear();
     }
 
-    /// Listens on these addresses, over UDP and TCP, and on no others. Those that are listened on
-    /// already are not touched. An address that fails does not hinder the others; call again to
-    /// try again.
+    /// Listens on exactly these addresses, over UDP and TCP. Existing listeners are kept. A failing
+    /// address does not affect the others; call again to retry it.
     pub fn listen(&self, addresses: &BTreeSet<SocketAddr>) -> Vec<ListenError> {
         let mut listeners = self.listeners();
         let gone: Vec<SocketAddr> =
@@ -177,17 +176,17 @@ impl Server {
         errors
     }
 
-    /// Says at which other addresses it is asked: as an upstream they would lead in a circle.
+    /// Sets other addresses that reach this server, which would loop if used as upstreams.
     pub fn set_aliases(&self, addresses: BTreeSet<SocketAddr>) {
         self.answering.forwarder.set_aliases(addresses);
     }
 
-    /// Where it listens.
+    /// Returns the bound addresses.
     pub fn listening(&self) -> BTreeSet<SocketAddr> {
         self.listeners().values().map(|it| it.address).collect()
     }
 
-    /// What it did so far.
+    /// Returns the counters since the start.
     pub fn stats(&self) -> Stats {
         let mut stats = Stats::default();
         let counters = self.workers.iter().map(Worker::counters);
@@ -204,11 +203,11 @@ impl Server {
         stats
     }
 
-    /// Closes all sockets, and ends threads, connections and questions that are under way.
+    /// Closes all sockets and stops all threads, connections and queries in flight.
     pub async fn stop(mut self) {
         self.end();
         let workers = std::mem::take(&mut self.workers);
-        // A thread ends as soon as it has sent what it is sending.
+        // Each thread exits after sending its current batch.
         let joined =
             self.runtime.spawn_blocking(move || workers.into_iter().for_each(Worker::join));
         if joined.await.is_err() {

@@ -1,4 +1,4 @@
-//! Queries out of the ordinary: read by the library, refused in words, or made ordinary.
+//! Unusual queries: parsed by hickory, then either rejected or normalized for the fast path.
 
 use hickory_proto::{
     op::{Message, MessageType, OpCode},
@@ -7,16 +7,17 @@ use hickory_proto::{
 
 use crate::wire::{self, Edns, HEADER, Scan, flag, kind, rcode, u16_at};
 
-/// What becomes of such a query.
+/// The outcome for an unusual query.
 #[derive(Debug)]
 pub(crate) enum Judged {
-    /// The same question, written plainly.
+    /// The same query in normalized form.
     Plain(Vec<u8>),
-    /// The answer, which says what is wrong.
+    /// An error response.
     Refused(Vec<u8>),
 }
 
-/// Judges a message that [`wire::scan`] found odd. It has a header and is no answer.
+/// Rejects or normalizes a message that [`wire::scan`] classified as odd. The message has a header
+/// and is not a response.
 pub(crate) fn judge(packet: &[u8]) -> Judged {
     let flags = u16_at(packet, 2).unwrap_or_default();
     if flags & flag::OPCODE != 0 {
@@ -52,13 +53,13 @@ pub(crate) fn judge(packet: &[u8]) -> Judged {
         plain.set_edns(copy);
     }
     match plain.to_vec() {
-        // A type that is not looked up stays odd.
+        // A query for an unsupported type is still odd after normalizing.
         Ok(bytes) if matches!(wire::scan(&bytes), Scan::Query(_)) => Judged::Plain(bytes),
         _ => refuse(packet, rcode::FORMERR, edns),
     }
 }
 
-/// An answer that repeats the question if there is one that can be read.
+/// Builds an error response, echoing the question if it can be parsed.
 fn refuse(packet: &[u8], code: u16, edns: Option<Edns>) -> Judged {
     let mut out = packet[..2].to_vec();
     let came = u16_at(packet, 2).unwrap_or_default();
@@ -74,7 +75,7 @@ fn refuse(packet: &[u8], code: u16, edns: Option<Edns>) -> Judged {
     Judged::Refused(out)
 }
 
-/// The one question of a message, if its name is written out.
+/// Returns the single question of a message, if its name is not compressed.
 fn question(packet: &[u8]) -> Option<&[u8]> {
     if u16_at(packet, 4)? != 1 {
         return None;

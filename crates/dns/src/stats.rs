@@ -7,44 +7,44 @@ use std::{
 
 use crate::UpstreamStats;
 
-/// What a server did since it started.
+/// The server's counters since it started.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Stats {
-    /// Messages that came in, over UDP and TCP.
+    /// Messages received over UDP and TCP.
     pub queries: u64,
     /// Answers from the zone.
     pub local: u64,
     /// Answers from the cache.
     pub cached: u64,
-    /// Questions that upstreams were asked.
+    /// Queries forwarded to upstreams.
     pub forwarded: u64,
-    /// Of these, questions that no upstream answered well.
+    /// Forwarded queries that got no usable response.
     pub failed: u64,
-    /// Questions that waited for an equal one that was under way.
+    /// Queries that joined an identical query in flight.
     pub coalesced: u64,
-    /// Answers whose time was over, because no upstream answered.
+    /// Expired responses served because no upstream responded.
     pub stale: u64,
-    /// Questions of strangers, refused.
+    /// Refused queries and connections, such as those from unauthorized clients.
     pub refused: u64,
-    /// Messages that were no queries and got no answer.
+    /// Messages that were not queries and were ignored.
     pub noise: u64,
-    /// Queries out of the ordinary.
+    /// Unusual queries that took the slow path.
     pub odd: u64,
-    /// Questions that came back to us from an upstream.
+    /// Queries that looped back from an upstream.
     pub looped: u64,
-    /// Questions answered with SERVFAIL because too many were under way.
+    /// Queries answered with SERVFAIL because too many were in flight.
     pub overloaded: u64,
-    /// Answers that the system did not take.
+    /// Responses that could not be sent.
     pub unsent: u64,
-    /// Messages that came over TCP.
+    /// Messages received over TCP.
     pub tcp: u64,
-    /// Answers in the cache.
+    /// The number of cache entries.
     pub cache_entries: u64,
-    /// Bytes they take, about.
+    /// The approximate size of the cache in bytes.
     pub cache_bytes: u64,
     /// Revision of the zone.
     pub revision: u64,
-    /// Where it listens.
+    /// The listen addresses.
     pub listening: Vec<SocketAddr>,
     /// The upstreams, the preferred one first.
     pub upstreams: Vec<UpstreamStats>,
@@ -70,7 +70,7 @@ pub(crate) struct Counters {
 }
 
 impl Counters {
-    /// Adds these to a sum.
+    /// Adds these counters to `sum`.
     pub(crate) fn add_to(&self, sum: &mut Stats) {
         sum.queries += self.queries.load(Relaxed);
         sum.local += self.local.load(Relaxed);

@@ -1,21 +1,21 @@
-//! Messages as bytes: what a plain query looks like, and how answers begin and end.
+//! The DNS wire format: parses ordinary queries and writes response headers and OPT records.
 
 use crate::name::LONGEST;
 
-/// Class of the Internet.
+/// The Internet class, IN.
 pub(crate) const CLASS_IN: u16 = 1;
 /// Length of a message's header.
 pub(crate) const HEADER: usize = 12;
-/// What a reader takes who says nothing about it (RFC 1035).
+/// The UDP payload limit for clients without EDNS (RFC 1035).
 pub(crate) const PLAIN_SIZE: u16 = 512;
-/// Datagrams we send and ask for at most: fits every link (DNS flag day 2020).
+/// The largest UDP payload that we send or advertise; it fits every link (DNS Flag Day 2020).
 pub(crate) const UDP_SIZE: u16 = 1232;
 /// Longest message over TCP.
 pub(crate) const TCP_SIZE: usize = 65535;
 /// Length of our OPT record.
 pub(crate) const OPT_LENGTH: usize = 11;
 
-/// Types of records that are treated in a way of their own.
+/// Record types that need special handling.
 pub(crate) mod kind {
     pub(crate) const A: u16 = 1;
     pub(crate) const NS: u16 = 2;
@@ -52,42 +52,42 @@ pub(crate) mod flag {
     pub(crate) const CD: u16 = 0x0010;
 }
 
-/// What a query says about extensions.
+/// The EDNS parameters of a query.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Edns {
-    /// Datagrams the asker takes.
+    /// The largest UDP payload that the client accepts.
     pub(crate) size: u16,
-    /// Whether signatures are wanted.
+    /// Whether DNSSEC records are requested (the DO bit).
     pub(crate) dnssec: bool,
 }
 
-/// One ordinary question.
+/// An ordinary query with one question.
 #[derive(Debug, Clone)]
 pub(crate) struct Query {
     pub(crate) id: u16,
-    /// RD and CD as they came.
+    /// The RD and CD flags as received.
     pub(crate) flags: u16,
     pub(crate) kind: u16,
     pub(crate) edns: Option<Edns>,
-    /// Name in lower case, then type and flags: the key of the cache.
+    /// The cache key: lowercase name, type and flags.
     key: [u8; LONGEST + 3],
     name: u8,
 }
 
-/// What a datagram or frame is.
+/// The classification of a received message.
 #[derive(Debug)]
 #[expect(clippy::large_enum_variant, reason = "lives on the stack, once per datagram")]
 pub(crate) enum Scan {
-    /// One question that can be answered from tables.
+    /// An ordinary query that the fast path can handle.
     Query(Query),
-    /// A query out of the ordinary, perhaps a wrong one.
+    /// An unusual or malformed query.
     Odd,
-    /// Nothing that may be answered.
+    /// A message that must not be answered.
     Noise,
 }
 
 impl Query {
-    /// A question of our own. `name` is absolute and lower case, at most 255 bytes.
+    /// Creates a query of our own. `name` must be absolute, lowercase and at most 255 bytes.
     pub(crate) fn ask(id: u16, name: &[u8], kind: u16) -> Self {
         let name = &name[..name.len().min(LONGEST)];
         let mut key = [0; LONGEST + 3];
@@ -97,17 +97,17 @@ impl Query {
         query
     }
 
-    /// Absolute name in lower case.
+    /// Returns the absolute name in lowercase.
     pub(crate) fn name(&self) -> &[u8] {
         &self.key[..usize::from(self.name)]
     }
 
-    /// Name, type and what else makes answers differ.
+    /// Returns the cache key: name, type and the flags that affect the response.
     pub(crate) fn key(&self) -> &[u8] {
         &self.key[..usize::from(self.name) + 3]
     }
 
-    /// Where the question ends in its message.
+    /// Returns the offset after the question in the message.
     pub(crate) fn question_end(&self) -> usize {
         HEADER + usize::from(self.name) + 4
     }
@@ -120,7 +120,7 @@ impl Query {
         self.edns.is_some_and(|edns| edns.dnssec)
     }
 
-    /// How long an answer over UDP may be.
+    /// Returns the maximum size of a UDP response.
     pub(crate) fn udp_limit(&self) -> usize {
         let size = self.edns.map_or(PLAIN_SIZE, |it| it.size.clamp(PLAIN_SIZE, UDP_SIZE));
         usize::from(size)
@@ -133,17 +133,17 @@ impl Query {
     }
 }
 
-/// Reads a number of two bytes.
+/// Reads a big-endian `u16`.
 pub(crate) fn u16_at(packet: &[u8], at: usize) -> Option<u16> {
     Some(u16::from_be_bytes([*packet.get(at)?, *packet.get(at + 1)?]))
 }
 
-/// Reads a number of four bytes.
+/// Reads a big-endian `u32`.
 pub(crate) fn u32_at(packet: &[u8], at: usize) -> Option<u32> {
     packet.get(at..at + 4)?.try_into().ok().map(u32::from_be_bytes)
 }
 
-/// Looks at a message without copying more than the name.
+/// Classifies and parses a message, copying only the name.
 pub(crate) fn scan(packet: &[u8]) -> Scan {
     let (Some(id), Some(flags)) = (u16_at(packet, 0), u16_at(packet, 2)) else {
         return Scan::Noise;
@@ -178,7 +178,7 @@ fn question(packet: &[u8], id: u16, flags: u16) -> Option<Query> {
         }
     }
     let kind = u16_at(body, length)?;
-    // Meta types, transfers and zero are not looked up.
+    // Meta types, zone transfers and type zero are not looked up.
     let meta = matches!(kind, 0 | kind::OPT | 249..=254);
     if meta || u16_at(body, length + 2)? != CLASS_IN {
         return None;
@@ -195,7 +195,8 @@ fn question(packet: &[u8], id: u16, flags: u16) -> Option<Query> {
     Some(query)
 }
 
-/// An OPT record of version 0 that fills `rest`. Options are checked for form and ignored.
+/// Parses a version 0 OPT record that fills `rest`. Options are checked for well-formedness and
+/// ignored.
 fn edns(rest: &[u8]) -> Option<Edns> {
     let well = *rest.first()? == 0 && u16_at(rest, 1)? == kind::OPT && *rest.get(6)? == 0;
     let options = rest.get(OPT_LENGTH..)?;
@@ -210,25 +211,26 @@ fn edns(rest: &[u8]) -> Option<Edns> {
     Some(Edns { size: u16_at(rest, 3)?, dnssec: rest[7] & 0x80 != 0 })
 }
 
-/// Header of an answer to `query`; the counts follow by [`set_counts`].
+/// Writes the header and question of a response to `query`. [`set_counts`] fills in the counts.
 pub(crate) fn begin(out: &mut Vec<u8>, query: &Query, packet: &[u8], flags: u16, rcode: u16) {
     out.clear();
     out.extend_from_slice(&query.id.to_be_bytes());
     let flags = flag::QR | flag::RA | query.flags | flags | (rcode & 15);
     out.extend_from_slice(&flags.to_be_bytes());
     out.extend_from_slice(&[0, 1, 0, 0, 0, 0, 0, 0]);
-    // The question goes back as it came, letter by letter: askers check that (0x20).
+    // Echo the question with its original case, which clients verify (0x20 randomization).
     out.extend_from_slice(&packet[HEADER..query.question_end()]);
 }
 
-/// Numbers of records in answer, authority and additional section.
+/// Sets the record counts of the answer, authority and additional sections.
 pub(crate) fn set_counts(out: &mut [u8], counts: [u16; 3]) {
     for (at, count) in [6, 8, 10].into_iter().zip(counts) {
         out[at..at + 2].copy_from_slice(&count.to_be_bytes());
     }
 }
 
-/// Our OPT record, if the asker knows them. `high` are the upper bits of the response code.
+/// Appends our OPT record if the client uses EDNS, and returns the number of records added. `high`
+/// holds the upper bits of the response code.
 pub(crate) fn push_opt(out: &mut Vec<u8>, edns: Option<Edns>, high: u8) -> u16 {
     let Some(edns) = edns else { return 0 };
     let [size_high, size_low] = UDP_SIZE.to_be_bytes();
@@ -237,7 +239,7 @@ pub(crate) fn push_opt(out: &mut Vec<u8>, edns: Option<Edns>, high: u8) -> u16 {
     1
 }
 
-/// An answer without records.
+/// Writes a response without records.
 pub(crate) fn bare(out: &mut Vec<u8>, query: &Query, packet: &[u8], flags: u16, rcode: u16) {
     begin(out, query, packet, flags, rcode);
     let opt = push_opt(out, query.edns, (rcode >> 4) as u8);

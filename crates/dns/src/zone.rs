@@ -1,4 +1,4 @@
-//! The names of the cluster at one revision, with answers ready to be sent. Pure.
+//! The cluster's names at one revision, with pre-encoded records. Pure.
 
 mod builder;
 mod records;
@@ -19,51 +19,52 @@ use table::Table;
 
 use crate::{name, wire::kind};
 
-/// The domain when none is configured.
+/// The default domain.
 pub const DOMAIN: &str = "private";
 
-/// Label under which the short names of search domains are: `<name>.<group>.<network>.svc.private`.
+/// The label for names that are found through search domains:
+/// `<name>.<group>.<network>.svc.private`.
 pub const SHORT: &str = "svc";
 
-/// Label before a name of all replicas that makes it that of one of them: `any.<network>.<group>.<name>`.
+/// The prefix label that selects a single replica of an object: `any.<network>.<group>.<name>`.
 pub(crate) const ANY: &str = "any";
 
-/// All names of the cluster at one revision. Made by a [`ZoneBuilder`]; changed part by part.
+/// All cluster names at one revision. Built by a [`ZoneBuilder`] and updated part by part.
 #[derive(Debug)]
 pub struct Zone {
-    /// The domain, then the domain below each suffix of the host. Absolute.
+    /// The absolute names of the domain and of the domain under each of the host's search suffixes.
     apexes: Vec<Box<[u8]>>,
-    /// Seconds.
+    /// The TTL in seconds.
     ttl: u32,
-    /// By name relative to the domain.
+    /// Forward records, by name relative to the domain.
     names: Table,
-    /// By absolute name, for addresses.
+    /// Reverse records, by absolute name.
     reverse: Table,
-    /// By name of an object.
+    /// The groups that have an object of each name.
     groups: Groups,
-    /// Type, class, time to live and data of the SOA record.
+    /// The type, class, TTL and data of the SOA record.
     soa: Box<[u8]>,
     revision: u64,
     ready: bool,
-    /// By part.
+    /// Errors for invalid names, by part.
     problems: BTreeMap<Arc<str>, Vec<String>>,
 }
 
-/// What a zone knows about a name.
+/// The result of looking up a name.
 pub(crate) enum Found<'z> {
-    /// The name is not ours.
+    /// The name is outside the zone.
     Elsewhere,
-    /// Ours, but the cluster's state has not been read yet.
+    /// The name is in the zone, but the cluster state has not been loaded yet.
     NotReady,
-    /// Ours, exists; `apex` is where the zone's name begins in it.
+    /// The name exists. `apex` is the offset of the zone name within it.
     Node { node: &'z Node, apex: usize },
-    /// Ours, does not exist.
+    /// The name is in the zone but does not exist.
     Missing { apex: usize },
 }
 
 impl Zone {
-    /// A zone that owns a domain but does not know its names yet: they are answered with
-    /// SERVFAIL, so that nobody remembers that they do not exist.
+    /// Creates a zone that is not loaded yet. Its names get SERVFAIL, so that clients do not cache
+    /// a negative response.
     pub fn unready(domain: &str) -> Result<Self, name::NameError> {
         let mut zone = ZoneBuilder::new(domain)?.build();
         zone.ready = false;
@@ -84,8 +85,8 @@ impl Zone {
         }
     }
 
-    /// Puts these names in the place of those that the part of this key had. A name that is in several parts has the
-    /// records of all.
+    /// Replaces the part with this key. A name that occurs in several parts has the records of all
+    /// of them.
     pub fn exchange(&mut self, key: &str, part: Part) {
         let key = Arc::from(key);
         self.names.exchange(&key, part.names);
@@ -98,11 +99,11 @@ impl Zone {
         }
     }
 
-    /// Says which revision of the cluster's state its names are of.
+    /// Sets the revision of the cluster state that the zone reflects.
     pub fn revise(&mut self, revision: u64) {
         self.revision = revision;
         let apex = self.apexes.first().map(|apex| &**apex).unwrap_or_default();
-        // Data of the SOA record: server, mailbox, serial, refresh, retry, expire, negative time.
+        // The SOA data: server, mailbox, serial, refresh, retry, expire and negative TTL.
         let mut soa = [b"\x04node", apex, b"\x0ahostmaster", apex].concat();
         for number in [revision as u32, 3600, 600, 86400, self.ttl] {
             soa.extend_from_slice(&number.to_be_bytes());
@@ -118,27 +119,27 @@ impl Zone {
         self.names.exchange(&Arc::from(""), vec![(Box::default(), top)]);
     }
 
-    /// Revision of the cluster's state it was built from.
+    /// Returns the revision of the cluster state that the zone reflects.
     pub fn revision(&self) -> u64 {
         self.revision
     }
 
-    /// Whether its names are known.
+    /// Returns whether the zone has been loaded.
     pub fn is_ready(&self) -> bool {
         self.ready
     }
 
-    /// How many names there are, with those that only have names below them.
+    /// Returns the number of names, including empty non-terminals.
     pub fn len(&self) -> usize {
         self.names.len()
     }
 
-    /// Whether there is no name but the zone's own.
+    /// Returns whether the zone has no names besides its apex.
     pub fn is_empty(&self) -> bool {
         self.names.len() <= 1
     }
 
-    /// Names that were asked for but cannot be, and why; each a sentence.
+    /// Returns an error message for each invalid name that could not be added.
     pub fn problems(&self) -> impl Iterator<Item = &str> {
         self.problems.values().flatten().map(String::as_str)
     }
@@ -161,25 +162,26 @@ impl Zone {
             }
         }
         match self.reverse.get(name) {
-            // Of a reverse zone we own this one name, so it is its own apex.
+            // We own only this one name of the reverse zone, so it is its own apex.
             Some(node) => Found::Node { node, apex: 0 },
             None => Found::Elsewhere,
         }
     }
 }
 
-/// Search domains of a container, most specific first: with them `name` finds the replicas of
-/// `name` in the same group and network, and `name.group` those of another group.
+/// Returns a container's search domains, most specific first. With them, `name` resolves in the
+/// same group and network, and `name.group` in another group.
 pub fn search_domains(domain: &str, network: &str, group: &str) -> Vec<String> {
     vec![format!("{group}.{network}.{SHORT}.{domain}"), format!("{network}.{SHORT}.{domain}")]
 }
 
-/// Name of all ready replicas of an object on a network.
+/// Returns the name for all ready replicas of an object on a network.
 pub fn headless_name(domain: &str, network: &str, group: &str, name: &str) -> String {
     format!("{network}.{group}.{name}.{domain}")
 }
 
-/// Name of one replica on a network, by its generated name (`<group>-<name>-<index>`).
+/// Returns the name of one replica on a network, given its generated name
+/// (`<group>-<name>-<index>`).
 pub fn replica_name(domain: &str, network: &str, replica: &str) -> String {
     format!("{network}.{replica}.{domain}")
 }

@@ -1,4 +1,4 @@
-//! One server that is asked, and how it goes with it.
+//! One upstream server and its health.
 
 use std::{
     io,
@@ -21,13 +21,13 @@ use crate::{
     wire::{self, Edns, Query, rcode},
 };
 
-/// A server is left out after that many questions in a row without an answer.
+/// The number of consecutive unanswered queries after which an upstream is marked down.
 const PATIENCE: u32 = 3;
 
-/// Wrong answers to one question before TCP is used, where nobody can guess.
+/// The number of mismatched responses to one query before switching to TCP, which resists spoofing.
 const LIES: u32 = 16;
 
-/// A server that is asked.
+/// An upstream server.
 #[derive(Debug)]
 pub(crate) struct Upstream {
     pub(crate) address: SocketAddr,
@@ -47,35 +47,35 @@ struct Health {
     round_trip: Option<Duration>,
 }
 
-/// How it goes with an upstream.
+/// The health and counters of an upstream.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct UpstreamStats {
-    /// Where it is.
+    /// The upstream's address.
     pub address: SocketAddr,
-    /// Whether it is asked: it answers, and does not lead back to us.
+    /// Whether the upstream responds and does not loop back to us.
     pub healthy: bool,
-    /// Whether questions to it come back to this server.
+    /// Whether queries to the upstream loop back to this server.
     pub looping: bool,
-    /// Answers.
+    /// The number of responses.
     pub answered: u64,
-    /// Questions without an answer.
+    /// The number of unanswered queries.
     pub failed: u64,
-    /// Messages that were no answer to what was asked.
+    /// The number of responses that did not match their query.
     pub lied: u64,
-    /// How long an answer takes, averaged with more weight on the newest.
+    /// The exponentially weighted average response time.
     pub round_trip: Option<Duration>,
 }
 
-/// Why there is no answer.
+/// The reason an exchange failed.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ExchangeError {
-    /// Nothing came in time.
+    /// The query timed out.
     #[error("nothing came in time")]
     Silent,
-    /// The network said no.
+    /// A network error occurred.
     #[error("the network said `{0}`")]
     Network(#[from] io::Error),
-    /// The answer is garbage.
+    /// The response is malformed.
     #[error("the answer is garbage")]
     Malformed,
 }
@@ -112,30 +112,32 @@ impl Upstream {
         self.health().looping
     }
 
-    /// Whether it should be probed.
+    /// Returns whether the upstream should be probed.
     pub(crate) fn is_suspect(&self) -> bool {
         let health = self.health();
         health.down || health.looping || !health.probed
     }
 
-    /// A probe ended. `came_back` if it arrived at this server.
+    /// Records the result of a probe. `came_back` means that it looped back to this server.
     pub(crate) fn probed(&self, answered: bool, came_back: bool) {
         let address = self.address;
         let mut health = self.health();
-        // Without an answer nothing is known: it is probed again.
+        // An unanswered probe proves nothing, so it is repeated.
         health.probed |= answered || came_back;
         if came_back && !health.looping {
             tracing::warn!(%address, "upstream `{address}` asks us; it is left out");
         }
         if !came_back && answered && health.looping {
-            // Perhaps only because somebody else in the circle noticed it: looked at once more.
+            // Probe once more: the loop may be gone only because another server in it detected it
+            // too.
             health.probed = false;
             tracing::info!(%address, "upstream `{address}` asks us no more");
         }
         health.looping = came_back || (health.looping && !answered);
     }
 
-    /// It did not answer, or so slowly that another one did. Says whether that made it sick.
+    /// Records a query that was unanswered or overtaken by another upstream. Returns whether that
+    /// marked the upstream down.
     pub(crate) fn missed(&self) -> bool {
         self.failed.fetch_add(1, Relaxed);
         let mut health = self.health();
@@ -159,8 +161,8 @@ impl Upstream {
         }
     }
 
-    /// Asks: over UDP, over TCP if the answer is cut off, without extensions if they are not
-    /// understood.
+    /// Sends a query over UDP. Retries over TCP if the response is truncated, and without EDNS if
+    /// that is unsupported.
     pub(crate) async fn exchange(
         &self,
         query: &Query,
@@ -188,7 +190,7 @@ impl Upstream {
 
     async fn once(&self, query: &Query, extended: bool) -> Result<Reply, ExchangeError> {
         let mut query = query.clone();
-        // Id and port are new for each question, so that answers cannot be guessed.
+        // Use a random ID and port for each query to resist spoofing.
         query.id = rand::random();
         let message = question(&query, extended);
         match self.over_udp(&query, &message).await? {
@@ -197,7 +199,8 @@ impl Upstream {
         }
     }
 
-    /// `None` if so many messages were no answer that somebody is guessing.
+    /// Exchanges a query over UDP. Returns `None` if so many responses mismatch that spoofing is
+    /// likely.
     async fn over_udp(
         &self,
         query: &Query,
@@ -243,7 +246,7 @@ impl Upstream {
     }
 }
 
-/// The message that asks.
+/// Encodes the query message.
 fn question(query: &Query, extended: bool) -> Vec<u8> {
     let mut out = Vec::with_capacity(64);
     out.extend_from_slice(&query.id.to_be_bytes());

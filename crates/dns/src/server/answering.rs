@@ -1,4 +1,4 @@
-//! From a query to its answer, wherever it came from.
+//! Query processing, independent of the transport.
 
 use std::{
     collections::{HashMap, HashSet},
@@ -23,30 +23,30 @@ use crate::{
     wire::{self, Query, Scan, flag, rcode},
 };
 
-/// What all threads share.
+/// The state shared by all threads.
 #[derive(Debug)]
 pub(crate) struct Answering {
     view: RwLock<View>,
     pub(crate) forwarder: Arc<Forwarder>,
-    /// Of what is not done by the threads for UDP.
+    /// Counters for work done outside the UDP threads.
     pub(crate) counters: Counters,
     pub(crate) tcp: TcpOptions,
-    /// One for each asker that may wait.
+    /// One permit per client that may wait.
     waiting: Arc<Semaphore>,
     turn: AtomicUsize,
-    /// Sent to after other containers are known.
+    /// Signalled when the set of known containers changes.
     pub(super) askers_changed: watch::Sender<()>,
     pub(super) strangers: Strangers,
 }
 
-/// What can be exchanged while the server runs.
+/// The state that can be replaced at runtime.
 #[derive(Debug)]
 pub(crate) struct View {
     pub(crate) zone: Zone,
     pub(crate) access: Access,
-    /// Who is told of the cluster only.
+    /// The clients that are served cluster names only.
     pub(crate) elsewhere: HashSet<IpAddr>,
-    /// Containers by address, for names without the domain.
+    /// The containers by address, for resolving short names.
     pub(crate) askers: HashMap<IpAddr, Arc<Asker>>,
     /// Search domains of the host, absolute.
     pub(crate) search: Arc<[Vec<u8>]>,
@@ -58,7 +58,7 @@ impl View {
     }
 }
 
-/// How a query came.
+/// The transport of a query.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Transport {
     Udp,
@@ -74,18 +74,18 @@ impl Transport {
     }
 }
 
-/// Given back when the answer is sent.
+/// A permit to wait for a slow response, released when the response is sent.
 #[derive(Debug)]
 pub(crate) struct Place(#[expect(dead_code, reason = "held")] OwnedSemaphorePermit);
 
-/// What the fast way made of a message.
+/// The outcome of the fast path.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Fast {
-    /// The answer is written.
+    /// The response has been written.
     Answered,
-    /// There is none.
+    /// No response is sent.
     Silent,
-    /// It takes longer: [`Answering::slow`].
+    /// The query needs [`Answering::slow`].
     Later,
 }
 
@@ -108,18 +108,17 @@ impl Answering {
         }
     }
 
-    /// What is true now. As long as it is held, it stays true: threads hold it until their answers
-    /// are sent.
+    /// Locks the view for reading. Threads hold the guard until their responses are sent.
     pub(crate) fn view(&self) -> RwLockReadGuard<'_, View> {
         self.view.read().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Changes what is true, after all answers that were begun before are sent.
+    /// Modifies the view after all responses in progress have been sent.
     pub(crate) fn change<T>(&self, change: impl FnOnce(&mut View) -> T) -> T {
         change(&mut self.view.write().unwrap_or_else(PoisonError::into_inner))
     }
 
-    /// Answers from the tables. `now` is the forwarder's time.
+    /// Answers from the zone or the cache, without waiting. `now` is on the forwarder's clock.
     pub(crate) fn fast(
         &self,
         view: &View,
@@ -131,7 +130,7 @@ impl Answering {
         out: &mut Vec<u8>,
     ) -> Fast {
         counters.queries.fetch_add(1, Relaxed);
-        // Nobody sends from port 0; an answer would go nowhere.
+        // Source port 0 is invalid and cannot be replied to.
         if source.port() == 0 {
             counters.noise.fetch_add(1, Relaxed);
             return Fast::Silent;
@@ -195,7 +194,7 @@ impl Answering {
                 entry.write(out, packet, query, now, limit);
                 Fast::Answered
             }
-            // Who wants no recursion gets what is known here, and that is nothing.
+            // The client disabled recursion, and there is no local answer.
             None if !query.has(flag::RD) => {
                 counters.refused.fetch_add(1, Relaxed);
                 wire::bare(out, query, packet, 0, rcode::REFUSED);
@@ -205,8 +204,8 @@ impl Answering {
         }
     }
 
-    /// A place among those who wait. Without one, SERVFAIL is written, so that the asker goes
-    /// elsewhere at once; memory is bounded by the number of places.
+    /// Acquires a permit to wait; the permits bound memory use. If none is left, writes an error
+    /// response (normally SERVFAIL), so that the client tries another server at once.
     pub(crate) fn place(&self, packet: &[u8], out: &mut Vec<u8>) -> Option<Place> {
         if let Ok(permit) = Arc::clone(&self.waiting).try_acquire_owned() {
             return Some(Place(permit));
@@ -219,7 +218,8 @@ impl Answering {
         None
     }
 
-    /// Answers what [`Answering::fast`] could not. `None` if there is no answer to send.
+    /// Answers a query that [`Answering::fast`] could not. Returns `None` if there is no response
+    /// to send.
     pub(crate) async fn slow(
         &self,
         packet: &[u8],
@@ -278,13 +278,13 @@ impl Answering {
         Some(out)
     }
 
-    /// Rotates answers of those that have no counter of their own.
+    /// Returns the next record rotation counter, for callers without their own.
     pub(crate) fn next_turn(&self) -> usize {
         self.turn.fetch_add(1, Relaxed)
     }
 }
 
-/// To strangers: never longer than the question.
+/// Writes REFUSED for an unauthorized client. The response is never longer than the query.
 fn refuse(out: &mut Vec<u8>, packet: &[u8]) {
     out.clear();
     out.extend_from_slice(&packet[..2]);
@@ -294,12 +294,12 @@ fn refuse(out: &mut Vec<u8>, packet: &[u8]) {
     out.extend_from_slice(&[0; 8]);
 }
 
-/// The address a datagram came from.
+/// Returns the source address of a datagram.
 pub(crate) fn source_of(address: &nix::sys::socket::SockaddrStorage) -> Option<SocketAddr> {
     if let Some(v4) = address.as_sockaddr_in() {
         return Some(SocketAddr::new(IpAddr::V4(v4.ip()), v4.port()));
     }
     let v6 = address.as_sockaddr_in6()?;
-    // With the interface of a link-local address, or the answer does not find its way.
+    // Keep the scope ID, or a reply to a link-local address cannot be routed.
     Some(SocketAddrV6::new(v6.ip(), v6.port(), v6.flowinfo(), v6.scope_id()).into())
 }

@@ -1,8 +1,9 @@
-//! Names without the domain that cannot be answered at once: those that a container asks for in the first moments after
-//! its start, and single words, which are looked for below the search domains of the host.
+//! Short names that cannot be answered immediately: queries from a container that has just started,
+//! and single labels that are tried under the host's search domains.
 //!
-//! The engine tells of a container only after its programs run, so its address may ask before anybody knows whose it
-//! is. To tell such a program that `db` does not exist would end it, again after each restart.
+//! The engine reports a container only after its process is running, so a query can arrive before
+//! its source address is known. Answering that `db` does not exist would crash such a program,
+//! again on every restart. The server therefore waits briefly for the container to be reported.
 
 use std::{
     collections::HashMap,
@@ -22,12 +23,13 @@ use crate::{
     zone::{Asker, record},
 };
 
-/// Longest wait for word of a container that asks. Programs repeat a question after 5 s.
+/// The maximum wait for a querying container to be reported. Clients retry after 5 s.
 const PATIENCE: Duration = Duration::from_secs(2);
-/// How long an address that was waited for in vain is not waited for again. A container that gets it later must be.
+/// How long to skip the wait for an address after it timed out. The entry expires because a managed
+/// container may get the address later.
 const STRANGER: Duration = Duration::from_secs(60);
 
-/// Addresses of containers that smr did not start, each with the time until which that is believed.
+/// The addresses of containers that smr did not start, each with its expiry.
 #[derive(Debug, Default)]
 pub(super) struct Strangers(Mutex<HashMap<IpAddr, u64>>);
 
@@ -48,12 +50,12 @@ impl Strangers {
 }
 
 impl View {
-    /// The container that asks.
+    /// Returns the container that sent the query.
     pub(super) fn asker(&self, source: SocketAddr) -> Option<&Arc<Asker>> {
         self.askers.get(&source.ip().to_canonical())
     }
 
-    /// Whether an answer takes more than a look at the tables.
+    /// Returns whether the query must wait for its container or needs the search domains.
     pub(super) fn takes_longer(
         &self,
         query: &Query,
@@ -76,7 +78,7 @@ impl View {
 }
 
 impl Answering {
-    /// The answer to such a name; `None` if the upstreams are to be asked for it as it is.
+    /// Answers a short name. Returns `None` if the query should be forwarded unchanged.
     pub(super) async fn short(
         &self,
         packet: &[u8],
@@ -120,7 +122,8 @@ impl Answering {
         None
     }
 
-    /// The addresses that a word has below a domain; `None` if there is no such name.
+    /// Resolves a single label under `domain` and returns a response with its addresses, or `None`
+    /// if the name does not exist.
     async fn below(
         &self,
         domain: &[u8],
@@ -166,7 +169,7 @@ impl Answering {
     }
 }
 
-/// Whether a question is for the addresses of a name of one label.
+/// Returns whether this is an A or AAAA query for a single label.
 fn is_word(query: &Query) -> bool {
     let first = query.name().first().map_or(0, |length| usize::from(*length));
     first > 0 && query.name().len() == first + 2 && matches!(query.kind, kind::A | kind::AAAA)

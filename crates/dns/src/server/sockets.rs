@@ -9,19 +9,19 @@ use std::{
 use nix::sys::socket::{setsockopt, sockopt};
 use socket2::{Domain, Protocol, SockRef, Socket, Type};
 
-/// Room for queries that wait: bursts are not lost.
+/// The receive buffer size, large enough to absorb bursts.
 const RECEIVE: usize = 4 << 20;
 
-/// Connections that wait to be accepted.
+/// The TCP listen backlog.
 const BACKLOG: i32 = 256;
 
-/// Attempts to find a port that is free for both, when the system chooses it.
+/// The number of attempts to find an ephemeral port that is free for both UDP and TCP.
 const ATTEMPTS: usize = 16;
 
-/// How long an answer may wait for room in a send buffer.
+/// How long a response may wait for space in the send buffer.
 const SEND: Duration = Duration::from_millis(200);
 
-/// What listens on one address.
+/// The sockets bound to one address.
 #[derive(Debug)]
 pub(super) struct Bound {
     pub(super) address: SocketAddr,
@@ -44,8 +44,8 @@ pub(super) fn bind(asked: SocketAddr, count: usize) -> io::Result<Bound> {
     }
 }
 
-/// The first socket is bound alone, so that a port that somebody else has is noticed even if he
-/// would share it; then it is shared with the others.
+/// Binds `count` UDP sockets. The first is bound without `SO_REUSEPORT`, to detect another process
+/// on the port even if that would share it.
 fn udp(asked: SocketAddr, count: usize) -> io::Result<Vec<UdpSocket>> {
     let make = || Socket::new(Domain::for_address(asked), Type::DGRAM, Some(Protocol::UDP));
     let first = make()?;
@@ -67,7 +67,7 @@ fn udp(asked: SocketAddr, count: usize) -> io::Result<Vec<UdpSocket>> {
 }
 
 fn enlarge(socket: &Socket) {
-    // Beyond the system's limit with the right to do so, up to it without.
+    // Exceed the system limit if permitted; otherwise the size is capped.
     if setsockopt(socket, sockopt::RcvBufForce, &RECEIVE).is_err()
         && let Err(error) = SockRef::from(socket).set_recv_buffer_size(RECEIVE)
     {
@@ -77,7 +77,7 @@ fn enlarge(socket: &Socket) {
 
 fn tcp(address: SocketAddr) -> io::Result<TcpListener> {
     let socket = Socket::new(Domain::for_address(address), Type::STREAM, Some(Protocol::TCP))?;
-    // Connections of a former server that are ending do not hinder a new one.
+    // Allow binding while a previous server's connections are still closing.
     socket.set_reuse_address(true)?;
     socket.set_nonblocking(true)?;
     socket.bind(&address.into())?;

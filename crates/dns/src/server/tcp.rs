@@ -1,4 +1,4 @@
-//! Queries over TCP: several at once on one connection, answered as they are ready (RFC 7766).
+//! DNS over TCP, with pipelined queries answered out of order (RFC 7766).
 
 use std::{
     collections::HashMap,
@@ -21,16 +21,16 @@ use tokio_util::{
 
 use super::answering::{Answering, Fast, Transport};
 
-/// Connections by address of the other side.
+/// The number of connections per client address.
 type Clients = Arc<Mutex<HashMap<IpAddr, usize>>>;
 
-/// A connection that is counted.
+/// A guard that counts one connection against the limits.
 struct Seat {
     clients: Clients,
     client: IpAddr,
 }
 
-/// Accepts connections until told to stop.
+/// Accepts connections until `stop` is cancelled.
 pub(super) async fn serve(
     answering: Arc<Answering>,
     listener: TcpListener,
@@ -72,7 +72,7 @@ async fn converse(answering: &Arc<Answering>, stream: TcpStream, source: SocketA
         tokio::select! {
             Some(answer) = running.next(), if !running.is_empty() => {
                 let Some(answer): Option<Vec<u8>> = answer else { return };
-                // Who does not read is not waited for.
+                // Disconnect a client that does not read.
                 if !matches!(timeout(idle, answers.send(Bytes::from(answer))).await, Ok(Ok(()))) {
                     return;
                 }
@@ -88,7 +88,8 @@ async fn converse(answering: &Arc<Answering>, stream: TcpStream, source: SocketA
     }
 }
 
-/// The answer to one query; `None` for what is none, which ends the connection.
+/// Returns the response to one query, or `None` for a message that is not a query, which closes the
+/// connection.
 async fn answer(
     answering: &Arc<Answering>,
     query: BytesMut,

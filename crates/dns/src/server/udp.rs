@@ -27,10 +27,10 @@ use crate::stats::Counters;
 /// Datagrams per system call.
 const BATCH: usize = 32;
 
-/// Longest query that is read; plain ones have less than 300 bytes.
+/// The maximum query size; ordinary queries are under 300 bytes.
 const LONGEST: usize = 4096;
 
-/// Batches of one socket before the others have their turn.
+/// The number of batches read from one socket before the next is served.
 const TURNS: usize = 8;
 
 /// Token of the descriptor that wakes the thread.
@@ -61,7 +61,7 @@ struct Sockets {
     by_token: HashMap<u64, Bound>,
 }
 
-/// A socket and where it is.
+/// A socket and its address.
 #[derive(Debug, Clone)]
 struct Bound {
     address: SocketAddr,
@@ -108,7 +108,7 @@ impl Worker {
         Ok(())
     }
 
-    /// Takes the sockets of an address out; they are closed when their last answer is sent.
+    /// Removes the sockets of an address. They close after their last response is sent.
     pub(super) fn remove(&self, address: SocketAddr) {
         self.inner.sockets().by_token.retain(|_, bound| {
             let stays = bound.address != address;
@@ -119,10 +119,10 @@ impl Worker {
         });
     }
 
-    /// Ends the thread after the batch it is at.
+    /// Stops the thread after its current batch.
     pub(super) fn end(&self) {
         self.inner.ended.store(true, Relaxed);
-        // Cannot fail: the counter has room for more writes than a process lives.
+        // Cannot fail: the counter cannot overflow in the lifetime of a process.
         let _ = rustix::io::write(&self.inner.wake, &1_u64.to_ne_bytes());
     }
 
@@ -139,7 +139,8 @@ impl Inner {
     }
 
     fn run(self: Arc<Self>) {
-        // However the thread ends, its share of the queries goes to the others.
+        // Close the sockets however the thread exits, so that the kernel sends its queries to the
+        // other threads.
         let _open = Open(&self);
         let mut events = Vec::with_capacity(16);
         let mut batch = Batch::new();
@@ -161,14 +162,15 @@ impl Inner {
         }
     }
 
-    /// Answers what waits at a socket.
+    /// Answers the queries pending on a socket.
     fn drain(&self, bound: &Bound, batch: &mut Batch) {
         for _ in 0..TURNS {
             let received = match batch.receive(bound) {
                 Ok(received) => received,
                 Err(nix::errno::Errno::EAGAIN) => return,
                 Err(error) => {
-                    // The address may be gone from the host; the socket waits for its return.
+                    // The address may have been removed from the host; keep the socket in case it
+                    // returns.
                     tracing::debug!(%error, "a DNS socket cannot be read");
                     return;
                 }
@@ -206,7 +208,7 @@ impl Inner {
         }
     }
 
-    /// Hands a query to a task that may wait.
+    /// Spawns a task for a query that has to wait.
     fn later(&self, socket: &Arc<UdpSocket>, packet: Vec<u8>, source: SocketAddr, place: Place) {
         let (answering, socket) = (Arc::clone(&self.answering), Arc::clone(socket));
         let task = async move {
@@ -222,7 +224,7 @@ impl Inner {
     }
 }
 
-/// Closes the sockets of a thread when it ends.
+/// A guard that closes a thread's sockets when it exits.
 struct Open<'a>(&'a Inner);
 
 impl Drop for Open<'_> {
@@ -231,15 +233,15 @@ impl Drop for Open<'_> {
     }
 }
 
-/// Buffers of one thread: nothing is allocated per datagram.
+/// One thread's buffers, so that nothing is allocated per datagram.
 struct Batch {
     queries: Vec<Box<[u8]>>,
     answers: Vec<Vec<u8>>,
-    /// For sockets of IPv4 and of IPv6: the length of addresses stays in them.
+    /// Separate headers for IPv4 and IPv6 sockets, because they retain the address length.
     headers: [MultiHeaders<SockaddrStorage>; 2],
-    /// Length and source of what was received; without a source it is not answered.
+    /// The length and source of each received datagram. One without a source is not answered.
     received: Vec<(usize, Option<SocketAddr>)>,
-    /// Answers that are to be sent, and where.
+    /// The responses to send, with their destinations.
     ready: Vec<(usize, SocketAddrAny)>,
     turn: usize,
 }
@@ -256,7 +258,7 @@ impl Batch {
         }
     }
 
-    /// Receives what is there, without waiting; says how many.
+    /// Receives the available datagrams without blocking. Returns their number.
     fn receive(&mut self, bound: &Bound) -> nix::Result<usize> {
         self.received.clear();
         self.ready.clear();
@@ -277,7 +279,7 @@ impl Batch {
         Ok(self.received.len())
     }
 
-    /// Source of a datagram that can be answered.
+    /// Advances the rotation counter and returns the datagram's source, if it can be answered.
     fn begin(&mut self, index: usize) -> Option<SocketAddr> {
         self.turn = self.turn.wrapping_add(1);
         self.received[index].1
@@ -291,7 +293,7 @@ impl Batch {
         self.ready.push((index, to.into()));
     }
 
-    /// Sends the answers; says how many the system did not take.
+    /// Sends the responses. Returns how many the kernel rejected.
     fn send(&mut self, socket: &UdpSocket) -> usize {
         let slices: Vec<[IoSlice<'_>; 1]> =
             self.ready.iter().map(|(index, _)| [IoSlice::new(&self.answers[*index])]).collect();
@@ -307,7 +309,8 @@ impl Batch {
             let done = match sendmmsg(socket, rest, SendFlags::empty()) {
                 Ok(sent) => sent.max(1),
                 Err(rustix::io::Errno::INTR) => 0,
-                // The first one is refused, by a firewall for example; the others may go.
+                // The first message was rejected, for example by a firewall; continue with the
+                // rest.
                 Err(_) => {
                     unsent += 1;
                     1

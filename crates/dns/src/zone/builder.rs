@@ -13,7 +13,7 @@ use super::{
 };
 use crate::name::{self, LONGEST, NameError};
 
-/// How long answers are kept when nothing else is said.
+/// The default TTL.
 const TTL: Duration = Duration::from_secs(5);
 
 /// A ready replica on one network.
@@ -27,22 +27,22 @@ pub struct Replica<'a> {
     pub name: &'a str,
     /// Generated name of the replica, `<group>-<name>-<index>`.
     pub replica: &'a str,
-    /// Its addresses on this network.
+    /// The replica's addresses on this network.
     pub addresses: &'a [IpAddr],
-    /// Ports its containers listen on.
+    /// The ports that the replica listens on.
     pub ports: &'a [Port],
-    /// What it runs, as a TXT record `revision=...`; empty for none.
+    /// The revision that the replica runs, served as the TXT record `revision=...`; empty for none.
     pub revision: &'a str,
 }
 
 /// A port that containers listen on.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Port {
-    /// Its name, if it has one. It is found by number in any case.
+    /// The port name, if any. The port can always be looked up by number too.
     pub name: Option<String>,
     /// Number inside the container.
     pub number: u16,
-    /// What is spoken there.
+    /// The transport protocol.
     pub protocol: Protocol,
 }
 
@@ -67,7 +67,7 @@ impl Protocol {
     }
 }
 
-/// Names that are exchanged together in a [`Zone`]; see [`ZoneBuilder::part`].
+/// A set of names that is replaced as a unit in a [`Zone`]; see [`ZoneBuilder::part`].
 #[derive(Debug, Default)]
 pub struct Part {
     pub(super) names: Vec<(Box<[u8]>, Node)>,
@@ -76,7 +76,7 @@ pub struct Part {
     pub(super) problems: Vec<String>,
 }
 
-/// Collects names and makes a [`Zone`] of them. The order of calls does not matter.
+/// A builder that collects names into a [`Zone`]. The order of calls does not matter.
 #[derive(Debug)]
 pub struct ZoneBuilder {
     domain: String,
@@ -91,7 +91,7 @@ pub struct ZoneBuilder {
 }
 
 impl ZoneBuilder {
-    /// A zone of a domain, usually [`super::DOMAIN`].
+    /// Creates a builder for a domain, usually [`super::DOMAIN`].
     pub fn new(domain: &str) -> Result<Self, NameError> {
         let apex = name::absolute(domain)?;
         if apex.len() < 2 {
@@ -110,21 +110,20 @@ impl ZoneBuilder {
         })
     }
 
-    /// How long answers, also negative ones, may be kept by those who ask. Whole seconds; 5 if
-    /// not called.
+    /// Sets the TTL of positive and negative responses, in whole seconds. The default is 5.
     pub fn ttl(&mut self, ttl: Duration) -> &mut Self {
         self.ttl = u32::try_from(ttl.as_secs()).unwrap_or(u32::MAX).min(i32::MAX as u32);
         self
     }
 
-    /// Revision of the cluster's state; serial of the SOA record.
+    /// Sets the revision of the cluster state, which is also the SOA serial.
     pub fn revision(&mut self, revision: u64) -> &mut Self {
         self.revision = revision;
         self
     }
 
-    /// A search domain of the host: names in `<domain>.<suffix>` are treated as names in the
-    /// domain, because resolvers append it.
+    /// Adds a search domain of the host. Names under `<domain>.<suffix>` are treated as names in
+    /// the domain, because resolvers append the suffix.
     pub fn search_suffix(&mut self, suffix: &str) -> &mut Self {
         match name::absolute(&format!("{}.{}", self.domain, suffix.trim_matches('.'))) {
             Ok(wire) if wire != self.apex => drop(self.suffixes.insert(wire)),
@@ -134,12 +133,14 @@ impl ZoneBuilder {
         self
     }
 
-    /// A ready replica with all names it is found by: [`own`](Self::own) and [`shared`](Self::shared) ones.
+    /// Adds a ready replica under all its names: its [`own`](Self::own) and the
+    /// [`shared`](Self::shared) ones.
     pub fn replica(&mut self, replica: &Replica<'_>) -> &mut Self {
         self.own(replica).shared(replica)
     }
 
-    /// The names of a ready replica that no other has: its own one, ports, and the names of its addresses.
+    /// Adds the records that are unique to a ready replica: its own name, its ports and its reverse
+    /// names.
     pub fn own(&mut self, replica: &Replica<'_>) -> &mut Self {
         if let Some(own) = self.own_path(replica) {
             self.enter(&own, replica, Some(&own));
@@ -150,8 +151,8 @@ impl ZoneBuilder {
         self
     }
 
-    /// The names a ready replica shares with the others of its object: that of all, the short one, that of any one,
-    /// and ports.
+    /// Adds a ready replica to the names that it shares with its object's other replicas: the
+    /// headless name, the `svc` name, their `any` names, and ports.
     pub fn shared(&mut self, replica: &Replica<'_>) -> &mut Self {
         let own = self.own_path(replica);
         for path in
@@ -166,8 +167,8 @@ impl ZoneBuilder {
         self
     }
 
-    /// An object on a network, even if none of its replicas is ready: its names exist, and have no
-    /// addresses.
+    /// Adds an object's names on a network without addresses, so that they exist even if no replica
+    /// is ready.
     pub fn headless(&mut self, network: &str, group: &str, name: &str) -> &mut Self {
         for path in self.shared_paths(network, group, name).into_iter().flatten() {
             self.any_path(&path);
@@ -175,8 +176,9 @@ impl ZoneBuilder {
         self
     }
 
-    /// The virtual address of an object on a network, in the place of those of its replicas at the short name. `names`
-    /// are that of the object, to which the address points back, and its aliases.
+    /// Sets an object's virtual address on a network, which replaces the replica addresses at its
+    /// `svc` names. `names` holds the object's name, which the reverse record points to, followed
+    /// by its aliases.
     pub fn service_address(
         &mut self,
         network: &str,
@@ -195,13 +197,13 @@ impl ZoneBuilder {
         self
     }
 
-    /// The node that answers: `node.<domain>`.
+    /// Adds this node as `node.<domain>`.
     pub fn local_node(&mut self, addresses: &[IpAddr]) -> &mut Self {
         self.records("node", |records| add_addresses(records, addresses));
         self
     }
 
-    /// A node of the cluster: `<name>.node.<domain>`.
+    /// Adds a cluster node as `<name>.node.<domain>`.
     pub fn node(&mut self, name: &str, addresses: &[IpAddr]) -> &mut Self {
         let path = self.records(&format!("{name}.node"), |it| add_addresses(it, addresses));
         if let Some(path) = path {
@@ -212,7 +214,7 @@ impl ZoneBuilder {
         self
     }
 
-    /// Makes the zone, with all names in one part.
+    /// Builds the zone, with all names in one part.
     pub fn build(&self) -> Zone {
         let apexes = std::iter::once(&self.apex).chain(&self.suffixes);
         let mut zone = Zone::new(apexes.map(|it| it.as_slice().into()).collect(), self.ttl);
@@ -221,7 +223,7 @@ impl ZoneBuilder {
         zone
     }
 
-    /// The names as a part of a zone that has the same domain, to be exchanged by itself.
+    /// Builds the names as a separately replaceable part of a zone with the same domain.
     pub fn part(&self) -> Part {
         let encoded = |names: &BTreeMap<Vec<u8>, Records>| {
             let each = names.iter();
@@ -236,12 +238,12 @@ impl ZoneBuilder {
         }
     }
 
-    /// The path of a replica's own name.
+    /// Returns the path of a replica's own name.
     fn own_path(&mut self, replica: &Replica<'_>) -> Option<Vec<u8>> {
         self.path(&format!("{}.{}", replica.network, replica.replica))
     }
 
-    /// Makes the name of all replicas and the short one exist; says their paths.
+    /// Creates the headless and `svc` names and returns their paths.
     fn shared_paths(&mut self, network: &str, group: &str, name: &str) -> [Option<Vec<u8>>; 2] {
         if let (Ok(name), Ok(group)) = (name::labels(name), name::labels(group)) {
             self.objects.insert(ObjectName { name: name.into(), group: group.into() });
@@ -250,7 +252,7 @@ impl ZoneBuilder {
             .map(|text| self.records(&text, |_| {}))
     }
 
-    /// Makes the name exist that stands for one of all replicas; says its path. There is none if it is too long.
+    /// Creates the `any` name for `path` and returns its path, or `None` if it would be too long.
     fn any_path(&mut self, path: &[u8]) -> Option<Vec<u8>> {
         let any = [&[ANY.len() as u8], ANY.as_bytes(), path].concat();
         if any.len() + self.apex.len() > LONGEST {
@@ -286,14 +288,15 @@ impl ZoneBuilder {
         }
     }
 
-    /// Makes a name below the domain exist and changes its records; says its path.
+    /// Creates a name under the domain, modifies its records and returns its path.
     fn records(&mut self, text: &str, change: impl FnOnce(&mut Records)) -> Option<Vec<u8>> {
         let path = self.path(text)?;
         change(self.names.entry(path.clone()).or_default());
         Some(path)
     }
 
-    /// The path of a name below the domain, if it can be one.
+    /// Encodes a name relative to the domain. Records a problem and returns `None` if it is
+    /// invalid.
     fn path(&mut self, text: &str) -> Option<Vec<u8>> {
         match name::labels(text) {
             Ok(path) if !path.is_empty() && path.len() + self.apex.len() <= LONGEST => Some(path),

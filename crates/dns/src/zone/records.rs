@@ -1,4 +1,4 @@
-//! Records as they are sent, made once.
+//! Records pre-encoded in wire format.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -7,60 +7,61 @@ use std::{
 
 use crate::wire::{CLASS_IN, kind};
 
-/// Records of one type at one name. The owner of each is a pointer to the question.
+/// The records of one type at one name. Each owner name is a pointer to the question.
 #[derive(Debug)]
 pub(crate) struct RrSet {
     /// Type of the records.
     pub(crate) kind: u16,
-    /// All records, one after the other.
+    /// The concatenated records.
     pub(crate) bytes: Box<[u8]>,
-    /// Where each ends.
+    /// The end offset of each record.
     pub(crate) ends: Box<[u32]>,
-    /// Records that belong with them: addresses of targets. Owners are written out.
+    /// Additional records with the addresses of targets. Their owner names are not compressed.
     pub(crate) extra: Box<[u8]>,
-    /// Where each of those ends.
+    /// The end offset of each additional record.
     pub(crate) extra_ends: Box<[u32]>,
-    /// An answer has one of them, another one each time.
+    /// Whether a response contains only one of the records, in rotation.
     pub(crate) one: bool,
 }
 
-/// Everything at one name.
+/// All records at one name.
 #[derive(Debug, Default)]
 pub(crate) struct Node {
-    /// In the order in which ANY picks.
+    /// The sets in order of preference for ANY queries.
     sets: Box<[RrSet]>,
 }
 
-/// What the builder collected for one name.
+/// The records that the builder collected for one name.
 #[derive(Debug, Default, Clone)]
 pub(super) struct Records {
     pub(super) v4: BTreeSet<Ipv4Addr>,
     pub(super) v6: BTreeSet<Ipv6Addr>,
-    /// Virtual addresses: answered instead of those above, which connections to them reach.
+    /// Virtual addresses, returned instead of the replica addresses above.
     pub(super) service_addresses: BTreeSet<Ipv4Addr>,
-    /// Port and target, relative to the zone, with the target's addresses.
+    /// SRV data: port and target name relative to the zone, with the target's addresses.
     pub(super) services: BTreeMap<(u16, Vec<u8>), BTreeSet<IpAddr>>,
     pub(super) texts: BTreeSet<String>,
-    /// Absolute names that an address points to.
+    /// The absolute names of PTR records.
     pub(super) pointers: BTreeSet<Vec<u8>>,
     pub(super) servers: BTreeSet<Vec<u8>>,
-    /// An answer has one record of a type.
+    /// Whether a response contains only one record per type.
     pub(super) one: bool,
     /// Data of the SOA record; only at the apex.
     pub(super) soa: Option<Vec<u8>>,
 }
 
-/// Address of a target, as absolute name, type and data.
+/// An address record of a target: absolute name, type and data.
 type Address = (Vec<u8>, u16, Vec<u8>);
 
-/// In this order the types of a name are kept.
+/// The order in which the record types of a name are stored.
 const ORDER: [u16; 7] = [kind::A, kind::AAAA, kind::SRV, kind::PTR, kind::SOA, kind::NS, kind::TXT];
 
-/// Seconds for which clients may cache a virtual address. Names are not answered while the node's program restarts, so a proxy
-/// that asked every few seconds would fail then. No other object gets the address within an hour.
+/// The TTL of a virtual address, in seconds. DNS is unavailable while the node restarts, so a proxy
+/// that resolved every few seconds would fail then. The long TTL is safe because the address is not
+/// reassigned within an hour.
 const VIRTUAL_ADDRESS_TTL: u32 = 600;
 
-/// Weight of a service's replica: all are equal.
+/// The SRV weight, which is equal for all replicas.
 const WEIGHT: u16 = 1;
 
 impl Node {
@@ -72,12 +73,12 @@ impl Node {
         self.set(kind::A).or_else(|| self.set(kind::AAAA)).is_some()
     }
 
-    /// The set that stands for all (RFC 8482).
+    /// Returns the single set that answers an ANY query (RFC 8482).
     pub(crate) fn any(&self) -> Option<&RrSet> {
         self.sets.first()
     }
 
-    /// Everything that is at any of these.
+    /// Merges the records of these nodes.
     pub(super) fn of_all<'n>(nodes: impl Iterator<Item = &'n Self> + Clone) -> Self {
         let of = |kind: u16| {
             let sets = nodes.clone().filter_map(move |node| node.set(kind));
@@ -88,7 +89,7 @@ impl Node {
 }
 
 impl Records {
-    /// `apex` is the name of the zone.
+    /// Encodes the records. `apex` is the name of the zone.
     pub(super) fn encode(&self, ttl: u32, apex: &[u8]) -> Node {
         let mut sets = Vec::new();
         let mut add = |kind: u16, datas: Vec<Vec<u8>>, extra: Vec<Address>| {
@@ -149,7 +150,7 @@ impl RrSet {
         }
     }
 
-    /// The records of all these, each once.
+    /// Merges these sets, removing duplicate records.
     fn of_all<'s>(kind: u16, sets: impl Iterator<Item = &'s Self> + Clone) -> Self {
         let joined = |records: fn(&'s Self) -> Vec<&'s [u8]>| {
             let all: BTreeSet<&[u8]> = sets.clone().flat_map(records).collect();
@@ -167,13 +168,13 @@ impl RrSet {
     }
 }
 
-/// What `ends` cuts `bytes` into.
+/// Splits `bytes` at the offsets in `ends`.
 fn pieces<'b>(bytes: &'b [u8], ends: &[u32]) -> Vec<&'b [u8]> {
     let starts = std::iter::once(0).chain(ends.iter().copied());
     starts.zip(ends).map(|(start, end)| &bytes[start as usize..*end as usize]).collect()
 }
 
-/// A record without its owner.
+/// Encodes a record without its owner name.
 pub(crate) fn record(kind: u16, ttl: u32, data: &[u8]) -> Vec<u8> {
     let mut out = Vec::with_capacity(10 + data.len());
     out.extend_from_slice(&kind.to_be_bytes());
@@ -184,7 +185,7 @@ pub(crate) fn record(kind: u16, ttl: u32, data: &[u8]) -> Vec<u8> {
     out
 }
 
-/// Text in pieces of at most 255 bytes.
+/// Encodes text as character strings of at most 255 bytes each.
 fn character_strings(text: &str) -> Vec<u8> {
     let mut out = Vec::with_capacity(text.len() + 1);
     for piece in text.as_bytes().chunks(255) {

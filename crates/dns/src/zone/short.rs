@@ -1,7 +1,9 @@
-//! Names without the domain: what `app`, `app.shop` and `tasks.app` mean depends on the container that asks.
+//! Short names without the domain, such as `app`, `app.shop` and `tasks.app`, whose meaning depends
+//! on the querying container.
 //!
-//! Programs with a resolver of their own, nginx for example, do not know the search domains of their container. The
-//! source address of the question says which container it is.
+//! Programs with their own resolver, such as nginx, ignore the container's search domains. The
+//! server therefore identifies the container by the query's source address and resolves the name
+//! for it.
 
 use std::{
     collections::{BTreeMap, HashMap},
@@ -11,20 +13,20 @@ use std::{
 use super::{SHORT, Zone, records::Node};
 use crate::name::{self, LONGEST, NameError};
 
-/// Label before the name of an object for the addresses of its ready replicas instead of its virtual address.
+/// The prefix label that selects an object's ready replicas instead of its virtual address.
 const TASKS: &[u8] = b"\x05tasks";
 
 /// Part of a name in wire form, without the root label.
 type Labels = Box<[u8]>;
 
-/// A container that asks.
+/// A querying container: its group and networks.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Asker {
     group: Labels,
     networks: Box<[Labels]>,
 }
 
-/// A name that an object is found by.
+/// A name or alias of an object, with its group.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct ObjectName {
     pub(super) name: Labels,
@@ -32,8 +34,8 @@ pub(super) struct ObjectName {
 }
 
 impl Asker {
-    /// A container of a group. Of several networks that it shares with an object, the first one counts on which the
-    /// object has an address.
+    /// Creates a container in a group. If it shares several networks with an object, the first one
+    /// on which the object has an address is used.
     pub fn new<'n>(
         group: &str,
         networks: impl IntoIterator<Item = &'n str>,
@@ -44,18 +46,18 @@ impl Asker {
     }
 }
 
-/// The groups that have an object of a name, exchanged part by part.
+/// An index from object name to the groups that have such an object, updated part by part.
 #[derive(Debug, Default)]
 pub(super) struct Groups {
-    /// With the number of parts that say so: objects of one group may have the same alias.
+    /// The groups with a count of parts, because objects in one group can share an alias.
     by_name: HashMap<Labels, BTreeMap<Labels, u32>>,
     parts: HashMap<Arc<str>, Vec<ObjectName>>,
-    /// No name had more labels since the zone was made.
+    /// The largest label count of any name since the zone was built.
     most_labels: usize,
 }
 
 impl Groups {
-    /// Puts these names in the place of those that `part` had.
+    /// Replaces the names of `part`.
     pub(super) fn exchange(&mut self, part: &Arc<str>, names: Vec<ObjectName>) {
         for ObjectName { name, group } in self.parts.remove(part).unwrap_or_default() {
             let Some(groups) = self.by_name.get_mut(&name) else { continue };
@@ -84,23 +86,23 @@ impl Groups {
     }
 }
 
-/// What is looked up of an object.
+/// The kind of addresses to look up for an object.
 #[derive(Clone, Copy)]
 enum Lookup {
-    /// Its virtual address, or its ready replicas if it has none.
+    /// The virtual address, or the ready replicas if there is none.
     Service,
     Replicas,
 }
 
 impl Zone {
-    /// Whether an absolute name is short enough to be one without the domain. Most names are not, and need no further
-    /// look.
+    /// Returns whether an absolute name has few enough labels to be a short name. This cheaply
+    /// rules out most names.
     pub(crate) fn may_be_short(&self, name: &[u8]) -> bool {
         let most = self.groups.most_labels;
         most > 0 && count_labels(name) <= most + 1
     }
 
-    /// Whether an absolute name could be one of an object for some container.
+    /// Returns whether an absolute name could refer to an object for some container.
     pub(crate) fn may_be_object(&self, name: &[u8]) -> bool {
         let Some(name) = name.strip_suffix(&[0]) else { return false };
         let is_name = |name: &[u8]| self.groups.by_name.contains_key(name);
@@ -109,8 +111,8 @@ impl Zone {
             || name.strip_prefix(TASKS).is_some_and(is_name)
     }
 
-    /// What a container means by an absolute name in lower case that is not in the domain. `None` if no object is
-    /// called so, or several other groups have one.
+    /// Resolves an absolute lowercase name outside the domain for a container. Returns `None` if no
+    /// object matches, or if objects in several other groups do.
     pub(crate) fn find_short(&self, name: &[u8], asker: &Asker) -> Option<&Node> {
         let name = name.strip_suffix(&[0]).filter(|name| !name.is_empty())?;
         let own = self.object(name, &asker.group, asker, Lookup::Service);
@@ -127,8 +129,9 @@ impl Zone {
         })
     }
 
-    /// The object of the only other group that has one of this name on a network of the asker. Not for names with
-    /// dots: an alias like `api.example.com` is meant for its own group, and must not divert the traffic of others.
+    /// Returns the object with this name if exactly one other group has one on the container's
+    /// networks. Dotted names are excluded: an alias such as `api.example.com` must not divert the
+    /// traffic of other groups.
     fn of_other_group(&self, name: &[u8], asker: &Asker, lookup: Lookup) -> Option<&Node> {
         if split_last(name).is_some() {
             return None;
@@ -139,7 +142,8 @@ impl Zone {
         found.next().is_none().then_some(node)
     }
 
-    /// An object on the first network of the asker on which it has addresses, or is without any.
+    /// Looks up an object on the first of the container's networks where it has addresses, or else
+    /// the first where it exists.
     fn object(&self, name: &[u8], group: &[u8], asker: &Asker, lookup: Lookup) -> Option<&Node> {
         if !self.groups.has(name, group) {
             return None;
@@ -160,7 +164,7 @@ impl Zone {
         empty
     }
 
-    /// What is at a name below the domain.
+    /// Returns the records at a name relative to the domain.
     fn at(&self, labels: &[&[u8]]) -> Option<&Node> {
         let mut path = [0; LONGEST];
         let mut end = 0;
@@ -172,7 +176,7 @@ impl Zone {
     }
 }
 
-/// Number of labels of a name, without the root.
+/// Returns the number of labels in a name, excluding the root.
 fn count_labels(name: &[u8]) -> usize {
     let (mut at, mut count) = (0, 0);
     while let Some(length) = name.get(at).filter(|length| **length > 0) {
@@ -182,7 +186,7 @@ fn count_labels(name: &[u8]) -> usize {
     count
 }
 
-/// A name of several labels without its last one, and that.
+/// Splits off the last label of a name. Returns `None` for a single label.
 fn split_last(name: &[u8]) -> Option<(&[u8], &[u8])> {
     let mut at = 0;
     loop {
@@ -201,7 +205,8 @@ mod tests {
     use super::*;
     use crate::{Replica, ZoneBuilder, wire::kind};
 
-    /// Networks with group and name of objects; an object that ends with a number has an address that ends so.
+    /// Network, group and name of each object. A trailing number is the last octet of the object's
+    /// address.
     const OBJECTS: [(&str, &str, &str); 9] = [
         ("cluster", "shop", "app1"),
         ("bridge", "shop", "app2"),
@@ -234,7 +239,7 @@ mod tests {
         builder.build()
     }
 
-    /// The addresses that a container gets.
+    /// Returns the addresses that a container receives for a name.
     fn said(zone: &Zone, group: &str, networks: &[&str], name: &str) -> String {
         let asker = Asker::new(group, networks.iter().copied()).unwrap();
         let Some(bytes) = zone.answer_short(name, kind::A, &asker).unwrap() else {
@@ -256,10 +261,10 @@ mod tests {
             ("blog", "app.nobody", "elsewhere"),
             ("shop", "idle", ""),
             ("shop", "nobody", "elsewhere"),
-            // Not on a network of the asker.
+            // Not on any of the container's networks.
             ("shop", "mail", "elsewhere"),
             ("shop", "mail.wiki", "elsewhere"),
-            // A virtual address, by each name.
+            // A virtual address, under each of its names.
             ("blog", "db", "10.9.9.9"),
             ("shop", "db", "10.9.9.9"),
             ("shop", "postgres.blog", "10.9.9.9"),
@@ -267,7 +272,7 @@ mod tests {
             ("blog", "tasks.app", "10.0.0.3"),
             ("wiki", "tasks.app", "elsewhere"),
             ("blog", "tasks.db", "10.0.0.6"),
-            // Nobody diverts what others look for on the Internet.
+            // An alias does not divert other groups' lookups of Internet names.
             ("blog", "api.example.com", "10.0.0.7"),
             ("shop", "api.example.com", "elsewhere"),
             ("blog", "example.com", "elsewhere"),

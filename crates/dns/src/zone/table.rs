@@ -1,5 +1,5 @@
-//! Names and what is at them, exchanged part by part: what a change costs depends on the part, not on how many
-//! names there are.
+//! A table from names to records that is updated part by part, so that the cost of an update
+//! depends on the part and not on the table's size.
 
 use std::{collections::HashMap, sync::Arc};
 
@@ -11,27 +11,28 @@ pub(super) struct Table {
     entries: HashMap<Box<[u8]>, Entry>,
     /// The names of each part.
     parts: HashMap<Arc<str>, Vec<Box<[u8]>>>,
-    /// Names above others exist, too.
+    /// Whether the ancestors of each name exist implicitly.
     is_tree: bool,
 }
 
 #[derive(Debug, Default)]
 struct Entry {
-    /// What is answered.
+    /// The records that are served.
     node: Node,
     by: By,
-    /// Names directly below it.
+    /// The number of direct children.
     below: u32,
 }
 
-/// Which parts a name is in.
+/// The parts that contain a name.
 #[derive(Debug, Default)]
 enum By {
-    /// None: it exists for the names below it.
+    /// No part: the name exists only because it has children.
     #[default]
     Nobody,
     One(Arc<str>),
-    /// Rare: `a-b-c-1` is the first replica of `b-c` in group `a`, or of `c` in group `a-b`.
+    /// Several parts. This is rare: `a-b-c-1` is the first replica of both `b-c` in group `a` and
+    /// `c` in group `a-b`.
     Several(Vec<(Arc<str>, Node)>),
 }
 
@@ -48,7 +49,7 @@ impl Table {
         self.entries.len()
     }
 
-    /// Puts these names in the place of those that `part` had.
+    /// Replaces the names of `part`.
     pub(super) fn exchange(&mut self, part: &Arc<str>, names: Vec<(Box<[u8]>, Node)>) {
         for name in self.parts.remove(part).unwrap_or_default() {
             self.remove(&name, part);
@@ -109,7 +110,7 @@ impl Table {
         self.forget(name);
     }
 
-    /// Makes a name exist, and those above it.
+    /// Creates a name and its ancestors.
     fn exist(&mut self, name: &[u8]) {
         if self.entries.contains_key(name) {
             return;
@@ -121,7 +122,7 @@ impl Table {
         }
     }
 
-    /// Ends a name that nothing is said of and that has none below it, and those above it for which that is true then.
+    /// Removes a name that has no part and no children, and then any ancestors left in that state.
     fn forget(&mut self, name: &[u8]) {
         let mut name = name;
         while let Some(entry) = self.entries.get(name)
@@ -138,7 +139,7 @@ impl Table {
     }
 }
 
-/// The name without its first label.
+/// Returns the name without its first label.
 fn above(name: &[u8]) -> Option<&[u8]> {
     let length = usize::from(*name.first()?);
     name.get(1 + length..)

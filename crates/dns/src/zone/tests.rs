@@ -1,4 +1,4 @@
-//! What is asked of a zone and what it says, read back by the library.
+//! Tests of zone responses, decoded with hickory.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -37,7 +37,8 @@ fn ask(zone: &Zone, name: &str, kind: u16) -> Option<Message> {
     Some(Message::from_vec(&bytes).unwrap())
 }
 
-/// Response code and data of the answers, sorted; `SOA` if there is one beside no answer.
+/// Returns the response code and the sorted answer data, or `SOA` for a negative response that has
+/// one.
 fn said(zone: &Zone, name: &str, kind: u16) -> String {
     let Some(message) = ask(zone, name, kind) else { return "elsewhere".to_owned() };
     let mut data: Vec<String> = message.answers.iter().map(|it| it.data.to_string()).collect();
@@ -92,7 +93,7 @@ fn what_has_no_such_record_is_not_what_does_not_exist() {
     check("a.cluster.shop-web-1.private", kind::A, "NXDOMAIN SOA of private.");
     check("nobody.private.corp.example", kind::A, "NXDOMAIN SOA of private.corp.example.");
     check("cluster.shop.web.private", 15, "SOA of private.");
-    // Only labels above it: an empty name, which exists.
+    // An empty non-terminal, which exists.
     check("_tcp.cluster.shop.web.private", kind::A, "SOA of private.");
     check("svc.private", kind::A, "SOA of private.");
 }
@@ -188,7 +189,7 @@ fn answers_rotate_and_every_replica_is_first() {
         assert_eq!(message.answers.len(), 5);
         message.answers[0].data.to_string()
     };
-    // Those who ask for both kinds of addresses, or for several names in turn, see every other answer.
+    // Clients that query both address types, or several names in turn, see only every nth response.
     for step in 1..=4 {
         let mut seen = BTreeMap::<String, usize>::new();
         for round in 0..500 {
@@ -243,7 +244,7 @@ fn what_does_not_fit_is_cut_at_a_record_and_marked() {
     }
 }
 
-/// Replicas by index, of an object; two of these three have names in common.
+/// Generates an object's replicas by index. Two of the three objects have colliding names.
 fn objects() -> impl Strategy<Value = (usize, BTreeMap<u8, u8>)> {
     (0..3_usize, proptest::collection::btree_map(1..4_u8, 1..5_u8, 0..3))
 }
@@ -271,7 +272,7 @@ fn add(builder: &mut ZoneBuilder, object: usize, replicas: &BTreeMap<u8, u8>) {
     }
 }
 
-/// Every answer to every question about what there may be.
+/// Returns the responses to all possible queries.
 fn everything(zone: &Zone) -> BTreeMap<String, String> {
     let mut names = vec!["private".to_owned(), "svc.private".to_owned()];
     for (object, (group, name)) in OBJECTS.into_iter().enumerate() {
@@ -279,7 +280,7 @@ fn everything(zone: &Zone) -> BTreeMap<String, String> {
         let shared = [format!("cluster.{group}.{name}"), format!("{name}.{group}.cluster.svc")];
         let own = (1..4).map(|index| format!("cluster.{group}-{name}-{index}"));
         for path in shared.into_iter().chain(own) {
-            // Those above, and services below.
+            // The ancestors, and the SRV names below.
             names.extend(
                 path.match_indices('.').map(|(at, _)| format!("{}.private", &path[at + 1..])),
             );
@@ -293,7 +294,7 @@ fn everything(zone: &Zone) -> BTreeMap<String, String> {
 }
 
 proptest! {
-    /// Whatever was exchanged before, the names are those that a new zone would have.
+    /// After any sequence of updates, the zone equals a newly built one.
     #[test]
     fn a_zone_does_not_remember_what_it_was(changes in proptest::collection::vec(objects(), 1..12)) {
         let mut zone = ZoneBuilder::new("private").unwrap().build();
@@ -312,7 +313,7 @@ proptest! {
         }
     }
 
-    /// Names that several parts have are the same as if one had them all.
+    /// Names shared by several parts resolve as if they were all in one part.
     #[test]
     fn parts_are_joined(parts in proptest::collection::vec(objects(), 1..4)) {
         let parts: BTreeMap<_, _> = parts.into_iter().collect();
@@ -325,7 +326,7 @@ proptest! {
         prop_assert_eq!(everything(&zone), everything(&whole.build()));
     }
 
-    /// Whatever is added, every replica is found by all its names, and the library reads all of it.
+    /// Every replica resolves under all its names, and hickory can parse every response.
     #[test]
     fn every_replica_is_found(
         replicas in proptest::collection::btree_map("[a-z]{1,8}-[a-z]{1,8}-[0-9]{1,3}", any::<u32>(), 1..40)
