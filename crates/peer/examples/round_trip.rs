@@ -1,5 +1,5 @@
-//! Measures one message and its answer between two nodes on loopback:
-//! `cargo run --release -p smr-peer --example round_trip`.
+//! Measures the round-trip time of a message between two nodes on loopback: `cargo run --release -p
+//! smr-peer --example round_trip`.
 
 #![expect(clippy::print_stdout, reason = "it prints its result")]
 
@@ -71,7 +71,7 @@ async fn main() -> Result<(), Box<dyn Error + Send + Sync>> {
     for size in [64_usize, 4 << 10, 64 << 10, 1 << 20] {
         let rounds = if size > 10_000 { ROUNDS / 20 } else { ROUNDS };
         let (near, target) = (near.clone(), target.clone());
-        // In a task, as the callers of a node are.
+        // Run in a task, as the callers in a real node do.
         let times = tokio::spawn(async move {
             let mut times = Vec::new();
             for _ in 0..rounds {

@@ -1,4 +1,4 @@
-//! Bodies of requests and answers.
+//! Request and response bodies.
 
 use bytes::Bytes;
 use futures_util::TryStreamExt as _;
@@ -7,37 +7,37 @@ use hyper::body::{Body as HttpBody, Frame, Incoming};
 
 use crate::ImageStream;
 
-/// Whatever went wrong while a body was sent or received.
+/// Any error from sending or receiving a body.
 pub type BoxError = Box<dyn std::error::Error + Send + Sync>;
 
-/// A body that is sent or received piece by piece.
+/// A streaming body.
 pub type Body = UnsyncBoxBody<Bytes, BoxError>;
 
-/// A body that is there already.
+/// Creates a body from bytes in memory.
 pub fn full(bytes: impl Into<Bytes>) -> Body {
     Full::new(bytes.into()).map_err(|never| match never {}).boxed_unsync()
 }
 
-/// No body.
+/// Creates an empty body.
 pub(crate) fn empty() -> Body {
     Empty::new().map_err(|never| match never {}).boxed_unsync()
 }
 
-/// A body that is made while it is sent.
+/// Creates a body from a stream of chunks.
 pub(crate) fn pieces(pieces: ImageStream) -> Body {
     StreamBody::new(pieces.map_ok(Frame::data).map_err(BoxError::from)).boxed_unsync()
 }
 
-/// A body that arrives.
+/// Wraps an incoming body.
 pub(crate) fn streamed(body: Incoming) -> Body {
     body.map_err(BoxError::from).boxed_unsync()
 }
 
-/// Why a body was not read.
+/// An error reading a body.
 pub(crate) enum ReadError {
-    /// It is larger than allowed.
+    /// The body exceeds the limit.
     TooLarge,
-    /// It ended early.
+    /// The body ended prematurely.
     Broken(hyper::Error),
 }
 

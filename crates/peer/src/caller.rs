@@ -1,4 +1,4 @@
-//! Who is at the other end of a connection, from the certificate.
+//! The identity of the remote node, taken from its certificate.
 
 use jiff::Timestamp;
 use rustls::pki_types::CertificateDer;
@@ -7,20 +7,20 @@ use smr_pki::Identity;
 /// The node at the other end of a connection.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Caller {
-    /// Its id.
+    /// The node ID.
     pub id: u64,
-    /// What its certificate says: name, serial number, key, end of validity.
+    /// The contents of its certificate: name, serial number, key and expiry.
     pub identity: Identity,
 }
 
 impl Caller {
-    /// Whether its certificate is past its end.
+    /// Returns whether its certificate has expired.
     pub fn is_expired(&self) -> bool {
         self.identity.is_expired(Timestamp::now())
     }
 }
 
-/// Reads who presented a certificate; otherwise the sentence that refuses it.
+/// Identifies the node that presented a certificate. The error is the message to reject it with.
 pub(crate) fn read(certificate: Option<&CertificateDer<'_>>) -> Result<Caller, String> {
     let certificate = certificate.ok_or("a certificate of a node of this cluster is required")?;
     let identity = Identity::from_der(certificate).map_err(|error| error.to_string())?;

@@ -1,5 +1,5 @@
-//! One connection that is kept: made when it is needed, made again when it has ended, and not
-//! tried too often while the other side is away.
+//! A persistent connection: opened on demand, reopened after it closes, with backoff while the peer
+//! is unreachable.
 
 use std::{
     sync::{
@@ -21,42 +21,41 @@ use crate::{
     Body, PeerError, dial::Target, error::Alert, instrumented_stream::Gauge, protocol::H2,
 };
 
-/// First pause after a failure; doubled with each further one.
+/// Initial backoff, doubled after each further failure.
 const PAUSE: Duration = Duration::from_millis(50);
-/// Longest pause.
+/// Maximum backoff.
 const LONGEST_PAUSE: Duration = Duration::from_millis(800);
-/// Bytes that may be on their way per request.
+/// HTTP/2 flow control window per stream.
 const STREAM_WINDOW: u32 = 4 << 20;
-/// Bytes that may be on their way per connection.
+/// HTTP/2 flow control window per connection.
 const CONNECTION_WINDOW: u32 = 16 << 20;
 
-/// How long silence is borne. Pings travel behind what is being sent, so a connection for much has
-/// to bear more.
+/// HTTP/2 keep-alive settings. Pings queue behind data, so bulk connections need longer timeouts.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Patience {
-    /// A quiet connection is asked this often whether the other side is there.
+    /// Ping interval on an idle connection.
     interval: Duration,
-    /// It is given up after this long without an answer.
+    /// Time to wait for a ping response before closing the connection.
     timeout: Duration,
 }
 
 impl Patience {
-    /// For short messages that somebody waits for.
+    /// Settings for small, latency-sensitive messages.
     pub(crate) const SHORT: Self =
         Self { interval: Duration::from_secs(1), timeout: Duration::from_secs(2) };
-    /// For whatever takes long.
+    /// Settings for bulk transfers and long requests.
     pub(crate) const LONG: Self =
         Self { interval: Duration::from_secs(10), timeout: Duration::from_secs(20) };
 }
 
-/// The connection.
+/// A reconnecting HTTP/2 connection to one peer.
 pub(crate) struct Connection {
     patience: Patience,
     state: Mutex<State>,
 }
 
 struct State {
-    /// Counts connections; what an older one still has to say changes nothing.
+    /// Number of the current connection, used to ignore events from older ones.
     serial: u64,
     failures: u32,
     phase: Phase,
@@ -69,12 +68,12 @@ enum Phase {
     Pausing { until: Instant, error: PeerError },
 }
 
-/// A connection that is open.
+/// An open connection.
 #[derive(Clone)]
 pub(crate) struct Link {
     sender: SendRequest<Body>,
     gauge: Arc<Gauge>,
-    /// Whether anything was ever answered on it.
+    /// Whether it has ever received a response.
     proven: Arc<AtomicBool>,
     serial: u64,
 }
@@ -85,7 +84,7 @@ impl Connection {
         Self { patience, state: Mutex::new(state) }
     }
 
-    /// Sends a request and waits for the head of the answer, without a deadline.
+    /// Sends a request and waits for the response headers, without a deadline.
     pub(crate) async fn send(
         self: &Arc<Self>,
         target: &Target,
@@ -103,7 +102,7 @@ impl Connection {
                 Err(error) => error,
             };
             match error.take_message() {
-                // The connection ended while it was idle, and nothing was sent.
+                // The connection closed while idle and nothing was sent: retry once.
                 Some(unsent) if !is_second && link.proven.load(Relaxed) => request = unsent,
                 _ => return Err(link.failure(target.id, error.into_error())),
             }
@@ -111,12 +110,12 @@ impl Connection {
         }
     }
 
-    /// Whether it is open.
+    /// Returns whether the connection is open.
     pub(crate) fn is_open(&self) -> bool {
         matches!(&self.state().phase, Phase::Open(link) if !link.sender.is_closed())
     }
 
-    /// Ends a pause: the other side was heard of.
+    /// Cancels the backoff, because the peer is known to be up.
     pub(crate) fn wake(&self) {
         let mut state = self.state();
         if matches!(state.phase, Phase::Pausing { .. }) {
@@ -125,8 +124,8 @@ impl Connection {
         }
     }
 
-    /// Takes no request any more on the connection that is open: it was made with a certificate that has
-    /// ended meanwhile, and the next one is made with the present one.
+    /// Stops using the open connection, whose client certificate has expired. The next request
+    /// reconnects with the current certificate.
     pub(crate) fn renew(&self) {
         let mut state = self.state();
         if matches!(state.phase, Phase::Open(_)) {
@@ -155,12 +154,13 @@ impl Connection {
         let result = connecting.wait_for(Option::is_some).await;
         match result.as_deref() {
             Ok(Some(result)) => result.clone(),
-            // The task is gone, which happens when the runtime ends.
+            // The task was dropped because the runtime is shutting down.
             Ok(None) | Err(_) => Err(target.unreachable(std::io::Error::other("shutting down"))),
         }
     }
 
-    /// Connects in a task of its own: a caller that gives up does not stop it for the others.
+    /// Connects in a separate task, so that a cancelled caller does not abort the attempt for the
+    /// others.
     fn connect(
         self: &Arc<Self>,
         state: &mut State,
@@ -197,8 +197,8 @@ impl Connection {
         }
     }
 
-    /// A connection has ended. One that never answered anything counts as a failure, otherwise a
-    /// node that hangs up on us would be called without a pause.
+    /// Handles a closed connection. One that never got a response counts as a failure; otherwise a
+    /// peer that keeps hanging up would be redialed without backoff.
     fn ended(&self, serial: u64, error: Option<PeerError>) {
         let mut state = self.state();
         if state.serial != serial {
@@ -225,7 +225,7 @@ impl State {
 
 impl Link {
     fn failure(&self, target: u64, error: hyper::Error) -> PeerError {
-        // Once anything was answered, the certificate was accepted.
+        // An earlier response proves that the certificate was accepted.
         if self.proven.load(Relaxed) {
             PeerError::Broken { target, source: Arc::new(error) }
         } else {
@@ -251,7 +251,8 @@ async fn open(target: &Target, serial: u64, kept: &Arc<Connection>) -> Result<Li
     let link = Link { sender, gauge: gauge.clone(), proven: proven.clone(), serial };
     let target = target.clone();
     let kept = Arc::downgrade(kept);
-    // Weak: the kept holds the sender, and the connection lives as long as a sender does.
+    // Use a weak reference: `kept` holds the sender, and the connection stays open while a sender
+    // exists.
     tokio::spawn(async move {
         let ended = connection.await;
         if let Err(error) = &ended {

@@ -1,4 +1,4 @@
-//! Making a connection: TCP, TLS, and that the right node is at the other end.
+//! Dials a peer: TCP, TLS and verification of its node ID.
 
 use std::{
     io,
@@ -18,13 +18,13 @@ use crate::{
     instrumented_stream::{Gauge, InstrumentedStream, Traffic},
 };
 
-/// The kernel asks a quiet connection this often whether the other end is there.
+/// TCP keep-alive interval.
 const KEEP_ALIVE: Duration = Duration::from_secs(15);
 
 /// The stream of a connection.
 pub(crate) type Stream = InstrumentedStream<TlsStream<TcpStream>>;
 
-/// Whom to call, and how.
+/// A node to dial, and the settings for dialing it.
 #[derive(Clone)]
 pub(crate) struct Target {
     pub(crate) id: u64,
@@ -32,12 +32,12 @@ pub(crate) struct Target {
     pub(crate) timeout: Duration,
     pub(crate) tls: ClientTls,
     pub(crate) traffic: Arc<Traffic>,
-    /// Certificates that count no more; handshakes look at that by themselves.
+    /// Revoked certificates, for checking open connections. Handshakes do their own check.
     pub(crate) revoked: Arc<OnceLock<RevocationList>>,
 }
 
 impl Target {
-    /// Connects and offers one protocol.
+    /// Connects, offering one ALPN protocol.
     pub(crate) async fn dial(&self, protocol: &[u8]) -> Result<(Stream, Arc<Gauge>), PeerError> {
         match tokio::time::timeout(self.timeout, self.connect(protocol)).await {
             Ok(connected) => connected,
@@ -54,7 +54,7 @@ impl Target {
             address: self.address.clone(),
         })?;
         let stream = TcpStream::connect(&self.address).await.map_err(|e| self.unreachable(e))?;
-        // Messages are small and somebody waits for each.
+        // Messages are small and latency-sensitive.
         stream.set_nodelay(true).map_err(|error| self.unreachable(error))?;
         let keep_alive = TcpKeepalive::new().with_time(KEEP_ALIVE).with_interval(KEEP_ALIVE);
         let _ = SockRef::from(&stream).set_tcp_keepalive(&keep_alive);
@@ -77,7 +77,7 @@ impl Target {
         Ok((InstrumentedStream::new(stream, gauge.clone(), self.traffic.clone()), gauge))
     }
 
-    /// Whether the certificate that was good when a connection was made counts no more.
+    /// Returns whether the peer's certificate has been revoked since the connection was made.
     pub(crate) fn is_revoked(&self, gauge: &Gauge) -> bool {
         self.revoked.get().is_some_and(|revoked| revoked.is_revoked(&gauge.serial))
     }
@@ -89,8 +89,9 @@ impl Target {
     fn handshake(&self, error: io::Error) -> PeerError {
         let tls = error.get_ref().and_then(|it| it.downcast_ref::<rustls::Error>());
         match tls {
-            // Here the other side has not shown yet who it is: whoever has its address may say so.
-            // A member says that a certificate is revoked after that, see `alert`.
+            // The peer is not authenticated yet, so ignore a claim that our certificate is revoked:
+            // any host at that address could send it. A member sends that alert after the
+            // handshake; see `alert`.
             Some(rustls::Error::AlertReceived(alert)) if !Alert(*alert).is_revoked() => {
                 PeerError::Rejected { target: self.id, alert: Alert(*alert) }
             }
@@ -120,7 +121,7 @@ fn node(id: u64) -> String {
     format!("node `{id}`")
 }
 
-/// The host of `host:port`, `[::1]:port`.
+/// Returns the host part of `host:port` or `[::1]:port`.
 fn server_name(address: &str) -> Option<ServerName<'static>> {
     let (host, port) = address.rsplit_once(':')?;
     port.parse::<u16>().ok()?;

@@ -1,13 +1,13 @@
-//! Why another node could not be asked, or refused to answer.
+//! Errors from calls to other nodes.
 
 use std::{error::Error, fmt, sync::Arc, time::Duration};
 
-/// Why a call to another node has no answer. Cheap to clone: everybody who waits for one
-/// connection is told the same.
+/// An error calling another node. Cheap to clone, because all callers waiting for a connection get
+/// the same error.
 #[derive(Debug, Clone, thiserror::Error)]
 #[non_exhaustive]
 pub enum PeerError {
-    /// Nobody said yet where the node is reached.
+    /// The node's address is not known yet.
     #[error("the address of node `{target}` is not known")]
     NoAddress {
         /// The node.
@@ -18,17 +18,17 @@ pub enum PeerError {
     BadAddress {
         /// The node.
         target: u64,
-        /// What was said about it.
+        /// The invalid address.
         address: String,
     },
-    /// No connection; nothing was sent.
+    /// Connecting failed; nothing was sent.
     #[error("cannot connect to node `{target}` at `{address}`")]
     Unreachable {
         /// The node.
         target: u64,
-        /// Where it was looked for.
+        /// The address that was dialed.
         address: String,
-        /// What the network or TLS said.
+        /// The network or TLS error.
         source: Arc<dyn Error + Send + Sync>,
     },
     /// Another machine answers at the node's address.
@@ -36,73 +36,73 @@ pub enum PeerError {
     WrongPeer {
         /// The node.
         target: u64,
-        /// Where it was looked for.
+        /// The address that was dialed.
         address: String,
-        /// Who is there.
+        /// A description of the peer that answered.
         found: String,
     },
-    /// The node ended the TLS handshake.
+    /// The node aborted the TLS handshake.
     #[error("node `{target}` does not accept this node's certificate ({alert})")]
     Rejected {
         /// The node.
         target: u64,
-        /// Its reason, one of the words of TLS.
+        /// The TLS alert it sent.
         alert: Alert,
     },
-    /// No answer in time. Whether the message arrived is not known.
+    /// The call timed out. The message may or may not have arrived.
     #[error("node `{target}` did not answer within {after:?}")]
     TimedOut {
         /// The node.
         target: u64,
-        /// How long was waited.
+        /// The timeout.
         after: Duration,
     },
-    /// The connection ended before the answer. Whether the message arrived is not known.
+    /// The connection closed before the response. The message may or may not have arrived.
     #[error("the connection to node `{target}` ended before the answer")]
     Broken {
         /// The node.
         target: u64,
-        /// What the network said.
+        /// The network error.
         source: Arc<dyn Error + Send + Sync>,
     },
-    /// This node is not a member any more, or not the original of itself. It has to stop.
+    /// This node has been removed, or runs on a copied data directory, and must stop.
     #[error("node `{target}` says that this node has to stop: {text}")]
     Removed {
-        /// Who said so.
+        /// The node that reported it.
         target: u64,
         /// Its explanation.
         text: String,
     },
-    /// The node does not talk to this one.
+    /// The node rejected the request.
     #[error("node `{target}` refused: {text}")]
     Refused {
         /// The node.
         target: u64,
-        /// On what ground.
+        /// The reason.
         refusal: Refusal,
         /// Its explanation.
         text: String,
     },
-    /// The node tried and could not.
+    /// The node accepted the request but failed to execute it.
     #[error("node `{target}` could not do it: {text}")]
     Failed {
         /// The node.
         target: u64,
-        /// What it said.
+        /// Its error message.
         text: String,
     },
-    /// The answer makes no sense.
+    /// The response is malformed.
     #[error("node `{target}` answered with something that is not {expected}")]
     BadAnswer {
         /// The node.
         target: u64,
-        /// What was expected.
+        /// A description of the expected response.
         expected: &'static str,
     },
 }
 
 impl PeerError {
-    /// The node it is about.
+    /// Returns the ID of the called node.
     pub fn target(&self) -> u64 {
         match self {
             Self::NoAddress { target }
@@ -119,7 +119,7 @@ impl PeerError {
         }
     }
 
-    /// Whether certainly nothing was carried out, so that asking again does it once.
+    /// Returns whether the request was definitely not executed, so that a retry is safe.
     pub fn is_unsent(&self) -> bool {
         match self {
             Self::NoAddress { .. }
@@ -136,7 +136,7 @@ impl PeerError {
         }
     }
 
-    /// Message and causes in one line.
+    /// Formats the error and its causes on one line.
     pub fn report(&self) -> String {
         let mut text = self.to_string();
         let mut source = self.source();
@@ -149,17 +149,17 @@ impl PeerError {
     }
 }
 
-/// The reason the other side gave for ending the TLS handshake.
+/// The TLS alert with which the peer aborted the handshake.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Alert(pub(crate) rustls::AlertDescription);
 
 impl Alert {
-    /// The certificate is on the list of revoked ones.
+    /// Returns whether the peer reported the certificate as revoked.
     pub fn is_revoked(self) -> bool {
         self.0 == rustls::AlertDescription::CertificateRevoked
     }
 
-    /// The certificate is past its validity.
+    /// Returns whether the peer reported the certificate as expired.
     pub fn is_expired(self) -> bool {
         self.0 == rustls::AlertDescription::CertificateExpired
     }
@@ -171,33 +171,33 @@ impl fmt::Display for Alert {
     }
 }
 
-/// Why a node does not talk to another.
+/// The reason a node rejects a caller.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum Refusal {
-    /// It belongs to another cluster.
+    /// The caller belongs to another cluster.
     Cluster,
-    /// Its protocol is of an unknown major version.
+    /// The caller uses an unsupported major protocol version.
     Protocol,
-    /// Its certificate is not one of a node.
+    /// The caller's certificate is not a node certificate.
     Role,
-    /// Its certificate is of another node than it says it is, or of another than is called.
+    /// The sender ID does not match the certificate, or the target ID does not match the receiver.
     Node,
-    /// It is not known as a member (yet).
+    /// The caller is not known as a member, possibly not yet.
     Unknown,
-    /// It was removed.
+    /// The caller was removed from the cluster.
     Removed,
-    /// The cluster went on without it.
+    /// The cluster was recovered without the caller.
     Outlived,
-    /// Its certificate was revoked.
+    /// The caller's certificate was revoked.
     Revoked,
-    /// Its data directory is a copy.
+    /// The caller runs on a copied data directory.
     Copy,
-    /// Its certificate is past its validity; it may only ask for a new one.
+    /// The caller's certificate has expired; it may only request a new one.
     Expired,
     /// The message is too large or malformed.
     Message,
-    /// There is no such thing to ask for; the other side is older.
+    /// The path is unknown; the receiver runs an older version.
     Path,
 }
 
@@ -217,7 +217,7 @@ impl Refusal {
         Self::Path,
     ];
 
-    /// The word for it on the wire.
+    /// Returns the name used on the wire.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Cluster => "cluster",

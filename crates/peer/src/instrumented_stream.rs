@@ -1,7 +1,7 @@
-//! A TLS stream that remembers what TLS said when it ended, and counts bytes.
+//! A TLS stream that records the peer's closing alert and counts bytes.
 //!
-//! With TLS 1.3 a client learns only after its handshake that its certificate was refused, and
-//! HTTP/2 does not hand on why a connection ended.
+//! With TLS 1.3, a client learns that its certificate was rejected only after its handshake has
+//! finished, and HTTP/2 does not report why a connection closed.
 
 use std::{
     io,
@@ -15,12 +15,12 @@ use std::{
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-/// What is known of a connection from outside.
+/// Connection details that are shared outside the stream.
 #[derive(Debug, Default)]
 pub(crate) struct Gauge {
-    /// Serial number of the certificate of the other side.
+    /// Serial number of the peer's certificate.
     pub(crate) serial: String,
-    /// Why the other side ended it, if it said so.
+    /// The alert with which the peer closed the connection, if any.
     pub(crate) alert: OnceLock<rustls::AlertDescription>,
 }
 
@@ -31,12 +31,12 @@ pub(crate) struct Traffic {
     pub(crate) received: AtomicU64,
 }
 
-/// The stream.
+/// A stream wrapper that updates a [`Gauge`] and [`Traffic`] counters.
 pub(crate) struct InstrumentedStream<S> {
     inner: S,
     gauge: Arc<Gauge>,
     traffic: Arc<Traffic>,
-    /// How writing ended.
+    /// The error that ended writing.
     broken: Option<io::ErrorKind>,
 }
 
@@ -72,8 +72,8 @@ impl<S: AsyncRead + Unpin> InstrumentedStream<S> {
         }
     }
 
-    /// Who is hung up on while writing finds the reason among what was sent to it before; the
-    /// end of that is sure to come.
+    /// Drains the read side after a write error, to find the alert that the peer sent before
+    /// closing. The read side is certain to end.
     fn closing_alert(&mut self, context: &mut Context<'_>) -> Poll<io::Error> {
         let kind = self.broken.unwrap_or(io::ErrorKind::BrokenPipe);
         let mut scratch = [0; 1024];

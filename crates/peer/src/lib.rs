@@ -1,16 +1,15 @@
-//! What nodes say to each other: HTTP/2 over mutual TLS with the nodes' own certificates.
+//! Node-to-node communication: HTTP/2 over mutual TLS with node certificates.
 //!
-//! [`Peers`] is the calling side: messages of the store ([`smr_store::Transport`]), pings, probes,
-//! renewal of certificates, and requests of users that another node answers. [`Listener`] is the
-//! answering side, which hands everything to a [`Service`]. Start reading at `peers.rs` and
-//! `listener.rs`.
+//! [`Peers`] is the client. It carries store RPCs ([`smr_store::Transport`]), pings, probes,
+//! certificate renewals and proxied user requests. [`Listener`] is the server, which dispatches to
+//! a [`Service`]. Start reading at `peers.rs` and `listener.rs`.
 //!
-//! Three connections are kept per target, so that none waits for another: for consensus and
-//! pings, for snapshots, for users' requests. A target that is down fails at once; it is tried
-//! again after a short pause, or as soon as it was heard of.
+//! There are three connections per peer, to avoid head-of-line blocking: one for consensus and
+//! pings, one for snapshots and one for user requests. Calls to a peer that is down fail
+//! immediately; it is redialed after a short backoff, or as soon as it makes contact.
 //!
-//! Nothing here decides anything about the cluster: who is a member says [`Service::membership`],
-//! who is down says the leader.
+//! This crate makes no cluster decisions: [`Service::membership`] decides which nodes are members,
+//! and the leader decides which are down.
 
 mod body;
 mod caller;

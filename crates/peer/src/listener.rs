@@ -1,5 +1,5 @@
-//! The answering side: sockets, handshakes and connections, with limits on what a stranger
-//! controls.
+//! The server side: sockets, handshakes and connections, with resource limits for unauthenticated
+//! clients.
 
 use std::{
     collections::BTreeMap,
@@ -23,26 +23,25 @@ use crate::{Body, BoxError, Peers, Service};
 mod answer;
 mod connection;
 
-/// Gives the TLS configuration for a new connection; asked each time.
+/// Provides the TLS configuration. Called for each new connection.
 pub type ServerTls = Tls;
 
-/// What strangers, and nodes that run wild, are held to.
+/// Resource limits for unauthenticated clients and misbehaving nodes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Limits {
-    /// Handshakes at a time.
+    /// Maximum concurrent handshakes.
     pub handshakes: usize,
-    /// Handshakes at a time from one address, or one /64 network of IPv6 addresses; further ones
-    /// are closed.
+    /// Maximum concurrent handshakes per address, or per IPv6 /64. Further connections are closed.
     pub handshakes_per_address: usize,
-    /// Time for a handshake.
+    /// Timeout for a handshake.
     pub handshake_timeout: Duration,
-    /// Connections at a time.
+    /// Maximum concurrent connections.
     pub connections: usize,
-    /// Requests at a time on one connection.
+    /// Maximum concurrent requests per connection.
     pub streams: u32,
-    /// Bytes of a message of the store.
+    /// Maximum size of a store message in bytes.
     pub message_bytes: usize,
-    /// Time for a message to arrive.
+    /// Timeout for receiving a message.
     pub message_timeout: Duration,
 }
 
@@ -60,32 +59,32 @@ impl Default for Limits {
     }
 }
 
-/// Where and how to listen.
+/// Configuration of a [`Listener`].
 pub struct ListenerConfig {
-    /// Addresses; port 0 takes a free one.
+    /// Listen addresses; port 0 picks a free port.
     pub addresses: Vec<SocketAddr>,
     /// TLS configurations.
     pub tls: ServerTls,
     /// Limits.
     pub limits: Limits,
-    /// The control API, for requests that other nodes pass on.
+    /// The control API, for requests proxied by other nodes.
     pub api: Option<Api>,
 }
 
-/// Nobody can be listened to on the addresses for other nodes.
+/// The peer addresses could not be bound.
 #[derive(Debug, thiserror::Error)]
 #[error("other nodes cannot reach this one")]
 pub struct ListenError(#[source] smr_listener::Error);
 
-/// The control API behind `/api`. It gets requests that another node has admitted, with
-/// [`crate::OnBehalfOf`] and [`crate::Caller`] among their extensions.
+/// The control API behind `/api`. It receives requests that another node has authenticated, with
+/// [`crate::OnBehalfOf`] and [`crate::Caller`] in their extensions.
 #[derive(Clone)]
 pub struct Api(Arc<Handler>);
 
 type Handler = dyn Fn(Request<Body>) -> BoxFuture<'static, Response<Body>> + Send + Sync;
 
 impl Api {
-    /// From any service, such as the router of a web framework.
+    /// Wraps any tower service, such as the router of a web framework.
     pub fn new<S, B>(service: S) -> Self
     where
         S: TowerService<Request<Body>, Response = Response<B>, Error = Infallible>,
@@ -95,7 +94,7 @@ impl Api {
         B::Error: Into<BoxError>,
     {
         Self(Arc::new(move |request| {
-            // No `async` block: the compiler cannot see that a generic one may change threads.
+            // Not an `async` block: the compiler cannot prove that a generic one is `Send`.
             Box::pin(service.clone().oneshot(request).map(|answered| {
                 let Ok(response) = answered;
                 response.map(|body| body.map_err(Into::into).boxed_unsync())
@@ -108,25 +107,26 @@ impl Api {
     }
 }
 
-/// Listens until it is shut down or dropped.
+/// The peer server. It runs until it is shut down or dropped.
 pub struct Listener {
     listener: smr_listener::Listener,
     shared: Arc<Shared>,
 }
 
-/// What all connections share.
+/// State shared by all connections.
 struct Shared {
     service: Arc<dyn Service>,
     api: Option<Api>,
     peers: Peers,
     limits: Limits,
-    /// End the connections of a node at once.
+    /// Cancellation tokens that close all connections of a node, by node ID.
     nodes: Mutex<BTreeMap<u64, CancellationToken>>,
 }
 
 impl Listener {
-    /// Listens on every address and answers with `service`. `peers` says who this node is, and is
-    /// told who calls. On a machine without IPv6, `[::]` is left out if there is another address.
+    /// Listens on every address and serves `service`. `peers` provides this node's identity and is
+    /// notified of incoming calls. On a host without IPv6, `[::]` is skipped if there is another
+    /// address.
     pub fn start(
         config: ListenerConfig,
         peers: Peers,
@@ -145,13 +145,13 @@ impl Listener {
         Ok(Self { listener, shared })
     }
 
-    /// Where it listens, with the ports it got.
+    /// Returns the bound addresses, with their actual ports.
     pub fn addresses(&self) -> &[SocketAddr] {
         self.listener.addresses()
     }
 
-    /// Ends all connections of a node at once, websockets too: it was removed, or its certificate
-    /// revoked.
+    /// Closes all connections of a node immediately, including websockets. Used when the node is
+    /// removed or its certificate is revoked.
     pub fn cut(&self, id: u64) {
         let token = self.shared.nodes.lock().unwrap_or_else(PoisonError::into_inner).remove(&id);
         if let Some(token) = token {
@@ -159,7 +159,8 @@ impl Listener {
         }
     }
 
-    /// Takes no new requests, answers those that are there, and cuts what is left after `grace`.
+    /// Stops accepting requests, finishes those in progress and aborts any that remain after
+    /// `grace`.
     pub async fn shutdown(self, grace: Duration) {
         if self.listener.shutdown(grace).await > 0 {
             tracing::info!("requests of other nodes were still being answered, they were cut off");
@@ -174,7 +175,7 @@ impl Drop for Listener {
 }
 
 impl Shared {
-    /// When the connections of this node end.
+    /// Returns the shutdown signals for the connections of node `id`.
     fn ending_of(&self, id: u64, all: &Ending) -> Ending {
         let mut nodes = self.nodes.lock().unwrap_or_else(PoisonError::into_inner);
         let cut = nodes.entry(id).or_insert_with(|| all.cut.child_token()).clone();

@@ -1,10 +1,10 @@
-//! What is said besides the messages of the store. JSON, so that a newer node may say more.
+//! Messages other than store RPCs. They are JSON, so that newer nodes can add fields.
 
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 use smr_pki::Role;
 
-/// The leader's sign of life.
+/// The leader's health check.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Ping {
@@ -12,54 +12,54 @@ pub struct Ping {
     pub leader: u64,
     /// Its term.
     pub term: u64,
-    /// The cluster's time: the leader's clock.
+    /// The cluster time, which is the leader's clock.
     pub time: Timestamp,
 }
 
-/// How a node answers a ping.
+/// A node's response to a ping.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Pong {
-    /// How often its data directory was opened.
+    /// Number of times its data directory has been opened.
     pub epoch: u64,
-    /// Revision its copy of the keyspace is at.
+    /// Revision of its local copy of the keyspace.
     pub applied: u64,
-    /// Whether its container engine answers.
+    /// Whether its container engine is reachable.
     pub engine_ready: bool,
-    /// Whether its disk has no room for what a leader would have to write.
+    /// Whether its disk is too full for it to act as the leader.
     pub disk_full: bool,
-    /// Milliseconds for which its disk has not answered; 0 when it does.
+    /// Milliseconds for which its disk has been stalled, or 0.
     pub disk_stalled: u64,
-    /// Version of the program.
+    /// Version of its binary.
     pub version: String,
 }
 
-/// Whether one node can reach another.
+/// The result of one node's attempt to reach another.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct ProbeResult {
-    /// Whether it answered.
+    /// Whether the target responded.
     pub reachable: bool,
-    /// Why not.
+    /// The error, if it did not.
     #[serde(default)]
     pub message: String,
-    /// Microseconds the answer took.
+    /// Round-trip time in microseconds.
     #[serde(default)]
     pub micros: u64,
 }
 
-/// One run of a node's process: by this members notice a copy of its data directory.
+/// One run of a node's process. Members use it to detect a copied data directory.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Run {
-    /// How often the data directory was opened, this run included.
+    /// Number of times the data directory has been opened, including this run.
     pub epoch: u64,
-    /// Printable text that no other run has.
+    /// A printable ID that is unique to this run.
     pub instance: String,
 }
 
 impl Run {
-    /// As it is said in a header.
+    /// Formats the run as a header value.
     pub(crate) fn header(&self) -> String {
         format!("{}/{}", self.epoch, self.instance)
     }
@@ -70,19 +70,19 @@ impl Run {
     }
 }
 
-/// A node that hears no leader says where it is reached.
+/// The current addresses of a node that has no contact with a leader.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct RegisterRequest {
     /// Its run.
     pub run: Run,
-    /// Where other nodes reach it, `host:9212`.
+    /// Its peer address, `host:9212`.
     pub peer: String,
-    /// Where its control API is reached, `https://host:1443`.
+    /// Its control API address, `https://host:1443`.
     pub api: String,
 }
 
-/// A node asks for a new certificate for the key that it has.
+/// A node's request for a new certificate for its existing key.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct EnrolRequest {
@@ -96,17 +96,17 @@ pub struct EnrolRequest {
 pub struct EnrolAnswer {
     /// Certificate, PEM.
     pub certificate: String,
-    /// All authorities that are trusted, PEM.
+    /// All trusted CA certificates, PEM.
     pub authorities: String,
 }
 
-/// The user for whom a node passes a request on. The node that has seen the user's certificate
-/// vouches for this. The API finds it among the extensions of the request.
+/// The user on whose behalf a request is proxied, as asserted by the node that verified the user's
+/// certificate. The API reads it from the request extensions.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct OnBehalfOf {
     /// Name of the user.
     pub user: String,
-    /// What the user may do.
+    /// Role of the user.
     pub role: Role,
 }
 

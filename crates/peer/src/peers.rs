@@ -1,4 +1,4 @@
-//! The calling side: everything this node says to others.
+//! The client side: all calls from this node to others.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -22,38 +22,38 @@ mod proxy;
 use book::{Book, Peer};
 pub use images::ImageStream;
 
-/// Most bytes of an answer that is read into memory.
+/// Maximum size of a response that is read into memory.
 const ANSWER: usize = 64 << 20;
 
-/// The least that a network is expected to carry: 4 MB in a second.
+/// Assumed minimum network throughput: 4 MB/s.
 const BYTES_PER_MICROSECOND: u64 = 4;
 
-/// Entries of so many bytes go the way of snapshots: signs of life do not wait behind them.
+/// Size from which appends use the snapshot connection, so that they do not delay heartbeats.
 const LARGE: usize = 64 << 10;
 
-/// The least that a link between nodes carries when it has something large to carry: 32 KB in a second.
+/// Assumed minimum throughput for large appends: 32 KB/s.
 const SLOWEST_PER_MILLISECOND: u64 = 32;
 
-/// Gives the TLS configuration for a new connection to the node with this id; asked each time, so
-/// that a renewed certificate and a longer list of revoked ones count at once. See [`crate::tls()`].
+/// Provides the TLS configuration for the node with this ID. Called for each new connection, so
+/// that renewed certificates and new revocations take effect at once. See [`crate::tls()`].
 pub type ClientTls = Arc<dyn Fn(u64) -> Result<ClientConfig, PkiError> + Send + Sync>;
 
-/// How long an answer may take.
+/// Timeouts by type of call.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Deadlines {
-    /// A connection, from the first packet to the end of the TLS handshake.
+    /// Connecting, from the first packet to the end of the TLS handshake.
     pub connect: Duration,
-    /// Entries, votes, signs of life: about an election timeout.
+    /// Appends, votes and heartbeats: about one election timeout.
     pub raft: Duration,
-    /// Writes that are passed to the leader, and questions what is committed.
+    /// Forwarded writes and read index requests.
     pub forward: Duration,
-    /// A piece of a snapshot.
+    /// One chunk of a snapshot.
     pub snapshot: Duration,
     /// Pings and [`Peers::reach`].
     pub ping: Duration,
-    /// [`Peers::probe`]: the other node's own attempt included.
+    /// [`Peers::probe`], including the other node's own attempt.
     pub probe: Duration,
-    /// A new certificate.
+    /// Certificate renewal.
     pub enrol: Duration,
 }
 
@@ -71,7 +71,7 @@ impl Default for Deadlines {
     }
 }
 
-/// Who this node is, and how it connects.
+/// This node's identity and connection settings.
 #[derive(Clone)]
 pub struct PeersConfig {
     /// Id of the cluster.
@@ -80,16 +80,16 @@ pub struct PeersConfig {
     pub id: u64,
     /// TLS configurations.
     pub tls: ClientTls,
-    /// How long answers may take.
+    /// Timeouts of calls.
     pub deadlines: Deadlines,
-    /// Which run of this node it is; `None` for programs beside the node.
+    /// The current run of this node; `None` for tools that run alongside the node.
     pub run: Option<Run>,
 }
 
-/// What another node says for which this one should stop: it was removed from the cluster, or is a copy.
+/// Another node's claim that this node must stop, because it was removed or is a copy.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Removal {
-    /// Who says so.
+    /// The node that makes the claim.
     pub by: u64,
     /// [`Refusal::Removed`], [`Refusal::Outlived`], [`Refusal::Revoked`] or [`Refusal::Copy`].
     pub refusal: Refusal,
@@ -97,7 +97,7 @@ pub struct Removal {
     pub text: String,
 }
 
-/// All other nodes. Clones are the same.
+/// The client for all other nodes. Clones share their state.
 #[derive(Clone)]
 pub struct Peers {
     inner: Arc<Inner>,
@@ -110,17 +110,17 @@ struct Inner {
     run: Option<HeaderValue>,
     version: HeaderValue,
     deadlines: Deadlines,
-    /// Paths of the store's messages, made once.
+    /// Precomputed URIs of the store RPCs.
     uris: [(RpcKind, Uri); RpcKind::ALL.len()],
     book: Book,
     removals: watch::Sender<BTreeMap<u64, Removal>>,
 }
 
 impl Peers {
-    /// Nobody is called yet.
+    /// Creates the client, without connecting.
     ///
     /// # Panics
-    /// When the id of the cluster, or the run, is not printable ASCII.
+    /// If the cluster ID or the run is not printable ASCII.
     pub fn new(config: PeersConfig) -> Self {
         let (major, minor) = protocol::PROTOCOL;
         let text = |value: String| {
@@ -141,37 +141,36 @@ impl Peers {
         }
     }
 
-    /// Id of this node.
+    /// Returns the ID of this node.
     pub fn id(&self) -> u64 {
         self.inner.id
     }
 
-    /// Id of the cluster.
+    /// Returns the ID of the cluster.
     pub fn cluster(&self) -> &str {
         self.inner.cluster.to_str().unwrap_or_default()
     }
 
-    /// The members as they are recorded, with their addresses (`host:port`). Nodes that are not
-    /// among them are forgotten. When the store begins to give another address than it gave
-    /// before, that one wins, until this one changes again.
+    /// Sets the members and their addresses (`host:port`) from the member records, and forgets all
+    /// other nodes. The store also supplies addresses; whichever source changed most recently wins.
     pub fn set_members(&self, members: BTreeMap<u64, String>) {
         self.inner.book.set_members(members.into_iter().filter(|(id, _)| *id != self.inner.id));
     }
 
-    /// From now on connections end whose other side showed a certificate that is on this list by
-    /// then: handshakes look at the list of [`PeersConfig::tls`], and only they do. The first
-    /// list counts.
+    /// Sets the revocation list for open connections, which are dropped once their peer's
+    /// certificate is on it. Handshakes use the list in [`PeersConfig::tls`] instead. Only the
+    /// first call has an effect.
     pub fn refuse(&self, revoked: RevocationList) {
         let _ = self.inner.book.revoked.set(revoked);
     }
 
-    /// Where a node is called.
+    /// Returns the address at which a node is dialed.
     pub fn address(&self, id: u64) -> Option<String> {
         Some(self.inner.book.find(id).ok()?.target.address.clone())
     }
 
-    /// A node is there: the next call connects without waiting for the end of a pause.
-    /// [`crate::Listener`] says this by itself when a node connects.
+    /// Records that a node is up, so that the next call connects without waiting for the backoff.
+    /// [`crate::Listener`] calls this automatically when a node connects.
     pub fn heard_from(&self, id: u64) {
         if let Ok(peer) = self.inner.book.find(id) {
             peer.counters.heard();
@@ -181,39 +180,40 @@ impl Peers {
         }
     }
 
-    /// A node said something on a connection that it has for a while. That it can reach this node
-    /// says nothing new about the way there.
+    /// Records a request on an existing inbound connection. This does not cancel the backoff: it
+    /// says nothing new about the outbound path.
     pub(crate) fn contact(&self, id: u64) {
         if let Ok(peer) = self.inner.book.find(id) {
             peer.counters.heard();
         }
     }
 
-    /// Members that say that this node was removed, or is a copy, by their ids. One that says it was removed, and answers a
-    /// request later on, is not among them any more. Whether they are right decides who asks: one of them
-    /// may be the copy itself.
+    /// Subscribes to the claims that this node was removed or is a copy, by claimant ID. A removal
+    /// claim is withdrawn when that member answers a later request. The caller must verify the
+    /// claims: a claimant may itself be the copy.
     pub fn removals(&self) -> watch::Receiver<BTreeMap<u64, Removal>> {
         self.inner.removals.subscribe()
     }
 
-    /// What a member said against this node was found to be wrong. It counts again when it is repeated.
+    /// Dismisses a member's claim that turned out to be wrong. It is recorded again if it is
+    /// repeated.
     pub fn dismiss_removal(&self, by: u64) {
         self.inner.withdraw_removal(by);
     }
 
-    /// How it goes with each node that was ever called or is a member, by id.
+    /// Returns statistics for every member and every node that has been called, sorted by ID.
     pub fn stats(&self) -> Vec<PeerStats> {
         self.inner.book.all().iter().map(|peer| peer.stats()).collect()
     }
 
-    /// The leader's sign of life.
+    /// Sends the leader's health check to `target`.
     pub async fn ping(&self, target: u64, ping: &Ping) -> Result<Pong, PeerError> {
         let body = encode(ping);
         let bytes = self.ask(target, protocol::PING, body, self.inner.deadlines.ping).await?;
         decode(target, &bytes, "a pong")
     }
 
-    /// Whether `target` is there for this node: the answer to a probe by another.
+    /// Checks whether this node can reach `target`, to answer another node's probe.
     pub async fn reach(&self, target: u64) -> ProbeResult {
         self.try_now(target);
         let started = Instant::now();
@@ -232,8 +232,8 @@ impl Peers {
         decode(via, &bytes, "the result of a probe")
     }
 
-    /// Waits until node `target` gives no answers to DNS queries that are older than `revision`;
-    /// returns the revision they are of.
+    /// Waits until the DNS answers of node `target` reflect at least `revision`, and returns the
+    /// revision they reflect.
     pub async fn zone(&self, target: u64, revision: u64) -> Result<u64, PeerError> {
         let path = format!("{}{revision}", protocol::ZONE);
         let bytes = self.ask(target, &path, Vec::new(), self.inner.deadlines.probe).await?;
@@ -247,14 +247,14 @@ impl Peers {
         decode(via, &bytes, "a certificate")
     }
 
-    /// Asks node `via` to tell the cluster where this node is reached.
+    /// Asks node `via` to record this node's addresses in the cluster.
     pub async fn register(&self, via: u64, request: &RegisterRequest) -> Result<(), PeerError> {
         let body = encode(request);
         let deadline = self.inner.deadlines.enrol;
         self.ask(via, protocol::REGISTER, body, deadline).await.map(drop)
     }
 
-    /// A pause after a failure is no reason to give a wrong verdict.
+    /// Cancels the backoff, so that an earlier failure does not produce a false result.
     fn try_now(&self, target: u64) {
         if let Ok(peer) = self.inner.book.find(target) {
             peer.raft.wake();
@@ -303,16 +303,16 @@ impl Transport for Peers {
     }
 }
 
-/// Whether the answer takes as long as the way there and back: no disk and no third node in it.
+/// Returns whether the RPC measures pure round-trip time, involving no disk or third node.
 fn is_light(kind: RpcKind) -> bool {
     matches!(kind, RpcKind::PreVote | RpcKind::Probe)
 }
 
 impl Inner {
-    /// What is large may take longer.
+    /// Returns the timeout of an RPC, which grows with its size.
     fn deadline(&self, kind: RpcKind, bytes: usize) -> Duration {
         let deadline = match kind {
-            // The store gives it up earlier, when the other node does not answer to signs of life.
+            // The store gives up earlier if the peer stops answering heartbeats.
             RpcKind::AppendEntries if bytes >= LARGE => {
                 let carried = Duration::from_millis(bytes as u64 / SLOWEST_PER_MILLISECOND);
                 self.deadlines.snapshot + carried
@@ -326,7 +326,7 @@ impl Inner {
         deadline + Duration::from_micros(bytes as u64 / BYTES_PER_MICROSECOND)
     }
 
-    /// One message and its answer.
+    /// Sends one message and returns the response.
     async fn exchange(
         &self,
         peer: &Peer,
@@ -362,7 +362,8 @@ impl Inner {
         answer
     }
 
-    /// A removed node gets no further than the handshake, where nothing but an alert can be said.
+    /// Records a revocation alert as a removal claim. A removed node fails in the handshake, where
+    /// an alert is the only possible explanation.
     fn note_revocation(&self, error: &PeerError) {
         if let PeerError::Rejected { target, alert } = error
             && alert.is_revoked()
@@ -385,8 +386,8 @@ impl Inner {
         });
     }
 
-    /// The member talks to this node again. That a directory is a copy may be found out only when its node asks to be
-    /// registered, while signs of life are still answered: that word stays.
+    /// Withdraws a member's claim after it answered a request. A claim that this node is a copy is
+    /// kept: a copy may be detected only at registration, while heartbeats are still answered.
     fn withdraw_removal(&self, by: u64) {
         let is_over = |known: &BTreeMap<u64, Removal>| {
             known.get(&by).is_some_and(|removal| removal.refusal != Refusal::Copy)
@@ -409,7 +410,7 @@ impl Inner {
         request
     }
 
-    /// Says who sends it, to whom.
+    /// Adds the headers that identify the sender and the target.
     fn sign(&self, target: u64, headers: &mut http::HeaderMap) {
         headers.insert(protocol::VERSION, self.version.clone());
         headers.insert(protocol::CLUSTER, self.cluster.clone());
@@ -462,7 +463,8 @@ impl Inner {
     }
 }
 
-/// The host is the connection's business; HTTP/2 wants one anyway.
+/// Builds a URI with a placeholder host, which HTTP/2 requires; the connection determines the real
+/// one.
 fn uri(path: &str) -> Uri {
     format!("https://node{path}").parse().expect("our paths are valid")
 }

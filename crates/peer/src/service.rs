@@ -1,4 +1,4 @@
-//! What a node does with what other nodes ask of it.
+//! The interface through which a node serves requests from other nodes.
 
 use async_trait::async_trait;
 use smr_model::{ImageOffer, ImageQuestion, ImageRequest};
@@ -8,33 +8,33 @@ use crate::{
     Caller, EnrolAnswer, EnrolRequest, ImageStream, Ping, Pong, ProbeResult, RegisterRequest, Run,
 };
 
-/// Whether a node is talked to.
+/// The membership status of a caller.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Membership {
     /// It is a member.
     Member,
-    /// This node has not heard of it; it may try again.
+    /// It is unknown to this node and may retry.
     Unknown,
-    /// It was removed; the text says when and what to do. It stops when it reads this.
+    /// It was removed and stops on receiving this. The text says when, and what to do.
     Removed(String),
-    /// The cluster went on without it after a disaster; the text says when and what to do. It stops when it
-    /// reads this.
+    /// The cluster was recovered without it after a disaster, and it stops on receiving this. The
+    /// text says when, and what to do.
     Outlived(String),
-    /// The certificate it uses was revoked; the text says what to do. It stops when it reads this.
+    /// Its certificate was revoked, and it stops on receiving this. The text says what to do.
     Revoked(String),
-    /// Another run of the node is the one that counts: its data directory is a copy. It stops when it reads
-    /// this.
+    /// Its data directory is a copy, and another run of the node is authoritative. It stops on
+    /// receiving this.
     Copy(String),
 }
 
 impl Membership {
-    /// Whether it is one of those that are gone for good.
+    /// Returns whether the caller is permanently excluded from the cluster.
     pub(crate) fn is_outcast(&self) -> bool {
         matches!(self, Self::Removed(_) | Self::Outlived(_) | Self::Revoked(_))
     }
 }
 
-/// Why a service could not do what it was asked for. The text goes to the other node.
+/// An error from a service. The text is sent to the calling node.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct ServiceError(pub String);
@@ -51,35 +51,34 @@ impl From<smr_store::Error> for ServiceError {
     }
 }
 
-/// The answering side of a node. Callers are nodes of this cluster, by certificate and by
-/// [`Service::membership`].
+/// The handlers for peer requests. Callers have been verified as members by their certificate and
+/// by [`Service::membership`].
 #[async_trait]
 pub trait Service: Send + Sync + 'static {
-    /// Whether the caller is talked to; asked before every request, so it must not wait. It gives
-    /// the caller's certificate too, so that a revoked one is noticed on an open connection, and which run
-    /// of the node it is, if it said so.
+    /// Returns the caller's membership status. Called before every request, so it must not block.
+    /// `caller` includes the certificate, so that a revocation is noticed on an open connection;
+    /// `run` is set if the caller sent it.
     ///
-    /// A node that has no state yet (it is just joining) must take every node for a member,
-    /// otherwise nobody could ever send it the state.
+    /// A joining node that has no state yet must treat every node as a member, or the leader could
+    /// never send it the state.
     fn membership(&self, caller: &Caller, run: Option<&Run>) -> Membership;
 
-    /// A message of the store; the answer is [`smr_store::Store::handle`]'s.
+    /// Handles a store RPC and returns the response of [`smr_store::Store::handle`].
     async fn raft(&self, from: u64, rpc: Rpc) -> Result<Vec<u8>, ServiceError>;
 
-    /// The leader's sign of life.
+    /// Handles the leader's health check.
     async fn ping(&self, from: u64, ping: Ping) -> Pong;
 
-    /// Whether this node can reach `target`; [`crate::Peers::reach`] finds out.
+    /// Checks whether this node can reach `target`; see [`crate::Peers::reach`].
     async fn probe(&self, from: u64, target: u64) -> ProbeResult;
 
-    /// Waits, for about a second at most, until this node's answers to DNS queries are those of
-    /// `revision` or a newer one; returns which revision they are of. A node that answers nobody has
-    /// them all at once.
+    /// Waits up to about a second until this node's DNS answers reflect at least `revision`, and
+    /// returns the revision they reflect. A node that serves no DNS is always up to date.
     async fn zone(&self, _from: u64, _revision: u64) -> u64 {
         u64::MAX
     }
 
-    /// Which images this node has that answer a question.
+    /// Returns the local images that match the query.
     async fn images(
         &self,
         _from: u64,
@@ -88,21 +87,21 @@ pub trait Service: Send + Sync + 'static {
         Ok(Vec::new())
     }
 
-    /// An image of this node, as an archive.
+    /// Streams a local image as an archive.
     async fn image(&self, _from: u64, request: ImageRequest) -> Result<ImageStream, ServiceError> {
         Err(ServiceError(format!("image `{}` is not here", request.id)))
     }
 
-    /// Tells the cluster where a member is reached that cannot say so itself, because the leader looks for
-    /// it elsewhere; whether it is still one, as the cluster knows it at that moment.
+    /// Records the addresses of a member that cannot do so itself, because the leader has a stale
+    /// address for it. Returns its current membership status.
     async fn register(
         &self,
         from: &Caller,
         request: RegisterRequest,
     ) -> Result<Membership, ServiceError>;
 
-    /// A new certificate for the key of a member, also when its present one has expired. The
-    /// service checks that the request is made with the very key of the member's record
+    /// Issues a new certificate for a member's key, even if its current one has expired. The
+    /// service must check that the request uses the key in the member's record
     /// ([`smr_pki::Identity::key_id`]).
     async fn enrol(
         &self,

@@ -1,4 +1,4 @@
-//! How it goes with each peer.
+//! Per-peer connection statistics.
 
 use std::{
     sync::{
@@ -12,32 +12,32 @@ use tokio::time::Instant;
 
 use crate::PeerError;
 
-/// How it goes with a peer.
+/// Connection statistics of one peer.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct PeerStats {
     /// Id of the peer.
     pub id: u64,
-    /// Where it is called.
+    /// The address at which it is dialed.
     pub address: String,
-    /// Whether the connection for consensus is there.
+    /// Whether the consensus connection is open.
     pub connected: bool,
-    /// Time since it was heard of last, in either direction; `None` for never.
+    /// Time since the last contact in either direction; `None` if there has been none.
     pub silent_for: Option<Duration>,
-    /// Time a short message and its answer take, averaged with more weight on the newest.
+    /// Exponentially weighted moving average of the round-trip time.
     pub round_trip: Option<Duration>,
-    /// Bytes sent to it, inside TLS.
+    /// Plaintext bytes sent to it.
     pub sent_bytes: u64,
-    /// Bytes it answered, inside TLS.
+    /// Plaintext bytes received in its responses.
     pub received_bytes: u64,
     /// Messages it answered, refusals included.
     pub answered: u64,
     /// Messages without an answer.
     pub failed: u64,
-    /// What went wrong last, empty after an answer.
+    /// The latest error; cleared by a response.
     pub last_error: String,
 }
 
-/// The counting.
+/// The counters behind [`PeerStats`].
 #[derive(Debug, Default)]
 pub(crate) struct Counters {
     answered: AtomicU64,
@@ -68,7 +68,7 @@ impl Counters {
     fn averaged(&self, sample: Option<Duration>) {
         let Some(sample) = sample else { return };
         let sample = u64::try_from(sample.as_nanos()).unwrap_or(u64::MAX).max(1);
-        // Two at the same time may lose one sample, which an average bears.
+        // A concurrent update may lose a sample, which is acceptable for an average.
         let average = match self.round_trip.load(Relaxed) {
             0 => sample,
             old => old - old / 8 + sample / 8,

@@ -1,4 +1,4 @@
-//! TLS configurations from what the node has.
+//! Builds the peer TLS configurations from the node's credentials.
 
 use std::sync::Arc;
 
@@ -6,9 +6,10 @@ use smr_pki::{ExpectedPeer, ExpiredPeers, PkiError, TlsMaterial};
 
 use crate::{ClientTls, ServerTls};
 
-/// What [`crate::Peers`] and [`crate::Listener`] use: the certificate, authorities and revocations
-/// that `material` has at the time of a handshake. Nodes with an expired certificate come through
-/// the handshake; the listener answers them nothing but [`crate::Peers::enrol`].
+/// Returns the TLS configurations for [`crate::Peers`] and [`crate::Listener`]. They use the
+/// certificate, CAs and revocations that `material` holds at the time of each handshake. Nodes with
+/// an expired certificate pass the handshake, but the listener only serves them
+/// [`crate::Peers::enrol`].
 pub fn tls(material: &TlsMaterial) -> Result<(ClientTls, ServerTls), PkiError> {
     let server = material.peer_server_config(ExpiredPeers::Admit)?;
     let client = material.clone();

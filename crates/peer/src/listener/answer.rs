@@ -1,4 +1,4 @@
-//! What is asked, by whom, and whether that node is talked to at all.
+//! Authorizes and routes requests from other nodes.
 
 use std::{
     sync::atomic::{AtomicBool, Ordering::Relaxed},
@@ -18,13 +18,13 @@ use crate::{
     protocol,
 };
 
-/// Most bytes of a message that is not the store's.
+/// Maximum size of a message other than a store RPC.
 const SMALL: usize = 256 << 10;
 
-/// A refusal with its sentence.
+/// A rejection with its explanation.
 struct Refused(Refusal, String);
 
-/// Why there is no answer.
+/// The reason a request was not served.
 enum Failure {
     Refused(Refused),
     Failed(ServiceError),
@@ -42,15 +42,15 @@ impl From<ServiceError> for Failure {
     }
 }
 
-/// The other end of a connection.
+/// The client of a connection.
 pub(super) struct Guest {
-    /// Who it is, or why it is nobody.
+    /// Its identity, or the reason it has none.
     pub(super) caller: Result<Caller, String>,
-    /// Whether it was let in before.
+    /// Whether an earlier request on this connection was admitted.
     pub(super) is_known: AtomicBool,
 }
 
-/// Answers one request.
+/// Handles one request.
 pub(super) async fn answer(
     shared: &Shared,
     guest: &Guest,
@@ -85,7 +85,7 @@ pub(super) async fn answer(
     }
 }
 
-/// The caller, if it is one that this node talks to.
+/// Checks the headers and the caller's membership, and returns the caller if it is admitted.
 fn admit<'a>(
     shared: &Shared,
     caller: &'a Result<Caller, String>,
@@ -136,7 +136,7 @@ fn admit<'a>(
     Ok(caller)
 }
 
-/// Refuses who is no member.
+/// Rejects a caller that is not a member.
 fn judge(shared: &Shared, caller: &Caller, membership: Membership) -> Result<(), Refused> {
     match membership {
         Membership::Member => Ok(()),
@@ -213,7 +213,7 @@ async fn route(
     }
 }
 
-/// A request of a user, which another node has authenticated.
+/// Passes a user request that another node has authenticated to the control API.
 async fn pass_on(
     shared: &Shared,
     caller: &Caller,

@@ -1,4 +1,4 @@
-//! Serving HTTP on the connections of other nodes.
+//! Serves HTTP on connections from other nodes.
 
 use std::{
     convert::Infallible,
@@ -25,16 +25,16 @@ use crate::{
     protocol::{H1, H2},
 };
 
-/// The kernel asks a quiet connection this often whether the other end is there.
+/// TCP keep-alive interval.
 const KEEP_ALIVE: Duration = Duration::from_secs(15);
-/// A quiet connection is asked this often whether the other side is there.
+/// HTTP/2 ping interval and timeout.
 const ALIVE: Duration = Duration::from_secs(10);
-/// Bytes that may be on their way per request.
+/// HTTP/2 flow control window per stream.
 const STREAM_WINDOW: u32 = 4 << 20;
-/// Bytes that may be on their way per connection.
+/// HTTP/2 flow control window per connection.
 const CONNECTION_WINDOW: u32 = 16 << 20;
 
-/// The same TLS configurations, with the protocols that are spoken here.
+/// Adds the supported ALPN protocols to the TLS configurations.
 pub(super) fn with_protocols(tls: Tls) -> Tls {
     Arc::new(move || {
         let mut tls = rustls::ServerConfig::clone(&tls());
@@ -43,9 +43,9 @@ pub(super) fn with_protocols(tls: Tls) -> Tls {
     })
 }
 
-/// One connection from its handshake to its end.
+/// Serves one connection from the end of its handshake until it closes.
 pub(super) async fn serve(mut connection: Connection, shared: Arc<Shared>) {
-    // A node that lost its power says nothing.
+    // Detect peers that lose power without closing the connection.
     let keep_alive = TcpKeepalive::new().with_time(KEEP_ALIVE).with_interval(KEEP_ALIVE);
     let _ = SockRef::from(connection.socket()).set_tcp_keepalive(&keep_alive);
     let caller = caller::read(connection.certificate());
@@ -60,7 +60,8 @@ pub(super) async fn serve(mut connection: Connection, shared: Arc<Shared>) {
     let outcast = caller.as_ref().is_ok_and(|it| shared.service.membership(it, None).is_outcast());
     let guest = Arc::new(Guest { caller, is_known: AtomicBool::new(false) });
     if outcast {
-        // It is told why it is refused, and has no more place here than a stranger.
+        // Serve it briefly, so that it learns why it is rejected, under the limits for
+        // unauthenticated clients.
         let limit = shared.limits.handshake_timeout;
         let (stream, _stranger) = connection.unadmitted();
         let _ = tokio::time::timeout(limit, converse(stream, is_h1, guest, ending, shared)).await;
@@ -70,7 +71,8 @@ pub(super) async fn serve(mut connection: Connection, shared: Arc<Shared>) {
     converse(connection.stream, is_h1, guest, ending, shared).await;
 }
 
-/// No `async` function: the compiler cannot see that a connection within one may change threads.
+/// Serves HTTP on the stream. Not an `async fn`: the compiler cannot prove that a connection held
+/// in one is `Send`.
 fn converse(
     stream: Stream,
     is_h1: bool,

@@ -1,4 +1,4 @@
-//! The address book: which nodes there are, and where each is called.
+//! The address book of known nodes.
 
 use std::{
     collections::BTreeMap,
@@ -26,12 +26,12 @@ pub(super) struct Book {
     pub(super) revoked: Arc<OnceLock<RevocationList>>,
 }
 
-/// Another node, at one address: a new address makes a new one of these.
+/// Another node at one address. An address change creates a new instance.
 pub(super) struct Peer {
     pub(super) target: Target,
-    /// What the record of the member said last.
+    /// The latest address from the member record.
     booked: Option<String>,
-    /// What the store said last.
+    /// The latest address from the store.
     given: Option<String>,
     pub(super) counters: Arc<Counters>,
     pub(super) raft: Arc<Connection>,
@@ -44,19 +44,19 @@ impl Book {
         Self { tls, timeout, peers: RwLock::default(), revoked: Arc::default() }
     }
 
-    /// The node with this id.
+    /// Returns the node with this ID.
     pub(super) fn find(&self, target: u64) -> Result<Arc<Peer>, PeerError> {
         let peers = self.peers.read().unwrap_or_else(PoisonError::into_inner);
         peers.get(&target).cloned().ok_or(PeerError::NoAddress { target })
     }
 
-    /// All nodes.
+    /// Returns all nodes.
     pub(super) fn all(&self) -> Vec<Arc<Peer>> {
         let peers = self.peers.read().unwrap_or_else(PoisonError::into_inner);
         peers.values().cloned().collect()
     }
 
-    /// Takes over the records of the members; who is not among them is forgotten.
+    /// Applies the member records and forgets all other nodes.
     pub(super) fn set_members(&self, members: impl Iterator<Item = (u64, String)>) {
         let mut peers = self.peers.write().unwrap_or_else(PoisonError::into_inner);
         let mut old = std::mem::take(&mut *peers);
@@ -72,8 +72,9 @@ impl Book {
         }
     }
 
-    /// The node that the store names, at the address that it gives if that is news. What it says
-    /// first is none where there is a record: a node writes its record at every start.
+    /// Returns the peer for a member named by the store, switching to the store's address if that
+    /// changed. The store's first address does not override a member record, which a node rewrites
+    /// at every start.
     pub(super) fn given(&self, member: Member) -> Arc<Peer> {
         let Member { id, address } = member;
         let known = self.find(id).ok();
@@ -94,7 +95,8 @@ impl Book {
         peer
     }
 
-    /// Connections stay as long as the address does, the counting in any case.
+    /// Builds a peer. Keeps the counters of `known`, and its connections if the address is
+    /// unchanged.
     fn peer(
         &self,
         id: u64,
@@ -124,7 +126,7 @@ impl Book {
 }
 
 impl Peer {
-    /// How it goes with it.
+    /// Returns the statistics of this peer.
     pub(super) fn stats(&self) -> PeerStats {
         let mut stats = PeerStats {
             id: self.target.id,

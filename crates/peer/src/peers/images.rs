@@ -1,4 +1,4 @@
-//! Images of other nodes: which they have, and one of them as a stream.
+//! Lists and streams the images of other nodes.
 
 use std::{io, time::Duration};
 
@@ -11,17 +11,17 @@ use smr_model::{ImageOffer, ImageQuestion, ImageRequest};
 use super::{Peers, decode, encode, uri};
 use crate::{PeerError, body, protocol};
 
-/// An engine may have many images, and much to do.
+/// Timeout for listing images; the engine may be busy or have many.
 const LOOK: Duration = Duration::from_secs(10);
-/// An engine puts an archive together before it sends the first byte.
+/// Timeout for the first byte; the engine builds the whole archive before sending it.
 const FIRST_BYTE: Duration = Duration::from_mins(15);
 
-/// An archive, piece by piece.
+/// A stream of chunks of an image archive.
 pub type ImageStream = BoxStream<'static, Result<Bytes, io::Error>>;
 
 impl Peers {
-    /// What node `target` has that answers a question. A node that does not know such questions refuses
-    /// ([`crate::Refusal::Path`]).
+    /// Returns the images on node `target` that match the query. An older node rejects the request
+    /// with [`crate::Refusal::Path`].
     pub async fn images(
         &self,
         target: u64,
@@ -33,8 +33,8 @@ impl Peers {
         decode(target, &bytes, "a list of images")
     }
 
-    /// An image of node `target`, as an archive. The connection is the one of users' requests: signs of life do not
-    /// wait behind it.
+    /// Streams an image from node `target` as an archive. Uses the connection for user requests, so
+    /// that it does not delay heartbeats.
     pub async fn image(
         &self,
         target: u64,

@@ -1,5 +1,5 @@
-//! Requests of users that another node answers: both bodies are streamed, and a connection that
-//! is taken over (a websocket) is taken over on both sides.
+//! Proxies user requests to another node. Both bodies are streamed, and upgraded connections
+//! (websockets) are tunneled.
 
 use std::sync::Arc;
 
@@ -11,7 +11,7 @@ use tokio::io::copy_bidirectional;
 use super::{Peer, Peers};
 use crate::{Body, OnBehalfOf, PeerError, body, protocol};
 
-/// Headers that are about one connection and not about the message.
+/// Hop-by-hop headers.
 const HOP: [HeaderName; 5] = [
     header::CONNECTION,
     header::TRANSFER_ENCODING,
@@ -21,14 +21,13 @@ const HOP: [HeaderName; 5] = [
 ];
 
 impl Peers {
-    /// Lets node `target` answer a request of a user. Path and query go there as they are
-    /// (`/api/...`); the answer comes back as the other node gives it, errors of the API
-    /// included. There is no deadline beyond the connection's; who calls knows how long a request
-    /// may take.
+    /// Proxies a user's request to node `target`. The path and query (`/api/...`) and the response,
+    /// including API errors, pass through unchanged. There is no timeout other than the
+    /// connection's; the caller must set its own.
     ///
-    /// A request with an `Upgrade` header gets a connection of its own. When the request came
-    /// from a server (it can be upgraded itself), both ends are joined; otherwise the answer can
-    /// be upgraded by the caller.
+    /// A request with an `Upgrade` header gets a dedicated connection. If the request came from a
+    /// server and can itself be upgraded, the two connections are spliced; otherwise the caller can
+    /// upgrade the response.
     pub async fn proxy(
         &self,
         target: u64,
@@ -104,7 +103,7 @@ impl Peers {
         Ok(response.map(|_| body::empty()))
     }
 
-    /// Says who sends it, and for whom. What a user says of itself in these headers is dropped.
+    /// Sets the sender and user headers, dropping any values that the user supplied for them.
     fn endorse(&self, peer: &Peer, user: &OnBehalfOf, headers: &mut http::HeaderMap) {
         for name in protocol::OURS {
             headers.remove(name);
@@ -116,7 +115,7 @@ impl Peers {
         headers.insert(protocol::ROLE, HeaderValue::from_static(user.role.as_str()));
     }
 
-    /// An answer of the API, or a refusal of the node in front of it.
+    /// Returns the API's response, or an error if the peer listener rejected the request.
     async fn hand_back(
         &self,
         peer: &Peer,
@@ -137,7 +136,7 @@ impl Peers {
     }
 }
 
-/// Carries bytes both ways until one side ends.
+/// Copies bytes in both directions until one side closes.
 async fn join(near: OnUpgrade, far: OnUpgrade) {
     let (near, far) = match futures_util::future::try_join(near, far).await {
         Ok(both) => both,

@@ -1,4 +1,4 @@
-//! Connections that end, that hang, and that come back.
+//! Connections that close, hang and recover.
 
 use std::{sync::Arc, time::Duration};
 
@@ -35,7 +35,7 @@ async fn a_node_that_is_down_fails_fast_and_is_called_again_when_it_is_heard_of(
     let (peers, address) = (cluster.peers(1), node.address());
     knock(&peers, &node).await.unwrap();
     node.listener.shutdown(Duration::from_secs(5)).await;
-    // Enough failures for the longest pause; none of them waits for anything.
+    // Enough failures to reach the maximum backoff; each call fails immediately.
     for _ in 0..1000 {
         let error = call(&peers, 2, address, RpcKind::Vote, "").await.unwrap_err();
         assert!(matches!(error, PeerError::Unreachable { .. } | PeerError::Broken { .. }));

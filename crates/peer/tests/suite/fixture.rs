@@ -1,4 +1,4 @@
-//! A cluster's authority, nodes with certificates, and a service that tells what it was asked.
+//! A test CA, nodes with certificates, and a fake service that echoes requests.
 
 use std::{
     net::SocketAddr,
@@ -24,16 +24,16 @@ use smr_store::{Member, NotSent, Rpc, RpcKind, Transport as _};
 pub(crate) const HOUR: Duration = Duration::from_hours(1);
 pub(crate) const CLUSTER: &str = "c0ffee";
 
-/// Bytes of an image: more than may be on their way.
+/// Size of the test image, larger than the flow control windows.
 pub(crate) const IMAGE: usize = 40 << 20;
 
 type Raft = dyn Fn(u64, Rpc) -> BoxFuture<'static, Result<Vec<u8>, ServiceError>> + Send + Sync;
 
-/// What a node answers.
+/// A fake service.
 pub(crate) struct Fake {
     pub(crate) membership: Mutex<Membership>,
     raft: Box<Raft>,
-    /// Probes are made with these.
+    /// The client used for probes.
     peers: Mutex<Option<Peers>>,
 }
 
@@ -104,7 +104,7 @@ impl Service for Fake {
     }
 }
 
-/// The authority.
+/// The cluster's CA and revocation list.
 pub(crate) struct Cluster {
     pub(crate) authority: Authority,
     pub(crate) revoked: RevocationList,
@@ -115,7 +115,7 @@ pub(crate) struct Node {
     pub(crate) listener: Listener,
     pub(crate) service: Arc<Fake>,
     pub(crate) peers: Peers,
-    /// Connections that were begun.
+    /// Number of handshakes started.
     pub(crate) handshakes: Arc<AtomicUsize>,
 }
 
@@ -129,7 +129,7 @@ impl Node {
     }
 }
 
-/// How a node is made.
+/// Settings of a test node.
 pub(crate) struct Plan {
     pub(crate) id: u64,
     pub(crate) port: u16,
@@ -149,12 +149,12 @@ impl Cluster {
         Self { authority, revoked: RevocationList::new() }
     }
 
-    /// The certificate of a member.
+    /// Returns TLS material for a member.
     pub(crate) fn member(&self, id: u64) -> TlsMaterial {
         self.member_since(id, Timestamp::now())
     }
 
-    /// The certificate of a member, valid for an hour from `since`.
+    /// Returns TLS material for a member, valid for an hour from `since`.
     pub(crate) fn member_since(&self, id: u64, since: Timestamp) -> TlsMaterial {
         let subject = Subject::member(&format!("node-{id}"), id, &[], &[]).unwrap();
         self.material(&subject, since)
@@ -165,12 +165,12 @@ impl Cluster {
         TlsMaterial::new(&credentials).unwrap().with_revocation(self.revoked.clone())
     }
 
-    /// The calling side of node `id` with a certificate of its own.
+    /// Returns a client for node `id` with its own certificate.
     pub(crate) fn peers(&self, id: u64) -> Peers {
         peers(id, &self.member(id), CLUSTER, Deadlines::default())
     }
 
-    /// A node that answers every message with the sender, the kind and the body.
+    /// Starts a node that answers every message with the sender, the kind and the body.
     pub(crate) fn node(&self, id: u64) -> Node {
         self.node_with(Plan::new(id), |from, rpc| {
             Box::pin(async move {
@@ -219,14 +219,14 @@ pub(crate) fn peers(id: u64, material: &TlsMaterial, cluster: &str, deadlines: D
     Peers::new(PeersConfig { cluster: cluster.to_owned(), id, tls, deadlines, run: None })
 }
 
-/// The calling side of one run of a node.
+/// Returns a client for a specific run of a node.
 pub(crate) fn run_of(id: u64, material: &TlsMaterial, run: Run) -> Peers {
     let (tls, _) = smr_peer::tls(material).unwrap();
     let (cluster, deadlines) = (CLUSTER.to_owned(), Deadlines::default());
     Peers::new(PeersConfig { cluster, id, tls, deadlines, run: Some(run) })
 }
 
-/// Sends a message of the store; the error is ours, whatever it is wrapped in.
+/// Sends a store RPC and unwraps any error into a `PeerError`.
 pub(crate) async fn call(
     peers: &Peers,
     id: u64,
@@ -249,7 +249,7 @@ pub(crate) async fn call(
     })
 }
 
-/// The same for a short message.
+/// Sends a small probe RPC.
 pub(crate) async fn knock(peers: &Peers, node: &Node) -> Result<Vec<u8>, PeerError> {
     call(peers, node.peers.id(), node.address(), RpcKind::Probe, "x").await
 }

@@ -1,4 +1,4 @@
-//! Images go from node to node, piece by piece.
+//! Streaming images between nodes.
 
 use std::collections::BTreeMap;
 

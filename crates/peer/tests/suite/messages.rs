@@ -1,4 +1,4 @@
-//! What is said arrives, and so does the answer.
+//! Delivery of messages and their responses.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -109,24 +109,24 @@ async fn the_newest_address_wins_whoever_says_it() {
     let peers = Cluster::new().peers(1);
     let address = || peers.address(2).unwrap();
     let book = |it: &str| peers.set_members([(1, "me:1".to_owned()), (2, it.to_owned())].into());
-    // Nobody listens there; where it was called is what counts.
+    // Nothing listens at these addresses; only the dialed address matters.
     let give = async |it: &str| assert!(call(&peers, 2, it, RpcKind::Vote, "").await.is_err());
     book("127.0.0.1:1");
     assert_eq!((address().as_str(), peers.address(1)), ("127.0.0.1:1", None));
-    // What the store says first may be older than the record.
+    // The store's first address may be older than the member record.
     give("127.0.0.2:1").await;
     assert_eq!(address(), "127.0.0.1:1");
-    // It says something else: that is news. What the record repeats is not.
+    // A changed store address wins over an unchanged record.
     give("127.0.0.3:1").await;
     book("127.0.0.1:1");
     assert_eq!(address(), "127.0.0.3:1");
-    // The record changes: that is news, what the store repeats is not.
+    // A changed record wins over an unchanged store address.
     book("127.0.0.4:1");
     give("127.0.0.3:1").await;
     assert_eq!(address(), "127.0.0.4:1");
     peers.set_members(BTreeMap::new());
     assert_eq!(peers.address(2), None);
-    // Without a record, the store is all there is.
+    // Without a record, the store's address is used.
     give("127.0.0.5:1").await;
     assert_eq!(address(), "127.0.0.5:1");
 }

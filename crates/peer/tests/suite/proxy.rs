@@ -1,4 +1,4 @@
-//! Requests of users that another node answers.
+//! Proxying user requests to another node.
 
 use std::convert::Infallible;
 
@@ -22,7 +22,7 @@ fn kim() -> OnBehalfOf {
     OnBehalfOf { user: "kim".to_owned(), role: Role::Operator }
 }
 
-/// A node with an API that echoes: who asks, for what, and what is sent.
+/// Starts a node whose API echoes the user, the path and the body.
 fn node(cluster: &Cluster) -> Node {
     let api = Api::new(tower::service_fn(echo));
     cluster.node_with(Plan { api: Some(api), ..Plan::new(2) }, |_, rpc| {
@@ -87,7 +87,7 @@ async fn both_bodies_are_streamed_and_the_user_is_named() {
     assert_eq!(response.status(), StatusCode::ACCEPTED);
     let about = response.headers()["x-about"].to_str().unwrap();
     assert_eq!(about, "operator kim via 1: PATCH /api/v1/things?x=1");
-    // Each piece comes back before the next is sent.
+    // Each chunk is echoed before the next is sent.
     let mut body = response.into_body().into_data_stream();
     for piece in ["one", "two", "three"] {
         pieces.send(piece).await.unwrap();
@@ -140,7 +140,7 @@ async fn a_connection_that_was_taken_over_is_cut_with_its_node() {
     let mut response = peers.proxy(2, &kim(), upgrade_request()).await.unwrap();
     let mut io = TokioIo::new(hyper::upgrade::on(&mut response).await.unwrap());
     node.listener.cut(1);
-    // It waits for five bytes, so it answers nothing; without a cut this would never end.
+    // The server is waiting for five bytes, so this read ends only if the connection is closed.
     assert!(matches!(io.read(&mut [0; 5]).await, Ok(0) | Err(_)));
 }
 

@@ -1,4 +1,4 @@
-//! Who is not talked to, and how that is said.
+//! Rejected callers and the errors they get.
 
 use std::{
     net::{Ipv4Addr, SocketAddr},
@@ -34,7 +34,7 @@ async fn a_user_is_refused_in_the_handshake() {
 async fn a_user_that_passes_the_handshake_is_refused_with_a_sentence() {
     let cluster = Cluster::new();
     let node = cluster.node(2);
-    // The TLS configuration of the control API lets everybody in.
+    // The control API's TLS configuration accepts certificates of any role.
     let server = cluster.member(2).server_config().unwrap();
     let config = ListenerConfig {
         addresses: vec![SocketAddr::from((Ipv4Addr::LOCALHOST, 0))],
@@ -134,7 +134,7 @@ async fn a_stranger_at_the_address_cannot_say_that_a_node_was_removed() {
         let (mut stream, _) = listener.accept().await.unwrap();
         let mut hello = [0; 5];
         stream.read_exact(&mut hello).await.unwrap();
-        // A fatal alert in the clear: certificate_revoked.
+        // A plaintext fatal alert: certificate_revoked.
         stream.write_all(&[21, 3, 3, 0, 2, 2, 44]).await.unwrap();
         let _ = stream.read_to_end(&mut Vec::new()).await;
     });
@@ -154,7 +154,7 @@ async fn strangers_of_one_address_take_no_places_of_others() {
         .node_with(Plan { limits, ..Plan::new(2) }, |_, rpc| Box::pin(async move { Ok(rpc.body) }));
     let open = || tokio::net::TcpStream::connect(node.address());
     let mut idle = [open().await.unwrap(), open().await.unwrap()];
-    // The first two wait to be spoken to, further ones are closed at once.
+    // The first two connections wait for a handshake; further ones are closed at once.
     let mut third = open().await.unwrap();
     let mut buffer = [0; 1];
     let closed = tokio::io::AsyncReadExt::read(&mut third, &mut buffer).await;
@@ -164,7 +164,7 @@ async fn strangers_of_one_address_take_no_places_of_others() {
     let own = tokio::net::TcpSocket::new_v4().unwrap();
     own.bind("127.0.0.2:0".parse().unwrap()).unwrap();
     let mut elsewhere = own.connect(node.address()).await.unwrap();
-    // No TLS: it is let in far enough to be told so.
+    // A plaintext client from another address is accepted and gets a TLS alert.
     tokio::io::AsyncWriteExt::write_all(&mut elsewhere, b"GET / HTTP/1.1\r\n\r\n").await.unwrap();
     let alert = tokio::io::AsyncReadExt::read(&mut elsewhere, &mut buffer).await;
     assert_eq!((alert.unwrap(), buffer), (1, [21]));
@@ -182,10 +182,10 @@ async fn a_certificate_that_is_revoked_is_refused_in_the_handshake() {
     let peers = peers(1, &material, CLUSTER, Deadlines::default());
     let error = knock(&peers, &node).await.unwrap_err();
     assert!(matches!(error, PeerError::Rejected { alert, .. } if alert.is_revoked()), "{error}");
-    // The next call is not refused by the other side again, it is told what happened.
+    // The next call gets the cached error instead of reconnecting.
     assert_eq!(knock(&peers, &node).await.unwrap_err().to_string(), error.to_string());
 
-    // A new certificate counts at once.
+    // A new certificate takes effect at once.
     material.reload(&cluster.authority.issue(&subject, HOUR, Timestamp::now()).unwrap()).unwrap();
     peers.heard_from(2);
     knock(&peers, &node).await.unwrap();
@@ -218,7 +218,7 @@ async fn a_removed_node_learns_that_it_has_to_stop() {
     let told = removals.wait_for(|said| !said.is_empty()).await.unwrap()[&2].clone();
     assert_eq!((told.by, told.refusal, told.text.as_str()), (2, Refusal::Removed, text));
 
-    // Whoever talks to the node again has changed its mind.
+    // A member that answers again has withdrawn its claim.
     *node.service.membership.lock().unwrap() = Membership::Member;
     knock(&peers, &node).await.unwrap();
     assert!(peers.removals().borrow().is_empty());
@@ -270,7 +270,7 @@ async fn who_is_gone_for_good_keeps_no_connection() {
     *node.service.membership.lock().unwrap() = Membership::Removed("gone".to_owned());
     let (peers, others) = (cluster.peers(1), cluster.peers(3));
     knock(&peers, &node).await.unwrap_err();
-    // It counts as a stranger as long as it is connected.
+    // While connected, it counts against the limit for unauthenticated clients.
     assert!(matches!(knock(&others, &node).await, Err(PeerError::Unreachable { .. })));
     let ended = async {
         while knock(&others, &node)
@@ -307,7 +307,7 @@ async fn an_expired_certificate_is_good_for_a_new_one_only() {
     let request = EnrolRequest { request: "again".to_owned() };
     assert_eq!(peers.enrol(2, &request).await.unwrap().certificate, "for node-1: again");
 
-    // The connection that is open is still the one of the old certificate; the next one is not.
+    // The open connection still uses the old certificate; the next one uses the new one.
     let subject = Subject::member("node-1", 1, &[], &[]).unwrap();
     let renewed = cluster.authority.issue(&subject, HOUR, Timestamp::now()).unwrap();
     material.reload(&renewed).unwrap();
@@ -328,7 +328,7 @@ async fn a_message_that_is_too_large_is_refused() {
     call(&peers, 2, node.address(), RpcKind::Propose, vec![0; 1000]).await.unwrap();
 }
 
-/// What no node of this version sends: a newer version, an unknown path, garbage.
+/// Sends what no node of this version would: a newer version, an unknown path and garbage.
 #[tokio::test]
 async fn a_newer_version_and_unknown_paths_are_refused() {
     let cluster = Cluster::new();
