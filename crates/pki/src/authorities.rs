@@ -1,5 +1,5 @@
-//! The authorities of a cluster, of which there are two while one takes the place of the other.
-//! Every step is safe to stop after: at each one, every node trusts what any other presents.
+//! The cluster's set of CAs, which holds two during a rotation. A rotation can safely pause after
+//! any step: every node always trusts the certificates that the others present.
 
 use std::{path::Path, time::Duration};
 
@@ -17,85 +17,86 @@ use crate::{
 
 const ORIGIN: &str = "the stored authorities";
 
-/// Where the cluster stands in changing its authority.
+/// The phase of a CA rotation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RotationPhase {
-    /// One authority signs and is trusted.
+    /// One CA signs and is trusted.
     Stable,
-    /// A new one is trusted by all, the old one still signs.
+    /// The new CA is trusted, but the old one still signs.
     Begun,
-    /// The new one signs, the old one is still trusted.
+    /// The new CA signs, and the old one is still trusted.
     Switched,
 }
 
-/// Why a step is not taken.
+/// An invalid rotation step.
 #[derive(Debug, thiserror::Error, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum RotationError {
-    /// There is a rotation already.
+    /// A rotation is already in progress.
     #[error("the cluster is changing its authority already; finish that first")]
     InProgress,
-    /// The new authority is the one there is.
+    /// The new CA is the active one.
     #[error("the new authority is the one that signs already")]
     SameAuthority,
-    /// There is nothing to switch to.
+    /// There is no new CA to switch to.
     #[error("there is no new authority to switch to; begin a rotation first")]
     NotBegun,
-    /// There is no new authority that could still be dropped.
+    /// There is no new CA, or it already signs.
     #[error("there is no new authority to give up: none was made, or it signs already")]
     NothingToCancel,
-    /// The old authority still signs, or there is none.
+    /// The old CA still signs, or no rotation is in progress.
     #[error("there is no old authority to drop; switch to the new one first")]
     NotSwitched,
 }
 
-/// Why stored authorities cannot be used.
+/// An error loading the stored CAs.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum AuthoritiesError {
-    /// The key of an authority does not open.
+    /// The key of a CA cannot be decrypted.
     #[error("cannot open the key of the authority with the hash `{hash}`")]
     Seal {
         /// SHA-256 of its certificate.
         hash: String,
-        /// What the data key says.
+        /// The decryption error.
         source: SealError,
     },
-    /// A certificate or key is not what it should be.
+    /// A certificate or key is invalid.
     #[error("cannot use the stored authorities")]
     Pki {
-        /// What is wrong.
+        /// The cause.
         #[from]
         source: PkiError,
     },
 }
 
-/// The authorities of a cluster with their keys: the one that signs, and others that are trusted.
+/// The cluster's CAs with their keys: the active one, which signs, and others that are only
+/// trusted.
 #[derive(Debug, Clone)]
 pub struct AuthoritySet {
     active: Authority,
     next: Option<Authority>,
-    /// Trusted, but without their keys: they sign nothing any more.
+    /// CAs that are still trusted but no longer sign. Their keys are discarded.
     retiring: Vec<CertificateDer<'static>>,
 }
 
 impl AuthoritySet {
-    /// The set of a cluster with one authority.
+    /// Creates a set with a single CA.
     pub fn new(active: Authority) -> Self {
         Self { active, next: None, retiring: Vec::new() }
     }
 
-    /// The authority that signs.
+    /// Returns the CA that signs.
     pub fn active(&self) -> &Authority {
         &self.active
     }
 
-    /// The authority that will sign.
+    /// Returns the CA that will sign after the switch.
     pub fn next(&self) -> Option<&Authority> {
         self.next.as_ref()
     }
 
-    /// Where the cluster stands.
+    /// Returns the rotation phase.
     pub fn phase(&self) -> RotationPhase {
         match (&self.next, self.retiring.is_empty()) {
             (Some(_), _) => RotationPhase::Begun,
@@ -104,7 +105,7 @@ impl AuthoritySet {
         }
     }
 
-    /// All that are trusted, the one that signs first.
+    /// Returns all trusted CAs, the active one first.
     pub fn trust(&self) -> TrustBundle {
         let mut all = vec![self.active.certificate().clone()];
         all.extend(self.next.iter().map(|next| next.certificate().clone()));
@@ -112,8 +113,8 @@ impl AuthoritySet {
         TrustBundle::from_der(all, ORIGIN).expect("the constructors checked the certificates")
     }
 
-    /// First step: `next` is trusted from now on. Take the second one when every member (and every
-    /// user who shall go on without a new context) trusts it.
+    /// Rotation step 1: starts trusting `next`. Take step 2 once it is trusted by every member, and
+    /// by every user who should not need a new context.
     pub fn begin(&self, next: Authority) -> Result<Self, RotationError> {
         if self.phase() != RotationPhase::Stable {
             return Err(RotationError::InProgress);
@@ -124,8 +125,8 @@ impl AuthoritySet {
         Ok(Self { next: Some(next), ..self.clone() })
     }
 
-    /// Second step: the new authority signs, the old one is trusted and its key is forgotten. Take
-    /// the third one when every certificate that shall go on working is signed by the new one.
+    /// Rotation step 2: makes the new CA sign. The old one stays trusted, but its key is discarded.
+    /// Take step 3 once every certificate that must keep working is signed by the new CA.
     pub fn switch(&self) -> Result<Self, RotationError> {
         let next = self.next.clone().ok_or(RotationError::NotBegun)?;
         let mut retiring = self.retiring.clone();
@@ -133,7 +134,7 @@ impl AuthoritySet {
         Ok(Self { active: next, next: None, retiring })
     }
 
-    /// Third step: the old authority is not trusted any more.
+    /// Rotation step 3: stops trusting the old CA.
     pub fn finish(&self) -> Result<Self, RotationError> {
         if self.phase() != RotationPhase::Switched {
             return Err(RotationError::NotSwitched);
@@ -141,7 +142,7 @@ impl AuthoritySet {
         Ok(Self::new(self.active.clone()))
     }
 
-    /// Takes a first step back: the new authority, which has signed nothing, is dropped.
+    /// Undoes step 1 by dropping the new CA, which has signed nothing.
     pub fn cancel(&self) -> Result<Self, RotationError> {
         if self.phase() != RotationPhase::Begun {
             return Err(RotationError::NothingToCancel);
@@ -149,7 +150,7 @@ impl AuthoritySet {
         Ok(Self { next: None, ..self.clone() })
     }
 
-    /// A new key and certificate for `subject`, with the whole set trusted; see
+    /// Issues a key and certificate for `subject` that trust the whole set; see
     /// [`Authority::issue`].
     pub fn issue(
         &self,
@@ -160,8 +161,7 @@ impl AuthoritySet {
         Ok(self.active.issue(subject, lifetime, now)?.with_authorities(self.trust()))
     }
 
-    /// A new join token, whose holder takes nodes of any authority in the set; see
-    /// [`JoinToken::issue`].
+    /// Issues a join token that trusts the whole set; see [`JoinToken::issue`].
     pub fn join_token(
         &self,
         apis: &[String],
@@ -172,9 +172,9 @@ impl AuthoritySet {
         Ok(token.with_authorities(self.trust()))
     }
 
-    /// Like [`crate::node_credentials`], with the whole set trusted: the certificate in the file is
-    /// also made anew when the authority that signs is another, and the file is written again when
-    /// only the trusted authorities are others.
+    /// Like [`crate::node_credentials`], but trusts the whole set. The certificate is also reissued
+    /// if the active CA has changed, and the file is rewritten if only the trusted CAs have
+    /// changed.
     pub fn node_credentials(
         &self,
         path: &Path,
@@ -190,7 +190,8 @@ impl AuthoritySet {
         Ok((credentials, NodeOutcome::Issued))
     }
 
-    /// Like [`AuthoritySet::node_credentials`], but the key stays: the cluster knows a member by it.
+    /// Like [`AuthoritySet::node_credentials`], but keeps the key, which identifies the member to
+    /// the cluster.
     ///
     /// # Errors
     /// See [`crate::node_credentials`] and [`Authority::sign_node`].
@@ -213,7 +214,8 @@ impl AuthoritySet {
         Ok((credentials, NodeOutcome::Issued))
     }
 
-    /// What is in the file `path`, if it will do; written again with the trusted authorities of now.
+    /// Returns the credentials in `path` if they are still usable, updating the file's trusted CAs
+    /// if needed.
     fn kept(
         &self,
         path: &Path,
@@ -236,7 +238,7 @@ impl AuthoritySet {
         Ok(Some(found))
     }
 
-    /// The form in which the set is stored.
+    /// Returns the stored form of the set, with encrypted keys.
     pub fn seal(&self, key: &DataKey) -> Result<SealedAuthorities, SealError> {
         Ok(SealedAuthorities {
             active: SealedAuthority::seal(&self.active, key)?,
@@ -246,7 +248,8 @@ impl AuthoritySet {
     }
 }
 
-/// An [`AuthoritySet`] as it is stored: certificates in the open, keys sealed with the data key.
+/// The stored form of an [`AuthoritySet`]: plaintext certificates, and keys encrypted with the data
+/// key.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SealedAuthorities {
     active: SealedAuthority,
@@ -258,10 +261,10 @@ pub struct SealedAuthorities {
 }
 
 impl SealedAuthorities {
-    /// All that are trusted, the one that signs first; needs no key.
+    /// Returns all trusted CAs, the active one first, without decrypting any key.
     ///
     /// # Errors
-    /// Those of [`TrustBundle::from_pem`].
+    /// See [`TrustBundle::from_pem`].
     pub fn trust(&self) -> Result<TrustBundle, PkiError> {
         let mut pem = self.active.certificate.clone();
         pem.extend(self.next.iter().map(|next| next.certificate.as_str()));
@@ -269,7 +272,7 @@ impl SealedAuthorities {
         TrustBundle::from_pem(&pem, ORIGIN)
     }
 
-    /// Opens the keys.
+    /// Decrypts the keys.
     pub fn open(&self, key: &DataKey) -> Result<AuthoritySet, AuthoritiesError> {
         self.trust()?;
         let mut retiring = Vec::with_capacity(self.retiring.len());
@@ -288,7 +291,7 @@ impl SealedAuthorities {
 struct SealedAuthority {
     /// PEM.
     certificate: String,
-    /// PEM, sealed for [`place`].
+    /// PEM, encrypted with [`place`] as associated data.
     key: String,
 }
 
@@ -312,7 +315,7 @@ impl SealedAuthority {
     }
 }
 
-/// A key opens with its own certificate only.
+/// Returns the associated data that binds an encrypted key to its certificate.
 fn place(hash: &str) -> String {
     format!("authority/{hash}")
 }

@@ -1,4 +1,4 @@
-//! The cluster's certificate authority: made once, kept in `ca.crt` and `ca.key`.
+//! The cluster's certificate authority (CA), created once and stored in `ca.crt` and `ca.key`.
 
 use std::{path::Path, time::Duration};
 
@@ -24,16 +24,16 @@ use crate::{
 const CERTIFICATE_FILE: &str = "ca.crt";
 const KEY_FILE: &str = "ca.key";
 
-/// A certificate that was signed for somebody else's key.
+/// A certificate issued for a key that the requester holds.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct IssuedCertificate {
     /// The certificate, PEM.
     pub pem: String,
-    /// What it says.
+    /// The identity in the certificate.
     pub identity: Identity,
 }
 
-/// The authority with its key. Whoever holds it can issue every role.
+/// A CA with its private key. The holder can issue certificates for any role.
 #[derive(Debug, Clone)]
 pub struct Authority {
     certificate: CertificateDer<'static>,
@@ -42,15 +42,16 @@ pub struct Authority {
 }
 
 impl Authority {
-    /// A new authority in memory, valid for `lifetime` from `now`.
+    /// Creates a CA in memory, valid for `lifetime` from `now`.
     pub fn create(lifetime: Duration, now: Timestamp) -> Result<Self, PkiError> {
         Self::for_key(PrivateKey::generate()?, lifetime, now)
     }
 
-    /// Loads the authority from `dir`, or makes one there that is valid for `lifetime`.
+    /// Loads the CA from `dir`, or creates one there that is valid for `lifetime`.
     ///
     /// # Errors
-    /// Unreadable, damaged, half missing, mismatched or expired files; nothing is overwritten.
+    /// Fails if the files are unreadable, corrupt, incomplete, mismatched or expired. Nothing is
+    /// overwritten.
     pub fn load_or_create(
         dir: &Path,
         lifetime: Duration,
@@ -59,8 +60,8 @@ impl Authority {
         if let Some(authority) = Self::load(dir, now)? {
             return Ok(authority);
         }
-        // The key is written first: a key without certificate is what a crash here leaves, and
-        // has signed nothing yet.
+        // The key is written first, so a crash can leave a key without a certificate. It has signed
+        // nothing yet and can be reused.
         let key_path = dir.join(KEY_FILE);
         let key = match read_private(&key_path)? {
             Some(pem) => PrivateKey::from_pem(&pem, &quoted(&key_path))?,
@@ -71,7 +72,7 @@ impl Authority {
         Ok(authority)
     }
 
-    /// Loads the authority from `dir`; `None` if there is no `ca.crt`.
+    /// Loads the CA from `dir`. Returns `None` if there is no `ca.crt`.
     ///
     /// # Errors
     /// See [`Authority::load_or_create`].
@@ -95,8 +96,8 @@ impl Authority {
         Ok(Some(authority))
     }
 
-    /// The authority with this certificate and key, both PEM; expired or not, see
-    /// [`Authority::validity`]. `origin` names them in errors.
+    /// Parses a CA from a PEM certificate and key. Does not check expiry; see
+    /// [`Authority::validity`]. `origin` names the source in errors.
     ///
     /// # Errors
     /// [`PkiError::Damaged`], [`PkiError::KeyMismatch`], [`PkiError::NotAnAuthority`].
@@ -130,22 +131,22 @@ impl Authority {
         write_public(&dir.join(CERTIFICATE_FILE), self.certificate_pem().as_bytes())
     }
 
-    /// The authority's certificate, PEM.
+    /// Returns the CA certificate as PEM.
     pub fn certificate_pem(&self) -> String {
         certificate_to_pem(&self.certificate)
     }
 
-    /// SHA-256 of the authority's certificate (DER), lower-case hex.
+    /// Returns the SHA-256 of the CA certificate (DER) in lowercase hex.
     pub fn hash(&self) -> String {
         sha256_hex(&self.certificate)
     }
 
-    /// The private key.
+    /// Returns the private key.
     pub fn key(&self) -> &PrivateKey {
         &self.key
     }
 
-    /// This authority alone, as those to trust.
+    /// Returns a trust bundle that contains only this CA.
     pub fn trust(&self) -> TrustBundle {
         TrustBundle::from_der(vec![self.certificate.clone()], "the authority")
             .expect("the constructors checked the certificate")
@@ -155,13 +156,13 @@ impl Authority {
         &self.certificate
     }
 
-    /// The authority's own validity.
+    /// Returns the CA's own validity period.
     pub fn validity(&self) -> Validity {
         self.validity
     }
 
-    /// Makes a key and its certificate for `subject`, valid for `lifetime` from `now` and at
-    /// most as long as the authority. Renewing is issuing again.
+    /// Generates a key and issues its certificate for `subject`, valid for `lifetime` from `now`
+    /// but no longer than the CA. Call it again to renew.
     pub fn issue(
         &self,
         subject: &Subject,
@@ -173,11 +174,12 @@ impl Authority {
         Credentials::new(key, certificate, self.trust(), "a new certificate")
     }
 
-    /// Signs the public key of a request made by [`crate::SigningRequest`]. Everything else in
-    /// the request is ignored: names, role and lifetime are the caller's. Returns PEM.
+    /// Signs the public key in a request from [`crate::SigningRequest`] and returns the PEM
+    /// certificate. The rest of the request is ignored: the caller determines names, role and
+    /// lifetime.
     ///
     /// # Errors
-    /// [`PkiError::BadRequest`] also when the request is not signed by its own key.
+    /// [`PkiError::BadRequest`] if the request is malformed or not signed by its own key.
     pub fn sign_request(
         &self,
         request: &str,
@@ -190,12 +192,12 @@ impl Authority {
         Ok(certificate_to_pem(&certificate))
     }
 
-    /// Signs the public key of a request made by [`crate::NodeKey`] for the member `subject`.
-    /// Like [`Authority::sign_request`], it takes nothing else from the request.
+    /// Signs the public key in a request from [`crate::NodeKey`] for the member `subject`. Like
+    /// [`Authority::sign_request`], it ignores the rest of the request.
     ///
     /// # Errors
-    /// [`PkiError::NotAMember`] for a subject that is no node with an id;
-    /// [`PkiError::BadRequest`] also for kinds of keys that nodes do not make.
+    /// [`PkiError::NotAMember`] if the subject has no node ID; [`PkiError::BadRequest`] for an
+    /// invalid request or a key type that nodes do not use.
     pub fn sign_node(
         &self,
         request: &str,
@@ -224,7 +226,7 @@ impl Authority {
         let mut params = CertificateParams::default();
         params.distinguished_name = DistinguishedName::new();
         params.distinguished_name.push(DnType::OrganizationName, ORGANISATION);
-        // The serial keeps the names of two clusters' authorities apart.
+        // Include part of the serial, so that the CAs of different clusters have different names.
         let name = format!("simplecontainer cluster authority {}", hex::encode(&serial[..4]));
         params.distinguished_name.push(DnType::CommonName, name);
         params.serial_number = Some(SerialNumber::from(serial));
@@ -291,8 +293,8 @@ fn set_validity(params: &mut CertificateParams, validity: Validity) {
     params.not_after = at(validity.not_after);
 }
 
-/// 128 random bits; the first is cleared, because serials are positive, and the second set,
-/// so that every serial has the same length.
+/// Returns a random 128-bit serial number. The first bit is cleared because serials are positive,
+/// and the second is set so that all serials have the same length.
 fn random_serial() -> Result<Vec<u8>, PkiError> {
     let mut serial = vec![0; 16];
     SystemRandom::new().fill(&mut serial).map_err(|err| PkiError::Crypto {

@@ -28,7 +28,7 @@ pub struct Context {
 }
 
 impl Context {
-    /// A context for `api`, which is `https://host:port` or just `host:port`.
+    /// Creates a context for `api`, which is `https://host:port` or just `host:port`.
     ///
     /// # Errors
     /// [`ContextError::BadName`], [`ContextError::BadUrl`].
@@ -37,29 +37,29 @@ impl Context {
         Ok(Self { name: name.to_owned(), api_url: normal_url(api)?, bundle })
     }
 
-    /// The name it is stored under.
+    /// Returns the name it is stored under.
     pub fn name(&self) -> &str {
         &self.name
     }
 
-    /// `https://host:port`, without a path.
+    /// Returns the API URL, `https://host:port`, without a path.
     pub fn api_url(&self) -> &str {
         &self.api_url
     }
 
-    /// The host part of the address, without brackets.
+    /// Returns the host part of the address, without brackets.
     pub fn host(&self) -> &str {
         let authority = self.api_url.trim_start_matches("https://");
         let host = authority.rsplit_once(':').map_or(authority, |(host, _)| host);
         host.trim_start_matches('[').trim_end_matches(']')
     }
 
-    /// Private key, certificate and authority's certificate, PEM.
+    /// Returns the PEM bundle: private key, certificate and CA certificate.
     pub fn bundle(&self) -> &SecretString {
         &self.bundle
     }
 
-    /// The same context under another name.
+    /// Returns the context under another name.
     ///
     /// # Errors
     /// [`ContextError::BadName`].
@@ -68,7 +68,7 @@ impl Context {
         Ok(Self { name: name.to_owned(), ..self })
     }
 
-    /// The same context with another address.
+    /// Returns the context with another address.
     ///
     /// # Errors
     /// [`ContextError::BadUrl`].
@@ -76,7 +76,7 @@ impl Context {
         Ok(Self { api_url: normal_url(api)?, ..self })
     }
 
-    /// The credentials in the bundle.
+    /// Parses the credentials in the bundle.
     ///
     /// # Errors
     /// [`ContextError::Pki`].
@@ -117,8 +117,8 @@ impl fmt::Debug for Context {
     }
 }
 
-/// The file's shape. The empty objects and `User` are there for the tools of the original, which
-/// write them and read only the bundle.
+/// The context file format. The empty objects and `User` exist for compatibility with the original
+/// simplecontainer tools, which write them but read only the bundle.
 #[derive(Serialize, Deserialize)]
 struct File {
     #[serde(rename = "Name")]
@@ -143,7 +143,7 @@ struct FileCredentials {
     user: Option<Value>,
 }
 
-/// Strings that are wiped on drop, as plain strings.
+/// Serializes zeroize-on-drop strings as plain strings.
 mod secret_text {
     use serde::{Deserialize, Deserializer, Serializer};
     use zeroize::Zeroizing;
@@ -162,13 +162,13 @@ mod secret_text {
     }
 }
 
-/// `https://host[:port]`; the port is 1443 unless given.
+/// Normalizes an address to `https://host:port`. The default port is 1443.
 pub(crate) fn normal_url(api: &str) -> Result<String, ContextError> {
     let bad = || ContextError::BadUrl { url: api.to_owned() };
     let rest = api.strip_prefix("https://").or_else(|| api.strip_prefix("http://")).unwrap_or(api);
     let rest = rest.strip_suffix('/').unwrap_or(rest);
     let (host, port) = match rest.rsplit_once(':') {
-        // Of `[::1]` the last colon is inside the brackets.
+        // In `[::1]`, the last colon is inside the brackets.
         Some((host, port)) if !port.ends_with(']') => (host, port),
         _ => (rest, "1443"),
     };

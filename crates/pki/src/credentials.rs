@@ -1,5 +1,5 @@
-//! A key with its certificate and the authorities that are trusted: what one end of a connection
-//! needs. Written as one PEM bundle, so that key and certificate never get out of step.
+//! The credentials for one end of a connection: a key, its certificate and the trusted CAs. They
+//! are stored as one PEM bundle, so that key and certificate cannot get out of sync.
 
 use std::{net::IpAddr, path::Path, time::Duration};
 
@@ -20,8 +20,8 @@ use crate::{
     web,
 };
 
-/// Key, certificate and trusted authorities. The key belongs to the certificate; whether the
-/// certificate is in its validity and from one of them is what [`Credentials::check`] says.
+/// A key, its certificate and the trusted CAs. The key always matches the certificate;
+/// [`Credentials::check`] verifies the validity period and the issuer.
 #[derive(Debug, Clone)]
 pub struct Credentials {
     key: PrivateKey,
@@ -31,12 +31,12 @@ pub struct Credentials {
     validity: Validity,
 }
 
-/// What [`node_credentials`] did.
+/// The outcome of [`node_credentials`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum NodeOutcome {
-    /// The certificate on disk is good and not due.
+    /// The certificate on disk is valid and not due for renewal.
     Kept,
-    /// There was none, it was due, or it no longer fitted: a new one was made.
+    /// A new certificate was issued because the old one was missing, due or no longer matching.
     Issued,
 }
 
@@ -54,8 +54,8 @@ impl Credentials {
         Ok(credentials)
     }
 
-    /// Reads a bundle: private key, certificate, one or more authorities, all PEM. `origin` names it in errors,
-    /// such as ``context `prod` ``.
+    /// Parses a PEM bundle: private key, certificate and one or more CAs. `origin` names it in
+    /// errors, for example ``context `prod` ``.
     ///
     /// # Errors
     /// [`PkiError::Damaged`], [`PkiError::KeyMismatch`] and those of [`Identity::from_der`].
@@ -72,7 +72,7 @@ impl Credentials {
         Self::new(key, certificate, TrustBundle::from_der(certificates, origin)?, origin)
     }
 
-    /// The bundle: private key, certificate, authorities.
+    /// Returns the PEM bundle: private key, certificate and CAs.
     pub fn bundle(&self) -> SecretString {
         let key = self.key.to_pem();
         let certificate = certificate_to_pem(&self.certificate);
@@ -102,8 +102,8 @@ impl Credentials {
         write_private(path, self.bundle().expose_secret().as_bytes())
     }
 
-    /// Whether the certificate can be used at `now`: in its validity and signed by one of the
-    /// bundle's authorities. `origin` names it in errors.
+    /// Checks that the certificate is valid at `now` and signed by one of the bundle's CAs.
+    /// `origin` names it in errors.
     ///
     /// # Errors
     /// [`PkiError::Expired`], [`PkiError::NotYetValid`], [`PkiError::OtherAuthority`].
@@ -134,47 +134,47 @@ impl Credentials {
         }
     }
 
-    /// Who the certificate is for.
+    /// Returns the identity in the certificate.
     pub fn identity(&self) -> &Identity {
         &self.identity
     }
 
-    /// The certificate's validity.
+    /// Returns the certificate's validity period.
     pub fn validity(&self) -> Validity {
         self.validity
     }
 
-    /// When the certificate is to be renewed.
+    /// Returns the time at which the certificate is due for renewal.
     pub fn renew_at(&self) -> Timestamp {
         self.validity.renew_at()
     }
 
-    /// The certificate, PEM.
+    /// Returns the certificate as PEM.
     pub fn certificate_pem(&self) -> String {
         certificate_to_pem(&self.certificate)
     }
 
-    /// The authorities that are trusted.
+    /// Returns the trusted CAs.
     pub fn authorities(&self) -> &TrustBundle {
         &self.authorities
     }
 
-    /// The same key and certificate, with other authorities trusted.
+    /// Returns the same key and certificate with different trusted CAs.
     pub fn with_authorities(self, authorities: TrustBundle) -> Self {
         Self { authorities, ..self }
     }
 
-    /// The DNS names and addresses in the certificate.
+    /// Returns the DNS names and IP addresses in the certificate.
     pub fn names(&self) -> Vec<String> {
         web::names(&self.certificate)
     }
 
-    /// The private key.
+    /// Returns the private key.
     pub fn key(&self) -> &PrivateKey {
         &self.key
     }
 
-    /// Whether `authority` signed this certificate and it can be used at `now`.
+    /// Returns whether `authority` signed this certificate and it is valid at `now`.
     pub(crate) fn is_from(&self, authority: &Authority, now: Timestamp) -> bool {
         self.authorities.contains(authority.certificate())
             && self.check_against(&authority.trust(), "", now).is_ok()
@@ -198,12 +198,12 @@ impl Credentials {
         })
     }
 
-    /// Whether a new certificate is needed and would live longer than this one.
+    /// Returns whether renewal is due and a new certificate would expire later than this one.
     pub(crate) fn is_due(&self, authority: &Authority, now: Timestamp) -> bool {
         now >= self.renew_at() && self.validity.not_after < authority.validity().not_after
     }
 
-    /// Whether the certificate names exactly the subject, with all its addresses.
+    /// Returns whether the certificate matches `subject` exactly, including all its addresses.
     pub(crate) fn is_for(&self, subject: &Subject) -> bool {
         if self.identity.name != subject.name() || self.identity.role != subject.role() {
             return false;
@@ -221,7 +221,7 @@ impl Credentials {
                         _ => return false,
                     }
                 }
-                // Read into `identity.node_id` already.
+                // Already parsed into `identity.node_id`.
                 GeneralName::URI(uri) if uri.starts_with(NODE_URI) => {}
                 _ => return false,
             }
@@ -234,13 +234,13 @@ impl Credentials {
     }
 }
 
-/// The node's certificate in the file `path`: loaded if it is good, fits `subject`, is from
-/// `authority` and not due for renewal at `now`; otherwise made anew and saved. A node calls this
-/// at start and again at [`Credentials::renew_at`].
+/// Loads the node's credentials from `path` if they are valid, match `subject`, were issued by
+/// `authority` and are not due for renewal at `now`. Otherwise issues and saves new ones. A node
+/// calls this at startup and again at [`Credentials::renew_at`].
 ///
 /// # Errors
-/// Files that cannot be read or written; a file that holds something other than a bundle is
-/// reported, not overwritten.
+/// Fails if the file cannot be read or written. A file that is not a bundle is reported, not
+/// overwritten.
 pub fn node_credentials(
     path: &Path,
     authority: &Authority,

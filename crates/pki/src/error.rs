@@ -1,11 +1,11 @@
-//! What can be wrong with a key, a certificate or the files they are in.
+//! Errors with keys, certificates and their files.
 
 use std::{error::Error, io, path::PathBuf};
 
 use jiff::Timestamp;
 
-/// A failure with keys, certificates or their files. `origin` is the path of a file or a phrase
-/// such as ``context `prod` ``, so the operator knows where to look. Key material never appears.
+/// An error with keys, certificates or their files. `origin` is a file path or a phrase such as
+/// ``context `prod` `` that tells the operator where to look. Never contains key material.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum PkiError {
@@ -14,15 +14,15 @@ pub enum PkiError {
     Read {
         /// The file or directory.
         path: PathBuf,
-        /// Why, according to the operating system.
+        /// The I/O error.
         source: io::Error,
     },
-    /// A file or directory could not be written, or its mode not be set.
+    /// A file or directory could not be written, or its mode could not be set.
     #[error("cannot write `{}`", path.display())]
     Write {
         /// The file or directory.
         path: PathBuf,
-        /// Why, according to the operating system.
+        /// The I/O error.
         source: io::Error,
     },
     /// A private file that others can read and whose mode cannot be changed.
@@ -30,37 +30,37 @@ pub enum PkiError {
     OpenToOthers {
         /// The file.
         path: PathBuf,
-        /// Why, according to the operating system.
+        /// The I/O error.
         source: io::Error,
     },
-    /// One half of the authority is there, the other is not.
+    /// Only one of the CA's two files exists.
     #[error("`{}` exists but `{}` is missing", present.display(), missing.display())]
     Incomplete {
         /// The file that was found.
         present: PathBuf,
-        /// The file that belongs to it.
+        /// The missing file.
         missing: PathBuf,
     },
-    /// Text that should hold a key or certificate does not.
+    /// The text does not contain the expected key or certificate.
     #[error("{origin} does not hold a readable {what}")]
     Damaged {
-        /// Where the text came from.
+        /// The source of the text.
         origin: String,
-        /// What was expected, such as `private key (PKCS#8, PEM)`.
+        /// The expected content, such as `private key (PKCS#8, PEM)`.
         what: &'static str,
     },
-    /// The private key is not the one the certificate was made for.
+    /// The private key does not match the certificate.
     #[error("the private key in {origin} does not belong to its certificate")]
     KeyMismatch {
-        /// Where key and certificate came from.
+        /// The source of the key and certificate.
         origin: String,
     },
-    /// The certificate is past its end.
+    /// The certificate has expired.
     #[error("the certificate in {origin} expired at {not_after}")]
     Expired {
-        /// Where the certificate came from.
+        /// The source of the certificate.
         origin: String,
-        /// Its end.
+        /// Its expiry time.
         not_after: Timestamp,
     },
     /// The certificate is not valid yet.
@@ -69,29 +69,29 @@ pub enum PkiError {
          says {now}"
     )]
     NotYetValid {
-        /// Where the certificate came from.
+        /// The source of the certificate.
         origin: String,
-        /// Its start, by the clock of the machine that signed it.
+        /// Start of its validity, by the issuer's clock.
         not_before: Timestamp,
-        /// The time here.
+        /// The local time.
         now: Timestamp,
     },
-    /// A certificate that cannot sign others where an authority's belongs.
+    /// A CA certificate was expected, but this one cannot sign others.
     #[error("the certificate in {origin} is not that of an authority")]
     NotAnAuthority {
-        /// Where the certificate came from.
+        /// The source of the certificate.
         origin: String,
     },
-    /// The certificate was signed by another authority.
+    /// The certificate was signed by a different CA.
     #[error("the certificate in {origin} was not signed by this cluster's authority")]
     OtherAuthority {
-        /// Where the certificate came from.
+        /// The source of the certificate.
         origin: String,
     },
-    /// A certificate without a name.
+    /// The certificate has no common name.
     #[error("the certificate in {origin} names nobody (its subject has no common name)")]
     NoName {
-        /// Where the certificate came from.
+        /// The source of the certificate.
         origin: String,
     },
     /// A certificate without a role.
@@ -103,22 +103,22 @@ pub enum PkiError {
     /// A role this version does not know.
     #[error("`{role}` is not a role; use admin, operator, viewer or node")]
     UnknownRole {
-        /// What was found.
+        /// The unknown role.
         role: String,
     },
-    /// A node's certificate with an id that is none, or with several.
+    /// A node certificate has a malformed node ID, or more than one.
     #[error("the certificate of node `{name}` has no proper node id; it is `smr://node/NUMBER`")]
     BadNodeId {
         /// The common name.
         name: String,
     },
-    /// A certificate for a member was asked for without saying which one it is.
+    /// A member certificate was requested without a node ID.
     #[error("`{name}` cannot get a member's certificate without a node id")]
     NotAMember {
         /// The subject.
         name: String,
     },
-    /// A file that holds another data key than the one to write.
+    /// The file already contains a different data key.
     #[error(
         "`{}` holds another data key already; what is sealed with it would be lost",
         path.display()
@@ -127,7 +127,7 @@ pub enum PkiError {
         /// The file.
         path: PathBuf,
     },
-    /// A user certificate was asked for with the role of nodes.
+    /// A user certificate was requested with the node role.
     #[error("user `{name}` cannot have the role `node`; use admin, operator or viewer")]
     NodeRoleForUser {
         /// The user.
@@ -139,7 +139,7 @@ pub enum PkiError {
          starting with a letter or digit"
     )]
     BadName {
-        /// What was given.
+        /// The invalid name.
         name: String,
     },
     /// A domain that cannot be in a certificate.
@@ -147,7 +147,7 @@ pub enum PkiError {
         "`{domain}` cannot be a certificate's domain; use a DNS name such as `node.example.com`"
     )]
     BadDomain {
-        /// What was given.
+        /// The invalid domain.
         domain: String,
     },
     /// A signing request that cannot be read or whose own signature is wrong.
@@ -155,29 +155,29 @@ pub enum PkiError {
     BadRequest {
         /// The subject the request was for.
         name: String,
-        /// The parser's finding.
+        /// The parser's error.
         source: Box<dyn Error + Send + Sync>,
     },
-    /// The cryptographic library refused: a bug or a system without randomness.
+    /// The cryptographic library failed: a bug or an unavailable random number generator.
     #[error("cannot {action}")]
     Crypto {
-        /// What was attempted.
+        /// The attempted operation.
         action: &'static str,
-        /// The library's finding.
+        /// The library's error.
         source: Box<dyn Error + Send + Sync>,
     },
-    /// The TLS library refused a certificate for a reason of its own.
+    /// The TLS library rejected the certificate for another reason.
     #[error("the certificate in {origin} cannot be used for TLS")]
     Tls {
-        /// Where the certificate came from.
+        /// The source of the certificate.
         origin: String,
-        /// The library's finding.
+        /// The library's error.
         source: rustls::Error,
     },
 }
 
 impl PkiError {
-    /// The next command or setting to try.
+    /// Returns a hint with the next command or setting to try.
     #[must_use]
     pub fn hint(&self) -> Option<String> {
         match self {

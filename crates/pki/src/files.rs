@@ -19,15 +19,15 @@ enum Existing {
     Keep,
 }
 
-/// Creates `dir` and its missing parents with mode 0700; takes away the access of group and
-/// others when the directory exists with it. For directories that are ours alone; one that is
-/// shared by its nature (sticky, such as `/tmp`) is left as it is.
+/// Creates `dir` and missing parents with mode 0700, or removes group and other access from an
+/// existing directory. Intended for directories that only smr uses; a shared, sticky directory such
+/// as `/tmp` is left unchanged.
 pub fn ensure_private_dir(dir: &Path) -> Result<(), PkiError> {
     let failed = |source| PkiError::Write { path: dir.to_owned(), source };
     create_dir(dir)?;
     let mode = fs::metadata(dir).map_err(failed)?.permissions().mode();
     if mode & 0o077 != 0 && mode & 0o1000 == 0 {
-        // Of one that is new nobody has read anything.
+        // Do not warn about an empty directory: nothing was exposed.
         if fs::read_dir(dir).is_ok_and(|mut entries| entries.next().is_some()) {
             tracing::warn!(path = %dir.display(), "directory was open to others, closing it");
         }
@@ -36,18 +36,18 @@ pub fn ensure_private_dir(dir: &Path) -> Result<(), PkiError> {
     Ok(())
 }
 
-/// Writes `bytes` to `path` with mode 0600: readers see the old or the new content, never a
-/// part, and when this returns it is on the disk. Missing directories are made with mode 0700.
+/// Writes `bytes` to `path` with mode 0600, atomically and durably. Missing directories are created
+/// with mode 0700.
 pub fn write_private(path: &Path, bytes: &[u8]) -> Result<(), PkiError> {
     write(path, bytes, 0o600, Existing::Replace)
 }
 
-/// Like [`write_private`] for what everybody may read (certificates, mode 0644).
+/// Like [`write_private`], but world-readable (mode 0644), for certificates.
 pub(crate) fn write_public(path: &Path, bytes: &[u8]) -> Result<(), PkiError> {
     write(path, bytes, 0o644, Existing::Replace)
 }
 
-/// Like [`write_private`], but `false` and no change if `path` exists already.
+/// Like [`write_private`], but returns `false` and changes nothing if `path` exists.
 pub(crate) fn create_private(path: &Path, bytes: &[u8]) -> Result<bool, PkiError> {
     match write(path, bytes, 0o600, Existing::Keep) {
         Err(PkiError::Write { source, .. }) if source.kind() == io::ErrorKind::AlreadyExists => {
@@ -57,8 +57,8 @@ pub(crate) fn create_private(path: &Path, bytes: &[u8]) -> Result<bool, PkiError
     }
 }
 
-/// Reads a private file; `None` when there is none. A file that group or others can read is
-/// closed to them first, with a warning in the log.
+/// Reads a private file, or returns `None` if it is missing. If group or others have access, first
+/// restricts the mode and logs a warning.
 pub fn read_private(path: &Path) -> Result<Option<Zeroizing<Vec<u8>>>, PkiError> {
     let failed = |source| PkiError::Read { path: path.to_owned(), source };
     let mut file = match File::open(path) {
@@ -86,11 +86,11 @@ fn write(path: &Path, bytes: &[u8], mode: u32, existing: Existing) -> Result<(),
     let temporary = temporary_beside(path)?;
     let result = write_new(&temporary, bytes, mode).and_then(|()| match existing {
         Existing::Replace => fs::rename(&temporary, path),
-        // Unlike a rename, a hard link never replaces what is there.
+        // Unlike a rename, a hard link never replaces an existing file.
         Existing::Keep => fs::hard_link(&temporary, path),
     });
     if result.is_err() || existing == Existing::Keep {
-        // Best effort: a leftover is unreadable for others and never looked at.
+        // Best effort: a leftover temporary file is harmless and never read.
         let _ = fs::remove_file(&temporary);
     }
     result.map_err(failed)?;
@@ -107,7 +107,7 @@ fn create_dir(dir: &Path) -> Result<(), PkiError> {
 
 fn write_new(path: &Path, bytes: &[u8], mode: u32) -> io::Result<()> {
     let mut file = OpenOptions::new().write(true).create_new(true).mode(mode).open(path)?;
-    file.set_permissions(Permissions::from_mode(mode))?; // whatever the umask
+    file.set_permissions(Permissions::from_mode(mode))?; // regardless of the umask
     file.write_all(bytes)?;
     file.sync_all()
 }

@@ -1,12 +1,12 @@
-//! Why a handshake failed, in words for whoever runs the machine.
+//! Explains TLS handshake failures to operators.
 
 use std::{error::Error, io, time::Duration};
 
 use jiff::{SignedDuration, Timestamp};
 use rustls::{CertificateError, Error as TlsError, pki_types::UnixTime};
 
-/// What a failed connection means, if it failed for what TLS says about a certificate: one of
-/// ours that the other side refuses, or the other side's. `None` for all else.
+/// Explains a connection failure caused by the rejection of either side's certificate. Returns
+/// `None` for other errors.
 pub fn explain_handshake(error: &(dyn Error + 'static)) -> Option<String> {
     match find(error) {
         Some(TlsError::InvalidCertificate(problem)) => explain_certificate(problem),
@@ -19,7 +19,8 @@ pub fn explain_handshake(error: &(dyn Error + 'static)) -> Option<String> {
     }
 }
 
-/// HTTP/2 keeps no more than the text of what went wrong below it.
+/// Finds a TLS alert in the error text, because HTTP/2 keeps only the message of the underlying
+/// error.
 fn find_alert(error: &(dyn Error + 'static)) -> Option<String> {
     let mut next = Some(error);
     while let Some(error) = next {
@@ -33,8 +34,8 @@ fn find_alert(error: &(dyn Error + 'static)) -> Option<String> {
     None
 }
 
-/// The TLS library's error, wherever in the chain it is. An `io::Error` does not name what it
-/// wraps as its source, but lends it.
+/// Finds a rustls error in the chain. An `io::Error` exposes its inner error through `get_ref`, not
+/// `source`.
 fn find<'a>(error: &'a (dyn Error + 'static)) -> Option<&'a TlsError> {
     let mut next = Some(error);
     while let Some(error) = next {
@@ -77,7 +78,7 @@ fn explain_certificate(problem: &CertificateError) -> Option<String> {
     })
 }
 
-/// By the name of the alert.
+/// Explains a TLS alert, given its name.
 fn explain_alert(alert: &str) -> Option<String> {
     let text = match alert {
         "CertificateExpired" => {

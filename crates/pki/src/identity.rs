@@ -1,4 +1,4 @@
-//! Who a peer is, read from the certificate it presented.
+//! The identity of a peer, parsed from its certificate.
 
 use jiff::Timestamp;
 use x509_parser::prelude::{GeneralName, X509Certificate};
@@ -9,15 +9,15 @@ use crate::{
     trust::sha256_hex,
 };
 
-/// The holder of a certificate. Only the certificate's fields are read here: that it was signed
-/// by the cluster's authority and is in its validity is the TLS handshake's business.
+/// The identity in a certificate. This type only parses fields; the TLS handshake verifies the
+/// issuer and the validity period.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Identity {
     /// Common name.
     pub name: String,
     /// Role.
     pub role: Role,
-    /// Of a member of a cluster: its id.
+    /// Node ID, if the holder is a cluster member.
     pub node_id: Option<u64>,
     /// Serial number, lower-case hex.
     pub serial: String,
@@ -28,14 +28,13 @@ pub struct Identity {
     pub not_after: Timestamp,
 }
 
-/// What a server learns from the certificate of a client.
+/// A client's identity as seen by a server.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PeerIdentity {
-    /// Whom the certificate names.
+    /// The identity in the certificate.
     pub identity: Identity,
-    /// Whether the certificate was past its end at the time the connection was made. Only a server
-    /// with [`crate::ExpiredPeers::Admit`] ever sees this; it must answer such a peer nothing but
-    /// a request for a new certificate.
+    /// Whether the certificate had expired when the connection was made. This only occurs with
+    /// [`crate::ExpiredPeers::Admit`]; the server must then serve nothing but certificate renewal.
     pub expired: bool,
 }
 
@@ -56,17 +55,18 @@ impl Identity {
     ///
     /// # Errors
     /// [`PkiError::Damaged`], [`PkiError::NoName`], [`PkiError::NoRole`],
-    /// [`PkiError::UnknownRole`], [`PkiError::BadNodeId`]; also when one of them occurs twice.
+    /// [`PkiError::UnknownRole`], [`PkiError::BadNodeId`]. A duplicate name, role or node ID is an
+    /// error too.
     pub fn from_der(der: &[u8]) -> Result<Self, PkiError> {
         Self::read(der, "the peer's request")
     }
 
-    /// Whether the certificate is past its end at `now`.
+    /// Returns whether the certificate has expired at `now`.
     pub fn is_expired(&self, now: Timestamp) -> bool {
         now > self.not_after
     }
 
-    /// Of the holder of a join token: the token's id.
+    /// Returns the token ID, if this is the certificate of a join token.
     pub fn token_id(&self) -> Option<&str> {
         if self.role == Role::Join { self.name.strip_prefix(JOINER) } else { None }
     }
@@ -92,7 +92,7 @@ impl Identity {
     }
 }
 
-/// The id in the certificate of a member.
+/// Returns the node ID in a member's certificate.
 fn node_id(certificate: &X509Certificate<'_>, name: &str) -> Result<Option<u64>, PkiError> {
     let bad = || PkiError::BadNodeId { name: name.to_owned() };
     let Some(names) = certificate.subject_alternative_name().map_err(|_| bad())? else {
@@ -109,12 +109,12 @@ fn node_id(certificate: &X509Certificate<'_>, name: &str) -> Result<Option<u64>,
     Ok(id)
 }
 
-/// The serial number, lower-case hex.
+/// Returns the serial number in lowercase hex.
 pub(crate) fn serial(certificate: &X509Certificate<'_>) -> String {
     hex::encode(certificate.raw_serial())
 }
 
-/// The validity of a certificate.
+/// Returns the validity period of a certificate.
 pub(crate) fn validity(certificate: &X509Certificate<'_>) -> Validity {
     let at = |seconds| Timestamp::from_second(seconds).unwrap_or(Timestamp::MAX);
     let validity = certificate.validity();
@@ -132,7 +132,7 @@ pub(crate) fn parse<'a>(der: &'a [u8], origin: &str) -> Result<X509Certificate<'
     }
 }
 
-/// The value, if there is exactly one and it is text.
+/// Returns the value if there is exactly one and it is a string.
 fn only<'a, 'b: 'a>(
     mut values: impl Iterator<Item = &'a x509_parser::x509::AttributeTypeAndValue<'b>>,
 ) -> Option<&'a str> {

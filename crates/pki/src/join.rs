@@ -1,7 +1,7 @@
-//! Join tokens: all that a machine needs to become a node, in one line of text.
+//! Join tokens: everything a host needs to join a cluster, in one line of text.
 //!
-//! `smrjoin1-` is followed by base64url of: the number of bytes (2, big-endian), a checksum (8
-//! bytes of SHA-256), and [`Payload`], deflated.
+//! A token is `smrjoin1-` followed by the base64url encoding of the payload length (2 bytes,
+//! big-endian), a checksum (8 bytes of SHA-256) and the deflated [`Payload`].
 
 mod error;
 #[cfg(test)]
@@ -40,14 +40,15 @@ const NAME: &str = "smrjoin";
 const VERSION: u8 = 1;
 const CHECKSUM: usize = 8;
 const HEADER: usize = 2 + CHECKSUM;
-/// More than any token has; keeps a crafted one from inflating without end.
+/// Limit on the inflated size, far above any real token. Guards against decompression bombs.
 const MOST_BYTES: u64 = 1 << 15;
-/// More than the tokens made here have: their buffers do not grow and leave copies behind.
+/// Initial buffer capacity, large enough that no reallocation leaves a copy of the key in memory.
 const ROOM: usize = 8192;
-/// Most addresses in a token.
+/// Maximum number of addresses in a token.
 const MOST_APIS: usize = 16;
 
-/// Lets the last character carry bits that do not count; the checksum says whether all is well.
+/// A lenient decoder that allows trailing bits in the last character; the checksum detects
+/// corruption.
 const BASE64: GeneralPurpose = GeneralPurpose::new(
     &alphabet::URL_SAFE,
     GeneralPurposeConfig::new()
@@ -56,9 +57,8 @@ const BASE64: GeneralPurpose = GeneralPurpose::new(
         .with_decode_allow_trailing_bits(true),
 );
 
-/// Where the cluster is, how to recognise it, and a short-lived certificate to join it with.
-/// Whoever has it can join, so `Display` belongs where the token is handed out only; `Debug` shows
-/// no key.
+/// The cluster's addresses, its CA and a short-lived certificate for joining. Any holder can join,
+/// so use `Display` only to hand the token out. `Debug` omits the key.
 #[derive(Clone)]
 pub struct JoinToken {
     id: String,
@@ -67,7 +67,7 @@ pub struct JoinToken {
     credentials: Credentials,
 }
 
-/// The contents of a token. Deflating takes care of what the two certificates have in common.
+/// The contents of a token. Compression removes the redundancy between the two certificates.
 #[derive(Serialize, Deserialize)]
 struct Payload<'a> {
     id: &'a str,
@@ -76,7 +76,7 @@ struct Payload<'a> {
     key: &'a [u8],
     certificate: &'a [u8],
     authority: &'a [u8],
-    /// Further authorities that nodes may be of while the cluster changes its authority.
+    /// Additional CAs to trust during a CA rotation.
     others: Vec<&'a [u8]>,
 }
 
@@ -98,9 +98,9 @@ impl Payload<'_> {
 }
 
 impl JoinToken {
-    /// A new token of `authority` for the cluster that answers at `apis` (`https://host:port`, or
-    /// just `host:port`), valid for `lifetime` from `now`. Record its id, its serial number
-    /// (`credentials().identity().serial`) and its end where it can be revoked.
+    /// Issues a token from `authority` for the cluster at `apis` (`https://host:port` or just
+    /// `host:port`), valid for `lifetime` from `now`. The caller must record its ID, serial number
+    /// (`credentials().identity().serial`) and expiry, so that it can be revoked.
     ///
     /// # Errors
     /// [`JoinTokenError::Addresses`], [`JoinTokenError::BadUrl`], [`JoinTokenError::Pki`].
@@ -121,16 +121,16 @@ impl JoinToken {
         Ok(Self { id, apis, ca_hash: authority.hash(), credentials })
     }
 
-    /// The same token for a cluster that changes its authority, whose nodes have certificates of
-    /// any in `bundle`; the first of them is the one that signed the token.
+    /// Makes the token trust all CAs in `bundle`, for use during a CA rotation. The first must be
+    /// the token's issuer.
     pub(crate) fn with_authorities(self, bundle: TrustBundle) -> Self {
         Self { credentials: self.credentials.with_authorities(bundle), ..self }
     }
 
-    /// Reads a token; white space around and in it does not matter, nor quotes of mails and chats.
+    /// Parses a token, ignoring whitespace and quotes added by mail or chat programs.
     ///
     /// # Errors
-    /// [`JoinTokenError`] says what is wrong; none for a token that can be used at `now`.
+    /// A [`JoinTokenError`] if the token is malformed or not valid at `now`.
     pub fn parse(text: &str, now: Timestamp) -> Result<Self, JoinTokenError> {
         let (bytes, rest) = decode(text)?;
         let (header, deflated) = bytes
@@ -189,7 +189,7 @@ impl JoinToken {
         Ok(Self { id: payload.id.to_owned(), apis, ca_hash: expected, credentials })
     }
 
-    /// The token as one line of text without spaces.
+    /// Encodes the token as one line without spaces.
     pub fn encode(&self) -> SecretString {
         let mut ca_hash = [0; 32];
         hex::decode_to_slice(&self.ca_hash, &mut ca_hash).expect("the hash is 64 hex digits");
@@ -206,23 +206,23 @@ impl JoinToken {
         payload.encode()
     }
 
-    /// The id it is recorded and revoked under; also [`crate::Identity::token_id`] of whoever
-    /// joins with it.
+    /// Returns the ID under which the token is recorded and revoked. It equals the
+    /// [`crate::Identity::token_id`] of a node that joins with it.
     pub fn id(&self) -> &str {
         &self.id
     }
 
-    /// Where the cluster answers, `https://host:port`; at least one.
+    /// Returns the cluster's API addresses, `https://host:port`; there is at least one.
     pub fn apis(&self) -> &[String] {
         &self.apis
     }
 
-    /// SHA-256 of the authority's certificate (DER), lower-case hex.
+    /// Returns the SHA-256 of the CA certificate (DER) in lowercase hex.
     pub fn ca_hash(&self) -> &str {
         &self.ca_hash
     }
 
-    /// Key and certificate to join with, and the cluster's authority.
+    /// Returns the key and certificate for joining, and the cluster's CA.
     pub fn credentials(&self) -> &Credentials {
         &self.credentials
     }
@@ -245,8 +245,8 @@ impl fmt::Debug for JoinToken {
     }
 }
 
-/// Name and version off, base64 off. A text that ends early still decodes: the flag says whether
-/// there was a character too many for whole bytes.
+/// Strips the prefix and decodes the base64. Truncated text still decodes; the flag is set if a
+/// leftover character did not complete a byte.
 fn decode(text: &str) -> Result<(Zeroizing<Vec<u8>>, bool), JoinTokenError> {
     let mut line = Zeroizing::new(String::with_capacity(text.len()));
     line.extend(text.chars().filter(|c| !is_wrapping(*c)));
@@ -267,7 +267,7 @@ fn decode(text: &str) -> Result<(Zeroizing<Vec<u8>>, bool), JoinTokenError> {
     if !body.is_ascii() || body.len() as u64 > MOST_BYTES * 2 {
         return Err(JoinTokenError::Tampered);
     }
-    let rest = body.len() % 4 == 1; // six bits are no byte
+    let rest = body.len() % 4 == 1; // six bits do not form a byte
     if rest {
         body = &body[..body.len() - 1];
     }

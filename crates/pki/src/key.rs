@@ -1,4 +1,4 @@
-//! Private keys: made here, kept as PKCS#8, wiped from memory when dropped.
+//! Private keys: generated locally, stored as PKCS#8 and zeroized on drop.
 
 use std::fmt;
 
@@ -13,16 +13,16 @@ use zeroize::{Zeroize as _, Zeroizing};
 
 use crate::PkiError;
 
-/// A private key, ECDSA P-256 when made here. `Debug` shows nothing of it, and the memory is
-/// wiped on drop.
+/// A private key; generated keys are ECDSA P-256. `Debug` is redacted, and the memory is zeroized
+/// on drop.
 #[derive(Clone)]
 pub struct PrivateKey {
-    /// PKCS#8, accepted by rcgen when this was constructed.
+    /// PKCS#8, validated with rcgen at construction.
     der: Zeroizing<Vec<u8>>,
 }
 
 impl PrivateKey {
-    /// A new random key.
+    /// Generates a random key.
     pub fn generate() -> Result<Self, PkiError> {
         let mut pair = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)
             .map_err(|err| PkiError::Crypto { action: "make a key", source: err.into() })?;
@@ -31,8 +31,8 @@ impl PrivateKey {
         Ok(Self { der })
     }
 
-    /// Reads the first private key in `pem`: PKCS#8 under the label `PRIVATE KEY` or, as old
-    /// contexts have it, `EC PRIVATE KEY`. `origin` goes into the error.
+    /// Parses the first private key in `pem`: PKCS#8 labeled `PRIVATE KEY`, or `EC PRIVATE KEY` as
+    /// in old contexts. `origin` names the source in errors.
     pub fn from_pem(pem: &[u8], origin: &str) -> Result<Self, PkiError> {
         let damaged = || PkiError::Damaged {
             origin: origin.to_owned(),
@@ -45,7 +45,7 @@ impl PrivateKey {
         Ok(Self { der })
     }
 
-    /// The key as PEM with the label `PRIVATE KEY`.
+    /// Returns the key as PEM with the label `PRIVATE KEY`.
     pub fn to_pem(&self) -> SecretString {
         pem_block("PRIVATE KEY", &self.der).into()
     }
@@ -54,7 +54,7 @@ impl PrivateKey {
         PrivateKeyDer::Pkcs8(PrivatePkcs8KeyDer::from(self.der.to_vec()))
     }
 
-    /// PKCS#8.
+    /// Returns the key as PKCS#8 DER.
     pub(crate) fn der(&self) -> &[u8] {
         &self.der
     }
@@ -68,12 +68,12 @@ impl PrivateKey {
         Ok(Self { der: Zeroizing::new(der.to_vec()) })
     }
 
-    /// The public key as `SubjectPublicKeyInfo`.
+    /// Returns the public key as `SubjectPublicKeyInfo`.
     pub(crate) fn spki(&self) -> Vec<u8> {
         self.with_pair(PublicKeyData::subject_public_key_info)
     }
 
-    /// Lends the key to rcgen and wipes the copy afterwards.
+    /// Runs `use_pair` with an rcgen copy of the key, then zeroizes the copy.
     pub(crate) fn with_pair<T>(&self, use_pair: impl FnOnce(&KeyPair) -> T) -> T {
         let mut pair =
             KeyPair::try_from(self.der.as_slice()).expect("the constructors had rcgen accept it");
@@ -89,7 +89,7 @@ impl fmt::Debug for PrivateKey {
     }
 }
 
-/// All certificates in `pem`, in order; at least one.
+/// Returns all certificates in `pem`, in order. Fails if there are none.
 pub(crate) fn certificates_from_pem(
     pem: &[u8],
     origin: &str,
@@ -109,14 +109,14 @@ pub(crate) fn certificates_from_pem(
     if found.is_empty() { Err(damaged()) } else { Ok(found) }
 }
 
-/// One certificate as PEM.
+/// Encodes one certificate as PEM.
 pub(crate) fn certificate_to_pem(certificate: &CertificateDer<'_>) -> String {
     pem_block("CERTIFICATE", certificate)
 }
 
 fn pem_block(label: &str, der: &[u8]) -> String {
     let text = Zeroizing::new(STANDARD.encode(der));
-    // One allocation, so that no outgrown copy of a key stays in memory.
+    // Allocate once, so that no reallocation leaves a copy of a key in memory.
     let mut pem = String::with_capacity(text.len() + text.len() / 64 + 2 * label.len() + 64);
     pem.push_str("-----BEGIN ");
     pem.push_str(label);

@@ -1,8 +1,8 @@
-//! Who may talk to whom: the cluster's certificate authorities and their rotation, node and user
-//! certificates with their roles, their revocation, join tokens, TLS configurations that take a renewed certificate without a restart, contexts
-//! and their encrypted export, and the sealing of secrets at rest.
+//! The cluster's public key infrastructure: certificate authorities (CAs) and their rotation, node
+//! and user certificates with roles, revocation, join tokens, hot-reloadable TLS configurations,
+//! contexts and their encrypted export, and encryption of secrets at rest.
 //!
-//! The clock is never read here: every function that depends on time takes `now`.
+//! This crate never reads the clock: every time-dependent function takes `now`.
 
 mod authorities;
 mod authority;

@@ -1,4 +1,5 @@
-//! Public keys of the members, by which they are recognised while their certificates are signed by different authorities.
+//! The members' public keys, which identify them when their certificates are signed by different
+//! CAs.
 
 use std::{
     collections::BTreeMap,
@@ -8,23 +9,24 @@ use std::{
 
 use crate::Identity;
 
-/// Ids of the public keys of members, by node id. A member's key never changes, so a node that missed the end of its
-/// old authority is still known by it, and knows the others. Clones share one list; an empty one knows nobody.
+/// The members' public key IDs, by node ID. A member's key never changes, so a node that missed a
+/// CA rotation can still be recognized and can recognize the others. Clones share one list; an
+/// empty list matches no node.
 ///
-/// With the key of a member any certificate can be made for it. So nodes that were removed, or of which a certificate
-/// was revoked, must not be on the list.
+/// The holder of a member's key can present any certificate for it. The list must therefore exclude
+/// removed nodes and nodes with a revoked certificate.
 #[derive(Clone, Default)]
 pub struct MemberKeys {
     keys: Arc<RwLock<BTreeMap<u64, String>>>,
 }
 
 impl MemberKeys {
-    /// Exchanges the whole list; the ids are those of [`Identity::key_id`].
+    /// Replaces the whole list. The values are as in [`Identity::key_id`].
     pub fn replace(&self, keys: BTreeMap<u64, String>) {
         *self.keys.write().unwrap_or_else(PoisonError::into_inner) = keys;
     }
 
-    /// Whether this is the key of the member that the certificate names.
+    /// Returns whether the certificate has the key of the member it names.
     pub fn has(&self, identity: &Identity) -> bool {
         let keys = self.keys.read().unwrap_or_else(PoisonError::into_inner);
         let known = identity.node_id.and_then(|id| keys.get(&id));

@@ -1,4 +1,4 @@
-//! The key of a node that joins a cluster: made on the node, and never leaves it.
+//! The private key of a node, which is generated on the node and never leaves it.
 
 use std::path::Path;
 
@@ -12,19 +12,20 @@ use crate::{
     trust::sha256_hex,
 };
 
-/// The key of a node, kept in a file of its own from before the node has a certificate, so that
-/// asking again after a crash is asking for the same key.
+/// The key of a node. It is saved to its own file before the node has a certificate, so that a join
+/// retried after a crash uses the same key.
 #[derive(Debug, Clone)]
 pub struct NodeKey {
     key: PrivateKey,
 }
 
 impl NodeKey {
-    /// Loads the key from `path` (PEM), or makes one there (mode 0600). Two that make it at the
-    /// same time get the same key.
+    /// Loads the key from `path` (PEM), or creates it there with mode 0600. Concurrent callers get
+    /// the same key.
     ///
     /// # Errors
-    /// Unreadable files; [`PkiError::Damaged`] for a file without a key. Never overwrites.
+    /// Fails on an unreadable file, or with [`PkiError::Damaged`] if it contains no key. Never
+    /// overwrites.
     pub fn load_or_create(path: &Path) -> Result<Self, PkiError> {
         use secrecy::ExposeSecret as _;
         if let Some(key) = Self::load(path)? {
@@ -40,8 +41,8 @@ impl NodeKey {
         })
     }
 
-    /// Loads the key from `path`; `None` when there is no file. A bundle of credentials will do:
-    /// its key is taken.
+    /// Loads the key from `path`, which may also be a credentials bundle. Returns `None` if the
+    /// file is missing.
     ///
     /// # Errors
     /// See [`NodeKey::load_or_create`].
@@ -50,18 +51,18 @@ impl NodeKey {
         Ok(Some(Self { key: PrivateKey::from_pem(&pem, &quoted(path))? }))
     }
 
-    /// The key of these credentials.
+    /// Returns the key of these credentials.
     pub fn of(credentials: &Credentials) -> Self {
         Self { key: credentials.key().clone() }
     }
 
-    /// Id of the public key, as in [`crate::Identity::key_id`].
+    /// Returns the ID of the public key, as in [`crate::Identity::key_id`].
     pub fn id(&self) -> String {
         sha256_hex(&self.key.spki())
     }
 
-    /// A signing request, PEM, signed with the key. It proves that whoever sends it holds the key;
-    /// what it says about `subject` is a wish which the cluster may look at.
+    /// Creates a PEM signing request, which proves possession of the key. The cluster treats
+    /// `subject` only as a suggestion.
     pub fn request(&self, subject: &Subject) -> Result<String, PkiError> {
         let mut params = CertificateParams::default();
         params.distinguished_name = subject.distinguished_name();
@@ -71,7 +72,7 @@ impl NodeKey {
         )
     }
 
-    /// Joins the key with the certificate that came back and the authorities to trust, both PEM.
+    /// Combines the key with the issued certificate and the CAs to trust, both PEM.
     ///
     /// # Errors
     /// [`PkiError::Damaged`]; [`PkiError::KeyMismatch`] if the certificate is for another key.

@@ -1,8 +1,9 @@
-//! Passes: what a browser shows instead of a certificate, after a link has signed it in.
+//! Passes: signed session tokens that a browser presents instead of a certificate after following a
+//! sign-in link.
 //!
-//! A pass is signed with a key that every node derives from that of the authority, so all of them know it and
-//! none has to remember it. The data key would do for that, but not for what comes after a break-in: machines
-//! that were removed keep it, while another authority ends what they could sign for themselves.
+//! Every node derives the signing key from the CA key, so any node can verify a pass without
+//! storing sessions. The data key is not used because removed hosts keep it. With the CA key, a
+//! rotation after a compromise invalidates any passes they could forge.
 
 use std::fmt;
 
@@ -17,12 +18,12 @@ use zeroize::Zeroizing;
 
 use crate::{AuthoritySet, Identity, Role};
 
-/// What the key is for.
+/// The HKDF context of the key.
 const PURPOSE: &[u8] = b"smr browser pass v1";
-/// Longest text that is looked at.
+/// Maximum length of a pass.
 const LONGEST: usize = 2048;
 
-/// Signs passes, and knows its own.
+/// The key that signs and verifies passes.
 #[derive(Clone)]
 pub struct PassKey(hmac::Key);
 
@@ -45,36 +46,36 @@ impl fmt::Debug for PassKey {
 }
 
 impl AuthoritySet {
-    /// The key of passes, another one as soon as another authority signs.
+    /// Returns the pass key, which changes with the active CA.
     pub fn pass_key(&self) -> PassKey {
         PassKey::derive(self.active().key().der())
     }
 }
 
-/// Who a browser is signed in as, and until when.
+/// A browser session: the user and the expiry.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Pass {
     /// Name of the user.
     pub user: String,
-    /// What the browser may do: the role of the user, or a lesser one.
+    /// The session's role: the user's own or a lesser one.
     pub role: Role,
     /// Serial number of the user's certificate, lower-case hex.
     pub serial: String,
-    /// End of that certificate.
+    /// Expiry of that certificate.
     pub not_after: Timestamp,
-    /// End of the pass, not after that of the certificate.
+    /// Expiry of the pass, no later than that of the certificate.
     pub until: Timestamp,
 }
 
 impl Pass {
-    /// The pass as a browser keeps it.
+    /// Signs the pass and returns the token for the browser.
     pub fn sign(&self, key: &PassKey) -> String {
         let said = serde_json::to_vec(self).expect("a pass is plain data");
         let signature = hmac::sign(&key.0, &said);
         format!("{}.{}", URL_SAFE_NO_PAD.encode(&said), URL_SAFE_NO_PAD.encode(signature))
     }
 
-    /// What [`Pass::sign`] made with the same key; whether it still counts is another question.
+    /// Verifies and decodes the output of [`Pass::sign`]. Does not check expiry or revocation.
     pub fn read(text: &str, key: &PassKey) -> Option<Self> {
         let (said, signature) = text.split_once('.').filter(|_| text.len() <= LONGEST)?;
         let said = URL_SAFE_NO_PAD.decode(said).ok()?;
@@ -83,7 +84,7 @@ impl Pass {
         serde_json::from_slice(&said).ok()
     }
 
-    /// Whom the requests of the browser are from.
+    /// Returns the identity for the browser's requests.
     pub fn identity(&self) -> Identity {
         Identity {
             name: self.user.clone(),
@@ -96,7 +97,7 @@ impl Pass {
     }
 }
 
-/// A code that nobody guesses: 128 random bits, hexadecimal.
+/// Returns an unguessable code: 128 random bits in hex.
 pub fn fresh_code() -> String {
     let mut bytes = [0; 16];
     SystemRandom::new().fill(&mut bytes).expect("the system has randomness");
@@ -128,11 +129,11 @@ mod tests {
         let set = AuthoritySet::new(authority());
         let key = set.pass_key();
         let text = pass().sign(&key);
-        // Another node has the authority from the keyspace.
+        // Another node loads the CA from the keyspace.
         let same = set.seal(&data_key).unwrap().open(&data_key).unwrap();
         assert_eq!(Pass::read(&text, &same.pass_key()).unwrap(), pass());
 
-        // More rights, with the signature of fewer.
+        // A higher role with the signature of a lower one.
         let (said, signature) = text.split_once('.').unwrap();
         let more = serde_json::to_vec(&Pass { role: Role::Admin, ..pass() }).unwrap();
         let forged = format!("{}.{signature}", URL_SAFE_NO_PAD.encode(more));
@@ -140,7 +141,7 @@ mod tests {
         for bad in ["", ".", said, &format!("{said}."), &format!("{text}A"), "a.b.c"] {
             assert_eq!(Pass::read(bad, &key), None, "{bad}");
         }
-        // Another authority ends it.
+        // Switching to another CA invalidates the pass.
         let begun = set.begin(authority()).unwrap();
         assert!(Pass::read(&text, &begun.pass_key()).is_some());
         assert_eq!(Pass::read(&text, &begun.switch().unwrap().pass_key()), None);

@@ -1,7 +1,9 @@
-//! The data key under a passphrase, for files that have to be opened when everything else is lost.
+//! Passphrase encryption of the data key, for files that must be readable after everything else is
+//! lost.
 //!
-//! Argon2id makes a key of the passphrase and random salt, ChaCha20-Poly1305 seals with it. A lock is made
-//! where the passphrase is typed and may be sent to a node; the passphrase never leaves the place.
+//! Argon2id derives a key from the passphrase and a random salt, and ChaCha20-Poly1305 encrypts
+//! with it. The derived key (a lock) is created where the passphrase is entered and can be sent to
+//! a node; the passphrase itself is never sent.
 
 use std::fmt;
 
@@ -20,43 +22,45 @@ use crate::DataKey;
 const KEY_LEN: usize = 32;
 const SALT_LEN: usize = 16;
 const ALGORITHM: &str = "argon2id";
-/// What opening a file may cost at most, whoever wrote it.
-/// What opening costs unless said otherwise: 64 MiB and a fraction of a second.
+/// Default Argon2 costs: 64 MiB and a fraction of a second. The limits below cap the costs that a
+/// file can demand.
 const COSTS: Costs = Costs { memory_kib: 64 << 10, passes: 3 };
 const MAX_MEMORY_KIB: u32 = 1 << 20;
 const MAX_PASSES: u32 = 32;
 const MAX_LANES: u32 = 16;
-/// The fewest characters a passphrase has: guessing it is all that an attacker has to do.
+/// Minimum passphrase length. The passphrase is the only protection against an attacker who has the
+/// file.
 const MIN_LENGTH: usize = 12;
 
-/// Why nothing was locked or opened. Never contains a passphrase or a key.
+/// An error encrypting or decrypting with a passphrase. Never contains a passphrase or a key.
 #[derive(Debug, thiserror::Error, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum LockError {
-    /// Too easy to guess.
+    /// The passphrase is too short.
     #[error("the passphrase has {found} characters, it needs at least {MIN_LENGTH}")]
     TooShort {
-        /// Its characters.
+        /// Its length in characters.
         found: usize,
     },
-    /// What the file says about its passphrase makes no sense, or asks for more than is allowed.
+    /// The encrypted key or its parameters are invalid, or exceed the cost limits.
     #[error("the sealed key is damaged or was made by a newer version: {what}")]
     Malformed {
-        /// What does not fit.
+        /// The invalid part.
         what: &'static str,
     },
-    /// Another passphrase, another place, or damage; these cannot be told apart.
+    /// Decryption failed: a wrong passphrase, different associated data and corruption are
+    /// indistinguishable.
     #[error("the passphrase is not that of this file, or the file was changed")]
     Refused,
-    /// The system has no randomness or no memory to give.
+    /// The system could not provide random bytes or memory.
     #[error("cannot get {what}")]
     System {
-        /// What is missing.
+        /// The unavailable resource.
         what: &'static str,
     },
 }
 
-/// How a key is made of a passphrase.
+/// Key derivation parameters.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct Recipe {
@@ -88,12 +92,12 @@ impl Recipe {
     }
 }
 
-/// What opening a lock costs, on purpose: it is what every guess costs, too.
+/// Argon2 costs, which deliberately make each passphrase guess expensive.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Costs {
     /// Memory in KiB, at least 8.
     pub memory_kib: u32,
-    /// How often it is gone through.
+    /// Number of passes over the memory.
     pub passes: u32,
 }
 
@@ -103,14 +107,14 @@ impl Default for Costs {
     }
 }
 
-/// What a passphrase can seal a key with; salted, so that it is another one each time.
+/// An encryption key derived from a passphrase and a fresh random salt.
 pub struct KeyLock {
     recipe: Recipe,
     key: Zeroizing<[u8; KEY_LEN]>,
 }
 
 impl KeyLock {
-    /// A lock that this passphrase opens.
+    /// Derives a lock from a passphrase.
     ///
     /// # Errors
     /// [`LockError::TooShort`], [`LockError::System`].
@@ -132,15 +136,15 @@ impl KeyLock {
         Ok(Self { recipe, key })
     }
 
-    /// As one word, to be sent over a connection on which both sides have proved who they are. Whoever
-    /// has it can open what it seals.
+    /// Serializes the lock as one word. Send it only over a mutually authenticated connection: its
+    /// holder can decrypt anything it encrypts.
     pub fn expose_for_sealing(&self) -> Zeroizing<String> {
         let recipe = serde_json::to_vec(&self.recipe).expect("a recipe is plain data");
         let key = Zeroizing::new(STANDARD.encode(*self.key));
         Zeroizing::new(format!("{}.{}", STANDARD.encode(recipe), *key))
     }
 
-    /// What [`KeyLock::expose_for_sealing`] made.
+    /// Parses the output of [`KeyLock::expose_for_sealing`].
     ///
     /// # Errors
     /// [`LockError::Malformed`].
@@ -154,7 +158,7 @@ impl KeyLock {
         Ok(Self { recipe, key: Zeroizing::new(key) })
     }
 
-    /// Seals the data key for the place `aad`: it opens nowhere else.
+    /// Encrypts the data key, bound to the associated data `aad`.
     ///
     /// # Errors
     /// [`LockError::System`].
@@ -186,7 +190,7 @@ impl fmt::Debug for KeyLock {
     }
 }
 
-/// A data key sealed under a passphrase, with everything but the passphrase to open it.
+/// A passphrase-encrypted data key with the parameters needed to decrypt it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LockedKey {
     recipe: Recipe,
@@ -197,14 +201,14 @@ pub struct LockedKey {
 }
 
 impl LockedKey {
-    /// Opens what was sealed for the place `aad`.
+    /// Decrypts the data key, given the associated data `aad` it was encrypted with.
     ///
     /// # Errors
     /// [`LockError::Refused`], [`LockError::Malformed`].
     pub fn open(&self, passphrase: &SecretString, aad: &str) -> Result<DataKey, LockError> {
         match self.open_with(passphrase, aad) {
-            // Files of passphrases may begin with a byte-order mark, which nobody sees and which was
-            // part of the passphrase for whoever read such a file byte for byte.
+            // A passphrase file may start with an invisible byte order mark, which became part of
+            // the passphrase if the file was read verbatim. Retry with it.
             Err(LockError::Refused) => {
                 let marked = format!("\u{feff}{}", passphrase.expose_secret());
                 self.open_with(&SecretString::from(marked), aad)

@@ -1,5 +1,5 @@
-//! Certificates for keys that stay where they were made: the holder makes a key and a request,
-//! the authority signs the request's public key under a subject of the authority's choice.
+//! Certificate signing requests. The holder generates a key and a request, and the CA signs the
+//! public key under a subject that the CA chooses. The private key never leaves the holder.
 
 use rcgen::{CertificateParams, CertificateSigningRequestParams, PublicKeyData as _};
 
@@ -15,8 +15,8 @@ pub struct SigningRequest {
 }
 
 impl SigningRequest {
-    /// Makes a key and a request. The request carries nothing but the public key and proof of
-    /// the private one: who the certificate is for is decided where it is signed.
+    /// Generates a key and a request. The request contains only the public key and proof of
+    /// possession; the signer decides the subject.
     pub fn generate() -> Result<Self, PkiError> {
         let key = PrivateKey::generate()?;
         let mut params = CertificateParams::default();
@@ -30,22 +30,22 @@ impl SigningRequest {
         Ok(Self { key, pem })
     }
 
-    /// The request, PEM.
+    /// Returns the request as PEM.
     pub fn pem(&self) -> &str {
         &self.pem
     }
 
-    /// Joins the key with the certificate and the authorities that came back, both PEM.
+    /// Combines the key with the issued certificate and CAs, both PEM.
     ///
     /// # Errors
-    /// [`PkiError::Damaged`]; [`PkiError::KeyMismatch`] if the answer is for another key.
+    /// [`PkiError::Damaged`]; [`PkiError::KeyMismatch`] if the certificate is for another key.
     pub fn complete(self, certificate: &str, authorities: &str) -> Result<Credentials, PkiError> {
         complete(self.key, certificate, authorities)
     }
 }
 
-/// Id of the public key in a signing request (PEM), as in [`crate::Identity::key_id`]. The
-/// request's signature is checked: whoever made it holds the key.
+/// Returns the ID of the public key in a PEM signing request, as in [`crate::Identity::key_id`].
+/// Verifies the request's signature, which proves possession of the key.
 ///
 /// # Errors
 /// [`PkiError::BadRequest`].
@@ -55,7 +55,7 @@ pub fn request_key_id(request: &str) -> Result<String, PkiError> {
     Ok(sha256_hex(&request.public_key.subject_public_key_info()))
 }
 
-/// The key with its certificate, which must have been made for it, and the authorities to trust.
+/// Combines a key with its matching certificate and the CAs to trust.
 pub(crate) fn complete(
     key: PrivateKey,
     certificate: &str,

@@ -1,4 +1,4 @@
-//! Certificates that no longer count although they have not expired.
+//! Certificate revocation.
 
 use std::{
     collections::BTreeSet,
@@ -6,22 +6,21 @@ use std::{
     sync::{Arc, PoisonError, RwLock},
 };
 
-/// The serial numbers of revoked certificates. Clones share one list, so that what is revoked
-/// through one of them is refused by every TLS configuration that was given another, from the next
-/// handshake on. Connections that are open are not ended by this: ask
-/// [`RevocationList::is_revoked`] with [`crate::Identity::serial`] for each request.
+/// The serial numbers of revoked certificates. Clones share one list, so a revocation applies to
+/// every TLS configuration that holds a clone, from the next handshake on. Open connections are not
+/// closed: check [`RevocationList::is_revoked`] with [`crate::Identity::serial`] on each request.
 #[derive(Clone, Default)]
 pub struct RevocationList {
     serials: Arc<RwLock<Arc<BTreeSet<String>>>>,
 }
 
 impl RevocationList {
-    /// A list on which there is nothing.
+    /// Creates an empty list.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Exchanges the whole list. Serial numbers are hex, as in [`crate::Identity::serial`].
+    /// Replaces the whole list. Serial numbers are hex, as in [`crate::Identity::serial`].
     pub fn replace(&self, serials: impl IntoIterator<Item = String>) {
         let serials = serials.into_iter().map(|serial| serial.to_ascii_lowercase()).collect();
         *self.serials.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(serials);
@@ -33,17 +32,17 @@ impl RevocationList {
         Arc::make_mut(&mut serials).insert(serial.to_ascii_lowercase());
     }
 
-    /// Whether the certificate with this serial number (lower-case hex) is revoked.
+    /// Returns whether the certificate with this serial number (lowercase hex) is revoked.
     pub fn is_revoked(&self, serial: &str) -> bool {
         self.current().contains(serial)
     }
 
-    /// How many certificates are revoked.
+    /// Returns the number of revoked certificates.
     pub fn len(&self) -> usize {
         self.current().len()
     }
 
-    /// Whether none is.
+    /// Returns whether the list is empty.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }

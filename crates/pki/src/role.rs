@@ -1,4 +1,4 @@
-//! What the holder of a certificate may do.
+//! Roles, which determine the permissions of a certificate's holder.
 
 use std::{fmt, str::FromStr};
 
@@ -7,21 +7,21 @@ use serde::{Deserialize, Serialize};
 use crate::PkiError;
 
 /// The role in a certificate's subject (`OU`). Users have exactly one of `Viewer`, `Operator` and
-/// `Admin`; `Node` is for the members of the cluster among themselves, `Join` for becoming one.
+/// `Admin`. `Node` is for cluster members and `Join` for joining hosts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Role {
-    /// The credential in a join token: asks to become a member of the cluster, and nothing else.
+    /// The role of a join token. It can only request to join the cluster.
     Join,
     /// Reads objects, status, logs and events; no secret values.
     Viewer,
-    /// Reads what a viewer reads and changes workloads: apply, remove, restart, exec. The API shows
-    /// it no secret values; it can still start a container that is given one.
+    /// A viewer's access, plus changes to workloads: apply, remove, restart and exec. The API hides
+    /// secret values from it, but it can start a container that receives one.
     Operator,
     /// Everything, including secret values, users, nodes and backups.
     Admin,
-    /// A member of the cluster. On the user-facing routes it reads what a viewer reads; what
-    /// members do among themselves checks for exactly this role.
+    /// A cluster member. It has a viewer's access on user-facing routes; node-to-node operations
+    /// require exactly this role.
     Node,
 }
 
@@ -29,7 +29,7 @@ impl Role {
     /// All roles, weakest first.
     pub const ALL: [Self; 5] = [Self::Join, Self::Viewer, Self::Operator, Self::Admin, Self::Node];
 
-    /// The word in the certificate.
+    /// Returns the role's name in the certificate.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Join => "join",
@@ -40,27 +40,27 @@ impl Role {
         }
     }
 
-    /// May read objects, status, logs and events without secret values.
+    /// Returns whether the role may read objects, status, logs and events, without secret values.
     pub fn may_read(self) -> bool {
         !matches!(self, Self::Join)
     }
 
-    /// May change workloads, and run commands in them.
+    /// Returns whether the role may change workloads and run commands in them.
     pub fn may_change(self) -> bool {
         matches!(self, Self::Operator | Self::Admin)
     }
 
-    /// May see the values of secrets, and manage users, nodes and backups.
+    /// Returns whether the role may read secret values and manage users, nodes and backups.
     pub fn may_admin(self) -> bool {
         matches!(self, Self::Admin)
     }
 
-    /// May ask to become a member of the cluster.
+    /// Returns whether the role may request to join the cluster.
     pub fn may_join(self) -> bool {
         matches!(self, Self::Join | Self::Admin)
     }
 
-    /// Whether a user with this role has every right of another user's role.
+    /// Returns whether this role has every permission of the user role `other`.
     pub fn covers(self, other: Self) -> bool {
         match other {
             Self::Viewer => matches!(self, Self::Viewer | Self::Operator | Self::Admin),
@@ -70,7 +70,7 @@ impl Role {
         }
     }
 
-    /// Is a member of the cluster.
+    /// Returns whether this is the role of a cluster member.
     pub fn is_node(self) -> bool {
         matches!(self, Self::Node)
     }

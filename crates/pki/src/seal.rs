@@ -1,5 +1,5 @@
-//! Secrets at rest: sealed with a key that lies beside the data but not in it, and keyed
-//! fingerprints of secrets that can be shown without giving anything to guess at.
+//! Encryption of secrets at rest, with a key stored outside the keyspace, and keyed fingerprints of
+//! secrets that can be shown without enabling offline guessing.
 
 use std::{fmt, path::Path};
 
@@ -15,47 +15,48 @@ use zeroize::Zeroizing;
 use crate::{PkiError, files};
 
 const KEY_LEN: usize = 32;
-/// First byte of what [`DataKey::seal`] makes.
+/// Format version: the first byte of the output of [`DataKey::seal`].
 const VERSION: u8 = 1;
 
 /// Bytes that are wiped on drop and not printed.
 pub type SecretBytes = SecretSlice<u8>;
 
-/// The cluster's key for secrets at rest; every node has it in a file of its own. What is used are two keys derived from it, one for
-/// sealing and one for fingerprints.
+/// The cluster's key for secrets at rest, stored in a separate file on every node. Two keys are
+/// derived from it: one for encryption and one for fingerprints.
 pub struct DataKey {
     bytes: Zeroizing<[u8; KEY_LEN]>,
     sealing: LessSafeKey,
     fingerprint: hmac::Key,
 }
 
-/// Why sealed text did not open, or nothing could be sealed.
+/// An encryption or decryption error.
 #[derive(Debug, thiserror::Error, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum SealError {
-    /// Not what [`DataKey::seal`] writes.
+    /// The value is not in the format of [`DataKey::seal`].
     #[error("sealed value is not base64 or too short")]
     Malformed,
-    /// Sealed by a newer version.
+    /// The value was encrypted by a newer version.
     #[error("sealed value has format {found}, this version reads {VERSION}")]
     Version {
-        /// The value's format.
+        /// The value's format version.
         found: u8,
     },
-    /// Another data key, another place (`aad`), or damage; these cannot be told apart.
+    /// Decryption failed: a wrong data key, a different `aad` and corruption are indistinguishable.
     #[error("sealed value does not open: it is damaged, was moved, or another data key sealed it")]
     Refused,
-    /// The system has no randomness to give.
+    /// The system's random number generator failed.
     #[error("cannot get random bytes")]
     Random,
 }
 
 impl DataKey {
-    /// Loads the key from `path`, or makes one there (32 bytes, mode 0600). Two that make it
-    /// at the same time get the same key.
+    /// Loads the key from `path`, or creates it there (32 bytes, mode 0600). Concurrent callers get
+    /// the same key.
     ///
     /// # Errors
-    /// Unreadable files; [`PkiError::Damaged`] for a file that is not 32 bytes. Never overwrites.
+    /// Fails on an unreadable file, or with [`PkiError::Damaged`] if it is not 32 bytes long. Never
+    /// overwrites.
     pub fn load_or_create(path: &Path) -> Result<Self, PkiError> {
         if let Some(key) = Self::load(path)? {
             return Ok(key);
@@ -88,7 +89,7 @@ impl DataKey {
         Ok(Some(Self::from_bytes(bytes)))
     }
 
-    /// The key made of these 32 random bytes.
+    /// Creates the key from 32 random bytes.
     pub fn from_bytes(bytes: &[u8; KEY_LEN]) -> Self {
         let sealing = derive(bytes, b"smr seal v1");
         let fingerprint = derive(bytes, b"smr fingerprint v1");
@@ -100,10 +101,10 @@ impl DataKey {
         }
     }
 
-    /// Writes the key to `path` (mode 0600), where there is no other yet.
+    /// Writes the key to `path` (mode 0600), unless the file already exists.
     ///
     /// # Errors
-    /// [`PkiError::OtherDataKey`] when the file holds another key, which is kept.
+    /// [`PkiError::OtherDataKey`] if the file contains a different key, which is kept.
     pub fn save(&self, path: &Path) -> Result<(), PkiError> {
         if files::create_private(path, &*self.bytes)? {
             return Ok(());
@@ -114,13 +115,13 @@ impl DataKey {
         }
     }
 
-    /// The key itself as base64, to be handed to a machine that was admitted to the cluster, over
-    /// a connection on which both sides have proved who they are, and to nobody else.
+    /// Returns the raw key as base64. Send it only to a host that has been admitted to the cluster,
+    /// over a mutually authenticated connection.
     pub fn expose_for_join(&self) -> Zeroizing<String> {
         Zeroizing::new(STANDARD.encode(*self.bytes))
     }
 
-    /// What a machine that joined makes of [`DataKey::expose_for_join`].
+    /// Parses the output of [`DataKey::expose_for_join`].
     ///
     /// # Errors
     /// [`PkiError::Damaged`].
@@ -138,7 +139,7 @@ impl DataKey {
         Ok(Self::from_bytes(&bytes))
     }
 
-    /// Seals `plain` for the place `aad` (such as an object's key): it opens nowhere else.
+    /// Encrypts `plain`, bound to the associated data `aad`, such as an object's key.
     pub fn seal(&self, aad: &str, plain: &[u8]) -> Result<String, SealError> {
         let mut nonce = [0; NONCE_LEN];
         SystemRandom::new().fill(&mut nonce).map_err(|_| SealError::Random)?;
@@ -159,7 +160,7 @@ impl DataKey {
         Ok(STANDARD.encode(sealed))
     }
 
-    /// Opens what [`DataKey::seal`] made for the same `aad`.
+    /// Decrypts the output of [`DataKey::seal`], given the same `aad`.
     pub fn open(&self, aad: &str, sealed: &str) -> Result<SecretBytes, SealError> {
         let bytes = STANDARD.decode(sealed).map_err(|_| SealError::Malformed)?;
         let (&version, rest) = bytes.split_first().ok_or(SealError::Malformed)?;
@@ -176,8 +177,8 @@ impl DataKey {
         Ok(SecretBytes::from(plain.to_vec()))
     }
 
-    /// A keyed hash (HMAC-SHA256, hex) of `bytes`; equal bytes under an equal `label` give
-    /// equal text on this node, and nobody without the key can test a guess.
+    /// Returns a keyed hash (HMAC-SHA256, hex) of `bytes`. The same key, `label` and bytes give the
+    /// same hash, and a guess cannot be tested without the key.
     pub fn fingerprint(&self, label: &str, bytes: &[u8]) -> String {
         let mut context = hmac::Context::with_key(&self.fingerprint);
         context.update(&(label.len() as u64).to_be_bytes());

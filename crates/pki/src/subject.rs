@@ -1,4 +1,4 @@
-//! Whom a certificate is for.
+//! Certificate subjects.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
@@ -8,12 +8,12 @@ use crate::{PkiError, Role};
 
 /// The organisation in every subject.
 pub(crate) const ORGANISATION: &str = "simplecontainer";
-/// What the URI of a member begins with; its id follows.
+/// Prefix of a member's URI, followed by its node ID.
 pub(crate) const NODE_URI: &str = "smr://node/";
-/// What the name of a joiner begins with; the id of its token follows.
+/// Prefix of a joining host's name, followed by its token ID.
 pub(crate) const JOINER: &str = "join-";
 
-/// Whom a certificate is for: name, role and, for nodes, the addresses it answers at.
+/// The subject of a certificate: name, role and, for nodes, their addresses.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Subject {
     name: String,
@@ -24,8 +24,8 @@ pub struct Subject {
 }
 
 impl Subject {
-    /// A member of a cluster: a node with the id the cluster gave it, which is in its certificate
-    /// as the URI `smr://node/ID`. Otherwise like [`Subject::node`].
+    /// Creates the subject of a cluster member. Like [`Subject::node`], but includes the node ID as
+    /// the URI `smr://node/ID`.
     ///
     /// # Errors
     /// See [`Subject::node`].
@@ -38,7 +38,8 @@ impl Subject {
         Ok(Self { node_id: Some(id), ..Self::node(name, domains, ips)? })
     }
 
-    /// A node that has no id (yet). `localhost`, `node.private`, 127.0.0.1 and ::1 are always among its addresses.
+    /// Creates the subject of a node without an ID. Its addresses always include `localhost`,
+    /// `node.private`, 127.0.0.1 and ::1.
     ///
     /// # Errors
     /// [`PkiError::BadName`], [`PkiError::BadDomain`].
@@ -64,7 +65,7 @@ impl Subject {
         })
     }
 
-    /// A user.
+    /// Creates the subject of a user.
     ///
     /// # Errors
     /// [`PkiError::BadName`]; [`PkiError::NodeRoleForUser`] for [`Role::Node`].
@@ -82,7 +83,7 @@ impl Subject {
         })
     }
 
-    /// The holder of the join token `id`.
+    /// Creates the subject of the join token `id`.
     ///
     /// # Errors
     /// [`PkiError::BadName`].
@@ -90,27 +91,27 @@ impl Subject {
         Self::user(&format!("{JOINER}{id}"), Role::Join)
     }
 
-    /// The common name.
+    /// Returns the common name.
     pub fn name(&self) -> &str {
         &self.name
     }
 
-    /// The role.
+    /// Returns the role.
     pub fn role(&self) -> Role {
         self.role
     }
 
-    /// The id of a member of a cluster.
+    /// Returns the node ID of a cluster member.
     pub fn node_id(&self) -> Option<u64> {
         self.node_id
     }
 
-    /// Domains the holder answers at, sorted; empty for users.
+    /// Returns the DNS names, sorted; empty for users.
     pub fn domains(&self) -> &[String] {
         &self.domains
     }
 
-    /// Addresses the holder answers at, sorted; empty for users.
+    /// Returns the IP addresses, sorted; empty for users.
     pub fn ips(&self) -> &[IpAddr] {
         &self.ips
     }
@@ -141,7 +142,7 @@ impl Subject {
     }
 }
 
-/// Refuses what cannot be a common name; the rules of [`PkiError::BadName`].
+/// Rejects an invalid common name; see [`PkiError::BadName`].
 pub(crate) fn check_name(name: &str) -> Result<(), PkiError> {
     let fits = (1..=63).contains(&name.len())
         && name.starts_with(|c: char| c.is_ascii_alphanumeric())

@@ -1,5 +1,5 @@
-//! TLS 1.3 with certificates required on both sides; certificates, trusted authorities and
-//! revocations can be exchanged while servers and clients run.
+//! Mutual TLS 1.3 configurations. Certificates, trusted CAs and revocations can be replaced while
+//! servers and clients run.
 
 use std::{
     fmt,
@@ -20,14 +20,14 @@ use crate::{
     verify::{ClientVerifier, Clients, CurrentTrust, ServerVerifier, Servers, Trust},
 };
 
-/// The protocols offered inside TLS.
+/// The ALPN protocols to offer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Alpn {
-    /// HTTP/2, else HTTP/1.1.
+    /// HTTP/2, falling back to HTTP/1.1.
     Http,
-    /// HTTP/1.1 only: websockets.
+    /// HTTP/1.1 only, for websockets.
     Http1,
-    /// HTTP/2 only: nodes among themselves.
+    /// HTTP/2 only, for node-to-node traffic.
     Http2,
 }
 
@@ -41,29 +41,29 @@ impl Alpn {
     }
 }
 
-/// What a server for nodes does with nodes whose certificate has expired.
+/// A peer server's policy for nodes with an expired certificate.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ExpiredPeers {
-    /// Ends the handshake.
+    /// Fail the handshake.
     Refuse,
-    /// Takes them in, so that a node that was away for long can ask for a new certificate: it has
-    /// shown that it holds its key. [`crate::PeerIdentity::expired`] is set, and whoever asked
-    /// for this must answer nothing but that one request.
+    /// Accept them, so that a node that was offline for a long time can renew its certificate; the
+    /// handshake proves that it holds its key. [`crate::PeerIdentity::expired`] is set, and the
+    /// server must serve nothing but the renewal.
     Admit,
 }
 
-/// The node that has to answer at an address.
+/// The node that is expected at an address.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ExpectedPeer {
     /// The node with this id.
     Node(u64),
-    /// Any member of the cluster; [`crate::Identity::node_id`] says which one it was.
+    /// Any cluster member; [`crate::Identity::node_id`] identifies it afterwards.
     Any,
 }
 
-/// What servers and clients made from this present and believe in every new handshake.
-/// [`TlsMaterial::reload`] exchanges the certificate, [`TlsMaterial::reload_trust`] the authorities;
-/// open connections go on undisturbed. Clones share everything.
+/// The certificate and trusted CAs that derived servers and clients use for each new handshake.
+/// [`TlsMaterial::reload`] replaces the certificate and [`TlsMaterial::reload_trust`] the CAs; open
+/// connections are unaffected. Clones share all state.
 #[derive(Debug, Clone)]
 pub struct TlsMaterial {
     trust: Arc<CurrentTrust>,
@@ -73,8 +73,7 @@ pub struct TlsMaterial {
 }
 
 impl TlsMaterial {
-    /// Starts with `credentials`; their authorities are those peers are checked against. Nothing
-    /// is revoked.
+    /// Creates TLS material that presents `credentials` and trusts their CAs, with no revocations.
     pub fn new(credentials: &Credentials) -> Result<Self, PkiError> {
         let key = Arc::new(credentials.certified_key("the TLS configuration")?);
         let trust = Trust::new(credentials.authorities().clone())?;
@@ -86,48 +85,49 @@ impl TlsMaterial {
         })
     }
 
-    /// The same, with `list` consulted by servers and clients made from here on.
+    /// Sets the revocation list for servers and clients created afterwards.
     pub fn with_revocation(self, list: RevocationList) -> Self {
         Self { revoked: list, ..self }
     }
 
-    /// The same, for nodes among themselves: who has the key of a member is taken for it, whoever signed its
-    /// certificate. [`TlsMaterial::peer_server_config`] and [`TlsMaterial::peer_client_config`] look at the list.
+    /// Sets the member keys. A peer that holds a member's key is accepted as that member,
+    /// regardless of its certificate's issuer. Used by [`TlsMaterial::peer_server_config`] and
+    /// [`TlsMaterial::peer_client_config`].
     pub fn with_members(self, members: MemberKeys) -> Self {
         Self { members, ..self }
     }
 
-    /// The list of revoked certificates that is consulted.
+    /// Returns the revocation list.
     pub fn revocation(&self) -> &RevocationList {
         &self.revoked
     }
 
-    /// Presents `credentials` from the next handshake on. The authorities stay what they were.
+    /// Presents `credentials` from the next handshake on. The trusted CAs are unchanged.
     pub fn reload(&self, credentials: &Credentials) -> Result<(), PkiError> {
         let key = Arc::new(credentials.certified_key("the renewed certificate")?);
         *self.current.0.write().unwrap_or_else(PoisonError::into_inner) = key;
         Ok(())
     }
 
-    /// Believes the authorities in `bundle`, and no others, from the next handshake on.
+    /// Trusts exactly the CAs in `bundle` from the next handshake on.
     pub fn reload_trust(&self, bundle: &TrustBundle) -> Result<(), PkiError> {
         self.trust.set(Trust::new(bundle.clone())?);
         Ok(())
     }
 
-    /// The authorities that are believed.
+    /// Returns the trusted CAs.
     pub fn trust(&self) -> TrustBundle {
         self.trust.get().bundle.clone()
     }
 
-    /// For a server: TLS 1.3, a client certificate of the authority is required. Sessions are
-    /// not resumed, so every connection shows a certificate that is valid now.
+    /// Returns a TLS 1.3 server configuration that requires a client certificate from a trusted CA.
+    /// Session resumption is disabled, so every connection presents a currently valid certificate.
     pub fn server_config(&self) -> Result<Arc<ServerConfig>, PkiError> {
         self.server(Clients::All, Alpn::Http)
     }
 
-    /// For the server that the other nodes of the cluster talk to: only nodes with an id are let
-    /// in, HTTP/2 only.
+    /// Returns the configuration of the peer server: HTTP/2 only, and only nodes with an ID are
+    /// accepted.
     pub fn peer_server_config(&self, expired: ExpiredPeers) -> Result<Arc<ServerConfig>, PkiError> {
         let clients = match expired {
             ExpiredPeers::Refuse => Clients::Nodes,
@@ -136,14 +136,14 @@ impl TlsMaterial {
         self.server(clients, Alpn::Http2)
     }
 
-    /// For a client: TLS 1.3, the server's certificate must be of the authority and for the
-    /// name or address that was dialled.
+    /// Returns a TLS 1.3 client configuration. The server's certificate must be from a trusted CA
+    /// and match the dialed name or address.
     pub fn client_config(&self, alpn: Alpn) -> Result<ClientConfig, PkiError> {
         self.client(Servers::Named, alpn)
     }
 
-    /// For a node that talks to another: HTTP/2 only. The server must be the expected node,
-    /// whatever name or address it was dialled by; none is sent.
+    /// Returns the configuration of a peer client: HTTP/2 only, without SNI. The server must be the
+    /// expected node, regardless of the dialed name or address.
     pub fn peer_client_config(&self, expected: ExpectedPeer) -> Result<ClientConfig, PkiError> {
         let id = match expected {
             ExpectedPeer::Node(id) => Some(id),
@@ -152,7 +152,7 @@ impl TlsMaterial {
         self.client(Servers::Node(id), Alpn::Http2)
     }
 
-    /// For a server that browsers talk to: TLS 1.3, nobody is asked for a certificate.
+    /// Returns a TLS 1.3 server configuration for browsers, without client certificates.
     pub fn web_config(&self) -> Result<Arc<ServerConfig>, PkiError> {
         web_config(self.current.clone())
     }
@@ -185,36 +185,34 @@ impl TlsMaterial {
         let mut config = ClientConfig::builder_with_provider(provider())
             .with_protocol_versions(&[&TLS13])
             .map_err(no_tls13)?
-            .dangerous() // every check of the usual verifier is made, see `verify`
+            .dangerous() // `verify` performs all the standard checks
             .with_custom_certificate_verifier(Arc::new(verifier))
             .with_client_cert_resolver(self.current.clone());
         config.alpn_protocols = alpn.protocols();
         config.enable_sni = servers == Servers::Named;
-        // A resumed session would not look at the certificate again.
+        // A resumed session would skip certificate verification.
         config.resumption = Resumption::disabled();
         Ok(config)
     }
 }
 
-/// A server configuration for credentials that are not exchanged; see
-/// [`TlsMaterial::server_config`].
+/// Returns a server configuration for fixed credentials; see [`TlsMaterial::server_config`].
 pub fn server_config(credentials: &Credentials) -> Result<Arc<ServerConfig>, PkiError> {
     TlsMaterial::new(credentials)?.server_config()
 }
 
-/// A client configuration for credentials that are not exchanged; see
-/// [`TlsMaterial::client_config`].
+/// Returns a client configuration for fixed credentials; see [`TlsMaterial::client_config`].
 pub fn client_config(credentials: &Credentials, alpn: Alpn) -> Result<ClientConfig, PkiError> {
     TlsMaterial::new(credentials)?.client_config(alpn)
 }
 
-/// For the first contact of a machine that joins: presents the token's certificate and takes any
-/// node of the cluster whose authority is in the token, by whatever address it is reached.
+/// Returns the client configuration of a joining host. It presents the token's certificate and
+/// accepts any node signed by the token's CAs, at any address.
 pub fn join_client_config(token: &JoinToken) -> Result<ClientConfig, PkiError> {
     TlsMaterial::new(token.credentials())?.client(Servers::Nodes, Alpn::Http)
 }
 
-/// A server without client certificates that presents what `certificate` says.
+/// Returns a server configuration that presents `certificate` and requests no client certificate.
 pub(crate) fn web_config(
     certificate: Arc<dyn ResolvesServerCert>,
 ) -> Result<Arc<ServerConfig>, PkiError> {

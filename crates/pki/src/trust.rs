@@ -1,5 +1,4 @@
-//! The certificates of the authorities that are believed: one as a rule, two while the cluster
-//! changes its authority.
+//! The trusted CA certificates: normally one, and two during a CA rotation.
 
 use std::sync::Arc;
 
@@ -11,18 +10,17 @@ use crate::{
     key::{certificate_to_pem, certificates_from_pem},
 };
 
-/// Certificates of authorities, in the order they were given, each once, at least one.
+/// A non-empty list of distinct CA certificates, in the order given.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TrustBundle {
     certificates: Vec<CertificateDer<'static>>,
 }
 
 impl TrustBundle {
-    /// Reads one or more certificates, PEM. `origin` names the text in errors.
+    /// Parses one or more PEM certificates. `origin` names the source in errors.
     ///
     /// # Errors
-    /// [`PkiError::Damaged`]; [`PkiError::NotAnAuthority`] for a certificate that cannot sign
-    /// others.
+    /// [`PkiError::Damaged`]; [`PkiError::NotAnAuthority`] for a certificate that is not a CA.
     pub fn from_pem(pem: &str, origin: &str) -> Result<Self, PkiError> {
         Self::from_der(certificates_from_pem(pem.as_bytes(), origin)?, origin)
     }
@@ -47,12 +45,12 @@ impl TrustBundle {
         Ok(Self { certificates: kept })
     }
 
-    /// All certificates, PEM, one after the other.
+    /// Returns all certificates as concatenated PEM.
     pub fn to_pem(&self) -> String {
         self.certificates.iter().map(certificate_to_pem).collect()
     }
 
-    /// SHA-256 of each certificate (DER), lower-case hex.
+    /// Returns the SHA-256 of each certificate (DER) in lowercase hex.
     pub fn hashes(&self) -> Vec<String> {
         self.certificates.iter().map(|certificate| sha256_hex(certificate)).collect()
     }
@@ -76,7 +74,7 @@ impl TrustBundle {
     }
 }
 
-/// SHA-256, lower-case hex.
+/// Returns the SHA-256 of `bytes` in lowercase hex.
 pub(crate) fn sha256_hex(bytes: &[u8]) -> String {
     hex::encode(digest(&SHA256, bytes))
 }

@@ -1,4 +1,4 @@
-//! How long certificates live and when they are renewed.
+//! Certificate lifetimes and renewal times.
 
 use std::time::Duration;
 
@@ -6,18 +6,17 @@ use jiff::{SignedDuration, Timestamp};
 
 const DAY: Duration = Duration::from_hours(24);
 
-/// Certificates start this much in the past, so that a peer whose clock is a little behind
-/// accepts a fresh one.
+/// Time by which certificates are backdated, so that a peer with a slow clock accepts a new one.
 const CLOCK_SKEW: Duration = Duration::from_mins(5);
 
-/// How long new certificates live.
+/// Lifetimes of new certificates.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Lifetimes {
-    /// The cluster's authority; 10 years unless set.
+    /// The cluster's CA; 10 years by default.
     pub authority: Duration,
-    /// Certificates of nodes; 90 days unless set.
+    /// Node certificates; 90 days by default.
     pub node: Duration,
-    /// Certificates of users; 365 days unless set.
+    /// User certificates; 365 days by default.
     pub user: Duration,
 }
 
@@ -37,9 +36,9 @@ pub struct Validity {
 }
 
 impl Validity {
-    /// A period from shortly before `now` (clocks differ) to `now + lifetime`.
+    /// Returns a period from shortly before `now`, to allow for clock skew, until `now + lifetime`.
     pub(crate) fn starting(now: Timestamp, lifetime: Duration) -> Self {
-        // Of a very short life the head start is a part, so that it is not due at once.
+        // Backdate a short-lived certificate less, so that it is not immediately due for renewal.
         let skew = CLOCK_SKEW.min(lifetime / 10);
         Self {
             not_before: now.checked_sub(skew).unwrap_or(Timestamp::MIN),
@@ -47,26 +46,26 @@ impl Validity {
         }
     }
 
-    /// Like [`Validity::starting`] for what is not renewed: however short its life, clocks may
-    /// differ by as much as for others.
+    /// Like [`Validity::starting`], for certificates that are never renewed: always allows the full
+    /// clock skew, however short the lifetime.
     pub(crate) fn never_renewed(now: Timestamp, lifetime: Duration) -> Self {
         let not_before = now.checked_sub(CLOCK_SKEW).unwrap_or(Timestamp::MIN);
         Self { not_before, ..Self::starting(now, lifetime) }
     }
 
-    /// When a certificate with this validity is renewed, see [`renew_at`].
+    /// Returns the renewal time; see [`renew_at`].
     pub fn renew_at(&self) -> Timestamp {
         renew_at(self.not_before, self.not_after)
     }
 
-    /// Whether `now` lies in the period.
+    /// Returns whether `now` is within the period.
     pub fn contains(&self, now: Timestamp) -> bool {
         (self.not_before..=self.not_after).contains(&now)
     }
 }
 
-/// When a certificate is renewed: after two thirds of its life, so that a node that cannot renew
-/// has the last third to be noticed in.
+/// Returns a certificate's renewal time, after two thirds of its lifetime. That leaves the last
+/// third to notice a node that cannot renew.
 pub fn renew_at(not_before: Timestamp, not_after: Timestamp) -> Timestamp {
     let life = not_after.duration_since(not_before).max(SignedDuration::ZERO);
     let seconds = life.as_secs() / 3 * 2;

@@ -1,5 +1,5 @@
-//! Whom each side of a TLS connection believes. Trusted authorities and revoked certificates are
-//! looked up at every handshake, so both can change while servers and clients run.
+//! Certificate verifiers for both sides of a TLS connection. Trusted CAs and revocations are looked
+//! up on every handshake, so both can change while servers and clients run.
 
 use std::{
     fmt,
@@ -28,11 +28,11 @@ use crate::{
     Identity, MemberKeys, PkiError, RevocationList, Role, TrustBundle, identity, tls::provider,
 };
 
-/// Why a certificate that the cluster did sign is refused between nodes.
+/// The reason a certificate signed by the cluster is rejected on a peer connection.
 #[derive(Debug, thiserror::Error, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum PeerRefusal {
-    /// A user's or a joiner's certificate where only nodes talk.
+    /// The certificate belongs to a user or a join token, not to a node.
     #[error("`{name}` has the role `{role}`, only nodes of the cluster may talk here")]
     NotANode {
         /// The common name.
@@ -40,7 +40,7 @@ pub enum PeerRefusal {
         /// The role in the certificate.
         role: Role,
     },
-    /// A node's certificate from before it was a member of a cluster.
+    /// The node certificate has no node ID, because it predates cluster membership.
     #[error("the certificate of node `{name}` carries no node id; let it join the cluster again")]
     NoNodeId {
         /// The common name.
@@ -49,17 +49,17 @@ pub enum PeerRefusal {
     /// Another node answers at this address.
     #[error("expected node {expected}, but node {found} (`{name}`) answers there")]
     OtherNode {
-        /// The id that was dialled.
+        /// The expected node ID.
         expected: u64,
         /// The id in the certificate.
         found: u64,
         /// Its common name.
         name: String,
     },
-    /// The certificate says something about its holder that is not understood.
+    /// The identity in the certificate cannot be parsed.
     #[error("the certificate cannot be read: {reason}")]
     Unreadable {
-        /// What is wrong with it.
+        /// The parse error.
         reason: String,
     },
 }
@@ -70,7 +70,7 @@ impl From<PeerRefusal> for Error {
     }
 }
 
-/// What is made of the trusted authorities, exchanged as one.
+/// The trusted CAs and the verifiers built from them, replaced as a unit.
 pub(crate) struct Trust {
     pub(crate) bundle: TrustBundle,
     roots: Arc<RootCertStore>,
@@ -90,7 +90,7 @@ impl Trust {
     }
 }
 
-/// The trust of the moment.
+/// The current, replaceable [`Trust`].
 pub(crate) struct CurrentTrust(RwLock<Arc<Trust>>);
 
 impl CurrentTrust {
@@ -113,14 +113,14 @@ impl fmt::Debug for CurrentTrust {
     }
 }
 
-/// Which clients a server takes.
+/// The clients that a server accepts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Clients {
-    /// All with a certificate of the cluster; roles are looked at for each request.
+    /// Any client with a cluster certificate; roles are checked per request.
     All,
     /// Nodes with an id.
     Nodes,
-    /// Nodes with an id, also when their certificate has expired.
+    /// Nodes with an id, even if their certificate has expired.
     NodesAlsoExpired,
 }
 
@@ -134,8 +134,7 @@ pub(crate) struct ClientVerifier {
 }
 
 impl ClientCertVerifier for ClientVerifier {
-    /// None: the names of authorities change while the server runs, and our clients have one
-    /// certificate to show.
+    /// Returns no hints: the CAs change at run time, and smr clients have only one certificate.
     fn root_hint_subjects(&self) -> &[DistinguishedName] {
         &[]
     }
@@ -151,7 +150,7 @@ impl ClientCertVerifier for ClientVerifier {
             Err(Error::InvalidCertificate(
                 CertificateError::Expired | CertificateError::ExpiredContext { .. },
             )) if self.clients == Clients::NodesAlsoExpired => {
-                // Everything else about it must have been right when it expired.
+                // Repeat all other checks as of the expiry time.
                 let end = unix_time(validity(end_entity)?.not_after);
                 trust.clients.verify_client_cert(end_entity, intermediates, end)?;
             }
@@ -194,14 +193,14 @@ impl ClientCertVerifier for ClientVerifier {
     }
 }
 
-/// Which servers a client takes.
+/// The servers that a client accepts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Servers {
-    /// Those whose certificate is for the name or address that was dialled.
+    /// Servers whose certificate matches the dialed name or address.
     Named,
-    /// Nodes with this id, or with any.
+    /// The node with this ID, or any node that has an ID.
     Node(Option<u64>),
-    /// Nodes, with an id or without.
+    /// Any node, with or without an ID.
     Nodes,
 }
 
@@ -272,7 +271,7 @@ impl ServerCertVerifier for ServerVerifier {
     }
 }
 
-/// A verifier for clients with no more than the chain to look at.
+/// Returns a client verifier that checks only the certificate chain.
 pub(crate) fn client_verifier(
     roots: Arc<RootCertStore>,
     origin: &str,
@@ -282,7 +281,7 @@ pub(crate) fn client_verifier(
         .map_err(|err| unusable(origin, &err))
 }
 
-/// The time in the form of the TLS library.
+/// Converts a timestamp to the rustls type.
 pub(crate) fn unix_time(at: Timestamp) -> UnixTime {
     UnixTime::since_unix_epoch(Duration::from_secs(at.as_second().max(0).unsigned_abs()))
 }
@@ -307,8 +306,8 @@ fn check_revocation(list: &RevocationList, certificate: &CertificateDer<'_>) -> 
     Ok(())
 }
 
-/// A certificate of an authority that is not trusted, perhaps because one side missed that it was changed, will do if
-/// it is for the key of a member. That the other side has the key is what the rest of the handshake shows.
+/// Accepts a certificate from an unknown CA if it is for a member's key, since one side may have
+/// missed a CA rotation. The rest of the handshake proves possession of the key.
 fn check_key(
     members: &MemberKeys,
     certificate: &CertificateDer<'_>,

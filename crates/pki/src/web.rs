@@ -1,4 +1,4 @@
-//! Certificates for browsers, made by an authority that they trust and not by the cluster's.
+//! Certificates for browsers, issued by an external CA that they trust.
 
 use std::{net::IpAddr, sync::Arc};
 
@@ -18,7 +18,7 @@ use crate::{
     tls,
 };
 
-/// A certificate with its key and those between it and its authority.
+/// A certificate with its key and intermediates.
 #[derive(Debug)]
 pub struct WebCertificate {
     config: Arc<ServerConfig>,
@@ -27,11 +27,11 @@ pub struct WebCertificate {
 }
 
 impl WebCertificate {
-    /// Reads certificates, that of the server first, and the key of that one; both PEM. The origins name
-    /// the texts in errors.
+    /// Parses a PEM certificate chain, leaf first, and the leaf's PEM key. Each is paired with an
+    /// origin that names it in errors.
     ///
     /// # Errors
-    /// [`PkiError::Damaged`]; [`PkiError::KeyMismatch`] for the key of another certificate.
+    /// [`PkiError::Damaged`]; [`PkiError::KeyMismatch`] if the key belongs to another certificate.
     pub fn from_pem(certificate: (&[u8], &str), key: (&[u8], &str)) -> Result<Self, PkiError> {
         let chain = certificates_from_pem(certificate.0, certificate.1)?;
         let (names, not_after) =
@@ -49,23 +49,23 @@ impl WebCertificate {
         Ok(Self { config: tls::web_config(Arc::new(Fixed(Arc::new(key))))?, names, not_after })
     }
 
-    /// The DNS names and addresses in the certificate.
+    /// Returns the DNS names and IP addresses in the certificate.
     pub fn names(&self) -> &[String] {
         &self.names
     }
 
-    /// End of its validity.
+    /// Returns the expiry time.
     pub fn not_after(&self) -> Timestamp {
         self.not_after
     }
 
-    /// For a server that browsers talk to: TLS 1.3, nobody is asked for a certificate.
+    /// Returns a TLS 1.3 server configuration for browsers, without client certificates.
     pub fn server_config(&self) -> Arc<ServerConfig> {
         self.config.clone()
     }
 }
 
-/// Presents one certificate, whatever name is asked for.
+/// A resolver that presents one certificate regardless of SNI.
 #[derive(Debug)]
 struct Fixed(Arc<CertifiedKey>);
 
@@ -75,7 +75,7 @@ impl ResolvesServerCert for Fixed {
     }
 }
 
-/// The DNS names and addresses that a certificate is for.
+/// Returns the DNS names and IP addresses in a certificate.
 pub(crate) fn names(certificate: &[u8]) -> Vec<String> {
     let Ok(parsed) = parse(certificate, "") else { return Vec::new() };
     let Ok(Some(found)) = parsed.subject_alternative_name() else { return Vec::new() };

@@ -1,4 +1,4 @@
-//! The authority and certificates on disk: made once, kept, renewed, and refused when damaged.
+//! The CA and certificates on disk: creation, reuse, renewal and rejection of corrupt files.
 
 #![expect(clippy::unwrap_used, reason = "a step that fails is a test that fails")]
 

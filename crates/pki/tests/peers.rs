@@ -1,4 +1,4 @@
-//! Nodes among themselves: who is let in, who is believed, and what is said to the others.
+//! Peer authentication: accepted and rejected certificates, and the resulting errors.
 
 #![expect(clippy::unwrap_used, reason = "a step that fails is a test that fails")]
 
@@ -16,7 +16,7 @@ use smr_pki::{
 
 use crate::support::{DAY, Failure, client_of, dial, now, server_of};
 
-/// What nobody's certificate says; nodes are not known by their names.
+/// An address that is in no certificate; peers are identified by node ID, not by name.
 const ADDRESS: &str = "203.0.113.9";
 
 struct Cluster {
@@ -115,10 +115,10 @@ async fn a_member_that_missed_a_new_authority_is_known_by_its_key_and_by_no_othe
         dial(server, client, ADDRESS).await.is_ok()
     };
     assert!(meet(&one, &two).await);
-    // The same id with another key is somebody who has the old authority's.
+    // The same ID with another key is an impostor that holds the old CA key.
     assert!(!meet(&one, &old.member(2)).await);
     assert!(!meet(&new.member(1), &two).await);
-    // Users are never known by a key.
+    // The user-facing API never accepts a client by its key alone.
     let server = material(&two).with_members(keys(&one)).server_config().unwrap();
     let client = material(&one).with_members(keys(&two));
     let client = client.peer_client_config(ExpectedPeer::Node(2)).unwrap();
@@ -157,7 +157,7 @@ async fn nobody_but_members_gets_in_between_nodes() {
             assert_eq!(explained(failure.server), *reason);
         }
     }
-    // Nor does a user pass for a node as a server: only nodes' certificates are for servers.
+    // A user cannot act as a server either: only node certificates allow server authentication.
     let server = serving(&cluster.user(Role::Admin), ExpiredPeers::Refuse);
     let client = dialling(&cluster.member(1), ExpectedPeer::Any);
     assert!(dial(server, client, ADDRESS).await.unwrap_err().client.is_some());
@@ -199,7 +199,7 @@ async fn revoked_certificates_are_refused_by_both_sides_and_on_open_connections(
     let failure = dial(two_serves, client, ADDRESS).await.unwrap_err();
     assert_eq!(explained(failure.client), "the certificate of the other side was revoked");
 
-    // A list from the store takes the place of what was there.
+    // A list loaded from the store replaces the previous one.
     list.replace([]);
     let server = one_tls.peer_server_config(ExpiredPeers::Refuse).unwrap();
     dial(server, dialling(&two, ExpectedPeer::Any), ADDRESS).await.unwrap();
@@ -229,7 +229,7 @@ async fn a_node_that_was_away_for_long_is_let_in_only_where_it_can_enrol() {
     let der = &fresh.0.get_ref().1.peer_certificates().unwrap()[0];
     assert!(!PeerIdentity::from_der(der, now()).unwrap().expired);
 
-    // Expired and otherwise wrong is wrong.
+    // An expired certificate must still pass all other checks.
     let kim = Subject::user("kim", Role::Admin).unwrap();
     let user = cluster.authority.issue(&kim, DAY, ago(DAY * 3)).unwrap();
     let stranger =
@@ -243,7 +243,7 @@ async fn a_node_that_was_away_for_long_is_let_in_only_where_it_can_enrol() {
     let server = material(&one).with_revocation(list);
     let server = server.peer_server_config(ExpiredPeers::Admit).unwrap();
     dial(server, client(), ADDRESS).await.unwrap_err();
-    // The usual API knows no such exception, and no server may be expired.
+    // The control API makes no such exception, and an expired server is never accepted.
     let api = server_config(&one).unwrap();
     dial(api, client_config(&expired, Alpn::Http).unwrap(), "localhost").await.unwrap_err();
     let server = serving(&expired, ExpiredPeers::Admit);
@@ -272,7 +272,7 @@ async fn a_node_enrols_again_with_the_key_it_is_known_by() {
     let text = format!("{:?}", names.value.general_names);
     assert!(text.contains("smr://node/2") && !text.contains("evil"), "{text}");
 
-    // After a crash it is the same key, and the certificate that comes back is for that one.
+    // After a crash the same key is loaded, and the new certificate is issued for it.
     let again = NodeKey::load_or_create(&path).unwrap();
     assert_eq!((again.id(), NodeKey::of(&credentials).id()), (key.id(), key.id()));
     let renewed =
@@ -310,7 +310,7 @@ fn only_members_are_signed_and_only_what_is_signed_by_its_key() {
     let damaged = "the certificate signing request of `node-2` is damaged or not signed by its own \
                    key";
     assert_eq!(refused("nonsense", &member), damaged);
-    // Another key's signature under the request.
+    // A request with another key's signature.
     let other = NodeKey::load_or_create(&dir.path().join("other.key")).unwrap();
     let der = |pem: &str| x509_parser::pem::parse_x509_pem(pem.as_bytes()).unwrap().1.contents;
     let (mine, theirs) = (der(&request), der(&other.request(&member).unwrap()));
@@ -345,7 +345,7 @@ async fn a_joiner_finds_the_cluster_of_its_token_and_no_other() {
     );
     let pretender = server_config(&cluster.user(Role::Admin)).unwrap();
     dial(pretender, client(), ADDRESS).await.unwrap_err();
-    // A token that was taken back.
+    // A revoked token.
     let list = RevocationList::new();
     list.revoke(&token.credentials().identity().serial);
     let server = material(&one).with_revocation(list).server_config().unwrap();
@@ -389,7 +389,7 @@ trait RoundToSecond {
 }
 
 impl RoundToSecond for Timestamp {
-    /// Certificates have no fractions.
+    /// Truncates to whole seconds, the precision of certificates.
     fn round_to_second(self) -> Self {
         Self::from_second(self.as_second()).unwrap()
     }

@@ -1,4 +1,4 @@
-//! Changing the authority of a running cluster, and how authorities are stored.
+//! CA rotation in a running cluster, and the stored form of the CAs.
 
 #![expect(clippy::unwrap_used, reason = "a step that fails is a test that fails")]
 
@@ -21,7 +21,7 @@ fn member(id: u64) -> Subject {
     Subject::member(&format!("node-{id}"), id, &[], &[]).unwrap()
 }
 
-/// A node of the cluster: what it presents and whom it trusts change while its servers run.
+/// A node whose certificate and trusted CAs change while its servers run.
 struct Node {
     id: u64,
     dir: tempfile::TempDir,
@@ -36,7 +36,7 @@ impl Node {
         Self { id, dir, tls: TlsMaterial::new(&credentials).unwrap() }
     }
 
-    /// The node learns of the stored authorities.
+    /// Applies the stored CA set to the node.
     fn learn(&self, set: &AuthoritySet) -> NodeOutcome {
         self.tls.reload_trust(&set.trust()).unwrap();
         let (credentials, outcome) = credentials(self.id, set, &self.dir);
@@ -54,7 +54,7 @@ fn credentials(id: u64, set: &AuthoritySet, dir: &tempfile::TempDir) -> (Credent
     (credentials, outcome)
 }
 
-/// Every node reaches every other.
+/// Asserts that every node can connect to every other.
 async fn all_talk(nodes: &[Node]) {
     for server in nodes {
         let serving = server.tls.peer_server_config(ExpiredPeers::Refuse).unwrap();
@@ -69,7 +69,7 @@ async fn all_talk(nodes: &[Node]) {
 async fn at_every_step_every_node_talks_to_every_other() {
     let set = AuthoritySet::new(authority());
     let nodes = [Node::new(1, &set), Node::new(2, &set), Node::new(3, &set)];
-    // Servers and clients are made once; what they present and believe changes under them.
+    // Servers and clients are created once; their certificates and trust are reloaded in place.
     let api = nodes[0].tls.server_config().unwrap();
     let kim = set.issue(&Subject::user("kim", Role::Viewer).unwrap(), DAY, now()).unwrap();
     let old_user = || client_config(&kim, Alpn::Http).unwrap();
@@ -87,12 +87,12 @@ async fn at_every_step_every_node_talks_to_every_other() {
         }
     }
 
-    // A context from before the rotation is of the authority that was dropped.
+    // A context from before the rotation uses the dropped CA.
     let failure = dial(api.clone(), old_user(), "localhost").await.unwrap_err();
     assert!(failure.client.is_some());
     let kim = finished.issue(&Subject::user("kim", Role::Viewer).unwrap(), DAY, now()).unwrap();
     dial(api.clone(), client_config(&kim, Alpn::Http).unwrap(), "localhost").await.unwrap();
-    // Somebody who kept a certificate of the old one is told why.
+    // A client that kept a certificate from the old CA gets an explanation.
     let old = set.issue(&member(9), DAY, now()).unwrap().with_authorities(finished.trust());
     let client = client_config(&old, Alpn::Http).unwrap();
     let failure = dial(api, client, "localhost").await.unwrap_err();

@@ -40,7 +40,7 @@ fn node(authority: &Authority) -> Credentials {
     authority.issue(&subject, DAY, now()).unwrap()
 }
 
-/// Shakes hands; the texts of the errors of server and client.
+/// Performs a handshake. On failure, returns the server's and the client's error messages.
 async fn connect(
     server: Arc<ServerConfig>,
     client: ClientConfig,
@@ -95,7 +95,7 @@ async fn certificates_of_another_authority_are_refused_by_both_sides() {
     let client = client_config(&stranger, Alpn::Http).unwrap();
     let (_, error) = connect(ours.server.clone(), client, "localhost").await.unwrap_err();
     assert!(error.contains("invalid peer certificate"), "{error}");
-    // A stranger that trusts our server still gets nothing from it.
+    // A client from another CA is rejected even if it trusts our server.
     let mixed = format!(
         "{}{}{}",
         smr_pki::ExposeSecret::expose_secret(&stranger.key().to_pem()),
@@ -184,7 +184,7 @@ async fn a_signing_request_decides_nothing_but_the_key() {
     let (server, _) = connect(cluster.server, client, "localhost").await.unwrap();
     assert_eq!(peer(&server).role, Role::Viewer);
 
-    // A request that asks to be an authority named root gets what the signer says.
+    // A request for a CA certificate named root gets only the subject that the signer chose.
     let key = rcgen::KeyPair::generate().unwrap();
     let mut params = rcgen::CertificateParams::new(["evil.example.com".to_owned()]).unwrap();
     params.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);

@@ -1,37 +1,37 @@
-//! What can be wrong with contexts.
+//! Context errors.
 
 use std::{io, path::PathBuf};
 
 use crate::PkiError;
 
-/// A failure with a context; never contains keys or certificates.
+/// An error involving a context. Never contains keys or certificates.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum ContextError {
     /// No context is active.
     #[error("no active context found")]
     NoActive,
-    /// No context of that name.
+    /// There is no context with this name.
     #[error("context `{name}` does not exist")]
     NotFound {
-        /// The name asked for.
+        /// The requested name.
         name: String,
-        /// The names there are.
+        /// The existing names.
         known: Vec<String>,
     },
-    /// A name that cannot be a file's name.
+    /// The name is not valid as a file name.
     #[error(
         "`{name}` cannot be the name of a context; use 1 to 63 letters, digits, `.`, `_` or `-`, \
          starting with a letter or digit and not ending in `.key`"
     )]
     BadName {
-        /// What was given.
+        /// The invalid name.
         name: String,
     },
-    /// An address that cannot be dialled.
+    /// The API address is invalid.
     #[error("`{url}` is not an API address; write `https://HOST:PORT`")]
     BadUrl {
-        /// What was given.
+        /// The invalid address.
         url: String,
     },
     /// A file or decrypted text that is not a context.
@@ -40,24 +40,24 @@ pub enum ContextError {
         /// The file or text.
         origin: String,
     },
-    /// Import needs text and key.
+    /// An import needs exactly the encrypted text and its key.
     #[error("an exported context has two parts, the encrypted text and its key; found {found}")]
     Parts {
-        /// How many parts there were.
+        /// Number of parts found.
         found: usize,
     },
     /// The text is not hexadecimal.
     #[error("the exported context is not hexadecimal: `{character}` at position {position}")]
     TextNotHex {
-        /// The first other character.
+        /// The first invalid character.
         character: char,
-        /// Where it is, from 1.
+        /// Its position, counted from 1.
         position: usize,
     },
     /// An odd number of digits, or too few for the smallest context.
     #[error("the exported context is cut off: {digits} hexadecimal digits")]
     TextCutOff {
-        /// How many digits there were.
+        /// Number of digits found.
         digits: usize,
     },
     /// The key is not hexadecimal.
@@ -66,18 +66,18 @@ pub enum ContextError {
     /// The key has the wrong length.
     #[error("the key has {digits} hexadecimal digits, it must have 64")]
     KeyLength {
-        /// How many digits there were.
+        /// Number of digits found.
         digits: usize,
     },
-    /// Authenticated decryption failed; wrong key and changed text cannot be told apart.
+    /// Authenticated decryption failed. A wrong key and a modified text are indistinguishable.
     #[error(
         "the exported context does not open: the key is wrong or the text was changed or cut off"
     )]
     DoesNotOpen,
-    /// It opened but holds too much or damaged data.
+    /// Decryption succeeded, but the contents are too large or corrupt.
     #[error("the exported context opened but does not hold a context")]
     Contents,
-    /// The system has no randomness to give.
+    /// The system's random number generator failed.
     #[error("cannot get random bytes")]
     Random,
     /// The list of contexts could not be read.
@@ -85,24 +85,24 @@ pub enum ContextError {
     List {
         /// The directory.
         dir: PathBuf,
-        /// Why, according to the operating system.
+        /// The I/O error.
         source: io::Error,
     },
-    /// Removing failed.
+    /// A context file could not be removed.
     #[error("cannot remove `{}`", path.display())]
     Remove {
         /// The file.
         path: PathBuf,
-        /// Why, according to the operating system.
+        /// The I/O error.
         source: io::Error,
     },
-    /// Keys, certificates or files.
+    /// An error with keys, certificates or files.
     #[error(transparent)]
     Pki(#[from] PkiError),
 }
 
 impl ContextError {
-    /// The next command to try.
+    /// Returns a hint with the next command to try.
     #[must_use]
     pub fn hint(&self) -> Option<String> {
         match self {

@@ -1,4 +1,4 @@
-//! The context that lets the command line work at once on the machine of a node.
+//! The local admin context, which lets the CLI work on a node's host without setup.
 
 use std::{
     net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr},
@@ -10,22 +10,22 @@ use jiff::Timestamp;
 use super::normal_url;
 use crate::{Authority, Context, ContextError, ContextStore, Role, Subject};
 
-/// What the local admin context is made of.
+/// Settings of the local admin context.
 #[derive(Debug, Clone, Copy)]
 pub struct LocalAdmin<'a> {
     /// Name of the context.
     pub context: &'a str,
     /// Name in the certificate.
     pub user: &'a str,
-    /// Where the API answers on this machine, see [`local_api`].
+    /// The API address on this host; see [`local_api`].
     pub api: &'a str,
-    /// Life of the certificate.
+    /// Lifetime of the certificate.
     pub lifetime: Duration,
 }
 
-/// How a client on this machine reaches an API that listens on `bound`: `localhost:PORT` if one of
-/// the addresses is localhost or all addresses, else the first address, which then must be in
-/// the node's certificate. `None` if there is no address.
+/// Returns the address at which a local client reaches an API bound to `bound`. This is
+/// `localhost:PORT` if any address is loopback or a wildcard; otherwise it is the first address,
+/// which must be in the node's certificate. Returns `None` if `bound` is empty.
 pub fn local_api(bound: &[SocketAddr]) -> Option<String> {
     let is_local =
         |ip: IpAddr| ip.is_unspecified() || ip == Ipv4Addr::LOCALHOST || ip == Ipv6Addr::LOCALHOST;
@@ -38,7 +38,7 @@ pub fn local_api(bound: &[SocketAddr]) -> Option<String> {
 /// Issues an admin certificate and returns a context for `admin.api`.
 ///
 /// # Errors
-/// Names that are not allowed; failures of the cryptographic library.
+/// Fails on invalid names and errors of the cryptographic library.
 pub fn generate_local_admin(
     authority: &Authority,
     admin: LocalAdmin<'_>,
@@ -49,13 +49,15 @@ pub fn generate_local_admin(
     Context::new(admin.context, admin.api, credentials.bundle())
 }
 
-/// Makes sure `store` has a usable local admin context: keeps one that is from `authority`, for
-/// this address and not due for renewal, else writes a new one. It becomes the active context if
-/// there is no other, and the first time also if the other leads to this very node and is of no use
-/// there: what was on this machine before it. Returns whether it was written.
+/// Ensures that `store` has a usable local admin context, and returns whether it wrote one. An
+/// existing context is kept if it was issued by `authority`, has this address and is not due for
+/// renewal.
+///
+/// The context becomes active if no other is. When first created, it also replaces an active
+/// context left over from a previous cluster on this host.
 ///
 /// # Errors
-/// Files that cannot be read or written.
+/// Fails if files cannot be read or written.
 pub fn ensure_local_admin(
     store: &ContextStore,
     authority: &Authority,
@@ -83,7 +85,7 @@ pub fn ensure_local_admin(
     Ok(!usable)
 }
 
-/// Whether a context leads to the address of this node and not into its cluster.
+/// Returns whether a context points to this node's address but is not valid for its cluster.
 fn is_former(
     context: Option<&Context>,
     authority: &Authority,

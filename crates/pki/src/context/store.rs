@@ -12,31 +12,31 @@ use crate::{
     subject,
 };
 
-/// The name that is active while `.active` does not say otherwise.
+/// The active context when there is no `.active` file.
 pub const DEFAULT_CONTEXT: &str = "default";
 
 const ACTIVE_FILE: &str = ".active";
-/// Older tools keep the keys of exports beside the contexts.
+/// Suffix of the export keys that older tools store next to the contexts.
 const KEY_SUFFIX: &str = ".key";
 
-/// A directory of contexts. Nothing is made until something is saved.
+/// A directory of contexts. It is not created until a context is saved.
 #[derive(Debug, Clone)]
 pub struct ContextStore {
     dir: PathBuf,
 }
 
 impl ContextStore {
-    /// The contexts in `dir`, which need not exist.
+    /// Opens the contexts in `dir`, which need not exist.
     pub fn open(dir: impl Into<PathBuf>) -> Self {
         Self { dir: dir.into() }
     }
 
-    /// The directory.
+    /// Returns the directory.
     pub fn dir(&self) -> &Path {
         &self.dir
     }
 
-    /// The names of all contexts, sorted.
+    /// Returns the names of all contexts, sorted.
     pub fn list(&self) -> Result<Vec<String>, ContextError> {
         let failed = |source| ContextError::List { dir: self.dir.clone(), source };
         let entries = match fs::read_dir(&self.dir) {
@@ -55,7 +55,7 @@ impl ContextStore {
         Ok(names)
     }
 
-    /// The name of the active context; `None` if that context does not exist.
+    /// Returns the name of the active context, or `None` if that context does not exist.
     pub fn current_name(&self) -> Result<Option<String>, ContextError> {
         let name = match read_private(&self.dir.join(ACTIVE_FILE))? {
             Some(bytes) => String::from_utf8_lossy(&bytes).trim().to_owned(),
@@ -65,10 +65,10 @@ impl ContextStore {
         Ok(exists.then_some(name))
     }
 
-    /// The active context.
+    /// Returns the active context.
     ///
     /// # Errors
-    /// [`ContextError::NoActive`], and what is wrong with its file.
+    /// [`ContextError::NoActive`], or any error reading its file.
     pub fn current(&self) -> Result<Context, ContextError> {
         let name = self.current_name()?.ok_or(ContextError::NoActive)?;
         self.get(&name)
@@ -77,7 +77,7 @@ impl ContextStore {
     /// Makes a context the active one.
     ///
     /// # Errors
-    /// [`ContextError::NotFound`] names those there are.
+    /// [`ContextError::NotFound`], which lists the existing contexts.
     pub fn switch(&self, name: &str) -> Result<(), ContextError> {
         self.get(name)?;
         let path = self.dir.join(ACTIVE_FILE);
@@ -95,11 +95,11 @@ impl ContextStore {
             return Err(ContextError::NotFound { name: name.to_owned(), known: self.list()? });
         };
         let origin = format!("`{}`", path.display());
-        // The name of the file counts: files are copied and renamed by hand.
+        // The file name takes precedence, because users copy and rename these files.
         Ok(Context { name: name.to_owned(), ..Context::from_json(&json, &origin)? })
     }
 
-    /// Whether there is a context of that name.
+    /// Returns whether a context with this name exists.
     pub fn contains(&self, name: &str) -> bool {
         self.path(name).is_ok_and(|path| path.is_file())
     }
@@ -112,7 +112,8 @@ impl ContextStore {
         Ok(self.hand_over(&path)?)
     }
 
-    /// Gives a file to the owner of the directory: a node runs as root and writes for the user who started it.
+    /// Changes a root-owned file to the directory's owner. A node runs as root but writes contexts
+    /// for the user who started it.
     fn hand_over(&self, path: &Path) -> Result<(), PkiError> {
         let owner = |path: &Path| fs::metadata(path).map(|found| (found.uid(), found.gid()));
         let given = || match (owner(&self.dir)?, owner(path)?) {
@@ -150,18 +151,18 @@ impl ContextStore {
         }
     }
 
-    /// Decrypts an exported context and gives it `name`, or else the host of its address. It is
-    /// returned, not saved: the caller may want to try it, and to ask before replacing another.
+    /// Decrypts an exported context and names it `name`, or after its host by default. The context
+    /// is not saved, so the caller can test it and ask before replacing another.
     ///
     /// # Errors
-    /// Those of [`ExportedContext::open`].
+    /// See [`ExportedContext::open`].
     pub fn import(
         &self,
         exported: &ExportedContext,
         name: Option<&str>,
     ) -> Result<Context, ContextError> {
         let context = exported.open()?;
-        // Colons of an IPv6 address have no place in a name.
+        // The colons of an IPv6 address are not allowed in a name.
         let name = name.map_or_else(
             || context.host().trim_start_matches(':').replace(':', "-"),
             str::to_owned,
@@ -175,7 +176,7 @@ impl ContextStore {
     }
 }
 
-/// Refuses names that are no plain file names; the rules of [`ContextError::BadName`].
+/// Rejects names that are not plain file names; see [`ContextError::BadName`].
 pub(crate) fn check_name(name: &str) -> Result<(), ContextError> {
     match subject::check_name(name) {
         Ok(()) if !name.ends_with(KEY_SUFFIX) => Ok(()),

@@ -1,5 +1,5 @@
-//! Export and import: the context as JSON, deflated, AES-256-GCM under a random key with the
-//! nonce in front, lower-case hex.
+//! Context export and import. The format is JSON, deflated, encrypted with AES-256-GCM under a
+//! random key, prefixed with the nonce and encoded as lowercase hex.
 
 use std::{
     fmt,
@@ -18,13 +18,13 @@ use zeroize::Zeroizing;
 use crate::{Context, ContextError};
 
 const KEY_LEN: usize = 32;
-/// The key as it is written.
+/// Length of the key in hex digits.
 const KEY_DIGITS: usize = 2 * KEY_LEN;
-/// More than any context has; keeps a crafted text from inflating without end.
+/// Limit on the inflated size, far above any real context. Guards against decompression bombs.
 const MAX_JSON: u64 = 1 << 20;
 
-/// A context encrypted for transport. Whoever has both parts has the credentials, so `Display`
-/// belongs on the standard output of `context export` only, and `Debug` shows nothing.
+/// A context encrypted for transport. Text and key together reveal the credentials, so use
+/// `Display` only for the output of `context export`. `Debug` is redacted.
 #[derive(Clone)]
 pub struct ExportedContext {
     text: String,
@@ -32,12 +32,12 @@ pub struct ExportedContext {
 }
 
 impl ExportedContext {
-    /// Joins text and key as a user gave them: in two arguments, in one with white space between,
-    /// or with the key read from elsewhere. What mails and chats do to a long line does not matter:
-    /// line ends in it, quotes around it.
+    /// Assembles the text and key from user input: two arguments, one argument with whitespace
+    /// between them, or a key read separately. Line breaks and quotes added by mail or chat
+    /// programs are ignored.
     ///
     /// # Errors
-    /// [`ContextError::Parts`] unless there are two parts in all, or more that can be two.
+    /// [`ContextError::Parts`] if the input cannot be split into a text and a key.
     pub fn from_parts<'a>(parts: impl IntoIterator<Item = &'a str>) -> Result<Self, ContextError> {
         let words = parts.into_iter().flat_map(|part| part.split(is_wrapping));
         let words: Vec<&str> = words.filter(|word| !word.is_empty()).collect();
@@ -45,7 +45,7 @@ impl ExportedContext {
         match words[..] {
             [] | [_] => Err(parts),
             [text, key] => Ok(Self { text: text.to_owned(), key: key.into() }),
-            // Lines of a longer one: the key is what it ends with.
+            // A wrapped line: join the pieces and take the key from the end.
             _ => {
                 let whole = Zeroizing::new(words.concat());
                 let at = whole.len().checked_sub(KEY_DIGITS).filter(|_| whole.is_ascii());
@@ -55,21 +55,21 @@ impl ExportedContext {
         }
     }
 
-    /// The encrypted text, hex.
+    /// Returns the encrypted text in hex.
     pub fn text(&self) -> &str {
         &self.text
     }
 
-    /// The key, hex.
+    /// Returns the key in hex.
     pub fn key(&self) -> &SecretString {
         &self.key
     }
 
-    /// Decrypts the context. It keeps the name it was exported under; what was imported may come
-    /// from anywhere, so name, address and bundle are checked.
+    /// Decrypts the context, which keeps the name it was exported under. The input is untrusted, so
+    /// the name, address and bundle are validated.
     ///
     /// # Errors
-    /// All that can be wrong with an exported context, and those of [`Context::new`] and
+    /// Any decoding or decryption error, and those of [`Context::new`] and
     /// [`Context::credentials`].
     pub fn open(&self) -> Result<Context, ContextError> {
         let mut text = Zeroizing::new(decode_text(&self.text)?);

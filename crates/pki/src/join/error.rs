@@ -1,89 +1,89 @@
-//! What can be wrong with a join token.
+//! Join token errors.
 
 use jiff::Timestamp;
 
 use crate::PkiError;
 
-/// Why a join token was not made, or is of no use. Nothing of its contents is shown.
+/// An error creating or parsing a join token. Never contains the token's secrets.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum JoinTokenError {
-    /// Some other text.
+    /// The text is not a join token.
     #[error("this is not a join token; it begins with `smrjoin1-`")]
     NotAToken,
-    /// A token made by another version.
+    /// The token has an unsupported format version.
     #[error("the join token has format {found}, this version reads {supported}")]
     Version {
-        /// The token's format.
+        /// The token's format version.
         found: String,
-        /// The format that is read here.
+        /// The supported format version.
         supported: u8,
     },
-    /// The end is missing.
+    /// The token is truncated.
     #[error("the join token is cut off: {found} of {expected} bytes are there")]
     CutOff {
-        /// Bytes that are there.
+        /// Number of bytes found.
         found: usize,
-        /// Bytes there should be.
+        /// Number of bytes expected.
         expected: usize,
     },
-    /// Something in it is not as it was made.
+    /// The token was modified.
     #[error("the join token was changed on its way: its checksum does not fit")]
     Tampered,
-    /// Its checksum is right, but what is inside is no token's contents.
+    /// The checksum matches, but the contents are invalid.
     #[error("the join token does not hold {what}")]
     Contents {
-        /// What is missing or wrong.
+        /// The missing or invalid part.
         what: &'static str,
     },
-    /// The authority inside is not the one that the token names.
+    /// The embedded CA certificate does not match the token's CA hash.
     #[error(
         "the authority's certificate in the join token has the hash `{found}`, the token says \
          `{expected}`"
     )]
     OtherAuthority {
-        /// SHA-256 of the certificate inside, hex.
+        /// SHA-256 of the embedded certificate, hex.
         found: String,
-        /// SHA-256 that the token names, hex.
+        /// The token's CA hash, hex.
         expected: String,
     },
-    /// Its time is over.
+    /// The token has expired.
     #[error("the join token expired at {not_after}")]
     Expired {
-        /// Its end.
+        /// Its expiry time.
         not_after: Timestamp,
     },
-    /// The clocks differ too much.
+    /// The token is not valid yet, which indicates clock skew.
     #[error("the join token is not valid before {not_before}, and this machine's clock says {now}")]
     NotYetValid {
-        /// Its start, by the clock of the cluster.
+        /// Start of its validity, by the cluster's clock.
         not_before: Timestamp,
-        /// The time here.
+        /// The local time.
         now: Timestamp,
     },
-    /// A token needs somewhere to go with it.
+    /// There are no API addresses, or too many.
     #[error("a join token needs at least one address of the cluster's API, and at most {most}")]
     Addresses {
-        /// Most addresses.
+        /// Maximum number of addresses.
         most: usize,
     },
-    /// An address that cannot be dialled.
+    /// An API address is invalid.
     #[error("`{url}` is not an API address; write `https://HOST:PORT`")]
     BadUrl {
-        /// What was given.
+        /// The invalid address.
         url: String,
     },
-    /// The key or certificate inside.
+    /// The embedded key or certificate is unusable.
     #[error("the credentials of the join token cannot be used")]
     Pki {
-        /// What is wrong with them.
+        /// The cause.
         #[from]
         source: PkiError,
     },
 }
 
 impl JoinTokenError {
-    /// The next command or setting to try.
+    /// Returns a hint with the next command or setting to try.
     #[must_use]
     pub fn hint(&self) -> Option<String> {
         match self {

@@ -1,4 +1,4 @@
-//! Tokens that are whole, and every way in which they are not.
+//! Valid, truncated and tampered tokens.
 
 use proptest::prelude::*;
 use secrecy::ExposeSecret as _;
@@ -24,7 +24,7 @@ fn refused(text: &str) -> String {
     JoinToken::parse(text, now()).unwrap_err().to_string()
 }
 
-/// The token with some of its contents exchanged and a checksum that fits.
+/// Returns the token with modified contents and a matching checksum.
 fn forged<'a>(token: &'a JoinToken, forge: impl FnOnce(&mut Payload<'a>)) -> String {
     let mut ca_hash = [0; 32];
     hex::decode_to_slice(token.ca_hash(), &mut ca_hash).unwrap();
@@ -180,7 +180,7 @@ fn what_is_inside_must_fit_together() {
             "the join token does not hold addresses of a cluster"
         );
     }
-    // An administrator's certificate is no token, even if its authority is the right one.
+    // An admin certificate is not accepted as a token, even from the right CA.
     let authority = Authority::create(HOUR, now()).unwrap();
     let admin = Subject::user("kim", Role::Admin).unwrap();
     let admin = authority.issue(&admin, HOUR, now()).unwrap();
@@ -211,7 +211,7 @@ fn a_token_needs_addresses() {
     JoinToken::parse(&long.to_string(), now()).unwrap();
 }
 
-/// A token's frame with a checksum that fits around any contents.
+/// Wraps arbitrary contents in a token with a matching checksum.
 fn framed(plain: &[u8]) -> String {
     let deflated = deflate(plain);
     let mut bytes = u16::try_from(deflated.len()).unwrap().to_be_bytes().to_vec();
@@ -256,7 +256,7 @@ proptest! {
             let at = at % plain.len();
             plain[at] = byte;
         }
-        // Some bytes may change and still be a token, such as those of an address.
+        // Some mutations, such as in an address, still give a valid token.
         let _ = JoinToken::parse(&framed(&plain), now());
     }
 }

@@ -12,21 +12,21 @@ use tokio_rustls::{TlsAcceptor, TlsConnector, client, server};
 
 pub(crate) const DAY: Duration = Duration::from_hours(24);
 
-/// Handshakes are checked against the real clock.
+/// Returns the real time, which handshakes are checked against.
 pub(crate) fn now() -> Timestamp {
     Timestamp::now()
 }
 
 pub(crate) type Streams = (server::TlsStream<DuplexStream>, client::TlsStream<DuplexStream>);
 
-/// What each side of a connection that failed says.
+/// The errors on both sides of a failed connection.
 #[derive(Debug)]
 pub(crate) struct Failure {
     pub(crate) server: Option<io::Error>,
     pub(crate) client: Option<io::Error>,
 }
 
-/// Shakes hands and exchanges a byte each way.
+/// Performs a handshake and exchanges a byte in each direction.
 pub(crate) async fn dial(
     server: Arc<ServerConfig>,
     client: ClientConfig,
@@ -54,12 +54,12 @@ pub(crate) async fn dial(
     }
 }
 
-/// Whom the server sees.
+/// Returns the client's identity as seen by the server.
 pub(crate) fn client_of(streams: &Streams) -> Identity {
     Identity::from_der(&streams.0.get_ref().1.peer_certificates().unwrap()[0]).unwrap()
 }
 
-/// Whom the client sees.
+/// Returns the server's identity as seen by the client.
 pub(crate) fn server_of(streams: &Streams) -> Identity {
     Identity::from_der(&streams.1.get_ref().1.peer_certificates().unwrap()[0]).unwrap()
 }
