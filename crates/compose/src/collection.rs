@@ -261,7 +261,7 @@ impl<T: Serialize> Serialize for Table<T> {
 #[derive(Clone, Default)]
 pub struct Pairs(
     pub IndexMap<String, At<Option<String>>>,
-    /** Keys removed by `!reset`. */ BTreeSet<String>,
+    /** Keys that `!reset` takes away. */ BTreeSet<String>,
 );
 
 impl Pairs {
