@@ -136,7 +136,8 @@ async fn only_packs_that_every_node_trusts_change_anything() {
     check(&registry, &it.refresh("app").await, "");
     assert_eq!(it.values().await, [("a".to_owned(), "one".to_owned())]);
 
-    // A node joins that trusts another key. From now on, a pack needs both signatures.
+    // A node joins that trusts another key. A pack signed with both keys stays in sync, and the
+    // next pack needs both signatures too.
     let node = json!({
         "id": 2, "name": "node-2", "addresses": [], "version": "0", "engine": "", "engineReady": true,
         "startedAt": Timestamp::UNIX_EPOCH, "packKeys": [theirs.public().to_pem()],
