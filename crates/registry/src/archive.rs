@@ -1,4 +1,4 @@
-//! The files of a pack as one compressed archive, the same for the same files.
+//! Reproducible compressed archives of a pack's files.
 
 mod unpack;
 mod zip;
@@ -21,13 +21,13 @@ use crate::{Error, FILE_LIMIT, PACK_LIMIT, UNPACKED_LIMIT, digest::Digest};
 /// The archive of a pack.
 #[derive(Debug)]
 pub(crate) struct Layer {
-    /// It, compressed.
+    /// The compressed archive.
     pub compressed: Vec<u8>,
-    /// The digest of what was compressed.
+    /// The digest of the uncompressed archive.
     pub uncompressed: Digest,
 }
 
-/// Packs a directory: its files sorted, without times, owners, and hidden files.
+/// Archives a directory in sorted order, omitting timestamps, owners and hidden files.
 pub(crate) fn pack(dir: &Path) -> Result<Layer, Error> {
     let mut found = Vec::new();
     find(dir, Path::new(""), &mut found)?;
@@ -72,14 +72,14 @@ pub(crate) fn pack(dir: &Path) -> Result<Layer, Error> {
     Ok(Layer { compressed, uncompressed: Digest::finished(hasher) })
 }
 
-/// Something of the directory, by its path in there.
+/// A directory entry with its relative path.
 struct Found {
     path: PathBuf,
     is_directory: bool,
 }
 
-/// Finds what belongs to a pack, each directory before what it holds. Directories without files are left out, as Git
-/// does.
+/// Collects the entries of a pack, each directory before its contents. Like Git, skips directories
+/// without files.
 fn find(root: &Path, below: &Path, found: &mut Vec<Found>) -> Result<(), Error> {
     let dir = root.join(below);
     let failed = |source| Error::Read { path: dir.clone(), source };
@@ -103,7 +103,7 @@ fn find(root: &Path, below: &Path, found: &mut Vec<Found>) -> Result<(), Error> 
         } else {
             return Err(Error::NotAFile { path: entry.path() });
         }
-        // Twice as many, as directories are counted only later.
+        // The list includes directories, so allow twice the limit. Files are counted later.
         if found.len() > 2 * FILE_LIMIT {
             return Err(Error::TooManyFiles { dir: root.to_owned() });
         }
@@ -111,7 +111,7 @@ fn find(root: &Path, below: &Path, found: &mut Vec<Found>) -> Result<(), Error> 
     Ok(())
 }
 
-/// Passes on what it is given, and its digest.
+/// A writer that hashes the bytes it forwards.
 struct Hashing<W> {
     inner: W,
     hasher: Sha256,

@@ -1,4 +1,4 @@
-//! A pack with everything that proves what it is: whoever gets it need not trust who pulled it.
+//! A self-contained, verifiable pack. The receiver need not trust the client that pulled it.
 
 use std::fmt;
 
@@ -8,18 +8,18 @@ use crate::{
     Error, Judgement, Manifest, Signature, TrustedKey, archive, digest::Digest, judge, layout,
 };
 
-/// A version of a pack as a registry has it, with its signatures.
+/// A pack version as stored in a registry, with its signatures.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Bundle {
-    /// Where it is from, for messages; nothing proves that.
+    /// The origin, for messages only. It is not verified.
     pub reference: String,
-    /// Its manifest, to the byte: this is what was signed.
+    /// The exact bytes of the manifest, which the signatures cover.
     #[serde(with = "base64_text")]
     pub(crate) manifest: Vec<u8>,
-    /// The compressed archive that the manifest names.
+    /// The compressed archive that the manifest refers to.
     #[serde(with = "base64_text")]
     pub(crate) files: Vec<u8>,
-    /// Whatever was beside it.
+    /// The signatures attached to the manifest, not yet verified.
     pub(crate) signatures: Vec<Signature>,
 }
 
@@ -30,17 +30,17 @@ impl fmt::Debug for Bundle {
 }
 
 impl Bundle {
-    /// The digest of its manifest.
+    /// Returns the manifest digest.
     pub fn digest(&self) -> Digest {
         Digest::of(&self.manifest)
     }
 
-    /// What its signatures are worth.
+    /// Verifies the signatures against the trusted keys.
     pub fn judge<'a>(&self, trusted: &'a [TrustedKey]) -> Judgement<'a> {
         judge(&self.digest(), &self.signatures, trusted)
     }
 
-    /// Name and version, as the manifest says them.
+    /// Returns the name and version from the manifest.
     pub fn title(&self) -> String {
         let annotations = self.manifest().map(|manifest| manifest.annotations).unwrap_or_default();
         let fields = ["org.opencontainers.image.title", "org.opencontainers.image.version"];
@@ -48,10 +48,10 @@ impl Bundle {
         words.map(|word| word.replace(char::is_control, " ")).collect::<Vec<_>>().join(" ")
     }
 
-    /// Paths and contents of the files that are `wanted`, in the order of their paths.
+    /// Returns the paths and contents of the `wanted` files, sorted by path.
     ///
     /// # Errors
-    /// The files are not those that the manifest names, or more than a pack may hold.
+    /// Fails if the archive does not match the manifest or exceeds the pack limits.
     pub fn files(&self, wanted: &dyn Fn(&str) -> bool) -> Result<Vec<(String, Vec<u8>)>, Error> {
         let layer = layout::layer(&self.manifest()?, &self.reference)?.digest.clone();
         if Digest::of(&self.files) != layer {
@@ -69,7 +69,7 @@ impl Bundle {
     }
 }
 
-/// Bytes as text in JSON.
+/// Serde helpers that encode bytes as base64.
 mod base64_text {
     use base64::{Engine as _, prelude::BASE64_STANDARD};
     use serde::{Deserialize as _, Deserializer, Serializer, de::Error as _};

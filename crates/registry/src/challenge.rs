@@ -1,23 +1,23 @@
-//! What a registry answers to a request without credentials: how it wants them.
+//! Parsing of a registry's `WWW-Authenticate` challenges.
 
-/// A way to prove who asks.
+/// An authentication scheme.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Challenge {
-    /// Name and password with every request.
+    /// User name and password in every request.
     Basic,
-    /// A token that another address gives.
+    /// A token from a token service.
     Bearer {
-        /// That address.
+        /// The URL of the token service.
         realm: String,
-        /// For whom the token is.
+        /// The service that the token is for.
         service: Option<String>,
-        /// What it has to allow; several are separated by spaces.
+        /// The required scopes, separated by spaces.
         scope: Option<String>,
     },
 }
 
 impl Challenge {
-    /// The best way of those in the `WWW-Authenticate` headers: tokens before passwords.
+    /// Picks a challenge from the `WWW-Authenticate` headers, preferring Bearer over Basic.
     pub(crate) fn choose<'a>(headers: impl Iterator<Item = &'a str>) -> Option<Self> {
         let offers: Vec<Offer> = headers.flat_map(offers).collect();
         let with = |scheme: &str| offers.iter().find(|it| it.scheme.eq_ignore_ascii_case(scheme));
@@ -29,7 +29,7 @@ impl Challenge {
     }
 }
 
-/// One element of the header.
+/// One challenge of the header.
 struct Offer {
     scheme: String,
     parameters: Vec<(String, String)>,
@@ -42,7 +42,7 @@ impl Offer {
     }
 }
 
-/// Splits `Scheme a="b", c=d, Other e="f"`. What it cannot read ends it.
+/// Parses `Scheme a="b", c=d, Other e="f"`, stopping at the first invalid part.
 fn offers(header: &str) -> Vec<Offer> {
     let mut offers: Vec<Offer> = Vec::new();
     let mut rest = header;
@@ -66,7 +66,7 @@ fn offers(header: &str) -> Vec<Offer> {
     }
 }
 
-/// A value, quoted or not, and what follows it.
+/// Splits off a quoted or unquoted value and returns it with the remaining text.
 fn value_of(text: &str) -> (String, &str) {
     let Some(quoted) = text.strip_prefix('"') else {
         let (value, after) = text.split_at(text.find([',', ' ']).unwrap_or(text.len()));

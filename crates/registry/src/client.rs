@@ -1,4 +1,4 @@
-//! A client of one registry: it sends requests, and proves who asks when the registry wants to know.
+//! The client for one registry: sends requests and answers authentication challenges.
 
 mod blobs;
 mod manifests;
@@ -37,17 +37,17 @@ use crate::{
     transport::{self, NO_ENCRYPTION},
 };
 
-/// Most bytes of answers that say something about a request, such as tokens and refusals.
+/// Maximum size in bytes of token and error responses.
 const ANSWER_LIMIT: u64 = 1 << 20;
 
 /// A client of one registry.
 pub struct Client {
     registry: String,
-    /// Everything is below this address.
+    /// The base URL of the API.
     base: Url,
     http: reqwest::Client,
     credential: Option<Credential>,
-    /// What the last request was accepted with.
+    /// The last `Authorization` header that was accepted.
     authorization: Mutex<Option<HeaderValue>>,
     timeout: Duration,
     transfer_timeout: Duration,
@@ -60,7 +60,7 @@ impl fmt::Debug for Client {
     }
 }
 
-/// A request, so that it can be sent twice.
+/// A request that can be resent after a challenge.
 struct Ask {
     method: Method,
     url: Url,
@@ -71,10 +71,10 @@ struct Ask {
 }
 
 impl Client {
-    /// A client of the registry `HOST[:PORT]`. Nothing is sent yet.
+    /// Creates a client for the registry `HOST[:PORT]` without connecting.
     ///
     /// # Errors
-    /// The name or the certificates of the options cannot be used.
+    /// Fails if the name or the certificates in `options` are invalid.
     pub fn new(
         registry: &str,
         credential: Option<Credential>,
@@ -82,7 +82,7 @@ impl Client {
     ) -> Result<Self, Error> {
         let registry = registry_name(registry)?;
         let scheme = if options.is_plain(&registry) { "http" } else { "https" };
-        // The registry of Docker's images has another address than name.
+        // Docker Hub's API host differs from its registry name.
         let host = if registry == "docker.io" { "registry-1.docker.io" } else { &registry };
         let base = Url::parse(&format!("{scheme}://{host}/v2/"))
             .map_err(|_| ReferenceError::Registry { registry: registry.clone() })?;
@@ -98,10 +98,10 @@ impl Client {
         })
     }
 
-    /// Asks whether this is a registry, and whether it accepts the credentials.
+    /// Checks that the server is a registry and accepts the credentials.
     ///
     /// # Errors
-    /// It does not, or cannot be reached.
+    /// Fails if it is unreachable, is not a registry, or rejects the credentials.
     pub async fn ping(&self) -> Result<(), Error> {
         let response = self.send(&self.ask(Method::GET, self.base.clone())).await?;
         match response.status() {
@@ -111,13 +111,13 @@ impl Client {
         }
     }
 
-    /// Name of a repository, of a reference that has to be to this registry.
+    /// Returns the repository of a reference, which must point to this registry.
     fn repository<'a>(&self, reference: &'a Reference) -> &'a str {
         debug_assert_eq!(reference.registry, self.registry, "a client has one registry");
         &reference.repository
     }
 
-    /// An address below that of a repository.
+    /// Builds a URL under a repository.
     fn url(&self, repository: &str, rest: &str) -> Result<Url, Error> {
         self.join(&self.base, &format!("{repository}/{rest}"))
     }
@@ -130,9 +130,9 @@ impl Client {
         Ask { method, url, accept: None, body: None, timeout: self.timeout }
     }
 
-    /// Sends a request, a second time with credentials if they are asked for.
+    /// Sends a request, and resends it with credentials if the registry challenges it.
     async fn send(&self, ask: &Ask) -> Result<Response, Error> {
-        // Credentials are for the registry, not for where it has its blobs.
+        // Send credentials only to the registry, not to its blob storage.
         let is_ours = ask.url.origin() == self.base.origin();
         let known = if is_ours { self.authorization().clone() } else { None };
         let response = self.send_once(ask, known).await?;
@@ -173,7 +173,8 @@ impl Client {
         if let Some((media_type, body)) = &ask.body {
             request = request.header(CONTENT_TYPE, media_type).body(body.clone());
         }
-        // The HTTP library omits the length of an empty body; strict registries and proxies answer 411 to that.
+        // reqwest omits the length of an empty body, which strict registries and proxies reject
+        // with 411.
         let is_empty = ask.body.as_ref().is_none_or(|(_, body)| body.is_empty());
         if is_empty && matches!(ask.method, Method::POST | Method::PUT) {
             request = request.header(CONTENT_LENGTH, 0);
@@ -191,7 +192,7 @@ impl Client {
         Ok(response)
     }
 
-    /// A token from the address that the registry named.
+    /// Fetches a token from the token service named in the challenge.
     async fn token(
         &self,
         realm: &str,
@@ -227,7 +228,8 @@ impl Client {
         value.ok_or_else(|| self.protocol("it gives no token"))
     }
 
-    /// Refuses an address where what is sent could be read on its way, unless the registry is talked to like that.
+    /// Rejects an unencrypted URL, unless it is on the registry's host and the registry uses plain
+    /// HTTP.
     fn check_encryption(&self, url: &Url) -> Result<(), Error> {
         let is_as_before = url.scheme() == self.base.scheme() && url.host() == self.base.host();
         if url.scheme() == "https" || is_as_before {
@@ -236,7 +238,7 @@ impl Client {
         Err(Error::Redirect { registry: self.registry.clone(), source: Cause::new(NO_ENCRYPTION) })
     }
 
-    /// Reads an answer of at most `limit` bytes, and shows each part of it.
+    /// Reads a response body of at most `limit` bytes, passing each chunk to `each`.
     async fn body(
         &self,
         response: Response,
@@ -262,7 +264,7 @@ impl Client {
         Ok(bytes)
     }
 
-    /// What a refusal means, with the registry's own words.
+    /// Converts an error response to an error that includes the registry's message.
     async fn refusal(&self, response: Response) -> Error {
         let status = response.status();
         let body = self.body(response, ANSWER_LIMIT, "the answer", |_| ()).await;
@@ -301,14 +303,14 @@ fn basic(credential: &Credential) -> HeaderValue {
     secret_header(&format!("Basic {}", *encoded)).expect("base64 has no letter that headers refuse")
 }
 
-/// A header that is not shown in logs.
+/// Builds a header value that is marked as sensitive, so it is not logged.
 fn secret_header(text: &str) -> Option<HeaderValue> {
     let mut value = HeaderValue::from_str(text).ok()?;
     value.set_sensitive(true);
     Some(value)
 }
 
-/// The first message in a refusal, on one line and not too long.
+/// Returns the first message of an error response, truncated and on one line.
 fn words(body: &[u8]) -> String {
     #[derive(Deserialize)]
     struct Refusal {

@@ -1,4 +1,4 @@
-//! Who asks a registry: names and passwords that were kept by this program, its predecessor, or Docker.
+//! Registry credentials stored by this program, its predecessor, or Docker.
 
 mod docker;
 mod expiry;
@@ -16,29 +16,29 @@ use self::docker::Source;
 pub use self::own::{forget, store};
 use crate::Error;
 
-/// A name and its password.
+/// A user name and password.
 #[derive(Debug, Clone)]
 pub struct Credential {
-    /// The name.
+    /// The user name.
     pub username: String,
-    /// The password, which is not shown.
+    /// The password, redacted in debug output.
     pub password: SecretString,
 }
 
-/// Files with credentials, the first before the second. Those that are not there are no mistake.
+/// Credential files, in order of precedence. Missing files are ignored.
 #[derive(Debug, Clone, Default)]
 pub struct CredentialFiles {
-    /// `auth.yaml`, in which [`store`] keeps them.
+    /// `auth.yaml`, which [`store`] writes.
     pub own: Option<PathBuf>,
     /// Docker's `config.json`.
     pub docker: Option<PathBuf>,
 }
 
 impl CredentialFiles {
-    /// The credentials for the registry `HOST[:PORT]`; `None` to ask as anybody.
+    /// Returns the credentials for the registry `HOST[:PORT]`, or `None` for anonymous access.
     ///
     /// # Errors
-    /// A file is damaged or has an identity token only, or a program that keeps passwords fails.
+    /// Fails if a file is malformed or has only an identity token, or a credential helper fails.
     pub async fn find(&self, registry: &str) -> Result<Option<Credential>, Error> {
         if let Some(path) = &self.own
             && let Some(credential) = own::find(path, registry)?
@@ -65,7 +65,7 @@ impl CredentialFiles {
     }
 }
 
-/// The text of a file; `None` if there is no such file.
+/// Reads a file, or returns `None` if it does not exist.
 fn read(path: &Path) -> Result<Option<String>, Error> {
     match fs::read_to_string(path) {
         Ok(text) => Ok(Some(text)),
@@ -74,7 +74,7 @@ fn read(path: &Path) -> Result<Option<String>, Error> {
     }
 }
 
-/// Whether a key of a file with credentials means a registry: they are written as names and as addresses.
+/// Returns whether a key of a credentials file, either a host name or a URL, refers to `registry`.
 fn means(key: &str, registry: &str) -> bool {
     let name = key.split_once("://").map_or(key, |(_, rest)| rest);
     let name = name.split('/').next().unwrap_or_default().to_ascii_lowercase();

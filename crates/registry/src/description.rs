@@ -1,4 +1,4 @@
-//! What `Pack.yaml` says about a pack.
+//! Pack metadata from `Pack.yaml`.
 
 use std::{
     fs::{self, File},
@@ -10,7 +10,7 @@ use serde::Deserialize;
 
 use crate::{Error, error::Cause};
 
-/// Most that is read of it.
+/// Maximum number of bytes read from the file.
 const LIMIT: u64 = 1 << 20;
 
 /// Name and version of a pack.
@@ -29,10 +29,10 @@ struct Written {
 }
 
 impl Description {
-    /// Reads the `Pack.yaml` of a directory, however its letters and its ending are written.
+    /// Reads the `Pack.yaml` or `Pack.yml` of a directory, matching the name case-insensitively.
     ///
     /// # Errors
-    /// There is none, it cannot be read, or it lacks name or version.
+    /// Fails if the file is missing or unreadable, or lacks the name or version.
     pub fn read(dir: &Path) -> Result<Self, Error> {
         let path = find(dir)?;
         let mut text = String::new();
@@ -64,7 +64,7 @@ fn find(dir: &Path) -> Result<PathBuf, Error> {
             found.push(name);
         }
     }
-    // `Pack.yaml` before all other spellings.
+    // Prefer `Pack.yaml` over other spellings.
     found.sort_by_key(|name| (name != "Pack.yaml", name.clone()));
     let name = found.into_iter().next();
     name.map(|name| dir.join(name)).ok_or_else(|| Error::NoPackFile { dir: dir.to_owned() })

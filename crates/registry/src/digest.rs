@@ -1,4 +1,4 @@
-//! Digests: registries name contents by their SHA-256.
+//! SHA-256 content digests.
 
 use std::{fmt, str::FromStr};
 
@@ -10,7 +10,7 @@ use sha2::{Digest as _, Sha256};
 #[serde(try_from = "String", into = "String")]
 pub struct Digest(String);
 
-/// What is no digest.
+/// The error for an invalid digest string.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("`{0}` is not `sha256:` and 64 hexadecimal digits")]
 pub struct NotADigest(pub String);
@@ -18,22 +18,22 @@ pub struct NotADigest(pub String);
 const PREFIX: &str = "sha256:";
 
 impl Digest {
-    /// The digest of these bytes.
+    /// Computes the digest of `bytes`.
     pub fn of(bytes: &[u8]) -> Self {
         Self::finished(Sha256::new_with_prefix(bytes))
     }
 
-    /// The digest of all that a hasher was given.
+    /// Finalizes a hasher into a digest.
     pub(crate) fn finished(hasher: Sha256) -> Self {
         Self(format!("{PREFIX}{}", hex::encode(hasher.finalize())))
     }
 
-    /// As it is written.
+    /// Returns the digest as a string, including its prefix.
     pub fn as_str(&self) -> &str {
         &self.0
     }
 
-    /// The tag below which referrers are kept where a registry has no list of them.
+    /// Returns the fallback tag for referrers on registries without the referrers API.
     pub(crate) fn as_tag(&self) -> String {
         self.0.replace(':', "-")
     }

@@ -1,69 +1,69 @@
-//! What can go wrong between this machine and a registry, and what to do about it.
+//! Errors of pack and registry operations, and their hints.
 
 use std::{error::Error as StdError, fmt, io, path::PathBuf, process::ExitStatus, time::Duration};
 
 use crate::{archive::BadArchive, digest::Digest, key::KeyError, reference::ReferenceError};
 
-/// Why something about packs or registries did not work.
+/// An error from a pack or registry operation.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
-    /// A text that names no pack.
+    /// The reference is invalid.
     #[error(transparent)]
     Reference(#[from] ReferenceError),
-    /// A reference to all versions where one is needed.
+    /// The reference lacks a required version.
     #[error("`{reference}` does not say which version")]
     NoVersion {
-        /// What was given.
+        /// The given reference.
         reference: String,
     },
-    /// A push to a digest, which the contents decide.
+    /// The push target is a digest, which only the contents can determine.
     #[error("a pack cannot be pushed as `{reference}`: its digest follows from its files")]
     PushToDigest {
-        /// What was given.
+        /// The given reference.
         reference: String,
     },
-    /// No connection.
+    /// The connection could not be established.
     #[error("cannot reach the registry `{registry}`")]
     Unreachable {
         /// The registry.
         registry: String,
-        /// Why.
+        /// The cause.
         source: Cause,
     },
-    /// No secure connection.
+    /// The TLS handshake failed.
     #[error("no secure connection to the registry `{registry}`")]
     Tls {
         /// The registry.
         registry: String,
-        /// Why.
+        /// The cause.
         source: Cause,
     },
-    /// The connection broke before the answer was complete.
+    /// The connection broke before the response was complete.
     #[error("the connection to the registry `{registry}` was lost")]
     Lost {
         /// The registry.
         registry: String,
-        /// Why.
+        /// The cause.
         source: Cause,
     },
-    /// No answer in time.
+    /// The request timed out.
     #[error("the registry `{registry}` did not answer within {} s", after.as_secs())]
     Timeout {
         /// The registry.
         registry: String,
-        /// How long was waited.
+        /// The time waited.
         after: Duration,
     },
-    /// Sent on to where nobody should follow, such as where contents could be read on their way.
+    /// The registry redirected to an unacceptable URL, such as an unencrypted one.
     #[error("the registry `{registry}` sends on to an address that is not asked")]
     Redirect {
         /// The registry.
         registry: String,
-        /// Why not.
+        /// The reason for not following it.
         source: Cause,
     },
-    /// The registry does not know who asks.
+    /// Credentials are missing or were rejected.
     #[error("the registry `{registry}` refused {}", match user {
         Some(user) => format!("the password of `{user}`"),
         None => "to answer without a password".to_owned(),
@@ -71,141 +71,142 @@ pub enum Error {
     Unauthorized {
         /// The registry.
         registry: String,
-        /// Who was said to ask.
+        /// The user name that was sent, if any.
         user: Option<String>,
     },
-    /// The registry knows who asks, and that it is not for them.
+    /// The user lacks permission.
     #[error("the registry `{registry}` does not allow that{}", said(message))]
     Forbidden {
         /// The registry.
         registry: String,
-        /// Its words.
+        /// The registry's message.
         message: String,
     },
-    /// There is no such repository, or no such version in it.
+    /// The repository or version does not exist.
     #[error("`{what}` was not found in the registry")]
     NotFound {
-        /// What was asked for.
+        /// The requested reference.
         what: String,
     },
-    /// Too many requests, or the registry is out of order for now.
+    /// The registry rate-limits requests or has a server error.
     #[error("the registry `{registry}` cannot answer now: status {status}{}", said(message))]
     Busy {
         /// The registry.
         registry: String,
-        /// Its status.
+        /// The HTTP status.
         status: u16,
-        /// Its words.
+        /// The registry's message.
         message: String,
     },
-    /// Any other refusal.
+    /// Any other error response.
     #[error("the registry `{registry}` refused: status {status}{}", said(message))]
     Refused {
         /// The registry.
         registry: String,
-        /// Its status.
+        /// The HTTP status.
         status: u16,
-        /// Its words.
+        /// The registry's message.
         message: String,
     },
-    /// An answer that no registry gives.
+    /// The response violates the registry protocol.
     #[error("`{registry}` does not answer as a registry does: {what}")]
     Protocol {
         /// The registry.
         registry: String,
-        /// What is wrong with the answer.
+        /// The problem with the response.
         what: &'static str,
     },
-    /// More than is accepted.
+    /// A size limit was exceeded.
     #[error("{what} is larger than {} MiB", limit >> 20)]
     TooLarge {
-        /// What is.
+        /// A description of the oversized item.
         what: String,
-        /// The most that is accepted, in bytes.
+        /// The limit in bytes.
         limit: u64,
     },
-    /// Contents that are not what their digest says.
+    /// The contents do not match their digest.
     #[error("what the registry `{registry}` has as `{digest}` was altered")]
     Altered {
         /// The registry.
         registry: String,
-        /// What it should be.
+        /// The expected digest.
         digest: Digest,
     },
-    /// Something else than a pack.
+    /// The artifact is not a pack.
     #[error("`{reference}` is no pack: {why}")]
     NotAPack {
-        /// What was asked for.
+        /// The requested reference.
         reference: String,
-        /// What is wrong with it.
+        /// The reason.
         why: &'static str,
     },
-    /// The archive of a pack is not as it should be.
+    /// The pack's archive is invalid.
     #[error(transparent)]
     Archive(#[from] BadArchive),
-    /// A directory that is no pack.
+    /// The directory has no `Pack.yaml`.
     #[error("`{}` is no pack: it has no `Pack.yaml`", dir.display())]
     NoPackFile {
         /// The directory.
         dir: PathBuf,
     },
-    /// A pack that does not say what it is.
+    /// `Pack.yaml` lacks a required field.
     #[error("`{}` does not say the {field} of the pack", path.display())]
     PackField {
         /// The file.
         path: PathBuf,
-        /// What is missing.
+        /// The missing field.
         field: &'static str,
     },
-    /// A file that is no YAML, or not of the right shape.
+    /// A file is not valid YAML or has the wrong structure.
     #[error("`{}` cannot be understood", path.display())]
     Yaml {
         /// The file.
         path: PathBuf,
-        /// Why.
+        /// The cause.
         source: Cause,
     },
-    /// What packs do not hold.
+    /// A pack contains a link or special file.
     #[error("`{}` is neither a file nor a directory", path.display())]
     NotAFile {
-        /// Where it is.
+        /// Its path.
         path: PathBuf,
     },
-    /// More files than a pack may have.
+    /// A pack has too many files.
     #[error("`{}` has more than {} files", dir.display(), crate::FILE_LIMIT)]
     TooManyFiles {
         /// The directory.
         dir: PathBuf,
     },
-    /// Something is where a pack should go.
+    /// The target of a pull exists and has different contents.
     #[error("`{}` exists and is not the same", path.display())]
     Exists {
-        /// Where it is.
+        /// The target path.
         path: PathBuf,
     },
-    /// A file that cannot be read.
+    /// A file cannot be read.
     #[error("cannot read `{}`", path.display())]
     Read {
         /// The file.
         path: PathBuf,
-        /// Why.
+        /// The cause.
         source: io::Error,
     },
-    /// A file that cannot be written.
+    /// A file cannot be written.
     #[error("cannot write `{}`", path.display())]
     Write {
         /// The file.
         path: PathBuf,
-        /// Why.
+        /// The cause.
         source: io::Error,
     },
-    /// A file with credentials that is damaged. No line of it is shown.
+    /// A credentials file is malformed. Its contents are never quoted.
     #[error("the credentials in `{}` cannot be understood", path.display())]
     Credentials {
         /// The file.
         path: PathBuf,
     },
-    /// Docker's configuration has a token that must be exchanged for others, and no password.
+    /// Docker's configuration has an identity token, which requires a token exchange, and no
+    /// password.
     #[error("`{}` has an identity token for `{registry}`, which is not supported", path.display())]
     IdentityToken {
         /// The file.
@@ -213,50 +214,50 @@ pub enum Error {
         /// The registry.
         registry: String,
     },
-    /// A program that keeps passwords did not give one.
+    /// A credential helper failed.
     #[error("`{program}` did not give the password for `{registry}`: {why}")]
     Helper {
-        /// The program.
+        /// The helper binary.
         program: String,
         /// The registry.
         registry: String,
-        /// What it did.
+        /// The failure.
         why: HelperFailure,
     },
-    /// A key that cannot be used.
+    /// A key is unusable.
     #[error(transparent)]
     Key(#[from] KeyError),
-    /// Certificates that cannot be used.
+    /// The CA certificates are unusable.
     #[error("the certificates to trust cannot be used")]
     Authorities {
-        /// Why.
+        /// The cause.
         source: Cause,
     },
 }
 
-/// What a program that keeps passwords did instead of giving one.
+/// A failure of a credential helper.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum HelperFailure {
-    /// It could not be run.
+    /// The helper could not be started.
     #[error("it cannot be run: {0}")]
     Run(io::Error),
-    /// It failed. What it said is not repeated, as it may be confidential.
+    /// The helper exited with an error. Its output is omitted because it may be confidential.
     #[error("it ended with {0}")]
     Ended(ExitStatus),
-    /// It went on for too long.
+    /// The helper timed out.
     #[error("it did not end within {} s", .0.as_secs())]
     Timeout(Duration),
-    /// It said something else than its protocol allows.
+    /// The helper's output violates the protocol.
     #[error("its answer cannot be understood")]
     Answer,
-    /// It has a token of a kind that is exchanged for others.
+    /// The helper returned an identity token, which requires a token exchange.
     #[error("it has an identity token, which is not supported")]
     IdentityToken,
 }
 
 impl Error {
-    /// Whether the registry could not be reached, as opposed to having refused.
+    /// Returns whether the registry was unreachable, as opposed to rejecting the request.
     pub fn is_unreachable(&self) -> bool {
         matches!(
             self,
@@ -264,7 +265,7 @@ impl Error {
         )
     }
 
-    /// What to do next.
+    /// Returns a hint for fixing the error.
     pub fn hint(&self) -> Option<String> {
         let hint = match self {
             Self::Reference(err) => return Some(err.hint()),
@@ -326,22 +327,22 @@ impl Error {
     }
 }
 
-/// What a registry said, after a colon.
+/// Formats a registry's message as a suffix that starts with a colon.
 fn said(message: &str) -> String {
     if message.is_empty() { String::new() } else { format!(": {message}") }
 }
 
-/// The innermost cause of a failure in a library: the layers above it only repeat that something failed.
+/// The root cause of a library error. The outer layers only repeat that something failed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Cause(String);
 
 impl Cause {
-    /// A cause in our own words.
+    /// Creates a cause from a message.
     pub(crate) fn new(text: &str) -> Self {
         Self(text.to_owned())
     }
 
-    /// What is below all that wraps it.
+    /// Extracts the root cause of an error.
     pub(crate) fn of(err: &(dyn StdError + 'static)) -> Self {
         let mut last = err;
         while let Some(cause) = last.source() {

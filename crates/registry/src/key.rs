@@ -1,4 +1,4 @@
-//! Keys of the curve P-256, as OpenSSL writes them.
+//! ECDSA P-256 keys in the PEM formats that OpenSSL writes.
 
 use std::fmt;
 
@@ -13,32 +13,32 @@ use ring::{
 use secrecy::zeroize::Zeroizing;
 use sha2::{Digest as _, Sha256};
 
-/// Why a key cannot be used.
+/// The reason a key is unusable.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum KeyError {
-    /// No private key.
+    /// The input has no PEM private key.
     #[error("there is no private key in PEM form")]
     NoPrivateKey,
-    /// No public key.
+    /// The input has no PEM public key.
     #[error("there is no public key in PEM form")]
     NoPublicKey,
-    /// A private key where a public one belongs.
+    /// A private key was given where a public key is required.
     #[error("this is a private key, and a public one is needed")]
     Private,
-    /// A key that needs a passphrase.
+    /// The key is protected by a passphrase.
     #[error("the private key is encrypted")]
     Encrypted,
-    /// Another kind of key.
+    /// The key is not a P-256 key.
     #[error("the key is none of the curve P-256")]
     OtherKind,
-    /// A private key without its public part.
+    /// The private key lacks its public part.
     #[error("the private key lacks its public part")]
     NoPublicPart,
 }
 
 impl KeyError {
-    /// What to do about it.
+    /// Returns a hint for fixing the error.
     pub fn hint(self) -> &'static str {
         match self {
             Self::NoPrivateKey | Self::OtherKind => {
@@ -55,32 +55,32 @@ impl KeyError {
     }
 }
 
-/// A key to sign with.
+/// A signing key.
 pub struct PrivateKey(EcdsaKeyPair);
 
-/// A key to check signatures with: a point of the curve.
+/// A verification key: a point on the curve.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub struct PublicKey([u8; POINT]);
 
-/// Length of a point that is not compressed.
+/// Length of an uncompressed point.
 const POINT: usize = 65;
 
-/// What is before the point in a public key: that it is one of the curve P-256.
+/// The DER prefix of a P-256 public key, which precedes the point.
 const PUBLIC_PREFIX: [u8; 26] = [
     0x30, 0x59, 0x30, 0x13, 0x06, 0x07, 0x2a, 0x86, 0x48, 0xce, 0x3d, 0x02, 0x01, 0x06, 0x08, 0x2a,
     0x86, 0x48, 0xce, 0x3d, 0x03, 0x01, 0x07, 0x03, 0x42, 0x00,
 ];
 
-/// The name of keys of elliptic curves in private keys.
+/// The OID of elliptic curve keys (`id-ecPublicKey`).
 const ELLIPTIC: &[u8] = &[0x2a, 0x86, 0x48, 0xce, 0x3d, 0x02, 0x01];
-/// The name of the curve P-256.
+/// The OID of the P-256 curve.
 const P256: &[u8] = &[0x2a, 0x86, 0x48, 0xce, 0x3d, 0x03, 0x01, 0x07];
 
 impl PrivateKey {
-    /// Reads `EC PRIVATE KEY` (SEC1) or `PRIVATE KEY` (PKCS#8).
+    /// Parses `EC PRIVATE KEY` (SEC1) or `PRIVATE KEY` (PKCS#8).
     ///
     /// # Errors
-    /// [`KeyError`] says what it is instead.
+    /// [`KeyError`] describes what was found instead.
     pub fn from_pem(pem: &str) -> Result<Self, KeyError> {
         if pem.contains("BEGIN ENCRYPTED PRIVATE KEY") || pem.contains("Proc-Type: 4,ENCRYPTED") {
             return Err(KeyError::Encrypted);
@@ -113,7 +113,7 @@ impl PrivateKey {
             {
                 return None;
             }
-            // The first byte says how many bits of the last one are none.
+            // The first byte of a DER bit string is the number of unused bits.
             let point = key.take(0xa1).and_then(|part| Der(part).take(0x03)?.strip_prefix(&[0]));
             Some((secret, point))
         };
@@ -126,13 +126,13 @@ impl PrivateKey {
             .map_err(|_| KeyError::OtherKind)
     }
 
-    /// The key to check its signatures with.
+    /// Returns the public key.
     pub fn public(&self) -> PublicKey {
         let point = self.0.public_key().as_ref();
         PublicKey(point.try_into().expect("points of the curve P-256 have 65 bytes"))
     }
 
-    /// Signs a message with two numbers of 32 bytes each.
+    /// Signs a message. The signature is `r` and `s`, 32 bytes each.
     pub(crate) fn sign(&self, message: &[u8]) -> Vec<u8> {
         let signature = self.0.sign(&SystemRandom::new(), message);
         signature.expect("the system has random numbers").as_ref().to_vec()
@@ -146,10 +146,10 @@ impl fmt::Debug for PrivateKey {
 }
 
 impl PublicKey {
-    /// Reads `PUBLIC KEY`.
+    /// Parses `PUBLIC KEY`.
     ///
     /// # Errors
-    /// [`KeyError`] says what it is instead.
+    /// [`KeyError`] describes what was found instead.
     pub fn from_pem(pem: &str) -> Result<Self, KeyError> {
         let der = section(pem, "PUBLIC KEY").ok_or(if is_private(pem) {
             KeyError::Private
@@ -167,19 +167,20 @@ impl PublicKey {
         [PUBLIC_PREFIX.as_slice(), &self.0].concat()
     }
 
-    /// What people compare: `SHA256:` and a digest of the key.
+    /// Returns `SHA256:` followed by the key's digest.
     pub fn fingerprint(&self) -> String {
         format!("SHA256:{}", hex::encode(Sha256::digest(self.to_der())))
     }
 
-    /// As [`from_pem`](Self::from_pem) reads it, and nothing else of the file it was in.
+    /// Encodes the key for [`from_pem`](Self::from_pem), without any other content of its original
+    /// file.
     pub fn to_pem(self) -> String {
         let text = BASE64_STANDARD.encode(self.to_der());
         let (first, rest) = text.split_at(64);
         format!("-----BEGIN PUBLIC KEY-----\n{first}\n{rest}\n-----END PUBLIC KEY-----\n")
     }
 
-    /// Whether a signature of a message was made with the private key of this one.
+    /// Returns whether `signature` is a valid signature of `message` under this key.
     pub(crate) fn has_signed(&self, message: &[u8], signature: &[u8]) -> bool {
         UnparsedPublicKey::new(&ECDSA_P256_SHA256_FIXED, self.0).verify(message, signature).is_ok()
     }
@@ -191,12 +192,12 @@ impl fmt::Debug for PublicKey {
     }
 }
 
-/// Whether there is a private key of any kind.
+/// Returns whether the PEM text contains a private key of any type.
 fn is_private(pem: &str) -> bool {
     pem.contains("PRIVATE KEY-----")
 }
 
-/// What is between the lines that begin and end a section.
+/// Decodes the PEM section with this label.
 fn section(pem: &str, label: &str) -> Option<Zeroizing<Vec<u8>>> {
     let (_, rest) = pem.split_once(&format!("-----BEGIN {label}-----"))?;
     let (text, _) = rest.split_once(&format!("-----END {label}-----"))?;
@@ -205,11 +206,12 @@ fn section(pem: &str, label: &str) -> Option<Zeroizing<Vec<u8>>> {
     BASE64_STANDARD.decode(text.as_bytes()).ok().map(Zeroizing::new)
 }
 
-/// Reads elements of a DER text, one after the other.
+/// A sequential reader of DER elements.
 struct Der<'a>(&'a [u8]);
 
 impl<'a> Der<'a> {
-    /// The contents of the next element, if it has this tag; otherwise it stays the next one.
+    /// Consumes the next element and returns its contents if it has this tag. Otherwise consumes
+    /// nothing.
     fn take(&mut self, tag: u8) -> Option<&'a [u8]> {
         let (&[found, first], rest) = self.0.split_first_chunk()?;
         if found != tag {
@@ -234,7 +236,7 @@ impl<'a> Der<'a> {
 pub(crate) mod tests {
     use super::*;
 
-    /// A new key as PKCS#8 and as SEC1.
+    /// Generates a key and returns it as PKCS#8 and as SEC1.
     pub(crate) fn new_key() -> (String, String) {
         let algorithm = &ECDSA_P256_SHA256_FIXED_SIGNING;
         let pkcs8 = EcdsaKeyPair::generate_pkcs8(algorithm, &SystemRandom::new()).unwrap();

@@ -1,4 +1,4 @@
-//! How a pack is laid out in a registry: one layer with its files, a configuration, a manifest.
+//! The OCI layout of a pack: one layer with its files, a config, and a manifest.
 
 use std::collections::BTreeMap;
 
@@ -10,13 +10,13 @@ use crate::{
     manifest::{DOCKER_LAYER, Descriptor, IMAGE_CONFIG, IMAGE_MANIFEST, LAYER, Manifest, to_json},
 };
 
-/// The same for all packs, so that the same files have the same digest whenever they are pushed.
+/// A fixed creation time, so that the same files always have the same digest.
 const CREATED: &str = "1970-01-01T00:00:00Z";
 
-/// Who every pack says made it; other programs that read packs know them by it.
+/// The author of every pack. Other tools recognize packs by it.
 const AUTHOR: &str = "ocipack";
 
-/// The configuration of a pack whose uncompressed files have this digest.
+/// Builds the config of a pack whose uncompressed archive has this digest.
 pub(crate) fn config(description: &Description, files: &Digest) -> Vec<u8> {
     to_json(&json!({
         "created": CREATED,
@@ -29,7 +29,7 @@ pub(crate) fn config(description: &Description, files: &Digest) -> Vec<u8> {
     }))
 }
 
-/// The manifest of a pack.
+/// Builds the manifest of a pack.
 pub(crate) fn manifest(description: &Description, config: &[u8], layer: &[u8]) -> Vec<u8> {
     to_json(&Manifest {
         schema_version: 2,
@@ -56,10 +56,10 @@ fn annotations(description: &Description) -> BTreeMap<String, String> {
     .into()
 }
 
-/// The layer with the files of a pack.
+/// Returns the layer that holds a pack's files.
 ///
 /// # Errors
-/// What has another number of layers, or another kind, is no pack.
+/// Fails unless the manifest has exactly one layer, of type gzipped tar.
 pub(crate) fn layer<'a>(manifest: &'a Manifest, reference: &str) -> Result<&'a Descriptor, Error> {
     let wrong = |why| Error::NotAPack { reference: reference.to_owned(), why };
     match manifest.layers.as_slice() {

@@ -1,15 +1,17 @@
-//! OCI registries: packs pushed, pulled and signed.
+//! Pushing, pulling and signing packs in OCI registries.
 //!
-//! Start reading at [`Client`], which talks to one registry; `client/packs.rs` has what is done with packs. A
-//! [`Reference`] says where a pack is, [`CredentialFiles`] who asks, [`PrivateKey`] and [`TrustedKey`] who vouches. A
-//! [`Bundle`] is a pack that is checked somewhere else than where it was pulled.
+//! Start reading at [`Client`], which talks to one registry; the pack operations are in
+//! `client/packs.rs`. A [`Reference`] locates a pack, [`CredentialFiles`] provides credentials,
+//! [`PrivateKey`] signs and [`TrustedKey`] verifies. A [`Bundle`] lets one machine pull a pack and
+//! another verify it.
 //!
-//! Not here: what a pack means (`smr-pack`), images of containers (the engine pulls those).
+//! Not here: the meaning of a pack (`smr-pack`) and container images, which the engine pulls.
 //!
-//! Invariants: the same files give the same digest; what was read is what its digest says, or an error; a pull that
-//! fails leaves nothing; credentials go to the registry and to whom it names for tokens, and are in no message.
+//! Invariants: the same files give the same digest; downloads are verified against their digest; a
+//! failed pull leaves nothing behind; credentials are sent only to the registry and its token
+//! service, and never appear in messages.
 //!
-//! The program installs a provider of cryptography for `rustls` before it makes a [`Client`].
+//! The caller must install a `rustls` crypto provider before creating a [`Client`].
 
 mod archive;
 mod bundle;
@@ -44,11 +46,11 @@ pub use reference::{
 pub use signature::{Judgement, Signature, Signer, TrustedKey, is_signed_by, judge, sign};
 pub use transport::Options;
 
-/// Most bytes of a manifest.
+/// Maximum size of a manifest in bytes.
 pub const MANIFEST_LIMIT: u64 = 4 << 20;
-/// Most bytes of a pack as it is sent.
+/// Maximum compressed size of a pack in bytes.
 pub const PACK_LIMIT: u64 = 64 << 20;
-/// Most bytes of all files of a pack.
+/// Maximum total size of a pack's files in bytes.
 pub const UNPACKED_LIMIT: u64 = 256 << 20;
-/// Most files of a pack.
+/// Maximum number of files in a pack.
 pub const FILE_LIMIT: usize = 10_000;

@@ -1,4 +1,4 @@
-//! Manifests and what they point at, as the specification of OCI images writes them.
+//! Manifests and descriptors as defined by the OCI image specification.
 
 use std::collections::BTreeMap;
 
@@ -11,12 +11,12 @@ pub(crate) const IMAGE_INDEX: &str = "application/vnd.oci.image.index.v1+json";
 pub(crate) const IMAGE_CONFIG: &str = "application/vnd.oci.image.config.v1+json";
 pub(crate) const LAYER: &str = "application/vnd.oci.image.layer.v1.tar+gzip";
 pub(crate) const EMPTY: &str = "application/vnd.oci.empty.v1+json";
-/// What Docker calls an image manifest.
+/// Docker's media type for an image manifest.
 pub(crate) const DOCKER_MANIFEST: &str = "application/vnd.docker.distribution.manifest.v2+json";
-/// What Docker calls a layer.
+/// Docker's media type for a layer.
 pub(crate) const DOCKER_LAYER: &str = "application/vnd.docker.image.rootfs.diff.tar.gzip";
 
-/// What a manifest says about a blob or another manifest.
+/// A reference from a manifest to a blob or another manifest.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Descriptor {
@@ -26,16 +26,16 @@ pub struct Descriptor {
     pub digest: Digest,
     /// Its length in bytes.
     pub size: u64,
-    /// What it is, where the media type is only that of its envelope.
+    /// The artifact type, if the media type is only that of the enclosing manifest.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub artifact_type: Option<String>,
-    /// Notes about it.
+    /// Arbitrary metadata.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub annotations: BTreeMap<String, String>,
 }
 
 impl Descriptor {
-    /// Describes these bytes.
+    /// Creates the descriptor of `bytes`.
     pub(crate) fn of(media_type: &str, bytes: &[u8]) -> Self {
         Self {
             media_type: media_type.to_owned(),
@@ -47,7 +47,7 @@ impl Descriptor {
     }
 }
 
-/// The manifest of an image, which packs and signatures have too.
+/// An image manifest, also used for packs and signatures.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Manifest {
@@ -56,30 +56,30 @@ pub struct Manifest {
     /// Its own media type.
     #[serde(default)]
     pub media_type: String,
-    /// What it is, if it is no image.
+    /// The artifact type, if this is not an image.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub artifact_type: Option<String>,
-    /// Its configuration.
+    /// The config blob.
     pub config: Descriptor,
-    /// Its contents.
+    /// The layer blobs.
     pub layers: Vec<Descriptor>,
-    /// What it is about, if that is another manifest.
+    /// The manifest that this one refers to, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub subject: Option<Descriptor>,
-    /// Notes about it.
+    /// Arbitrary metadata.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub annotations: BTreeMap<String, String>,
 }
 
-/// A list of manifests.
+/// An image index: a list of manifests.
 #[derive(Debug, Clone, Deserialize)]
 pub(crate) struct Index {
-    /// They.
+    /// The listed manifests.
     #[serde(default)]
     pub manifests: Vec<Descriptor>,
 }
 
-/// Plain data as JSON.
+/// Serializes plain data as JSON.
 pub(crate) fn to_json(value: &impl Serialize) -> Vec<u8> {
     serde_json::to_vec(value).expect("plain data with text keys is valid JSON")
 }

@@ -1,4 +1,4 @@
-//! A directory that is there as a whole or not at all.
+//! Atomic creation of a directory.
 
 use std::{
     fs, io,
@@ -10,17 +10,17 @@ use std::{
 
 use crate::{Access, Error, archive};
 
-/// A temporary directory near the place of a new one; it is removed unless it was put there.
+/// A staging directory near its target. It is removed on drop unless it was moved into place.
 #[derive(Debug)]
 pub(crate) struct Place {
     temporary: PathBuf,
 }
 
-/// So that two at the same time do not meet.
+/// A counter that keeps the names of concurrent staging directories distinct.
 static NUMBER: AtomicU64 = AtomicU64::new(0);
 
 impl Place {
-    /// Makes the directory beside `target`, or where that will be once its parents are there.
+    /// Creates the staging directory in the nearest existing ancestor of `target`.
     pub(crate) fn beside(target: &Path, access: Access) -> Result<Self, Error> {
         let mut near = target.parent().unwrap_or(target);
         while !near.as_os_str().is_empty() && !near.is_dir() {
@@ -37,12 +37,13 @@ impl Place {
         }
     }
 
-    /// The temporary directory.
+    /// Returns the path of the staging directory.
     pub(crate) fn path(&self) -> &Path {
         &self.temporary
     }
 
-    /// Puts the directory into its place. An empty directory there is replaced, one with the same files stays.
+    /// Renames the directory to `target`. An empty target is replaced; one with the same files is
+    /// kept.
     pub(crate) fn put(self, target: &Path) -> Result<(), Error> {
         let failed = |source| Error::Write { path: target.to_owned(), source };
         if let Some(parent) = target.parent() {
@@ -64,7 +65,7 @@ impl Place {
 
 impl Drop for Place {
     fn drop(&mut self) {
-        // Not there any more if it was put into its place.
+        // The directory no longer exists if it was moved into place.
         let _ = fs::remove_dir_all(&self.temporary);
     }
 }

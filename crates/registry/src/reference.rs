@@ -1,80 +1,80 @@
-//! References: where a pack is, and which version of it.
+//! Pack references: registry, repository and version.
 
 use std::{fmt, net::IpAddr, str::FromStr};
 
 use crate::digest::Digest;
 
-/// The registry of names without one.
+/// The registry for references that name none.
 pub const DEFAULT_REGISTRY: &str = "registry.simplecontainer.io";
 
-/// Where a pack is: `registry/repository`, and a version unless all are meant.
+/// A pack reference: `registry/repository` and an optional version.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Reference {
-    /// Host of the registry, with its port if that is not the usual one.
+    /// The registry host, with its port if that is not the default.
     pub registry: String,
     /// Path of the repository in the registry.
     pub repository: String,
-    /// Which version.
+    /// The version, or `None` for all versions.
     pub version: Option<Version>,
 }
 
-/// One version of what a repository holds.
+/// A version within a repository.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Version {
-    /// By its tag, which may mean something else tomorrow.
+    /// A tag, which may move.
     Tag(String),
-    /// By its contents.
+    /// An immutable content digest.
     Digest(Digest),
 }
 
-/// Why a text is no reference.
+/// An error from parsing a reference.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum ReferenceError {
-    /// Another scheme than `oci`.
+    /// The scheme is not `oci`.
     #[error("`{text}` is no reference: `{scheme}://` is not `oci://`")]
     Scheme {
-        /// What was given.
+        /// The input.
         text: String,
         /// Its scheme.
         scheme: String,
     },
-    /// A registry without a repository.
+    /// The repository is missing.
     #[error("`{text}` is no reference: it names no repository")]
     NoRepository {
-        /// What was given.
+        /// The input.
         text: String,
     },
-    /// No name of a host.
+    /// The registry is not a valid host name.
     #[error("`{registry}` is no registry: it has to be `HOST` or `HOST:PORT`")]
     Registry {
-        /// What was taken for one.
+        /// The invalid name.
         registry: String,
     },
-    /// No name of a repository.
+    /// The repository name is invalid.
     #[error(
         "`{repository}` is no repository: its parts have lower-case letters and digits, with `.`, `_` or `-` \
          between them"
     )]
     Repository {
-        /// What was taken for one.
+        /// The invalid name.
         repository: String,
     },
-    /// No tag.
+    /// The tag is invalid.
     #[error(
         "`{tag}` is no version: it has 1 to 128 letters, digits, `.`, `_` and `-`, and begins with neither `.` nor `-`"
     )]
     Tag {
-        /// What was taken for one.
+        /// The invalid tag.
         tag: String,
     },
-    /// No digest.
+    /// The digest is invalid.
     #[error(transparent)]
     Digest(#[from] crate::NotADigest),
 }
 
 impl ReferenceError {
-    /// What to do about it.
+    /// Returns a hint for fixing the error.
     pub fn hint(&self) -> String {
         match self {
             Self::Registry { .. } => "write it as `registry.example.com` or `localhost:5000`",
@@ -86,11 +86,11 @@ impl ReferenceError {
 }
 
 impl Reference {
-    /// Reads `oci://host[:port]/path/name[:tag|@sha256:digest]`, or the same without `oci://`; a name without a host
-    /// is in the registry `default`.
+    /// Parses `[oci://]host[:port]/path/name[:tag|@sha256:digest]`. A name without a host refers to
+    /// the registry `default`.
     ///
     /// # Errors
-    /// [`ReferenceError`] says what is wrong with it.
+    /// [`ReferenceError`] identifies the invalid part.
     pub fn parse(text: &str, default: &str) -> Result<Self, ReferenceError> {
         let no_repository = || ReferenceError::NoRepository { text: text.to_owned() };
         let (has_host, rest) = match text.split_once("://") {
@@ -120,12 +120,12 @@ impl Reference {
             return Err(ReferenceError::Repository { repository: repository.to_owned() });
         }
         let tag = tag.map(check_tag).transpose()?;
-        // With both, the tag only tells people what the digest is of.
+        // If both are given, the digest wins and the tag is only informational.
         let version = digest.map(Version::Digest).or(tag.map(Version::Tag));
         Ok(Self { registry, repository: repository.to_owned(), version })
     }
 
-    /// The same repository with this version.
+    /// Returns a reference to the same repository at `version`.
     #[must_use]
     pub fn at(&self, version: Version) -> Self {
         Self { version: Some(version), ..self.clone() }
@@ -160,7 +160,7 @@ impl fmt::Display for Version {
     }
 }
 
-/// A tag, if it is one.
+/// Validates a tag.
 pub(crate) fn check_tag(tag: &str) -> Result<String, ReferenceError> {
     let is_word = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'_';
     let good = tag.len() <= 128
@@ -169,10 +169,10 @@ pub(crate) fn check_tag(tag: &str) -> Result<String, ReferenceError> {
     if good { Ok(tag.to_owned()) } else { Err(ReferenceError::Tag { tag: tag.to_owned() }) }
 }
 
-/// The name of a registry as people type it: `HOST[:PORT]`, also as the address of a web page.
+/// Normalizes a registry name given as `HOST[:PORT]` or as a URL.
 ///
 /// # Errors
-/// It is no name of a host.
+/// Fails if the host or port is invalid.
 pub fn registry_name(text: &str) -> Result<String, ReferenceError> {
     let wrong = || ReferenceError::Registry { registry: text.to_owned() };
     let name = text.split_once("://").map_or(text, |(_, rest)| rest).trim_end_matches('/');
@@ -189,13 +189,13 @@ pub fn registry_name(text: &str) -> Result<String, ReferenceError> {
     if is_address || host.split('.').all(is_label) { Ok(name) } else { Err(wrong()) }
 }
 
-/// Whether a registry is on this machine.
+/// Returns whether a registry is on a loopback address.
 pub fn is_loopback(registry: &str) -> bool {
     let (host, _) = split_port(registry);
     host == "localhost" || address(host).is_some_and(|address| address.is_loopback())
 }
 
-/// Host and port; an address of version 6 is in brackets.
+/// Splits a name into host and port. IPv6 addresses are in brackets.
 fn split_port(name: &str) -> (&str, Option<&str>) {
     match name.rsplit_once(':') {
         Some((host, port)) if !port.contains(']') => (host, Some(port)),
@@ -207,7 +207,7 @@ fn address(host: &str) -> Option<IpAddr> {
     host.trim_start_matches('[').trim_end_matches(']').parse().ok()
 }
 
-/// Whether the first part of a name is a host rather than a group.
+/// Returns whether the first component of a name is a host rather than a group.
 fn is_host(part: &str) -> bool {
     part == "localhost" || part.contains(['.', ':'])
 }
@@ -216,7 +216,8 @@ fn is_repository(repository: &str) -> bool {
     repository.len() <= 255 && repository.split('/').all(is_part)
 }
 
-/// Letters and digits, with `.`, `_`, `__` or any number of `-` between them.
+/// Returns whether `part` is lowercase letters and digits, separated by `.`, `_`, `__` or any
+/// number of `-`.
 fn is_part(part: &str) -> bool {
     let is_word = |letter: char| letter.is_ascii_lowercase() || letter.is_ascii_digit();
     let between = part.split(is_word).filter(|text| !text.is_empty());

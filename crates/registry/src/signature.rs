@@ -1,4 +1,4 @@
-//! Signatures over the digest of a pack, and what they are worth. Nothing here asks a registry.
+//! Signing and verifying the digest of a pack. This module does no network I/O.
 
 use base64::{Engine as _, prelude::BASE64_STANDARD};
 use serde::{Deserialize, Serialize};
@@ -8,56 +8,56 @@ use crate::{
     key::{PrivateKey, PublicKey},
 };
 
-/// What signatures are in a registry.
+/// The media type of signatures in a registry.
 pub(crate) const MEDIA_TYPE: &str = "application/vnd.simplecontainer.signature.v1+json";
 
 const ALGORITHM: &str = "ECDSA-P256-SHA256";
 
-/// A signature as it is kept beside a pack.
+/// A signature as stored next to a pack.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Signature {
-    /// How it was made.
+    /// The signature algorithm.
     pub algorithm: String,
-    /// Two numbers of 32 bytes, in base64.
+    /// `r` and `s`, 32 bytes each, in base64.
     pub signature: String,
-    /// The key that it says it was made with, in base64.
+    /// The claimed public key, in base64.
     pub public_key: String,
-    /// Who says to have made it. Nothing proves that.
+    /// The claimed signer. It is not verified.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub signer: Option<Signer>,
 }
 
-/// Who says to have signed.
+/// The claimed identity of a signer.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Signer {
     /// Name.
     #[serde(default)]
     pub name: String,
-    /// Address for mail.
+    /// Email address.
     #[serde(default)]
     pub email: String,
 }
 
-/// A key whose signatures count.
+/// A key whose signatures are trusted.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TrustedKey {
-    /// Whose it is, in the words of whoever trusts it.
+    /// The name that the trusting party gave to the key.
     pub name: String,
     /// The key.
     pub key: PublicKey,
 }
 
-/// What the signatures of a digest are worth.
+/// The result of verifying the signatures of a digest.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Judgement<'a> {
-    /// This trusted key has signed it.
+    /// This trusted key signed the digest.
     Signed(&'a TrustedKey),
     /// There is no signature.
     Unsigned,
-    /// Only keys that are not trusted have signed it; their fingerprints.
+    /// Only untrusted keys, with these fingerprints, signed the digest.
     OtherKey(Vec<String>),
-    /// It says to be signed by a trusted key, and is not.
+    /// A signature claims a trusted key but does not verify.
     Altered,
 }
 
@@ -71,13 +71,13 @@ pub fn sign(digest: &Digest, key: &PrivateKey, signer: Option<Signer>) -> Signat
     }
 }
 
-/// Whether a signature of a digest was made with this key, whatever the signature says about itself.
+/// Returns whether `signature` verifies under `key`, ignoring the key that it claims.
 pub fn is_signed_by(digest: &Digest, signature: &Signature, key: &PublicKey) -> bool {
     let numbers = BASE64_STANDARD.decode(&signature.signature).unwrap_or_default();
     signature.algorithm == ALGORITHM && key.has_signed(digest.as_str().as_bytes(), &numbers)
 }
 
-/// Finds out what the signatures of a digest are worth.
+/// Verifies the signatures of a digest against the trusted keys.
 pub fn judge<'a>(
     digest: &Digest,
     signatures: &[Signature],

@@ -1,4 +1,4 @@
-//! The HTTP client below: whom it trusts, how long it waits, where it follows.
+//! The underlying HTTP client: trusted CAs, timeouts and redirect policy.
 
 use std::{error::Error as StdError, io, time::Duration};
 
@@ -10,22 +10,22 @@ use crate::{
     reference::{is_loopback, registry_name},
 };
 
-/// Why an address is not asked.
+/// The reason for rejecting an unencrypted URL.
 pub(crate) const NO_ENCRYPTION: &str = "it has no encryption";
 
-/// How a registry is talked to.
+/// Connection options for a registry.
 #[derive(Debug, Clone)]
 pub struct Options {
-    /// Registries (`HOST[:PORT]`) that are talked to without encryption, beside those on this machine.
+    /// Registries (`HOST[:PORT]`) to access over plain HTTP, in addition to those on loopback.
     pub plain_http: Vec<String>,
-    /// Certificates in PEM form to trust beside the public ones. With them, registries on this machine are talked to
-    /// with encryption too.
+    /// PEM certificates to trust in addition to the public CAs. If set, loopback registries use TLS
+    /// too.
     pub authorities: Option<Vec<u8>>,
-    /// Longest time for an answer, and without anything new of a longer one.
+    /// The timeout for a request, and for inactivity during a long download.
     pub timeout: Duration,
-    /// Longest time for the files of a pack.
+    /// The timeout for transferring a pack's archive.
     pub transfer_timeout: Duration,
-    /// Most bytes of a pack as it is sent; never more than [`PACK_LIMIT`].
+    /// Maximum compressed size of a pack in bytes, capped at [`PACK_LIMIT`].
     pub pack_limit: u64,
 }
 
@@ -42,14 +42,14 @@ impl Default for Options {
 }
 
 impl Options {
-    /// Whether a registry is talked to without encryption.
+    /// Returns whether a registry is accessed over plain HTTP.
     pub(crate) fn is_plain(&self, registry: &str) -> bool {
         let named = |name: &String| registry_name(name).is_ok_and(|name| name == registry);
         self.plain_http.iter().any(named) || (self.authorities.is_none() && is_loopback(registry))
     }
 }
 
-/// A client that trusts the public authorities built in, and those of the options.
+/// Builds a client that trusts the built-in public CAs and those in `options`.
 pub(crate) fn http_client(registry: &str, options: &Options) -> Result<reqwest::Client, Error> {
     let unusable = |err: reqwest::Error| Error::Authorities { source: Cause::of(&err) };
     let public = webpki_root_certs::TLS_SERVER_ROOT_CERTS.iter();
@@ -75,7 +75,7 @@ pub(crate) fn http_client(registry: &str, options: &Options) -> Result<reqwest::
     builder.build().map_err(unusable)
 }
 
-/// Registries send on to where their blobs are, but never from a protected connection to an open one.
+/// Returns a policy that follows redirects, such as to blob storage, but never from HTTPS to HTTP.
 fn redirects(plain: bool) -> Policy {
     Policy::custom(move |attempt| {
         let first = attempt.previous().first().and_then(|url| url.host_str());
@@ -90,7 +90,7 @@ fn redirects(plain: bool) -> Policy {
     })
 }
 
-/// What kind of failure of the transport it is, without the address, which may hold a token.
+/// Classifies a transport error and strips its URL, which may contain a token.
 pub(crate) fn failure(registry: &str, after: Duration, err: reqwest::Error) -> Error {
     let registry = registry.to_owned();
     let err = err.without_url();
@@ -108,7 +108,7 @@ pub(crate) fn failure(registry: &str, after: Duration, err: reqwest::Error) -> E
     }
 }
 
-/// Whether there is a handshake that failed below it.
+/// Returns whether the error was caused by a failed TLS handshake.
 fn is_tls(err: &reqwest::Error) -> bool {
     let mut next: Option<&(dyn StdError + 'static)> = Some(err);
     while let Some(err) = next {
@@ -120,7 +120,8 @@ fn is_tls(err: &reqwest::Error) -> bool {
     false
 }
 
-/// Handshakes that fail are invalid data, which another error may carry; that does not count as its source.
+/// Detects a handshake failure: an `InvalidData` I/O error, possibly wrapped in another one that
+/// does not expose it through `source()`.
 fn is_handshake(err: &(dyn StdError + 'static)) -> bool {
     err.downcast_ref::<io::Error>().is_some_and(|err| {
         let carried = err.get_ref().is_some_and(|carried| is_handshake(carried));

@@ -1,4 +1,4 @@
-//! Tests of archives: those we make, and those that others make with bad intent.
+//! Tests for our own archives and for malicious ones.
 
 use std::os::unix::fs::symlink;
 
@@ -7,7 +7,7 @@ use super::{
     *,
 };
 
-/// A compressed archive with these entries: kind, path to the byte, contents.
+/// Builds a compressed archive from entries of type, raw path and contents.
 fn archive(entries: &[(EntryType, &str, &[u8])]) -> Vec<u8> {
     let mut archive = Builder::new(GzEncoder::new(Vec::new(), Compression::fast()));
     for (kind, path, contents) in entries {
@@ -25,7 +25,7 @@ fn archive(entries: &[(EntryType, &str, &[u8])]) -> Vec<u8> {
     archive.into_inner().unwrap().finish().unwrap()
 }
 
-/// Why this is not unpacked; whatever the reason, nothing is written outside.
+/// Returns the error from unpacking, and asserts that nothing was written outside the target.
 fn refused(compressed: &[u8]) -> BadArchive {
     let dir = tempfile::tempdir().unwrap();
     let target = dir.path().join("target");
@@ -172,13 +172,13 @@ fn nothing_that_is_too_large_is_unpacked() {
         read(&[one, other, (EntryType::Regular, "c", b"x")]),
         Some(BadArchive::TooLarge)
     ));
-    // The name of a file that is longer than all files together.
+    // A file name that exceeds the total size limit.
     let long = vec![b'x'; 2 << 20];
     let named = [(EntryType::GNULongName, "././@LongLink", &*long), one];
     assert!(matches!(read(&named), Some(BadArchive::TooLarge)));
 }
 
-/// An archive as `zip` makes it: paths, modes and contents.
+/// Builds a zip archive from paths, modes and contents.
 fn zipped(entries: &[(&str, u32, &[u8])]) -> Vec<u8> {
     let mut archive = ::zip::ZipWriter::new(io::Cursor::new(Vec::new()));
     for (path, mode, contents) in entries {

@@ -1,4 +1,4 @@
-//! Reads the archive of a pack, which anybody may have made.
+//! Reading of untrusted pack archives.
 
 use std::{
     collections::BTreeSet,
@@ -15,38 +15,38 @@ use tar::{Archive, EntryType};
 use super::zip;
 use crate::{Error, FILE_LIMIT, UNPACKED_LIMIT};
 
-/// Why the archive of a pack is not unpacked.
+/// The reason an archive is rejected.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum BadArchive {
-    /// A file that would be written somewhere else.
+    /// A path escapes the target directory.
     #[error("invalid file path: `{path}` leads out of the pack")]
     Outside {
         /// Its path.
         path: String,
     },
-    /// A link, a device, or the like.
+    /// An entry is a link, device or other special file.
     #[error("`{path}` in the pack is neither a file nor a directory")]
     NotAFile {
         /// Its path.
         path: String,
     },
-    /// Two files of the same name.
+    /// Two files have the same path.
     #[error("`{path}` is in the pack twice")]
     Twice {
         /// Its path.
         path: String,
     },
-    /// More files than a pack may have.
+    /// The archive has too many files.
     #[error("the pack has more than {FILE_LIMIT} files")]
     TooMany,
-    /// More than a pack may hold.
+    /// The files exceed the total size limit.
     #[error("the files of the pack are larger than {} MiB", UNPACKED_LIMIT >> 20)]
     TooLarge,
-    /// No archive, or not all of it.
+    /// The archive is invalid or truncated.
     #[error("the archive of the pack is damaged")]
     Damaged {
-        /// Why.
+        /// The cause.
         source: io::Error,
     },
 }
@@ -60,9 +60,9 @@ pub struct PackedFile {
     pub size: u64,
 }
 
-/// How much an archive may hold.
+/// Limits on the contents of an archive.
 pub(super) struct Limits {
-    /// Bytes of all files together.
+    /// Total size of all files in bytes.
     pub bytes: u64,
     /// Number of files.
     pub files: usize,
@@ -70,27 +70,27 @@ pub(super) struct Limits {
 
 const LIMITS: Limits = Limits { bytes: UNPACKED_LIMIT, files: FILE_LIMIT };
 
-/// Whether something begins as archives do that [`unpack`] takes.
+/// Returns whether `bytes` starts like an archive that [`unpack`] supports.
 pub fn is_archive(bytes: &[u8]) -> bool {
     zip::is_zip(bytes) || bytes.starts_with(b"\x1f\x8b") || is_tar(bytes)
 }
 
-/// Whether it is a `.tar` that is not compressed: the word is in the header of its first file.
+/// Returns whether `bytes` is an uncompressed tar archive, by the magic in its first header.
 fn is_tar(bytes: &[u8]) -> bool {
     bytes.get(257..262).is_some_and(|word| word == b"ustar")
 }
 
-/// Who may read what is unpacked.
+/// The permissions of unpacked files.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Access {
-    /// Its owner alone: it is there for a moment, and may be private.
+    /// Owner only, for temporary files that may be confidential.
     Owner,
-    /// Whoever may read new files of this user: a pack that was pulled to be worked on.
+    /// The user's default permissions, for a pack that is pulled for editing.
     Usual,
 }
 
 impl Access {
-    /// The modes of directories, programs and other files, before the user's own mask.
+    /// Returns the modes of directories, executables and other files, before the umask.
     fn modes(self) -> [u32; 3] {
         match self {
             Self::Owner => [0o700, 0o700, 0o600],
@@ -98,16 +98,17 @@ impl Access {
         }
     }
 
-    /// The mode of the directory that everything is in.
+    /// Returns the mode of the top-level directory.
     pub(crate) fn directory_mode(self) -> u32 {
         self.modes()[0]
     }
 }
 
-/// Unpacks an archive (`.tar`, `.tar.gz` or `.zip`) into an empty directory, for its owner alone.
+/// Unpacks a `.tar`, `.tar.gz` or `.zip` archive into an empty directory, with owner-only
+/// permissions.
 ///
 /// # Errors
-/// It is none, holds links or names that lead out, or more than a pack may hold.
+/// Fails if the archive is invalid, contains links or escaping paths, or exceeds the pack limits.
 pub fn unpack(archive: &[u8], dir: &Path) -> Result<(), Error> {
     let access = Access::Owner;
     let each = |path: &Path, contents: Option<(bool, &[u8])>| write(dir, access, path, contents);
@@ -120,7 +121,7 @@ pub fn unpack(archive: &[u8], dir: &Path) -> Result<(), Error> {
     unpack_layer(archive, dir, access)
 }
 
-/// Unpacks an archive of the kind that registries have.
+/// Unpacks a registry layer (`.tar.gz`).
 pub(crate) fn unpack_layer(compressed: &[u8], dir: &Path, access: Access) -> Result<(), Error> {
     walk(compressed, &LIMITS, |path, contents| write(dir, access, path, contents))
 }
@@ -148,7 +149,7 @@ fn write(
     file.and_then(|mut file| file.write_all(contents)).map_err(failed)
 }
 
-/// Reads the files of an archive that are `wanted`, in the order of their paths.
+/// Reads the `wanted` files of an archive, sorted by path.
 pub(crate) fn read(
     compressed: &[u8],
     wanted: &dyn Fn(&str) -> bool,
@@ -163,7 +164,7 @@ pub(crate) fn read(
     Ok(files)
 }
 
-/// Lists the files of an archive, which is checked as if it was unpacked.
+/// Lists the files of an archive, with the same checks as unpacking.
 pub(crate) fn list(compressed: &[u8]) -> Result<Vec<PackedFile>, Error> {
     let mut files = Vec::new();
     walk(compressed, &LIMITS, |path, contents| {
@@ -177,7 +178,8 @@ pub(crate) fn list(compressed: &[u8]) -> Result<Vec<PackedFile>, Error> {
     Ok(files)
 }
 
-/// Shows each directory, and each file with whether it is a program, and its contents.
+/// Calls `each` for every entry: with `None` for a directory, and with the executable flag and
+/// contents for a file.
 pub(super) fn walk(
     compressed: &[u8],
     limits: &Limits,
@@ -186,14 +188,14 @@ pub(super) fn walk(
     walk_tar(MultiGzDecoder::new(compressed), limits, each)
 }
 
-/// The same for an archive that is not compressed, or not any more.
+/// Like `walk`, for an uncompressed tar stream.
 fn walk_tar(
     archive: impl Read,
     limits: &Limits,
     mut each: impl FnMut(&Path, Option<(bool, &[u8])>) -> Result<(), Error>,
 ) -> Result<(), Error> {
     let damaged = |source| BadArchive::Damaged { source };
-    // The headers of files count too, so that nothing in an archive is without an end.
+    // Limit the whole stream, so that headers are bounded too.
     let limit = limits.bytes + 2048 * limits.files as u64;
     let mut archive = Archive::new(Limited { inner: archive, left: limit });
     let mut seen = Seen::new(limits);
@@ -220,7 +222,7 @@ fn walk_tar(
     Ok(())
 }
 
-/// What an archive has shown so far, against its limits.
+/// The entries read so far, checked against the limits.
 pub(super) struct Seen<'l> {
     limits: &'l Limits,
     entries: usize,
@@ -233,17 +235,17 @@ impl<'l> Seen<'l> {
         Self { limits, entries: 0, files: BTreeSet::new(), bytes: 0 }
     }
 
-    /// Where in the directory something belongs; empty for the directory itself.
+    /// Counts an entry and returns its sanitized relative path, which is empty for the root.
     pub(super) fn entry(&mut self, path: &Path, shown: &str) -> Result<PathBuf, BadArchive> {
         self.entries += 1;
-        // Directories are entries too.
+        // Directories count as entries too.
         if self.entries > 2 * self.limits.files {
             return Err(BadArchive::TooMany);
         }
         inside(path).ok_or_else(|| BadArchive::Outside { path: shown.to_owned() })
     }
 
-    /// The contents of a file, which has to be as long as the archive says.
+    /// Reads the contents of a file, which must have its declared size.
     pub(super) fn file(
         &mut self,
         path: &Path,
@@ -271,7 +273,7 @@ impl<'l> Seen<'l> {
     }
 }
 
-/// The path without `./`; `None` if it leads out of where it begins.
+/// Strips `./` from a path. Returns `None` if the path is absolute or contains `..`.
 fn inside(path: &Path) -> Option<PathBuf> {
     let parts = path.components().filter(|part| *part != Component::CurDir);
     parts.map(|part| matches!(part, Component::Normal(_)).then_some(part)).collect()
@@ -284,7 +286,7 @@ fn too_large_or_damaged(source: io::Error) -> BadArchive {
     }
 }
 
-/// Ends with an error instead of reading without end.
+/// A reader that fails once it has read more than its limit.
 struct Limited<R> {
     inner: R,
     left: u64,

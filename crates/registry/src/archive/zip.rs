@@ -1,4 +1,4 @@
-//! Archives of the kind `.zip`, as people make them of a directory with what their machine has.
+//! Zip archives, as users create them with their operating system's tools.
 
 use std::{
     io::{self, Cursor},
@@ -10,15 +10,16 @@ use zip::{ZipArchive, result::ZipError};
 use super::unpack::{BadArchive, Limits, Seen};
 use crate::Error;
 
-/// What macOS puts beside the directory.
+/// The metadata directory that macOS adds to archives.
 const RESOURCE_FORKS: &str = "__MACOSX/";
 
-/// Whether it begins as such archives do, those without files included.
+/// Returns whether `archive` starts with a zip signature, including that of an empty archive.
 pub(super) fn is_zip(archive: &[u8]) -> bool {
     archive.starts_with(b"PK\x03\x04") || archive.starts_with(b"PK\x05\x06")
 }
 
-/// Shows each directory, and each file with whether it is a program, and its contents.
+/// Calls `each` for every entry: with `None` for a directory, and with the executable flag and
+/// contents for a file.
 pub(super) fn walk(
     archive: &[u8],
     limits: &Limits,
@@ -28,7 +29,7 @@ pub(super) fn walk(
     let mut seen = Seen::new(limits);
     for index in 0..archive.len() {
         let mut entry = archive.by_index(index).map_err(damaged)?;
-        // Some programs of Windows write paths as they are there.
+        // Some Windows tools write paths with backslashes.
         let name = entry.name().map_err(damaged)?.replace('\\', "/");
         if name.starts_with(RESOURCE_FORKS) {
             continue;

@@ -1,4 +1,4 @@
-//! Blobs: what manifests point at.
+//! Downloading and uploading of blobs.
 
 use bytes::Bytes;
 use reqwest::{Method, StatusCode, Url, header::LOCATION};
@@ -8,10 +8,10 @@ use super::Client;
 use crate::{Descriptor, Error, digest::Digest};
 
 impl Client {
-    /// Reads a blob, and checks while reading that it is what its descriptor says.
+    /// Downloads a blob and verifies it against its descriptor.
     ///
     /// # Errors
-    /// It is not there, larger than a pack may be, or was altered.
+    /// Fails if the blob does not exist, exceeds the pack size limit, or does not match its digest.
     pub async fn blob(&self, repository: &str, blob: &Descriptor) -> Result<Vec<u8>, Error> {
         let Descriptor { digest, size, .. } = blob;
         if *size > self.pack_limit {
@@ -30,7 +30,7 @@ impl Client {
         let mut hasher = Sha256::new();
         let altered = || Error::Altered { registry: self.registry.clone(), digest: digest.clone() };
         let read = self.body(response, *size, "the blob", |part| hasher.update(part)).await;
-        // More than it should be is another one.
+        // A blob that exceeds its declared size cannot match.
         let bytes = read.map_err(|err| match err {
             Error::TooLarge { .. } => altered(),
             err => err,
@@ -38,10 +38,10 @@ impl Client {
         if Digest::finished(hasher) == *digest { Ok(bytes) } else { Err(altered()) }
     }
 
-    /// Whether a repository has a blob.
+    /// Returns whether a repository has a blob.
     ///
     /// # Errors
-    /// The registry cannot be reached, or refuses.
+    /// Fails if the registry is unreachable or rejects the request.
     pub async fn has_blob(&self, repository: &str, digest: &Digest) -> Result<bool, Error> {
         let url = self.url(repository, &format!("blobs/{digest}"))?;
         let response = self.send(&self.ask(Method::HEAD, url)).await?;
@@ -52,10 +52,10 @@ impl Client {
         }
     }
 
-    /// Gives a repository a blob, unless it has it. Says whether it was sent.
+    /// Uploads a blob unless the repository already has it. Returns whether it was uploaded.
     ///
     /// # Errors
-    /// The registry cannot be reached, or refuses.
+    /// Fails if the registry is unreachable or rejects the request.
     pub async fn push_blob(&self, repository: &str, bytes: Bytes) -> Result<bool, Error> {
         let digest = Digest::of(&bytes);
         if self.has_blob(repository, &digest).await? {
@@ -79,10 +79,10 @@ impl Client {
         }
     }
 
-    /// Where a blob is sent to.
+    /// Resolves the upload URL from a `Location` header.
     fn upload_url(&self, asked: &Url, location: &str) -> Result<Url, Error> {
         let mut url = self.join(asked, location)?;
-        // Behind a proxy that ends the encryption, registries often do not know that there is any.
+        // Registries behind a TLS-terminating proxy often return `http` URLs.
         if url.host() == self.base.host() && url.port() == self.base.port() {
             let _ = url.set_scheme(self.base.scheme());
         }

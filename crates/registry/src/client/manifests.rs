@@ -10,39 +10,39 @@ use crate::{
     manifest::{Descriptor, Manifest},
 };
 
-/// Kinds of manifests that are understood, or at least told apart.
+/// The manifest media types that are supported, or at least recognized.
 const ACCEPT: &str = "application/vnd.oci.image.manifest.v1+json, application/vnd.oci.image.index.v1+json, \
                       application/vnd.docker.distribution.manifest.v2+json, \
                       application/vnd.docker.distribution.manifest.list.v2+json";
 
-/// A manifest as the registry has it.
+/// A manifest exactly as the registry stores it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RawManifest {
-    /// What it is called by.
+    /// The digest of `bytes`.
     pub digest: Digest,
-    /// Its kind.
+    /// The media type.
     pub media_type: String,
-    /// It, to the byte.
+    /// The exact bytes.
     pub bytes: Vec<u8>,
 }
 
 impl RawManifest {
-    /// What points at it.
+    /// Returns a descriptor that refers to this manifest.
     pub(crate) fn descriptor(&self) -> Descriptor {
         Descriptor::of(&self.media_type, &self.bytes)
     }
 
-    /// Its fields, if it is that of an image.
+    /// Parses it as an image manifest.
     pub fn parse(&self) -> Option<Manifest> {
         serde_json::from_slice(&self.bytes).ok()
     }
 }
 
 impl Client {
-    /// Reads a manifest, and checks that it is what its digest says.
+    /// Downloads a manifest and verifies its digest.
     ///
     /// # Errors
-    /// It is not there, or was altered.
+    /// Fails if the manifest does not exist or does not match its digest.
     pub async fn manifest(
         &self,
         repository: &str,
@@ -70,10 +70,11 @@ impl Client {
         }
     }
 
-    /// Asks which manifest a version means, without reading it. `None` where there is no such version.
+    /// Resolves a version to a manifest digest without downloading the manifest. Returns `None` if
+    /// the version does not exist.
     ///
     /// # Errors
-    /// The registry cannot be reached, refuses, or does not say it.
+    /// Fails if the registry is unreachable, rejects the request, or omits the digest.
     pub async fn manifest_digest(
         &self,
         repository: &str,
@@ -89,10 +90,10 @@ impl Client {
         }
     }
 
-    /// Gives a repository a manifest. Says whether the registry keeps track of what it is about.
+    /// Uploads a manifest. Returns whether the registry indexed its subject for the referrers API.
     ///
     /// # Errors
-    /// The registry cannot be reached, or refuses.
+    /// Fails if the registry is unreachable or rejects the request.
     pub async fn put_manifest(
         &self,
         repository: &str,
@@ -134,7 +135,7 @@ impl Client {
     }
 }
 
-/// The digest that the registry says a manifest has.
+/// Returns the digest from the `Docker-Content-Digest` header.
 fn said_digest(response: &Response) -> Option<Digest> {
     response.headers().get("docker-content-digest")?.to_str().ok()?.parse().ok()
 }

@@ -1,4 +1,4 @@
-//! Packs in a registry: pushed from a directory, pulled into one, looked at.
+//! Pushing, pulling and inspecting packs.
 
 use std::{collections::BTreeMap, path::Path};
 
@@ -16,34 +16,34 @@ use crate::{
     reference::check_tag,
 };
 
-/// What was pushed.
+/// The result of a push.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Pushed {
     /// Name and version in `Pack.yaml`.
     pub description: Description,
-    /// Where it is now, by its tag.
+    /// The reference to the pushed pack, by tag.
     pub reference: Reference,
-    /// Its digest.
+    /// The manifest digest.
     pub digest: Digest,
 }
 
-/// What was pulled.
+/// The result of a pull.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Pulled {
     /// Name and version in `Pack.yaml`.
     pub description: Description,
-    /// Its digest.
+    /// The manifest digest.
     pub digest: Digest,
 }
 
-/// What a registry has of one version of a pack.
+/// The details of a pack version in a registry.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub struct Inspection {
-    /// What was asked for.
+    /// The requested reference.
     pub reference: String,
-    /// Its digest.
+    /// The manifest digest.
     pub digest: Digest,
-    /// What it says about itself.
+    /// The manifest's annotations.
     pub annotations: BTreeMap<String, String>,
     /// Its files.
     pub files: Vec<PackedFile>,
@@ -52,10 +52,10 @@ pub struct Inspection {
 }
 
 impl Client {
-    /// Pushes the pack in a directory. Without a tag in the reference, the version in `Pack.yaml` is the tag.
+    /// Pushes the pack in `dir`. The tag defaults to the version in `Pack.yaml`.
     ///
     /// # Errors
-    /// The directory is no pack, or the registry refuses it.
+    /// Fails if the directory is not a pack or the registry rejects it.
     pub async fn push(&self, reference: &Reference, dir: &Path) -> Result<Pushed, Error> {
         let dir = dir.to_owned();
         let (description, layer) =
@@ -79,10 +79,11 @@ impl Client {
         Ok(Pushed { description, reference: reference.at(version), digest })
     }
 
-    /// Pulls a pack into a directory that is not there yet, or holds the same already.
+    /// Pulls a pack into `target`, which must be absent, empty, or hold the same files.
     ///
     /// # Errors
-    /// There is no such pack, it is damaged, or something else is in its place. Then nothing is left of it.
+    /// Fails if the pack does not exist or is corrupt, or `target` holds something else. A failed
+    /// pull leaves no files behind.
     pub async fn pull(
         &self,
         reference: &Reference,
@@ -108,26 +109,26 @@ impl Client {
         Ok(Pulled { description, digest: raw.digest })
     }
 
-    /// Reads a pack and its signatures, for somebody who checks and unpacks them.
+    /// Downloads a pack and its signatures, for the receiver to verify and unpack.
     ///
     /// # Errors
-    /// There is no such pack, or it is damaged.
+    /// Fails if the pack does not exist or is corrupt.
     pub async fn bundle(&self, reference: &Reference) -> Result<Bundle, Error> {
         let (raw, layer) = self.pack(reference).await?;
         let repository = self.repository(reference);
         let files = self.blob(repository, &layer).await?;
         let signatures = match self.signatures(repository, &raw.digest).await {
-            // Where they cannot be read there are none; whoever needs one says so.
+            // Treat inaccessible signatures as absent. A caller that requires one rejects the pack.
             Err(Error::Forbidden { .. } | Error::Refused { .. }) => Vec::new(),
             found => found?,
         };
         Ok(Bundle { reference: reference.to_string(), manifest: raw.bytes, files, signatures })
     }
 
-    /// Shows what a registry has of one version of a pack.
+    /// Returns the details of a pack version.
     ///
     /// # Errors
-    /// There is no such pack, or it is damaged.
+    /// Fails if the pack does not exist or is corrupt.
     pub async fn inspect(&self, reference: &Reference) -> Result<Inspection, Error> {
         let (raw, layer) = self.pack(reference).await?;
         let bytes = self.blob(self.repository(reference), &layer).await?;
@@ -141,7 +142,7 @@ impl Client {
         })
     }
 
-    /// The manifest of a pack, and which blob has its files.
+    /// Downloads a pack's manifest and returns it with the descriptor of its layer.
     async fn pack(&self, reference: &Reference) -> Result<(RawManifest, Descriptor), Error> {
         let raw = self.manifest(self.repository(reference), version(reference)?).await?;
         let name = reference.to_string();
@@ -155,13 +156,13 @@ impl Client {
     }
 }
 
-/// Which version a reference means.
+/// Returns the version of a reference, or an error if it has none.
 pub(super) fn version(reference: &Reference) -> Result<&Version, Error> {
     let missing = || Error::NoVersion { reference: reference.to_string() };
     reference.version.as_ref().ok_or_else(missing)
 }
 
-/// Does what takes a while, and waits for the disk, beside what waits for the network.
+/// Runs slow or disk-bound work on the blocking thread pool.
 async fn aside<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, Error> + Send + 'static,
 ) -> Result<T, Error> {

@@ -1,4 +1,4 @@
-//! Manifests about other manifests, such as signatures.
+//! OCI referrers: manifests that refer to another manifest, such as signatures.
 
 use reqwest::{Method, StatusCode, Url, header::CONTENT_TYPE};
 use serde_json::{Value, json};
@@ -10,22 +10,23 @@ use crate::{
     manifest::{IMAGE_INDEX, IMAGE_MANIFEST, Index, Manifest, to_json},
 };
 
-/// Most pages of a list of referrers that are read.
+/// Maximum number of referrer pages to read.
 const PAGES: usize = 100;
-/// No further page is read once this many referrers of the wanted type are known.
+/// Number of matching referrers after which no further page is read.
 const ENOUGH: usize = 100;
 
-/// One page of the registry's own list of referrers.
+/// One page of a referrers API response.
 struct Page {
     index: Vec<u8>,
     next: Option<Url>,
 }
 
 impl Client {
-    /// Manifests of one type about another manifest. Registries without a list of them have it below a tag.
+    /// Lists the referrers of `subject` that have this artifact type. Falls back to the referrers
+    /// tag if the registry lacks the referrers API.
     ///
     /// # Errors
-    /// The registry cannot be reached, or refuses.
+    /// Fails if the registry is unreachable or rejects the request.
     pub async fn referrers(
         &self,
         repository: &str,
@@ -48,7 +49,7 @@ impl Client {
         Ok(found)
     }
 
-    /// Gives a repository a manifest about another one, so that [`Self::referrers`] finds it.
+    /// Uploads a manifest that has a subject, so that [`Self::referrers`] finds it.
     pub(super) async fn attach(&self, repository: &str, manifest: &Manifest) -> Result<(), Error> {
         let bytes = to_json(manifest);
         let mut entry = Descriptor::of(IMAGE_MANIFEST, &bytes);
@@ -66,7 +67,7 @@ impl Client {
         self.put_manifest(repository, &tag, IMAGE_INDEX, list).await.map(drop)
     }
 
-    /// A page of the registry's own list; `None` where it keeps none.
+    /// Fetches a page from the referrers API. Returns `None` if the registry does not support it.
     async fn referrers_page(&self, url: Url) -> Result<Option<Page>, Error> {
         let mut ask = self.ask(Method::GET, url);
         ask.accept = Some(IMAGE_INDEX);
@@ -93,12 +94,12 @@ impl Client {
                 Err(self.refusal(response).await)
             }
             status if status.is_server_error() => Err(self.refusal(response).await),
-            // Registries say in many ways that they do not know this address.
+            // Registries signal an unsupported endpoint in many ways.
             _ => Ok(None),
         }
     }
 
-    /// The list below the tag that is named after the digest.
+    /// Fetches the index under the fallback tag derived from the digest.
     async fn tagged_referrers(
         &self,
         repository: &str,
@@ -112,14 +113,14 @@ impl Client {
     }
 }
 
-/// The entries of one type in an index. Registries may ignore the filter of the request.
+/// Returns the entries of one type in an index. Registries may ignore the request's filter.
 fn entries_of_type(index: &[u8], artifact_type: &str) -> Vec<Descriptor> {
     let mut found = serde_json::from_slice(index).map_or(Vec::new(), |it: Index| it.manifests);
     found.retain(|it| it.artifact_type.as_deref() == Some(artifact_type));
     found
 }
 
-/// A list with one more entry. What others wrote into it stays as it is.
+/// Adds an entry to an index, preserving existing entries and unknown fields.
 fn with_entry(list: Option<&[u8]>, entry: &Descriptor) -> Option<Vec<u8>> {
     let empty = || json!({"schemaVersion": 2, "mediaType": IMAGE_INDEX, "manifests": []});
     let mut list: Value = match list {

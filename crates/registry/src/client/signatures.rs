@@ -1,4 +1,4 @@
-//! Signatures in a registry: attached to what they sign, and checked together with it.
+//! Attaching signatures to packs in a registry, and verifying them.
 
 use std::collections::BTreeMap;
 
@@ -14,51 +14,51 @@ use crate::{
     signature::MEDIA_TYPE,
 };
 
-/// Signatures of one manifest that are looked at.
+/// Maximum number of signatures examined per manifest.
 const MOST: usize = 100;
 
-/// Longest signature, which is a few hundred bytes of JSON.
+/// Maximum size of a signature in bytes. A typical one is a few hundred bytes of JSON.
 const LONGEST: u64 = 64 << 10;
 
-/// What checking a pack came to.
+/// The result of verifying a pack.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Verification {
-    /// The version that was checked; pull this one.
+    /// The verified version, by digest. Use this reference to pull it.
     pub reference: String,
-    /// Its digest.
+    /// The manifest digest.
     pub digest: Digest,
-    /// Whether it is as it was signed.
+    /// The outcome.
     #[serde(flatten)]
     pub verdict: Verdict,
 }
 
-/// Whether a pack is as one of the trusted keys signed it.
+/// The outcome of verifying a pack against the trusted keys.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[serde(tag = "verdict", rename_all = "camelCase")]
 pub enum Verdict {
-    /// It is.
+    /// A trusted key signed the pack, and its contents are intact.
     Signed {
-        /// Whose key it was.
+        /// The name of the trusted key.
         by: String,
         /// The fingerprint of the key.
         fingerprint: String,
     },
-    /// Nobody signed it.
+    /// The pack has no signature.
     Unsigned,
-    /// Only others signed it.
+    /// Only untrusted keys signed the pack.
     OtherKey {
-        /// Fingerprints of their keys.
+        /// The fingerprints of those keys.
         fingerprints: Vec<String>,
     },
-    /// It, or its signature, is not what it was.
+    /// The pack or its signature was altered.
     Altered,
 }
 
 impl Client {
-    /// Signs a version of a pack, unless this key has signed it already. Says whether it had to.
+    /// Signs a pack version unless this key already has. Returns whether a signature was added.
     ///
     /// # Errors
-    /// There is no such version, or the registry refuses the signature.
+    /// Fails if the version does not exist or the registry rejects the signature.
     pub async fn sign(
         &self,
         reference: &Reference,
@@ -81,10 +81,10 @@ impl Client {
         Ok(true)
     }
 
-    /// Says whether a version of a pack is as one of the trusted keys signed it, to the last byte.
+    /// Verifies that a trusted key signed a pack version and that all its blobs are intact.
     ///
     /// # Errors
-    /// There is no such version, or the registry cannot be reached.
+    /// Fails if the version does not exist or the registry is unreachable.
     pub async fn verify(
         &self,
         reference: &Reference,
@@ -117,7 +117,7 @@ impl Client {
         Ok(found(manifest.digest, verdict))
     }
 
-    /// Whether everything that a manifest points at is what it says.
+    /// Returns whether all blobs of a manifest match their digests.
     async fn is_whole(&self, repository: &str, raw: &RawManifest) -> Result<bool, Error> {
         let wrong = || self.protocol("a manifest cannot be understood");
         let manifest = raw.parse().ok_or_else(wrong)?;
@@ -131,7 +131,8 @@ impl Client {
         Ok(true)
     }
 
-    /// All signatures of a manifest. What was altered or is none is left out, as anybody may attach anything.
+    /// Downloads the signatures of a manifest. Altered and invalid ones are skipped, since anyone
+    /// may attach anything.
     pub(super) async fn signatures(
         &self,
         repository: &str,
@@ -158,10 +159,10 @@ impl Client {
     }
 }
 
-/// The configuration of what has none.
+/// The empty OCI config.
 const NOTHING: &[u8] = b"{}";
 
-/// The manifest that ties a signature to what it signs.
+/// Builds the manifest that links a signature to its subject.
 fn envelope(subject: &RawManifest, signature: &[u8], now: Timestamp) -> Manifest {
     let created = ("org.opencontainers.image.created".to_owned(), format!("{now:.0}"));
     Manifest {

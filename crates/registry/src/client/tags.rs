@@ -1,4 +1,4 @@
-//! Which versions of a pack there are.
+//! Listing of pack versions.
 
 use std::cmp::Ordering;
 
@@ -11,17 +11,17 @@ use serde::Deserialize;
 use super::Client;
 use crate::{Error, MANIFEST_LIMIT};
 
-/// Tags of one answer.
+/// Number of tags requested per page.
 const PAGE: usize = 1000;
 
-/// Answers that are asked for; whoever has more tags does not look at them in a list.
+/// Maximum number of pages. A longer list would be of no use to a user.
 const PAGES: usize = 100;
 
 impl Client {
-    /// All tags of a repository, as the registry orders them.
+    /// Lists the tags of a repository in the registry's order.
     ///
     /// # Errors
-    /// There is no such repository, or the registry cannot be reached.
+    /// Fails if the repository does not exist or the registry is unreachable.
     pub async fn tags(&self, repository: &str) -> Result<Vec<String>, Error> {
         #[derive(Deserialize)]
         struct Page {
@@ -58,7 +58,7 @@ impl Client {
     }
 }
 
-/// Those of the tags that are versions of packs, in the order of their numbers; signatures have tags too.
+/// Removes the tags that hold signatures and sorts the rest by version.
 pub fn versions_of(tags: Vec<String>) -> Vec<String> {
     let is_referrer = |tag: &String| {
         let digits = tag.strip_prefix("sha256-").unwrap_or_default();
@@ -69,7 +69,7 @@ pub fn versions_of(tags: Vec<String>) -> Vec<String> {
     versions
 }
 
-/// `0.0.9` before `0.0.10`: parts that are numbers are compared as such.
+/// Compares versions with numeric parts as numbers, so `0.0.9` sorts before `0.0.10`.
 fn compare(one: &str, other: &str) -> Ordering {
     let parts = |text: &str| {
         let parts = text.split(['.', '-']).map(|part| (part.parse::<u64>().ok(), part.to_owned()));
@@ -78,7 +78,7 @@ fn compare(one: &str, other: &str) -> Ordering {
     parts(one).cmp(&parts(other)).then_with(|| one.cmp(other))
 }
 
-/// Where the next part of a list is.
+/// Returns the URL of the next page from the `Link` header.
 pub(super) fn next_link(headers: &HeaderMap) -> Option<String> {
     let links = headers.get_all(LINK).iter().filter_map(|value| value.to_str().ok());
     let mut links = links.flat_map(|header| header.split(','));

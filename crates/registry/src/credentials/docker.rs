@@ -1,4 +1,4 @@
-//! Docker's `config.json`: where it has the password for a registry.
+//! Credential lookup in Docker's `config.json`.
 
 use std::collections::BTreeMap;
 
@@ -8,18 +8,18 @@ use serde::Deserialize;
 
 use super::{Credential, means};
 
-/// Where a password may be.
+/// A source of credentials.
 #[derive(Debug)]
 pub(super) enum Source {
-    /// In the file itself.
+    /// An entry in the file itself.
     Entry(Credential),
-    /// Nowhere: the file has an identity token in its place.
+    /// An entry with an identity token instead of a password.
     IdentityToken,
-    /// With a program.
+    /// A credential helper.
     Helper {
-        /// What follows `docker-credential-` in its name.
+        /// The binary's name without the `docker-credential-` prefix.
         name: String,
-        /// What it knows the registry by.
+        /// The key under which the helper stores the registry.
         server: String,
     },
 }
@@ -47,13 +47,14 @@ struct Entry {
     identity_token: Option<String>,
 }
 
-/// Where to look for the password of a registry, in this order. `None` if the text is damaged.
+/// Returns the credential sources for a registry in lookup order, or `None` if the file is
+/// malformed.
 pub(super) fn sources(text: &str, registry: &str) -> Option<Vec<Source>> {
     let config: Config = serde_json::from_str(text).ok()?;
     let entry = config.auths.into_iter().find(|(key, _)| means(key, registry));
     let helper = config.cred_helpers.into_iter().find(|(key, _)| means(key, registry));
     let name = helper.map_or(config.creds_store, |(_, name)| name);
-    // Programs know a registry by what was typed at login, which is left as an empty entry.
+    // Helpers key a registry by the name typed at login, which remains as an empty `auths` entry.
     let server = match &entry {
         Some((key, _)) => key.clone(),
         None if registry == "docker.io" => "https://index.docker.io/v1/".to_owned(),
@@ -69,7 +70,7 @@ impl Entry {
         let decoded = BASE64_STANDARD.decode(self.auth.trim()).ok().map(Zeroizing::new);
         let text = decoded.as_ref().and_then(|bytes| std::str::from_utf8(bytes).ok());
         let (username, password) = match text.and_then(|text| text.split_once(':')) {
-            // Old versions of Docker add an end to the password.
+            // Old Docker versions append NUL bytes to the password.
             Some((name, password)) => (name.to_owned(), password.trim_end_matches('\0').to_owned()),
             None => (self.username, self.password),
         };

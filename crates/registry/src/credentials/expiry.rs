@@ -1,9 +1,10 @@
-//! Short-lived tokens of cloud registries, recognised by the fixed user names that they come with.
+//! Short-lived tokens of cloud registries, recognized by their fixed user names.
 
 use super::Credential;
 
 impl Credential {
-    /// If the password is a token that expires: a warning that says when, and what to use instead.
+    /// Returns a warning with the lifetime and an alternative if the password is a short-lived
+    /// token.
     pub fn expiry_warning(&self) -> Option<String> {
         let (issuer, lifetime, remedy) = match self.username.as_str() {
             "AWS" => ("Amazon ECR", "12 hours", "repeat this login from a timer, every 6 hours"),

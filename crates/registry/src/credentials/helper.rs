@@ -1,4 +1,4 @@
-//! Programs that keep passwords for Docker: `docker-credential-NAME get`.
+//! Docker credential helpers: `docker-credential-NAME get`.
 
 use std::{io, process::Stdio, time::Duration};
 
@@ -9,10 +9,10 @@ use tokio::{io::AsyncWriteExt as _, process::Command};
 use super::Credential;
 use crate::{Error, HelperFailure};
 
-/// Time enough for somebody to unlock a store.
+/// The helper timeout, long enough for a user to unlock a keychain.
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// What all of them say when they have nothing.
+/// The message that all helpers print when they have no credentials.
 const NOTHING: &str = "credentials not found";
 
 #[derive(Deserialize)]
@@ -22,7 +22,7 @@ struct Answer {
     secret: SecretString,
 }
 
-/// Asks a program for the password of a registry.
+/// Queries a helper for the credentials of a registry.
 pub(super) async fn ask(name: &str, server: &str) -> Result<Option<Credential>, Error> {
     let program = format!("docker-credential-{name}");
     let is_name =
@@ -30,7 +30,7 @@ pub(super) async fn ask(name: &str, server: &str) -> Result<Option<Credential>, 
     let found = if name.chars().all(is_name) {
         run(&program, server).await
     } else {
-        // It would be a path to anything.
+        // Other characters could turn the name into an arbitrary path.
         Err(HelperFailure::Run(io::ErrorKind::InvalidFilename.into()))
     };
     found.map_err(|why| Error::Helper { program, registry: server.to_owned(), why })
@@ -47,7 +47,7 @@ async fn run(program: &str, server: &str) -> Result<Option<Credential>, HelperFa
         .map_err(HelperFailure::Run)?;
     let talk = async {
         if let Some(mut input) = child.stdin.take() {
-            // One that does not read it says so by how it ends.
+            // If the helper does not read its input, its exit status reports the problem.
             let _ = input.write_all(server.as_bytes()).await;
         }
         child.wait_with_output().await
@@ -77,7 +77,7 @@ mod tests {
 
     use super::*;
 
-    /// What a program with these lines is understood to say.
+    /// Runs a helper script with these lines and returns the parsed result.
     async fn said(lines: &str) -> Result<Option<(String, String)>, HelperFailure> {
         let dir = tempfile::tempdir().unwrap();
         let program = dir.path().join("docker-credential-test");

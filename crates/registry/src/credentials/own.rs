@@ -1,4 +1,4 @@
-//! `auth.yaml`: a mapping from registries to name and password.
+//! `auth.yaml`: a mapping from registries to user name and password.
 
 use std::{
     collections::BTreeMap,
@@ -14,10 +14,11 @@ use secrecy::{ExposeSecret as _, SecretString, zeroize::Zeroizing};
 use super::{Credential, means, read};
 use crate::Error;
 
-/// Fields of a registry. All are texts, so that a password that looks like a number stays as it is.
+/// The fields of each registry. All are strings, so a numeric-looking password is preserved.
 type Entries = BTreeMap<String, BTreeMap<String, Option<String>>>;
 
-/// The credentials for a registry. Entries without a name were made by asking as anybody.
+/// Returns the credentials for a registry. Entries without a user name stem from anonymous access
+/// and are ignored.
 pub(super) fn find(path: &Path, registry: &str) -> Result<Option<Credential>, Error> {
     let mut entries = entries(path)?;
     let Some(key) = entries.keys().find(|key| means(key, registry)).cloned() else {
@@ -29,10 +30,10 @@ pub(super) fn find(path: &Path, registry: &str) -> Result<Option<Credential>, Er
     Ok((!username.is_empty()).then_some(Credential { username, password }))
 }
 
-/// Keeps credentials in the file, which only its owner can read. Other entries stay.
+/// Stores credentials in the file, which only its owner can read. Other entries are preserved.
 ///
 /// # Errors
-/// The file is damaged or cannot be written.
+/// Fails if the file is malformed or cannot be written.
 pub fn store(path: &Path, registry: &str, credential: &Credential) -> Result<(), Error> {
     let mut entries = entries(path)?;
     let key = entries.keys().find(|key| means(key, registry)).cloned();
@@ -44,10 +45,10 @@ pub fn store(path: &Path, registry: &str, credential: &Credential) -> Result<(),
     write(path, &entries)
 }
 
-/// Takes the credentials of a registry out of the file. Says whether there were any.
+/// Removes the credentials of a registry from the file and returns whether there were any.
 ///
 /// # Errors
-/// The file is damaged or cannot be written.
+/// Fails if the file is malformed or cannot be written.
 pub fn forget(path: &Path, registry: &str) -> Result<bool, Error> {
     let mut entries = entries(path)?;
     let before = entries.len();
@@ -64,11 +65,11 @@ fn entries(path: &Path) -> Result<Entries, Error> {
     if text.lines().all(|line| line.trim().is_empty() || line.starts_with('#')) {
         return Ok(Entries::new());
     }
-    // What the parser says may show lines of the file.
+    // Drop the parser's error: it may quote lines of the file.
     serde_saphyr::from_str(&text).map_err(|_| Error::Credentials { path: path.to_owned() })
 }
 
-/// Writes the file as a whole or not at all.
+/// Writes the file atomically.
 fn write(path: &Path, entries: &Entries) -> Result<(), Error> {
     let failed = |source| Error::Write { path: path.to_owned(), source };
     let text = serde_saphyr::to_string(entries).expect("texts below texts are valid YAML");

@@ -1,4 +1,4 @@
-//! Packs and signatures against a real registry, and against one that answers what a test says.
+//! Tests of packs and signatures against a real registry and a mock.
 
 #![expect(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
 #![expect(clippy::print_stderr, reason = "what is skipped is said")]

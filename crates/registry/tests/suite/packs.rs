@@ -1,4 +1,4 @@
-//! Packs in a real registry: pushed, listed, pulled, refused.
+//! Pushing, listing and pulling packs with a real registry, including rejected requests.
 
 use std::{fs, os::unix::fs::PermissionsExt as _};
 

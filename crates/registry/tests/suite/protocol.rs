@@ -1,4 +1,4 @@
-//! What registries do that the one in the other tests does not.
+//! Registry behavior that the real registry in the other tests lacks.
 
 use smr_registry::{CredentialFiles, Digest, Error, Version};
 
@@ -102,7 +102,7 @@ async fn a_registry_that_is_gone_is_told_apart_from_one_that_refuses() {
     let registry = Canned::start(|_, _, _| (403, String::new(), String::new())).await;
     let refused = client(&registry.name, None).ping().await.unwrap_err();
     assert!(matches!(refused, Error::Forbidden { .. }) && !refused.is_unreachable());
-    // A port that is taken, and at which nobody listens.
+    // A port that is bound but not listening.
     let silent = tokio::net::TcpSocket::new_v4().unwrap();
     silent.bind("127.0.0.1:0".parse().unwrap()).unwrap();
     let name = silent.local_addr().unwrap().to_string();

@@ -1,4 +1,4 @@
-//! Signatures beside packs in a real registry, which has no list of referrers of its own.
+//! Pack signatures in a real registry that lacks the referrers API.
 
 use std::fs;
 

@@ -1,4 +1,4 @@
-//! Registries for tests: a real one on a free port of this machine, and one that answers what a test says.
+//! Test registries: a real one on a free local port, and a mock.
 
 mod canned;
 
@@ -18,31 +18,31 @@ use tokio::{
 
 pub(crate) use canned::Canned;
 
-/// Longest time until a registry listens; it takes a tenth of a second on a quiet machine.
+/// The startup timeout. Startup takes about 0.1 s on an idle machine.
 const START: Duration = Duration::from_secs(60);
 
-/// Who may use a registry, and how.
+/// The access mode of a registry.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Kind {
-    /// Everybody.
+    /// No authentication.
     Open,
-    /// The user `me` with the password `s3cret`.
+    /// Requires the user `me` with the password `s3cret`.
     Private,
-    /// Who trusts its certificate.
+    /// TLS with a self-signed certificate.
     Encrypted,
 }
 
-/// A running `docker-registry`, which ends with the test.
+/// A `docker-registry` process, killed on drop.
 pub(crate) struct Registry {
-    /// Its name: address and port.
+    /// The registry name: address and port.
     pub(crate) name: String,
     dir: TempDir,
     _child: Child,
 }
 
 impl Registry {
-    /// Starts one. `None`, with the reason on standard error, on a machine that lacks the programs; with
-    /// `SMR_LAB=required` that is a failure.
+    /// Starts a registry. If a binary is missing, prints the reason and returns `None`, or panics
+    /// with `SMR_LAB=required`.
     pub(crate) async fn start(kind: Kind) -> Option<Self> {
         let path = std::env::var("PATH").unwrap_or_default();
         let special = match kind {
@@ -69,7 +69,7 @@ impl Registry {
         let mut config = serde_json::json!({
             "version": 0.1,
             "storage": {"filesystem": {"rootdirectory": storage}},
-            // The system chooses the port, so that it is nobody else's.
+            // Let the OS pick a free port.
             "http": {"addr": "127.0.0.1:0"},
         });
         if kind == Kind::Encrypted {
@@ -103,27 +103,27 @@ impl Registry {
             said.push_str(&line);
             said.push('\n');
         };
-        // Whoever writes a log that nobody reads stands still after a while.
+        // Drain the log, or the process blocks once the pipe is full.
         tokio::spawn(async move { while let Ok(Some(_)) = log.next_line().await {} });
         Self { name, dir, _child: child }
     }
 
-    /// A client with these credentials.
+    /// Returns a client with this password.
     pub(crate) fn client(&self, password: Option<&str>) -> Client {
         client(&self.name, password)
     }
 
-    /// A pack in this registry.
+    /// Returns a reference to a pack in this registry.
     pub(crate) fn reference(&self, rest: &str) -> Reference {
         format!("{}/{rest}", self.name).parse().unwrap()
     }
 
-    /// The certificate of one that is encrypted.
+    /// Returns the certificate of a TLS registry.
     pub(crate) fn certificate(&self) -> Vec<u8> {
         fs::read(self.dir.path().join("certificate.pem")).unwrap()
     }
 
-    /// The file with a blob.
+    /// Returns the path of a blob's file.
     pub(crate) fn blob(&self, digest: &Digest) -> PathBuf {
         let hex = digest.as_str().trim_start_matches("sha256:");
         let blobs = self.dir.path().join("storage/docker/registry/v2/blobs/sha256");
@@ -131,7 +131,7 @@ impl Registry {
     }
 }
 
-/// Makes a key, and a certificate for this machine that vouches for itself.
+/// Generates a key and a self-signed certificate for loopback.
 async fn make_certificate(dir: &Path) -> [PathBuf; 2] {
     let [config, key, certificate] =
         ["openssl.cnf", "key.pem", "certificate.pem"].map(|name| dir.join(name));
@@ -145,13 +145,13 @@ async fn make_certificate(dir: &Path) -> [PathBuf; 2] {
     [key, certificate]
 }
 
-/// Runs a program that has to succeed.
+/// Runs a command and asserts that it succeeds.
 async fn run(command: &mut Command) {
     let output = command.output().await.unwrap();
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
 }
 
-/// A client of a registry on this machine, as the user `me` or as anybody.
+/// Returns a client for a local registry, as the user `me` or anonymous.
 pub(crate) fn client(registry: &str, password: Option<&str>) -> Client {
     prepare();
     let credential =
@@ -160,12 +160,12 @@ pub(crate) fn client(registry: &str, password: Option<&str>) -> Client {
     Client::new(registry, credential, &options).unwrap()
 }
 
-/// What `main` does for the program.
+/// Installs the crypto provider, as `main` does.
 fn prepare() {
     let _ = rustls::crypto::ring::default_provider().install_default();
 }
 
-/// A directory with a small pack.
+/// Creates a directory with a small pack.
 pub(crate) fn pack(version: &str) -> TempDir {
     let dir = tempfile::tempdir().unwrap();
     fs::create_dir(dir.path().join("definitions")).unwrap();

@@ -1,4 +1,4 @@
-//! A registry that answers what a test says, for what the real one does not do.
+//! A mock registry with canned responses, for behavior that the real one lacks.
 
 use std::sync::{Arc, Mutex};
 
@@ -8,11 +8,11 @@ use tokio::{
     task::JoinHandle,
 };
 
-/// One on a free port; it ends with the test.
+/// A mock registry on a free port, stopped on drop.
 pub(crate) struct Canned {
-    /// Its name: address and port.
+    /// The registry name: address and port.
     pub(crate) name: String,
-    /// All requests: method, path, and the header `Authorization`.
+    /// The requests received: method, path and `Authorization` header.
     pub(crate) asked: Arc<Mutex<Vec<String>>>,
     task: JoinHandle<()>,
 }
@@ -24,14 +24,15 @@ impl Drop for Canned {
 }
 
 impl Canned {
-    /// Starts one. `answer` gets name, request, and the header `Authorization`, and gives status, headers and body.
+    /// Starts a mock. `answer` maps the registry name, request and `Authorization` header to a
+    /// status, headers and body.
     pub(crate) async fn start(
         answer: impl Fn(&str, &str, &str) -> (u16, String, String) + Send + Sync + 'static,
     ) -> Self {
         Self::start_at("127.0.0.1", answer).await
     }
 
-    /// The same at another address of this machine.
+    /// Starts a mock on another local address.
     pub(crate) async fn start_at(
         address: &str,
         answer: impl Fn(&str, &str, &str) -> (u16, String, String) + Send + Sync + 'static,
@@ -45,7 +46,7 @@ impl Canned {
                 let (request, authorization, has_length, mut stream) = read(stream).await;
                 log.lock().unwrap().push(format!("{request} {authorization}").trim().to_owned());
                 let (status, headers, body) = if request.starts_with("POST") && !has_length {
-                    // As strict registries and proxies do.
+                    // Require `Content-Length`, as strict registries and proxies do.
                     (411, String::new(), String::new())
                 } else {
                     answer(&own, &request, &authorization)
@@ -60,7 +61,8 @@ impl Canned {
     }
 }
 
-/// Method and path, the header `Authorization`, whether there is a `Content-Length`, and where to answer.
+/// Reads a request. Returns its method and path, its `Authorization` header, whether it has a
+/// `Content-Length`, and the stream.
 async fn read(stream: TcpStream) -> (String, String, bool, TcpStream) {
     let mut stream = BufReader::new(stream);
     let (mut request, mut authorization, mut length) = (String::new(), String::new(), None);
