@@ -1,7 +1,7 @@
-//! A real browser beside a node: Debian's Chromium, in the network of the lab, driven by its WebDriver.
+//! Debian's Chromium in the lab's network namespace, controlled through WebDriver.
 //!
-//! The protocol is JSON over HTTP, which `curl` speaks in the lab. A client library would change the features
-//! that hyper is built with, and so have the whole workspace built anew.
+//! The protocol is JSON over HTTP, sent with `curl` inside the lab. A client library would change
+//! hyper's feature set and force a rebuild of the whole workspace.
 
 use std::{
     collections::BTreeMap,
@@ -18,30 +18,30 @@ use serde_json::{Value, json};
 
 use crate::{Client, lab::in_namespace, wait};
 
-/// Programs it needs beside those of a lab.
+/// Binaries required in addition to those of a lab.
 pub const PROGRAMS: &[&str] = &["chromium", "chromedriver"];
 
-/// Where the driver listens; the network is the lab's own.
+/// The driver's address in the lab's network namespace.
 const DRIVER: &str = "127.0.0.1:9515";
 
-/// How long something may take to be seen on a busy machine.
+/// The timeout for a page condition, generous enough for a busy machine.
 const SEEN: Duration = Duration::from_mins(1);
 
-/// The Enter key, as the protocol writes it.
+/// The WebDriver code of the Enter key.
 pub const ENTER: &str = "\u{e007}";
 /// The Escape key.
 pub const ESCAPE: &str = "\u{e00c}";
-/// The key that deletes what is before the cursor.
+/// The Backspace key.
 pub const BACKSPACE: &str = "\u{e003}";
-/// The arrow that points up.
+/// The up arrow key.
 pub const UP: &str = "\u{e013}";
 /// The Tab key.
 pub const TAB: &str = "\u{e004}";
 
-/// How many elements may be passed on the way to one that is wanted.
+/// Maximum number of Tab presses to reach an element.
 const TABS: usize = 120;
 
-/// A browser; what is asked of it concerns the tab that is in front.
+/// A browser session. Commands apply to the active tab.
 pub struct Browser {
     driver: Child,
     namespace: u32,
@@ -50,12 +50,12 @@ pub struct Browser {
 }
 
 impl Browser {
-    /// Starts it in the network of the node's lab.
+    /// Starts a browser in the network namespace of the node's lab.
     pub fn start(node: &Client) -> Result<Self> {
         Self::start_with(node, &[])
     }
 
-    /// The same, with more arguments for Chromium.
+    /// Starts a browser with additional Chromium arguments.
     pub fn start_with(node: &Client, more: &[&str]) -> Result<Self> {
         let pictures = node.dir().join("pictures");
         fs::create_dir_all(&pictures)?;
@@ -80,7 +80,7 @@ impl Browser {
             &profile,
         ];
         arguments.extend(more);
-        // Chromium has no sandbox for root.
+        // Chromium's sandbox does not work as root.
         if rustix::process::geteuid().is_root() {
             arguments.push("--no-sandbox");
         }
@@ -95,7 +95,7 @@ impl Browser {
         Ok(browser)
     }
 
-    /// A command of the protocol; returns its value.
+    /// Sends a WebDriver command and returns its value.
     fn ask(&self, method: &str, command: &str, body: &Value) -> Result<Value> {
         let url = format!("http://{DRIVER}/session{}{command}", self.session);
         let mut curl = in_namespace(self.namespace, "curl");
@@ -115,18 +115,18 @@ impl Browser {
         }
     }
 
-    /// Goes to an address.
+    /// Navigates to a URL.
     pub fn open(&self, url: &str) -> Result<()> {
         self.ask("POST", "/url", &json!({"url": url})).map(drop)
     }
 
-    /// The value of an expression of JavaScript.
+    /// Evaluates a JavaScript expression.
     pub fn eval(&self, expression: &str) -> Result<Value> {
         let script = format!("return ({expression})");
         self.ask("POST", "/execute/sync", &json!({"script": script, "args": []}))
     }
 
-    /// Waits until an element that `css` selects has this text in it.
+    /// Waits until a visible element that matches `css` contains `text`.
     pub fn wait_text(&self, css: &str, text: &str) -> Result<()> {
         let found = format!(
             "[...document.querySelectorAll({})].some((it) => it.checkVisibility() && it.textContent.includes({}))",
@@ -136,7 +136,8 @@ impl Browser {
         self.wait(&format!("`{text}` in `{css}`"), &found)
     }
 
-    /// Waits until an expression is true. What is seen instead is in the error, and in a picture.
+    /// Waits until an expression is true. On timeout, the error has the page's text and the path of
+    /// a screenshot.
     pub fn wait(&self, what: &str, expression: &str) -> Result<()> {
         let seen = wait(what, SEEN, || match self.eval(expression) {
             Ok(Value::Bool(true)) => Ok(()),
@@ -152,15 +153,15 @@ impl Browser {
         })
     }
 
-    /// A network card that comes or goes, as that of each container, interrupts Chromium while it loads a page. For a person
-    /// it tries again by itself, but not when it is driven.
+    /// Reloads the page if loading failed. Chromium aborts a load when a network interface, such as
+    /// a container's, appears or disappears. It normally retries, but not under WebDriver.
     fn load_interrupted_again(&self) {
         if self.eval("location.protocol").is_ok_and(|it| it == "chrome-error:") {
             let _ = self.ask("POST", "/refresh", &json!({}));
         }
     }
 
-    /// Clicks the first element that `css` selects with this text in it, as soon as it is there.
+    /// Waits for an element that matches `css` and contains `text`, and clicks the first one.
     pub fn click(&self, css: &str, text: &str) -> Result<()> {
         self.wait_text(css, text)?;
         let click = format!(
@@ -171,7 +172,7 @@ impl Browser {
         self.eval(&click).map(drop)
     }
 
-    /// Types keys, one after the other, wherever the focus is.
+    /// Sends keys in sequence to the focused element.
     pub fn press(&self, keys: &[&str]) -> Result<()> {
         let strokes = keys
             .iter()
@@ -181,8 +182,8 @@ impl Browser {
         self.ask("POST", "/actions", &json!({"actions": [keyboard]})).map(drop)
     }
 
-    /// Goes from element to element with the Tab key until the focus is on one that `css` selects with this text in
-    /// it. An error when it cannot be reached, or when nobody would see that it has the focus.
+    /// Presses Tab until the focus is on an element that matches `css` and contains `text`. Fails
+    /// if the element is unreachable or has no visible focus outline.
     pub fn tab_to(&self, css: &str, text: &str) -> Result<()> {
         self.wait_text(css, text)?;
         let here = format!(
@@ -202,7 +203,7 @@ impl Browser {
         bail!("`{text}` in `{css}` cannot be reached with the Tab key")
     }
 
-    /// Opens one more tab, which is in front from now on; returns the one that was.
+    /// Opens and activates a new tab. Returns the previously active one.
     pub fn new_tab(&self) -> Result<String> {
         let before = self.ask("GET", "/window", &Value::Null)?;
         let made = self.ask("POST", "/window/new", &json!({"type": "tab"}))?;
@@ -210,13 +211,13 @@ impl Browser {
         Ok(before.as_str().context("no tab")?.to_owned())
     }
 
-    /// Brings a tab to the front.
+    /// Activates a tab.
     pub fn to_tab(&self, tab: &str) -> Result<()> {
         self.ask("POST", "/window", &json!({"handle": tab}))?;
         self.dev_tools("Page.bringToFront", &json!({})).map(drop)
     }
 
-    /// Closes all tabs but one, which is in front then.
+    /// Closes all other tabs and activates this one.
     pub fn close_others(&self, tab: &str) -> Result<()> {
         let tabs = self.ask("GET", "/window/handles", &Value::Null)?;
         for other in tabs.as_array().into_iter().flatten().filter_map(Value::as_str) {
@@ -228,15 +229,15 @@ impl Browser {
         self.to_tab(tab)
     }
 
-    /// Makes the page as large as that of a phone, or of a screen.
+    /// Sets the viewport size.
     pub fn resize(&self, width: u32, height: u32) -> Result<()> {
         let size =
             json!({"width": width, "height": height, "deviceScaleFactor": 1, "mobile": false});
         self.dev_tools("Emulation.setDeviceMetricsOverride", &size).map(drop)
     }
 
-    /// Makes everything that is asked for begin to come so many milliseconds later, and the processor so many times slower,
-    /// as for somebody far away with a phone.
+    /// Emulates a distant phone: adds `away` milliseconds of network latency and slows the CPU by a
+    /// factor of `slower`.
     pub fn slow_down(&self, away: u32, slower: u32) -> Result<()> {
         let network = json!({"offline": false, "latency": away, "downloadThroughput": -1, "uploadThroughput": -1});
         self.dev_tools("Network.enable", &json!({}))?;
@@ -244,19 +245,19 @@ impl Browser {
         self.dev_tools("Emulation.setCPUThrottlingRate", &json!({"rate": slower})).map(drop)
     }
 
-    /// Has pages looked at as by somebody who likes it dark, or light.
+    /// Sets the preferred color scheme, `dark` or `light`.
     pub fn prefer(&self, scheme: &str) -> Result<()> {
         let wanted = json!({"features": [{"name": "prefers-color-scheme", "value": scheme}]});
         self.dev_tools("Emulation.setEmulatedMedia", &wanted).map(drop)
     }
 
-    /// A figure that Chromium keeps of the page, by its name there: seconds, bytes or a number.
+    /// Returns a Chromium performance metric by name, as seconds, bytes or a count.
     pub fn metric(&self, name: &str) -> Result<f64> {
         self.metrics()?.remove(name).with_context(|| format!("no `{name}`"))
     }
 
-    /// All figures that Chromium keeps of the page since it was first asked for them. Times are those of the
-    /// processor, so other work of the machine does not count.
+    /// Returns all Chromium performance metrics, counted from the first call. Durations are CPU
+    /// time, so other load on the machine does not affect them.
     pub fn metrics(&self) -> Result<BTreeMap<String, f64>> {
         self.dev_tools("Performance.enable", &json!({"timeDomain": "threadTicks"}))?;
         let all = self.dev_tools("Performance.getMetrics", &json!({}))?;
@@ -265,12 +266,12 @@ impl Browser {
         Ok(all.filter_map(figure).collect())
     }
 
-    /// Frees what no script can reach any more, so that memory can be compared.
+    /// Runs the garbage collector, so that memory readings are comparable.
     pub fn collect_garbage(&self) -> Result<()> {
         self.dev_tools("HeapProfiler.collectGarbage", &json!({})).map(drop)
     }
 
-    /// Has a script run at the begin of every page that is opened from now on, ahead of the page's own.
+    /// Runs a script in every page opened from now on, before the page's own scripts.
     pub fn on_every_page(&self, script: &str) -> Result<()> {
         let script = json!({"source": script});
         self.dev_tools("Page.addScriptToEvaluateOnNewDocument", &script).map(drop)
@@ -280,7 +281,8 @@ impl Browser {
         self.ask("POST", "/goog/cdp/execute", &json!({"cmd": command, "params": parameters}))
     }
 
-    /// Takes a picture of the page; returns where it is. `SMR_PICTURES` names a folder that outlives the test.
+    /// Takes a screenshot and returns its path. Set `SMR_PICTURES` to a directory to keep it after
+    /// the test.
     pub fn picture(&self, name: &str) -> Result<PathBuf> {
         let folder =
             std::env::var_os("SMR_PICTURES").map_or_else(|| self.pictures.clone(), Into::into);
@@ -290,7 +292,7 @@ impl Browser {
         Ok(path)
     }
 
-    /// A picture with the name of the test, which is that of its thread.
+    /// Takes a screenshot named after the test's thread.
     fn picture_of_failure(&self) -> Result<PathBuf> {
         let test = thread::current().name().unwrap_or("main").replace("::", "-");
         self.picture(&format!("failure-{test}"))
@@ -304,7 +306,7 @@ impl Drop for Browser {
         {
             eprintln!("picture: {}", path.display());
         }
-        // The profile is in the lab, which ends what is left.
+        // The profile is in the lab directory, so the lab kills any leftover processes.
         let _ = self.ask("DELETE", "", &Value::Null);
         let _ = self.driver.kill();
         let _ = self.driver.wait();

@@ -1,4 +1,4 @@
-//! What is downloaded or built once for all tests and kept.
+//! The cache for downloads and builds shared by all tests.
 
 use std::{
     fs,
@@ -9,7 +9,7 @@ use std::{
 
 use anyhow::{Context as _, Result};
 
-/// The folder: `$SMR_CACHE`, else `~/.cache/smr`.
+/// Returns the cache directory: `$SMR_CACHE`, or `~/.cache/smr`.
 pub(crate) fn cache_dir() -> PathBuf {
     std::env::var_os("SMR_CACHE").map_or_else(
         || {
@@ -20,8 +20,8 @@ pub(crate) fn cache_dir() -> PathBuf {
     )
 }
 
-/// What was made by this recipe; makes it if it is not in the cache, and removes what older recipes made. One process
-/// makes it, others wait for that one.
+/// Returns the cached artifact for `recipe`. On a miss, removes those of older recipes and builds
+/// it under a lock, while other processes wait.
 pub(crate) fn kept(
     prefix: &str,
     recipe: &str,

@@ -1,4 +1,4 @@
-//! The command line client in a [`Lab`](crate::Lab), with a home of its own.
+//! The command-line client in a [`Lab`](crate::Lab), with its own home directory.
 
 use std::{
     fs,
@@ -12,14 +12,15 @@ use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 
 use crate::{lab::in_namespace, ready::tail};
 
-/// Runs the binary under its names. Can be cloned and sent to a thread while the node is killed and started.
+/// A runner for the binary under each of its names. Clones remain usable in other threads while the
+/// node is killed and restarted.
 #[derive(Debug, Clone)]
 pub struct Client {
     namespace: u32,
     dir: PathBuf,
 }
 
-/// What a command line printed, and how it ended.
+/// The output and exit code of a command.
 #[derive(Debug, Clone)]
 pub struct Output {
     /// Exit code; -1 when it was killed.
@@ -35,17 +36,17 @@ impl Client {
         Self { namespace, dir }
     }
 
-    /// Pid of the process that holds the network of the lab.
+    /// Returns the PID of the process that holds the lab's network namespace.
     pub(crate) fn namespace(&self) -> u32 {
         self.namespace
     }
 
-    /// Folder with `smr.toml`, `smr.log`, `data` and `home`.
+    /// Returns the directory with `smr.toml`, `smr.log`, `data` and `home`.
     pub fn dir(&self) -> &Path {
         &self.dir
     }
 
-    /// Everything the node has logged.
+    /// Returns the node's log.
     pub fn log(&self) -> String {
         fs::read_to_string(self.log_path()).unwrap_or_default()
     }
@@ -54,13 +55,14 @@ impl Client {
         self.dir.join("smr.log")
     }
 
-    /// A command under one of the binary's names, in the lab, with the node's home.
+    /// Builds a command for one of the binary's names, to run in the lab with the node's home
+    /// directory.
     pub fn program(&self, name: &str) -> Command {
         let mut command = in_namespace(self.namespace, self.dir.join("bin").join(name));
         command
             .env("HOME", self.dir.join("home"))
             .env("NO_COLOR", "1")
-            // Hundreds of tests would wait five seconds each.
+            // Otherwise hundreds of tests would wait five seconds each.
             .env("SMR_MONITOR", "0s")
             .env_remove("SUDO_USER")
             .env_remove("SMR_CONFIG")
@@ -70,7 +72,7 @@ impl Client {
         command
     }
 
-    /// Moves the calling thread into the lab's network for good: what it connects to from now on is there.
+    /// Permanently moves the calling thread into the lab's network namespace.
     pub fn enter(&self) -> Result<()> {
         let link = fs::File::open(format!("/proc/{}/ns/net", self.namespace))?;
         let network = Some(LinkNameSpaceType::Network);
@@ -87,7 +89,7 @@ impl Client {
         })
     }
 
-    /// Runs `smrctl` and wants success; returns its standard output.
+    /// Runs `smrctl` and returns its stdout. Fails on a nonzero exit code.
     pub fn ok(&self, arguments: &[&str]) -> Result<String> {
         let output = self.smrctl(arguments)?;
         if output.code != 0 {
@@ -110,7 +112,7 @@ impl Client {
         Ok(path.to_string_lossy().into_owned())
     }
 
-    /// Applies definitions and waits until all they describe is ready.
+    /// Applies definitions and waits until all their objects are ready.
     pub fn apply(&self, yaml: &str) -> Result<String> {
         let path = self.file("apply.yaml", yaml)?;
         self.ok(&["apply", &path, "--wait"])

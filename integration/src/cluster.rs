@@ -1,4 +1,4 @@
-//! One real node on each host of a [`Rig`], joined to one cluster.
+//! A cluster with one real node on each host of a [`Rig`].
 
 use std::{fs, ops::Index, path::Path, time::Duration};
 
@@ -7,10 +7,10 @@ use serde_json::Value;
 
 use crate::{Node, Rig, rig::Host, smr_binary, wait};
 
-/// How long a cluster may take to agree after something was done to it.
+/// The timeout for the cluster to converge after a change.
 const AGREEMENT: Duration = Duration::from_secs(60);
 
-/// A cluster of real nodes. Nodes are called `n1`, `n2`, ... after their hosts.
+/// A cluster of real nodes, named `n1`, `n2`, ... after their hosts.
 pub struct Cluster<'rig> {
     nodes: Vec<Node<'rig>>,
 }
@@ -18,20 +18,20 @@ pub struct Cluster<'rig> {
 impl<'rig> Index<u32> for Cluster<'rig> {
     type Output = Node<'rig>;
 
-    /// The node on the host with this number.
+    /// Returns the node on the host with this number.
     fn index(&self, number: u32) -> &Node<'rig> {
         &self.nodes[number as usize - 1]
     }
 }
 
 impl<'rig> Cluster<'rig> {
-    /// A node on every host: the first one founds the cluster, the others join by one token, one after
-    /// the other. `extra` is appended to every node's `smr.toml`.
+    /// Starts a node on every host. The first bootstraps the cluster; the others join one at a time
+    /// with a shared token. `extra` is appended to every node's `smr.toml`.
     pub fn form(rig: &'rig Rig, extra: &str) -> Result<Self> {
         Self::form_binary(rig, &smr_binary()?, extra)
     }
 
-    /// As [`form`](Self::form), with a binary of the caller's choice.
+    /// Like [`form`](Self::form), with a specific binary.
     pub fn form_binary(rig: &'rig Rig, binary: &Path, extra: &str) -> Result<Self> {
         let mut cluster = Self::prepare_binary(rig, binary, extra)?;
         cluster.found()?;
@@ -42,7 +42,7 @@ impl<'rig> Cluster<'rig> {
         Ok(cluster)
     }
 
-    /// As [`form`](Self::form), but all who join do it at the same time.
+    /// Like [`form`](Self::form), but the nodes join concurrently.
     pub fn form_at_once(rig: &'rig Rig, extra: &str) -> Result<Self> {
         let mut cluster = Self::prepare(rig, extra)?;
         cluster.found()?;
@@ -61,7 +61,7 @@ impl<'rig> Cluster<'rig> {
         Self::prepare_binary(rig, &smr_binary()?, extra)
     }
 
-    /// As [`prepare`](Self::prepare), with a binary of the caller's choice.
+    /// Like [`prepare`](Self::prepare), with a specific binary.
     pub fn prepare_binary(rig: &'rig Rig, binary: &Path, extra: &str) -> Result<Self> {
         let node = |host: &'rig Host| {
             let join = match host.number() {
@@ -83,7 +83,7 @@ impl<'rig> Cluster<'rig> {
         Ok(Self { nodes: rig.hosts().iter().map(node).collect::<Result<_>>()? })
     }
 
-    /// Starts the first node and hands a token for all the others to their hosts.
+    /// Starts the first node and writes a join token to the other hosts.
     pub fn found(&mut self) -> Result<()> {
         self.node(1).restart()?;
         let uses = self.nodes.len().to_string();
@@ -94,12 +94,12 @@ impl<'rig> Cluster<'rig> {
         Ok(())
     }
 
-    /// The node on the host with this number, to do something to it.
+    /// Returns the node on the host with this number, mutably.
     pub fn node(&mut self, number: u32) -> &mut Node<'rig> {
         &mut self.nodes[number as usize - 1]
     }
 
-    /// All nodes.
+    /// Returns all nodes.
     pub fn nodes(&self) -> &[Node<'rig>] {
         &self.nodes
     }
@@ -110,7 +110,7 @@ impl<'rig> Cluster<'rig> {
         self.wait_ready_of(&all, &all)
     }
 
-    /// Waits until each of the nodes `seen_by` says that exactly the nodes `ready` are.
+    /// Waits until each node in `seen_by` reports exactly the nodes in `ready` as ready.
     pub fn wait_ready_of(&self, seen_by: &[u32], ready: &[u32]) -> Result<()> {
         for number in seen_by {
             let node = &self[*number];
@@ -129,7 +129,7 @@ impl<'rig> Cluster<'rig> {
         Ok(())
     }
 
-    /// Waits until so many nodes vote.
+    /// Waits until the cluster has `count` voters.
     pub fn wait_voters(&self, count: usize) -> Result<()> {
         wait(&format!("{count} voters"), AGREEMENT, || {
             let status = self.status(1).map_err(|error| format!("{error:#}"))?;
@@ -138,19 +138,19 @@ impl<'rig> Cluster<'rig> {
         })
     }
 
-    /// The state of the cluster as one of the nodes tells it.
+    /// Returns the cluster status as reported by node `by`.
     pub fn status(&self, by: u32) -> Result<Value> {
         Ok(serde_json::from_str(&self[by].ok(&["cluster", "status", "--output", "json"])?)?)
     }
 
-    /// The nodes as one of them lists them.
+    /// Returns the node list as reported by node `by`.
     pub fn node_list(&self, by: u32) -> Result<Vec<Value>> {
         let text = self[by].ok(&["node", "ls", "--output", "json"])?;
         let list: Value = serde_json::from_str(&text)?;
         Ok(list["items"].as_array().or_else(|| list.as_array()).cloned().unwrap_or_default())
     }
 
-    /// Number of the host whose node leads, as node `by` says.
+    /// Returns the host number of the leader as reported by node `by`.
     pub fn leader(&self, by: u32) -> Result<u32> {
         wait("a leader", AGREEMENT, || {
             let text = self[by].ok(&["cluster", "leader"]).map_err(|error| format!("{error:#}"))?;
@@ -159,11 +159,11 @@ impl<'rig> Cluster<'rig> {
         })
     }
 
-    /// Names of the running containers with this prefix, with the number of their host, sorted.
+    /// Returns the sorted names and host numbers of the running containers with this prefix.
     pub fn running(&self, prefix: &str) -> Result<Vec<(String, u32)>> {
         let mut found = Vec::new();
         for (number, node) in (1..).zip(&self.nodes) {
-            // A host without power runs nothing.
+            // A powered-off host has no running containers.
             let Ok(containers) = node.containers(prefix) else { continue };
             let running = containers.into_iter().filter(|it| it.state == "running");
             found.extend(running.map(|it| (it.name, number)));
@@ -172,7 +172,7 @@ impl<'rig> Cluster<'rig> {
         Ok(found)
     }
 
-    /// Waits until `look` is content with the running containers of this prefix; returns them.
+    /// Waits until the running containers with this prefix satisfy `look`, and returns them.
     pub fn wait_running(
         &self,
         what: &str,

@@ -1,4 +1,5 @@
-//! The real Compose, to compare with: the plug-ins of Debian 13 and 14, which run on Debian 12 too.
+//! The real Docker Compose as a reference: the plugins from Debian 13 and 14, which also run on
+//! Debian 12.
 
 use std::{
     fs::{self, File},
@@ -10,10 +11,10 @@ use anyhow::{Context as _, Result, bail};
 
 use crate::cache::cache_dir;
 
-/// Where Debian's packages put the plug-in.
+/// The plugin's path in Debian's packages.
 const PLUGIN: &str = "usr/libexec/docker/cli-plugins/docker-compose";
 
-/// The program: this machine's own if it is of version 2, else that of Debian 13, fetched once and kept.
+/// Returns the locally installed Compose v2 plugin, or else the cached one from Debian 13.
 pub fn program() -> Result<PathBuf> {
     let own = Path::new("/").join(PLUGIN);
     if own.exists() {
@@ -25,9 +26,9 @@ pub fn program() -> Result<PathBuf> {
 /// The versions of Compose that smr is compared with.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Version {
-    /// That of Debian 13: 2.26.1.
+    /// 2.26.1, from Debian 13.
     Older,
-    /// That of Debian 14: 2.40.3.
+    /// 2.40.3, from Debian 14.
     Newer,
 }
 
@@ -35,7 +36,7 @@ impl Version {
     /// Both versions.
     pub const ALL: [Self; 2] = [Self::Older, Self::Newer];
 
-    /// Its program, fetched once and kept.
+    /// Returns the binary of this version, downloading it on first use.
     pub fn program(self) -> Result<PathBuf> {
         let (folder, suite) = match self {
             Self::Older => ("compose", "trixie"),
@@ -44,7 +45,7 @@ impl Version {
         let home = cache_dir().join(folder);
         let program = home.join("tree").join(PLUGIN);
         fs::create_dir_all(&home).with_context(|| format!("create `{}`", home.display()))?;
-        // One process fetches it, others wait for that one.
+        // One process downloads while the others wait for the lock.
         let lock = File::create(home.join("lock"))?;
         lock.lock()?;
         if !program.exists() {

@@ -1,4 +1,4 @@
-//! Processor time and memory of processes, read from `/proc` and from a control group.
+//! CPU time and memory use of processes, read from `/proc` and cgroups.
 
 use std::{
     fs,
@@ -11,22 +11,22 @@ use anyhow::{Context, Result};
 /// Clock ticks per second in `/proc/<pid>/stat`; 100 on every Linux that Rust's std supports.
 const TICKS: u64 = 100;
 
-/// Processor time a process has used itself, without its children. Resolution 10 ms.
+/// Returns the CPU time of a process, excluding its children, at a resolution of 10 ms.
 pub fn of_process(pid: u32) -> Result<Duration> {
     Ok(ticks(&stat_fields(&format!("/proc/{pid}/stat"))?, 11))
 }
 
-/// Processor time of all children of this process that have ended and were waited for.
+/// Returns the CPU time of all reaped children of this process.
 pub fn of_ended_children() -> Result<Duration> {
     Ok(ticks(&stat_fields("/proc/self/stat")?, 13))
 }
 
-/// Resident memory of a process in bytes.
+/// Returns the resident memory of a process in bytes.
 pub fn resident_bytes(pid: u32) -> Result<u64> {
     memory(pid, "VmRSS:")
 }
 
-/// The most resident memory that a process has had, in bytes.
+/// Returns the peak resident memory of a process in bytes.
 pub fn most_resident_bytes(pid: u32) -> Result<u64> {
     memory(pid, "VmHWM:")
 }
@@ -43,14 +43,14 @@ fn memory(pid: u32, field: &str) -> Result<u64> {
     Ok(kib * 1024)
 }
 
-/// A control group (version 2) that counts the processor time of all it has ever held.
+/// A v2 cgroup that accounts for the CPU time of all its past and present processes.
 #[derive(Debug)]
 pub struct Group {
     path: PathBuf,
 }
 
 impl Group {
-    /// Makes a group, or gives `None` where control groups cannot be written.
+    /// Creates a cgroup, or returns `None` if cgroups are not writable.
     pub fn create(name: &str) -> Option<Self> {
         let root = ["/sys/fs/cgroup/unified", "/sys/fs/cgroup"]
             .into_iter()
@@ -61,7 +61,7 @@ impl Group {
         path.join("cgroup.procs").exists().then_some(Self { path })
     }
 
-    /// The file that takes the pid of a process to move in.
+    /// Returns the path of `cgroup.procs`. Writing a PID to it moves that process into the group.
     pub fn procs(&self) -> PathBuf {
         self.path.join("cgroup.procs")
     }
@@ -72,7 +72,7 @@ impl Group {
         fs::write(&file, "1").with_context(|| format!("write `{}`", file.display()))
     }
 
-    /// Processor time used by everything that is or was in the group.
+    /// Returns the CPU time of all past and present processes of the group.
     pub fn used(&self) -> Result<Duration> {
         let stat = fs::read_to_string(self.path.join("cpu.stat"))?;
         let micros = stat
@@ -97,7 +97,7 @@ fn stat_fields(path: &str) -> Result<Vec<u64>> {
     Ok(fields.split_whitespace().map(|field| field.parse().unwrap_or(0)).collect())
 }
 
-/// Sum of two neighbouring counters (user and system time) as a duration.
+/// Returns the sum of two adjacent counters (user and system time) as a duration.
 fn ticks(fields: &[u64], first: usize) -> Duration {
     let sum: u64 = fields.iter().skip(first).take(2).sum();
     Duration::from_millis(sum * 1000 / TICKS)

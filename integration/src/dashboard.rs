@@ -1,4 +1,4 @@
-//! `smrctl dashboard` beside a node, and the link that it prints.
+//! A `smrctl dashboard` process and the link that it prints.
 
 use std::{
     io::{BufRead as _, BufReader},
@@ -9,7 +9,7 @@ use anyhow::{Context as _, Result, ensure};
 
 use crate::Client;
 
-/// A running dashboard. Dropping it ends it.
+/// A running dashboard, killed on drop.
 pub struct Dashboard {
     child: Child,
     link: String,
@@ -23,7 +23,7 @@ impl Dashboard {
         Self::run(&mut command)
     }
 
-    /// Runs any program whose first line is the link to a dashboard.
+    /// Runs any command whose first output line is a dashboard link.
     pub fn run(command: &mut Command) -> Result<Self> {
         let mut child = command.stdout(Stdio::piped()).stderr(Stdio::null()).spawn()?;
         let mut link = String::new();
@@ -35,22 +35,22 @@ impl Dashboard {
         Ok(dashboard)
     }
 
-    /// The link that signs a browser in, once.
+    /// Returns the single-use sign-in link.
     pub fn link(&self) -> &str {
         &self.link
     }
 
-    /// Its process.
+    /// Returns the PID.
     pub fn pid(&self) -> u32 {
         self.child.id()
     }
 
-    /// The port that it listens on.
+    /// Returns the listening port.
     pub fn port(&self) -> &str {
         self.link.split([':', '/']).nth(4).unwrap_or_default()
     }
 
-    /// An address of this dashboard, without a code.
+    /// Returns the URL of a page, without the sign-in code.
     pub fn page(&self, path: &str) -> String {
         let parts: Vec<&str> = self.link.split(['/', '#']).collect();
         format!("{}/{}{path}", parts[..3].join("/"), parts[3])

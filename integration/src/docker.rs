@@ -1,4 +1,4 @@
-//! The Docker API as tests and benches use it: import, list, inspect, exec, kill, remove.
+//! A minimal Docker API client for tests and benchmarks: import, list, inspect, exec, kill, remove.
 
 use std::{
     collections::BTreeMap,
@@ -10,8 +10,8 @@ use serde_json::{Value, json};
 
 use crate::http::Connection;
 
-/// One engine, named by its socket. Each call opens a connection of its own; what needs speed keeps a
-/// [`Connection`].
+/// A client for one engine's socket. Each call opens a new connection; use a [`Connection`] where
+/// speed matters.
 #[derive(Debug, Clone)]
 pub struct Docker {
     socket: PathBuf,
@@ -26,48 +26,49 @@ pub struct Container {
     pub id: String,
     /// `running`, `exited`, `created`, ...
     pub state: String,
-    /// Image as it was asked for.
+    /// The image reference as requested.
     pub image: String,
     /// All labels.
     pub labels: BTreeMap<String, String>,
 }
 
-/// What a command in a container printed, and how it ended.
+/// The output and exit code of a command run in a container.
 #[derive(Debug)]
 pub struct Executed {
     /// Exit code.
     pub code: i64,
-    /// Standard output and standard error, interleaved as they came.
+    /// Stdout and stderr, interleaved.
     pub output: String,
 }
 
 impl Docker {
-    /// The engine behind `socket`.
+    /// Creates a client for the engine at `socket`.
     pub fn new(socket: &Path) -> Self {
         Self { socket: socket.to_owned() }
     }
 
-    /// The socket, for clients of another make.
+    /// Returns the socket path, for use by other clients.
     pub fn socket(&self) -> &Path {
         &self.socket
     }
 
-    /// A kept-alive connection to this engine.
+    /// Returns a keep-alive connection to the engine.
     pub fn connect(&self) -> Connection {
         Connection::new(&self.socket)
     }
 
-    /// Whether the engine answers.
+    /// Returns whether the engine answers a ping.
     pub fn answers(&self) -> bool {
         self.connect().request("GET", "/_ping", None).is_ok_and(|answer| answer.status == 200)
     }
 
-    /// One call with JSON in and out; an error status becomes an error with Docker's message.
+    /// Makes a JSON API call. An error status becomes an error with Docker's message.
     pub fn call(&self, method: &str, path: &str, body: Option<&Value>) -> Result<Value> {
         call(&mut self.connect(), method, path, body)
     }
 
-    /// All containers, sorted by name; `filters` as Docker's API takes them, e.g. `{"label":["a=b"]}`.
+    /// Lists containers sorted by name. `filters` uses the Docker API format, e.g.
+    /// `{"label":["a=b"]}`.
     pub fn containers(&self, filters: &Value) -> Result<Vec<Container>> {
         let path = format!("/containers/json?all=1&filters={}", encode(&filters.to_string()));
         let rows = self.call("GET", &path, None)?;
@@ -90,12 +91,12 @@ impl Docker {
         Ok(containers)
     }
 
-    /// Everything Docker knows about one container.
+    /// Inspects a container.
     pub fn inspect(&self, container: &str) -> Result<Value> {
         self.call("GET", &format!("/containers/{container}/json"), None)
     }
 
-    /// SIGKILL to the container's first process.
+    /// Sends SIGKILL to the container's main process.
     pub fn kill(&self, container: &str) -> Result<()> {
         self.call("POST", &format!("/containers/{container}/kill"), None).map(drop)
     }
@@ -105,7 +106,7 @@ impl Docker {
         self.call("DELETE", &format!("/containers/{container}?force=1&v=1"), None).map(drop)
     }
 
-    /// Creates and starts a container that smr has nothing to do with; returns its id.
+    /// Creates and starts a container that smr does not manage, and returns its ID.
     pub fn run(&self, name: &str, image: &str, command: &[&str]) -> Result<String> {
         let body = json!({"Image": image, "Cmd": command});
         let created = self.call("POST", &format!("/containers/create?name={name}"), Some(&body))?;
@@ -114,9 +115,9 @@ impl Docker {
         Ok(id)
     }
 
-    /// Runs a command in a container and waits for its end.
+    /// Runs a command in a container and waits for it to exit.
     pub fn exec(&self, container: &str, command: &[&str]) -> Result<Executed> {
-        // A terminal, so that the stream is plain text instead of frames.
+        // Allocate a TTY, so that the stream is plain text instead of multiplexed frames.
         let body = json!({"Cmd": command, "AttachStdout": true, "AttachStderr": true, "Tty": true});
         let path = format!("/containers/{container}/exec");
         let id = text(&self.call("POST", &path, Some(&body))?["Id"]);
@@ -131,13 +132,13 @@ impl Docker {
         Ok(Executed { code: state["ExitCode"].as_i64().unwrap_or(-1), output })
     }
 
-    /// Value of a label of a local image; `None` when there is no such image or label.
+    /// Returns a label of a local image, or `None` if the image or label does not exist.
     pub fn image_label(&self, image: &str, label: &str) -> Option<String> {
         let image = self.call("GET", &format!("/images/{image}/json"), None).ok()?;
         image["Config"]["Labels"][label].as_str().map(str::to_owned)
     }
 
-    /// Makes a one-layer image out of a root file system; `changes` are Dockerfile lines.
+    /// Imports a root file system as a single-layer image. `changes` are Dockerfile instructions.
     pub fn import(&self, image: &str, tar: &Path, changes: &[String]) -> Result<()> {
         let (name, tag) = image.rsplit_once(':').unwrap_or((image, "latest"));
         let mut path =
@@ -156,7 +157,7 @@ impl Docker {
     }
 }
 
-/// One call on a kept-alive connection, JSON in and out.
+/// Makes a JSON API call on a keep-alive connection.
 pub fn call(
     connection: &mut Connection,
     method: &str,

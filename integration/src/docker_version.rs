@@ -1,7 +1,7 @@
-//! The versions of Docker that tests run on: what three releases of Debian have, side by side.
+//! The Docker versions under test, taken from three Debian releases.
 //!
-//! A version that is not this machine's own is a folder of programs with the libraries they were built for. In front of
-//! `PATH` it is all that an engine and its client need; nothing is installed.
+//! A version other than the installed one is a directory with the binaries and their libraries.
+//! Prepending it to `PATH` is enough for the engine and its client; nothing is installed.
 
 use std::{
     env, fmt, fs,
@@ -19,13 +19,13 @@ use crate::{
     packages::{Selection, Source, WorkDir, download, expand, make_merged_usr, run, unpack},
 };
 
-/// Names the version that all hosts of tests get.
+/// The environment variable that selects the version for all test hosts.
 const VARIABLE: &str = "SMR_ENGINE";
 
-/// The value with which each host gets another version.
+/// The value that rotates the versions across hosts.
 const IN_TURN: &str = "in-turn";
 
-/// What an engine and its client run, and where Debian's packages have it.
+/// The binaries of the engine and client, by their paths in Debian's packages.
 const PROGRAMS: &[&str] = &[
     "usr/bin/containerd",
     "usr/bin/containerd-shim-runc-v2",
@@ -39,22 +39,22 @@ const PROGRAMS: &[&str] = &[
 /// A version of Docker.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum DockerVersion {
-    /// 20.10, of Debian 12.
+    /// 20.10, from Debian 12.
     V20,
-    /// 26.1, of Debian 13.
+    /// 26.1, from Debian 13.
     V26,
-    /// 28.5, of Debian 14.
+    /// 28.5, from Debian 14.
     V28,
-    /// 28.5 with two defaults of version 29, which no release of Debian has: images are in containerd's store, and
-    /// clients need API 1.44.
+    /// 28.5 with two defaults of version 29, which Debian does not ship: the containerd image store
+    /// and a minimum API version of 1.44.
     V28Containerd,
 }
 
 impl DockerVersion {
-    /// All of them.
+    /// All versions.
     pub const ALL: [Self; 4] = [Self::V20, Self::V26, Self::V28, Self::V28Containerd];
 
-    /// The version of this name, as `SMR_ENGINE` has it.
+    /// Parses a version name as used in `SMR_ENGINE`.
     pub fn named(name: &str) -> Result<Self> {
         let known = Self::ALL.into_iter().find(|version| version.to_string() == name);
         known.with_context(|| {
@@ -63,7 +63,8 @@ impl DockerVersion {
         })
     }
 
-    /// The version for a host of the running test, from 1; 0 is a host on its own. `None`: this machine's own.
+    /// Returns the version for a host of the current test. Rig hosts count from 1; 0 is a
+    /// standalone lab. `None` means the installed Docker.
     pub(crate) fn of_host(number: u32) -> Result<Option<Self>> {
         match env::var(VARIABLE).as_deref() {
             Ok(name) if !name.is_empty() && name != IN_TURN => Self::named(name)
@@ -73,7 +74,7 @@ impl DockerVersion {
         }
     }
 
-    /// Neighbours get different versions, and a test always the same ones.
+    /// Picks a version deterministically from the test name, so that adjacent hosts differ.
     fn in_turn(test: &str, host: u32) -> Self {
         let digest = Sha256::digest(test);
         let turn = u32::from(digest[0]) + host;
@@ -85,7 +86,7 @@ impl DockerVersion {
         }
     }
 
-    /// The release of Debian whose packages have it.
+    /// Returns the Debian suite that ships this version.
     fn suite(self) -> &'static str {
         match self {
             Self::V20 => "bookworm",
@@ -94,7 +95,7 @@ impl DockerVersion {
         }
     }
 
-    /// Its programs, fetched now if they are not there yet.
+    /// Returns the binaries of this version, downloading them if necessary.
     pub fn programs(self, progress: &dyn Fn(&str)) -> Result<DockerPrograms> {
         let (number, _) = self.number();
         if own_version().starts_with(&format!("{number}.")) {
@@ -108,7 +109,7 @@ impl DockerVersion {
             .map(|tree| DockerPrograms { version: self, tree: Some(tree) })
     }
 
-    /// Its first number, and what is set differently.
+    /// Returns the major version and the variant suffix.
     fn number(self) -> (&'static str, &'static str) {
         match self {
             Self::V20 => ("20", ""),
@@ -126,24 +127,25 @@ impl fmt::Display for DockerVersion {
     }
 }
 
-/// The programs of one version on this machine.
+/// The local binaries of one Docker version.
 #[derive(Debug, Clone)]
 pub struct DockerPrograms {
     version: DockerVersion,
-    /// Has them in `usr/bin` and `usr/sbin`; `None` where this machine's own Docker is of this version.
+    /// The directory that has them in `usr/bin` and `usr/sbin`, or `None` if this version is the
+    /// installed one.
     tree: Option<PathBuf>,
 }
 
 impl DockerPrograms {
-    /// Lets a command find these programs before those of the machine.
+    /// Prepends these binaries to the command's `PATH`.
     pub fn put_on_path(&self, command: &mut Command) {
         let Some(tree) = self.tree.as_ref().map(|tree| tree.display()) else { return };
         let own = env::var("PATH").unwrap_or_default();
         command.env("PATH", format!("{tree}/usr/sbin:{tree}/usr/bin:{own}"));
     }
 
-    /// As [`put_on_path`](Self::put_on_path), for a command that ends with the arguments of `dockerd`: adds the settings
-    /// of the version.
+    /// Like [`put_on_path`](Self::put_on_path), and appends the version's settings. The command
+    /// must end with the arguments of `dockerd`.
     pub fn configure_engine(&self, command: &mut Command) {
         self.put_on_path(command);
         if self.version == DockerVersion::V28Containerd {
@@ -153,13 +155,13 @@ impl DockerPrograms {
     }
 }
 
-/// The running test: as nextest names it, else as its thread is named. What is no test has none.
+/// Returns the current test's name from nextest or from the thread name, or `None` outside a test.
 fn test_name() -> Option<String> {
     let thread = || thread::current().name().filter(|name| *name != "main").map(str::to_owned);
     env::var("NEXTEST_TEST_NAME").ok().or_else(thread)
 }
 
-/// The version of this machine's own engine, or nothing.
+/// Returns the version of the installed engine, or an empty string.
 fn own_version() -> &'static str {
     static VERSION: OnceLock<String> = OnceLock::new();
     VERSION.get_or_init(|| {
@@ -168,9 +170,9 @@ fn own_version() -> &'static str {
     })
 }
 
-/// Takes the programs and their libraries out of a suite's packages.
+/// Extracts the binaries and their libraries from a suite's packages.
 fn extract(suite: &'static str, place: &Path) -> Result<()> {
-    // The folder gets its name without `.part` when it is complete.
+    // The directory loses its `.part` suffix once it is complete.
     let last = place.with_extension("");
     let work = WorkDir::create(&format!("docker-{suite}"))?;
     let mut programs = Selection { from: work.0.join("unpacked"), to: place.to_owned() };
@@ -179,7 +181,7 @@ fn extract(suite: &'static str, place: &Path) -> Result<()> {
     }
     let mut packages = vec!["docker.io", "containerd", "runc"];
     if suite != "bookworm" {
-        // Before Debian 13 the client came with the engine.
+        // The client has been a separate package since Debian 13.
         packages.push("docker-cli");
     }
     let archives = work.0.join("archives");
@@ -193,12 +195,12 @@ fn extract(suite: &'static str, place: &Path) -> Result<()> {
     Ok(())
 }
 
-/// Makes a program use the loader and the libraries beside it, wherever it is started from. A script that calls the loader
-/// would not do: shims and engines start themselves again by `/proc/self/exe`.
+/// Patches a binary to use the bundled loader and libraries. A wrapper script would not work,
+/// because shims and engines re-execute themselves through `/proc/self/exe`.
 fn bind_to_libraries(place: &Path, program: &str, last: &Path) -> Result<()> {
     let file = fs::canonicalize(place.join(program))?;
     let Ok(loader) = run(Command::new("patchelf").arg("--print-interpreter").arg(&file)) else {
-        // Linked statically.
+        // The binary is statically linked.
         return Ok(());
     };
     let loader = loader.trim().trim_start_matches('/');

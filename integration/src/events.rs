@@ -1,4 +1,4 @@
-//! Docker's event stream, to learn of a started or dead container at the moment it happens.
+//! Docker's event stream, for detecting container starts and exits without polling.
 
 use std::{
     io::{BufRead, BufReader, ErrorKind},
@@ -25,19 +25,19 @@ pub struct Event {
     pub container: String,
     /// Its full id.
     pub id: String,
-    /// When the engine saw it, in nanoseconds since 1970.
+    /// The engine's timestamp, in nanoseconds since the Unix epoch.
     pub nanos: i64,
 }
 
 impl Events {
-    /// Subscribes to these actions; whatever happens after this call is seen.
+    /// Subscribes to these actions. All events after this call are delivered.
     pub fn subscribe(docker: &Docker, actions: &[&str]) -> Result<Self> {
         let filters = json!({"type": ["container"], "event": actions}).to_string();
         let stream = docker.connect().follow(&format!("/events?filters={}", encode(&filters)))?;
         Ok(Self { stream })
     }
 
-    /// The next event for which `wanted` is true; an error when `deadline` passes first.
+    /// Returns the next event that matches `wanted`, or fails at `deadline`.
     pub fn next(&mut self, deadline: Instant, wanted: impl Fn(&Event) -> bool) -> Result<Event> {
         loop {
             let left = deadline.saturating_duration_since(Instant::now());
@@ -47,7 +47,7 @@ impl Events {
             self.stream.get_ref().set_read_timeout(Some(left.max(Duration::from_millis(1))))?;
             let mut line = String::new();
             let length = match self.stream.read_line(&mut line) {
-                // The time limit of the socket; what was read of a line so far is lost with the error.
+                // The socket timed out. Any partially read line is lost.
                 Err(error)
                     if matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::TimedOut) =>
                 {
@@ -58,14 +58,14 @@ impl Events {
             if length == 0 {
                 bail!("the engine closed its stream of events");
             }
-            // Lines that are no JSON object are chunk sizes.
+            // Lines that are not JSON objects are chunk sizes.
             if let Some(event) = parse(&line).filter(|event| wanted(event)) {
                 return Ok(event);
             }
         }
     }
 
-    /// Waits until containers with `count` different names that begin with `prefix` have started.
+    /// Waits until `count` distinctly named containers with this prefix have started.
     pub fn wait_started(&mut self, prefix: &str, count: usize, limit: Duration) -> Result<()> {
         let deadline = Instant::now() + limit;
         let mut seen = std::collections::BTreeSet::new();

@@ -1,4 +1,4 @@
-//! Real Git servers on the loopback: over HTTP with a password, over SSH with a deploy key, and `git daemon`.
+//! Real Git servers on loopback: HTTP with a password, SSH with a deploy key, and `git daemon`.
 
 use std::{
     fs,
@@ -12,22 +12,23 @@ use anyhow::{Context, Result, bail};
 
 use crate::{process, ready::tail, wait};
 
-/// Programs they need.
+/// The required binaries.
 const PROGRAMS: &[&str] = &["git", "lighttpd", "sshd", "ssh-keygen", "curl"];
 
-/// How long they may take to answer; it takes a tenth of a second on a quiet machine.
+/// The startup timeout. Startup takes about 0.1 s on an idle machine.
 const START: Duration = Duration::from_secs(30);
 
-/// What `curl` ends with when nobody listens.
+/// The exit code of `curl` for a refused connection.
 const REFUSED: i32 = 7;
 
-/// The user and the password of the server over HTTP.
+/// The user and password of the HTTP server.
 pub const LOGIN: (&str, &str) = ("bot", "tok3n");
 
-/// Runs a program where the servers are to be: here, or in the network of a lab.
+/// A factory for commands that run where the servers should be: locally or in a lab's network
+/// namespace.
 pub type Launcher<'l> = dyn Fn(&str) -> Command + 'l;
 
-/// Three servers over the repositories of one folder. Dropping it ends them.
+/// Three servers for the repositories in one directory, stopped on drop.
 pub struct GitServer<'l> {
     dir: PathBuf,
     launch: &'l Launcher<'l>,
@@ -37,7 +38,7 @@ pub struct GitServer<'l> {
     daemon: u16,
 }
 
-/// A repository of the servers, and a clone of it to work in.
+/// A served repository and a working clone of it.
 pub struct GitRepository {
     name: String,
     bare: PathBuf,
@@ -45,11 +46,11 @@ pub struct GitRepository {
 }
 
 impl<'l> GitServer<'l> {
-    /// Servers with their files in `dir`. `None`, with the reason on standard error, on a machine that lacks the
-    /// programs; with `SMR_LAB=required` that is a failure.
+    /// Starts the servers with their files in `dir`. If a binary is missing, prints the reason and
+    /// returns `None`, or panics with `SMR_LAB=required`.
     ///
     /// # Panics
-    /// When they cannot be started although the machine has what they need.
+    /// If the servers fail to start although the prerequisites are met.
     pub fn require(dir: &Path, launch: &'l Launcher<'l>) -> Option<Self> {
         let path = std::env::var("PATH").unwrap_or_default();
         let places = || path.split(':').chain(["/usr/sbin", "/sbin"]);
@@ -93,7 +94,7 @@ impl<'l> GitServer<'l> {
         Ok(server)
     }
 
-    /// Makes a key of the server, one that it lets in, and one that it does not.
+    /// Generates a host key, an authorized client key and an unauthorized one.
     fn keys(&self) -> Result<()> {
         for name in ["host", "client", "stranger"] {
             let file = self.dir.join(name);
@@ -153,7 +154,7 @@ $HTTP["url"] =~ "^/git/" {{
         let file = self.dir.join("sshd_config");
         fs::write(&file, config)?;
         fs::create_dir_all("/run/sshd")?;
-        // It wants its own path, to begin itself anew for each connection.
+        // sshd needs an absolute path, because it re-executes itself for each connection.
         let mut command = (self.launch)("/usr/sbin/sshd");
         command.args(["-D", "-e", "-f"]).arg(file);
         self.spawn(command)
@@ -177,7 +178,7 @@ $HTTP["url"] =~ "^/git/" {{
         Ok(())
     }
 
-    /// Makes an empty repository with a branch `main`.
+    /// Creates an empty repository with the branch `main`.
     pub fn repository(&self, name: &str) -> Result<GitRepository> {
         let bare = self.dir.join("srv").join(format!("{name}.git"));
         let work = self.dir.join("work").join(name);
@@ -193,30 +194,30 @@ $HTTP["url"] =~ "^/git/" {{
         Ok(repository)
     }
 
-    /// The address over HTTP, for [`LOGIN`].
+    /// Returns the HTTP URL, for use with [`LOGIN`].
     pub fn http(&self, repository: &GitRepository) -> String {
         format!("http://127.0.0.1:{}/git/{}.git", self.http, repository.name)
     }
 
-    /// The address over SSH, for [`key`](Self::key).
+    /// Returns the SSH URL, for use with [`key`](Self::key).
     pub fn ssh(&self, repository: &GitRepository) -> String {
         let user = std::env::var("USER").unwrap_or_else(|_| "root".to_owned());
         format!("ssh://{user}@127.0.0.1:{}{}", self.ssh, repository.bare.display())
     }
 
-    /// The address of `git daemon`, which everybody may read.
+    /// Returns the `git daemon` URL, which allows anonymous reads.
     pub fn daemon(&self, repository: &GitRepository) -> String {
         format!("git://127.0.0.1:{}/{}.git", self.daemon, repository.name)
     }
 
-    /// Lets another user in over HTTP.
+    /// Adds a user to the HTTP server.
     pub fn allow(&self, user: &str, password: &str) -> Result<()> {
         let file = self.dir.join("users");
         let users = fs::read_to_string(&file)?;
         Ok(fs::write(file, format!("{users}{user}:{password}\n"))?)
     }
 
-    /// Makes a private key that has a passphrase, and that the SSH server lets in.
+    /// Generates and authorizes a private key with a passphrase.
     pub fn new_key(&self, passphrase: &str) -> Result<String> {
         let file = self.dir.join("locked");
         let mut keygen = Command::new("ssh-keygen");
@@ -227,17 +228,17 @@ $HTTP["url"] =~ "^/git/" {{
         Ok(fs::read_to_string(file)?)
     }
 
-    /// A private key that the SSH server lets in.
+    /// Returns an authorized SSH private key.
     pub fn key(&self) -> Result<String> {
         Ok(fs::read_to_string(self.dir.join("client"))?)
     }
 
-    /// A private key that it does not.
+    /// Returns an unauthorized SSH private key.
     pub fn strange_key(&self) -> Result<String> {
         Ok(fs::read_to_string(self.dir.join("stranger"))?)
     }
 
-    /// The public key of the SSH server.
+    /// Returns the SSH server's public host key.
     pub fn host_key(&self) -> Result<String> {
         Ok(fs::read_to_string(self.dir.join("host.pub"))?)
     }
@@ -258,7 +259,7 @@ impl Drop for GitServer<'_> {
 }
 
 impl GitRepository {
-    /// Writes files, commits and pushes; an empty text removes a file. Returns the commit.
+    /// Writes, commits and pushes files, and returns the commit ID. An empty text deletes the file.
     pub fn commit(&self, message: &str, files: &[(&str, &str)]) -> Result<String> {
         for (name, text) in files {
             let path = self.work.join(name);
@@ -282,23 +283,23 @@ impl GitRepository {
         run(git(&self.work).args(arguments))
     }
 
-    /// A file as the servers have it.
+    /// Returns a file from the served `main` branch.
     pub fn show(&self, path: &str) -> Result<String> {
         run(git(&self.bare).args(["show", &format!("main:{path}")]))
     }
 
-    /// The folder that the servers read.
+    /// Returns the directory of the bare repository.
     pub fn bare(&self) -> &Path {
         &self.bare
     }
 
-    /// The folder of the clone.
+    /// Returns the directory of the working clone.
     pub fn work(&self) -> &Path {
         &self.work
     }
 }
 
-/// `git` in a folder, without the settings of whoever runs the tests.
+/// Builds a `git` command in `dir` that ignores the global and system configuration.
 fn git(dir: &Path) -> Command {
     let mut command = Command::new("git");
     command.env("GIT_CONFIG_GLOBAL", "/dev/null").env("GIT_CONFIG_NOSYSTEM", "1");

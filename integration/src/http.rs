@@ -1,7 +1,7 @@
-//! A small HTTP/1.1 client over a Unix socket: what a plain Docker API client needs, nothing more.
+//! A minimal HTTP/1.1 client over a Unix socket, sufficient for the Docker API.
 //!
-//! One connection, kept alive. It is the peer in `cargo xtask bench deploy`, so it must not be
-//! slower than an ordinary client: one write per request, one buffered reader.
+//! It uses one keep-alive connection. As the baseline in `cargo xtask bench deploy`, it must be no
+//! slower than an ordinary client: one write per request and one buffered reader.
 
 use std::{
     io::{BufRead, BufReader, Write},
@@ -11,28 +11,28 @@ use std::{
 
 use anyhow::{Context, Result, bail};
 
-/// A connection to one socket, opened when first used and again after the server closed it.
+/// A connection to one socket, opened on first use and reopened if the server closes it.
 pub struct Connection {
     socket: PathBuf,
     stream: Option<BufReader<UnixStream>>,
 }
 
-/// An answer with its whole body.
+/// A response with its complete body.
 #[derive(Debug)]
 pub struct Response {
     /// HTTP status code.
     pub status: u16,
-    /// Body, with any chunked encoding taken off.
+    /// The body, with any chunked encoding removed.
     pub body: Vec<u8>,
 }
 
 impl Connection {
-    /// A connection to `socket`; nothing is opened yet.
+    /// Creates a connection to `socket` without opening it.
     pub fn new(socket: &Path) -> Self {
         Self { socket: socket.to_owned(), stream: None }
     }
 
-    /// Sends one request and reads the whole answer. `body` is a content type and the bytes.
+    /// Sends a request and reads the whole response. `body` is a content type and the bytes.
     pub fn request(
         &mut self,
         method: &str,
@@ -51,7 +51,7 @@ impl Connection {
         .with_context(|| format!("{method} {path} on `{}`", self.socket.display()))
     }
 
-    /// Sends a GET whose answer never ends, and returns the stream after its head. Chunk sizes are still in it.
+    /// Sends a streaming GET and returns the stream after the headers. Chunk sizes are not removed.
     pub fn follow(self, path: &str) -> Result<BufReader<UnixStream>> {
         let mut stream = BufReader::new(UnixStream::connect(&self.socket)?);
         write!(stream.get_mut(), "GET {path} HTTP/1.1\r\nHost: docker\r\n\r\n")?;
@@ -94,7 +94,7 @@ impl Connection {
     }
 }
 
-/// How the end of a body is known.
+/// The way the end of a body is delimited.
 enum Framing {
     Length(usize),
     Chunked,

@@ -1,9 +1,9 @@
-//! Container images without a registry: a few files out of Debian packages, with their libraries.
+//! Container images built without a registry, from files in Debian packages and their libraries.
 //!
-//! An image is described by a [`Recipe`]; [`install`] brings it into an engine. What was built is
-//! kept as a tar in the cache folder under a stamp of its recipe, and the image carries the stamp as a
-//! label, so a second call only asks Docker one question. Needs `apt-get`, `dpkg-deb`, `tar` and
-//! `readelf`; no root, no chroot.
+//! A [`Recipe`] describes an image and [`install`] imports it into an engine. Builds are cached as
+//! tar files keyed by a hash of the recipe (its stamp). The image carries the stamp as a label, so
+//! a repeated call costs one Docker request. Needs `apt-get`, `dpkg-deb`, `tar` and `readelf`, but
+//! neither root nor a chroot.
 
 mod build;
 mod recipes;
@@ -18,30 +18,30 @@ use anyhow::{Context, Result};
 use crate::{Docker, cache::cache_dir};
 pub use recipes::{RECIPES, Recipe};
 
-/// Label with the stamp of the recipe an image was made from.
+/// The label that holds the stamp of an image's recipe.
 const STAMP_LABEL: &str = "smr.example.recipe";
 
-/// What [`install`] did.
+/// The outcome of [`install`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Installed {
-    /// The engine had it already.
+    /// The engine already had the image.
     Present,
-    /// Imported, perhaps after building it.
+    /// The image was imported, and built first if necessary.
     Imported,
 }
 
-/// Full name of the image of a recipe, as definitions refer to it.
+/// Returns the full image name of a recipe, as used in definitions.
 pub fn image_name(recipe: &str) -> String {
     format!("smr-examples/{recipe}:1")
 }
 
-/// Brings the image of a recipe into an engine under [`image_name`]. `progress` is called before work
-/// that takes longer than a second.
+/// Imports the image of a recipe into an engine as [`image_name`]. `progress` is called before any
+/// step that takes longer than a second.
 pub fn install(docker: &Docker, name: &str, progress: &dyn Fn(&str)) -> Result<Installed> {
     install_as(docker, name, &image_name(name), progress)
 }
 
-/// As [`install`], under a name of the caller's choice.
+/// Like [`install`], with a custom image name.
 pub fn install_as(
     docker: &Docker,
     name: &str,
@@ -60,8 +60,8 @@ pub fn install_as(
     Ok(Installed::Imported)
 }
 
-/// Builds the image of a recipe into the cache, if it is not there. Where there is no network afterwards, as
-/// in a lab, [`install`] then needs none.
+/// Builds the image of a recipe into the cache if it is missing, so that [`install`] works without
+/// a network, as in a lab.
 pub fn prepare(name: &str, progress: &dyn Fn(&str)) -> Result<()> {
     let recipe = find(name)?;
     archive(recipe, &recipe.stamp(), progress).map(drop)
@@ -74,7 +74,7 @@ fn find(name: &str) -> Result<&'static Recipe> {
         .with_context(|| format!("no recipe for an image `{name}`"))
 }
 
-/// The finished root file system of a recipe, from the cache or built now.
+/// Returns the root file system archive of a recipe, building it on a cache miss.
 fn archive(recipe: &Recipe, stamp: &str, progress: &dyn Fn(&str)) -> Result<PathBuf> {
     let cache = cache_dir();
     let images = cache.join("images");
@@ -96,7 +96,7 @@ fn archive(recipe: &Recipe, stamp: &str, progress: &dyn Fn(&str)) -> Result<Path
     Ok(tar)
 }
 
-/// Archives of earlier versions of a recipe are of no use to anyone.
+/// Removes the archives of earlier versions of a recipe.
 fn remove_older(images: &Path, name: &str, keep: &Path) {
     for entry in fs::read_dir(images).into_iter().flatten().flatten() {
         let path = entry.path();

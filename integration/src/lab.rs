@@ -1,8 +1,8 @@
-//! A private Docker host: a network namespace and a dockerd in it.
+//! A lab: a private Docker host made of a network namespace with its own dockerd.
 //!
-//! The namespace keeps ports, bridges and firewall rules apart, so any number of labs, and the
-//! machine's own Docker, live side by side. Everything is under one folder in `/tmp/smr-lab`, named
-//! after the process that made it; what a killed run left behind is removed by the next one.
+//! The namespace isolates ports, bridges and firewall rules, so any number of labs can run
+//! alongside the machine's own Docker. Each lab has one directory in `/tmp/smr-lab`, named after
+//! the process that created it. Leftovers of a killed run are removed by the next one.
 
 use std::{
     ffi::OsStr,
@@ -22,38 +22,38 @@ use serde_json::json;
 
 use crate::{Docker, DockerPrograms, DockerVersion, cpu, images, process, ready::tail, wait};
 
-/// Parent folder of all labs. Short, because socket paths are limited to 108 bytes.
+/// The parent directory of all labs. Short, because socket paths are limited to 108 bytes.
 pub(crate) const ROOT: &str = "/tmp/smr-lab";
 
-/// How long a dockerd may take to answer; it takes about half a second on a quiet machine.
+/// The startup timeout for dockerd. Startup takes about 0.5 s on an idle machine.
 const DOCKERD_START: Duration = Duration::from_mins(1);
 
-/// Marks the folder of a lab that was kept on purpose.
+/// The marker file of a lab directory that was kept on purpose.
 const KEEP: &str = "keep";
 
-/// Programs the harness calls.
+/// The binaries that the harness runs.
 const PROGRAMS: &[&str] =
     &["dockerd", "docker", "ip", "nsenter", "unshare", "setpriv", "umount", "curl", "readelf"];
 
-/// A running Docker host. Dropping it stops and removes everything; `SMR_LAB_KEEP=1` leaves the folder
-/// with the logs.
+/// A running Docker host. Dropping it stops and removes everything; `SMR_LAB_KEEP=1` keeps the
+/// directory with the logs.
 pub struct Lab {
     dir: PathBuf,
-    /// Keeps the namespace while no dockerd runs.
+    /// The process that keeps the namespace alive while dockerd is not running.
     holder: Child,
     dockerd: Mutex<Option<Child>>,
     docker: Docker,
-    /// `None`: this machine's own.
+    /// The Docker binaries, or `None` for the installed ones.
     programs: Option<DockerPrograms>,
     group: Option<cpu::Group>,
 }
 
 impl Lab {
-    /// A lab for a test, or `None` (with the reason on standard error) on a machine that cannot have one.
-    /// With `SMR_LAB=required`, as in CI, that is a failure.
+    /// Starts a lab for a test. If the machine lacks a prerequisite, prints the reason and returns
+    /// `None`, or panics with `SMR_LAB=required` (as in CI).
     ///
     /// # Panics
-    /// When the lab cannot be started although the machine has what it needs.
+    /// If the lab fails to start although the prerequisites are met.
     pub fn require() -> Option<Self> {
         if !Self::possible(&[]) {
             return None;
@@ -61,19 +61,19 @@ impl Lab {
         Some(Self::start().unwrap_or_else(|error| panic!("cannot start a lab: {error:#}")))
     }
 
-    /// Starts a lab with the tiny image in it, as `busybox:latest` and `smr-examples/busybox:1`.
+    /// Starts a lab with the busybox image, tagged `busybox:latest` and `smr-examples/busybox:1`.
     pub fn start() -> Result<Self> {
         Self::start_with(0, |_| Ok(()))
     }
 
-    /// As [`start`](Self::start), with this version of Docker, for what only one version has or shows.
+    /// Like [`start`](Self::start), with a specific Docker version, for version-specific behavior.
     pub fn start_on(version: DockerVersion) -> Result<Self> {
         Self::start_in(Some(version), &[], |_| Ok(()))
     }
 
-    /// A lab whose host has these folders for itself, for what is installed and removed there. They are empty; its engine
-    /// listens on `/run/docker.sock`, too, when `/run` is one of them, and is this machine's own: the folders may hide the
-    /// programs of other versions.
+    /// Starts a lab with private, empty mounts over these directories, for installation tests. If
+    /// `/run` is among them, the engine is also reachable at `/run/docker.sock`. Always uses the
+    /// installed Docker, since the mounts may hide the binaries of other versions.
     pub fn with_own(folders: &[&str]) -> Result<Self> {
         let lab = Self::start_in(None, folders, |_| Ok(()))?;
         if folders.contains(&"/run") {
@@ -84,8 +84,8 @@ impl Lab {
         Ok(lab)
     }
 
-    /// As [`start`](Self::start), for the host of a rig with this number; `wire` is called with the pid of the
-    /// namespace's holder before the engine starts, to plug in a cable.
+    /// Like [`start`](Self::start), for the rig host with this number. `wire` is called with the
+    /// PID of the namespace holder before the engine starts, to connect the network.
     pub(crate) fn start_with(number: u32, wire: impl FnOnce(u32) -> Result<()>) -> Result<Self> {
         Self::start_in(DockerVersion::of_host(number)?, &[], wire)
     }
@@ -111,7 +111,7 @@ impl Lab {
         let lab = Self { dir, holder, dockerd: Mutex::new(None), docker, programs, group };
         if let Some(version) = version {
             lab.start_dockerd().with_context(|| format!("start Docker {version}"))?;
-            // Seen when the test fails. Debian's next release may have a newer one by now.
+            // Shown if the test fails. Debian's upcoming release may ship a newer version by now.
             let found = lab.docker.call("GET", "/version", None)?["Version"].to_string();
             eprintln!("lab `{}` has Docker {found} (SMR_ENGINE={version})", lab.dir.display());
         } else {
@@ -122,33 +122,34 @@ impl Lab {
         Ok(lab)
     }
 
-    /// Brings one of our images in; see [`images::RECIPES`].
+    /// Imports one of the test images; see [`images::RECIPES`].
     pub fn image(&self, name: &str) -> Result<()> {
         images::install(&self.docker, name, &|line| eprintln!("{line}")).map(drop)
     }
 
-    /// The engine.
+    /// Returns the engine client.
     pub fn docker(&self) -> &Docker {
         &self.docker
     }
 
-    /// Folder for whatever belongs to this lab.
+    /// Returns the lab's directory.
     pub fn dir(&self) -> &Path {
         &self.dir
     }
 
-    /// Processor time of dockerd, containerd, shims and runc since the lab started. `None` where
-    /// control groups cannot be written.
+    /// Returns the CPU time of dockerd, containerd, shims and runc since the lab started, or `None`
+    /// if cgroups are not writable.
     pub fn engine_cpu(&self) -> Option<Duration> {
         self.group.as_ref()?.used().ok()
     }
 
-    /// A command inside the namespace; it dies with the thread that starts it.
+    /// Builds a command that runs in the namespace and is killed when the spawning thread exits.
     pub fn command(&self, program: impl AsRef<OsStr>) -> Command {
         in_namespace(self.namespace(), program)
     }
 
-    /// A prepared command, moved into the namespace: program, arguments, environment and folder stay.
+    /// Wraps a command to run in the namespace, keeping its program, arguments, environment and
+    /// working directory.
     pub fn wrap(&self, command: &Command) -> Command {
         let mut inside = self.command(command.get_program());
         inside.args(command.get_args());
@@ -164,12 +165,12 @@ impl Lab {
         inside
     }
 
-    /// Pid of the process that holds the namespace.
+    /// Returns the PID of the process that holds the namespace.
     pub fn namespace(&self) -> u32 {
         self.holder.id()
     }
 
-    /// The docker command line client for this engine, of its version.
+    /// Builds a `docker` command for this engine, using the matching client version.
     pub fn docker_cli(&self) -> Command {
         let mut command = self.command("docker");
         if let Some(programs) = &self.programs {
@@ -179,8 +180,8 @@ impl Lab {
         command
     }
 
-    /// Fetches a URL inside the namespace with an ordinary client; returns its standard output. An error
-    /// holds what it printed.
+    /// Runs `curl` in the namespace and returns its stdout. On failure, the error contains its
+    /// stderr.
     pub fn curl(&self, arguments: &[&str]) -> Result<String> {
         let output =
             self.command("curl").args(["-sS", "--max-time", "10"]).args(arguments).output()?;
@@ -196,7 +197,7 @@ impl Lab {
         let log = self.dir.join("dockerd.log");
         let out = fs::File::options().create(true).append(true).open(&log)?;
         let mut command = self.command("sh");
-        // The shell moves itself into the control group and becomes dockerd: same pid.
+        // The shell joins the cgroup and then execs dockerd, which keeps the PID.
         command.args(["-c", "[ -z \"$0\" ] || echo $$ >\"$0\"; exec dockerd \"$@\""]);
         command.arg(self.group.as_ref().map(cpu::Group::procs).unwrap_or_default());
         command
@@ -204,7 +205,8 @@ impl Lab {
             .args(["--data-root", &format!("{dir}/data"), "--exec-root", &format!("{dir}/x")])
             .args(["--pidfile", &format!("{dir}/dockerd.pid"), "--shutdown-timeout", "5"])
             .args(["-H", &format!("unix://{}", self.docker.socket().display())])
-            // In Swarm mode it would ask a registry for each task, which there is none of.
+            // In Swarm mode, dockerd would otherwise query a registry for each task, and the lab
+            // has none.
             .env("DOCKER_SERVICE_PREFER_OFFLINE_IMAGE", "1")
             .stdout(out.try_clone()?)
             .stderr(out);
@@ -223,7 +225,7 @@ impl Lab {
         Ok(())
     }
 
-    /// Ends the engine in an orderly way, as a service manager does; it stops all containers.
+    /// Stops the engine gracefully, as a service manager would. This stops all containers.
     pub fn stop_dockerd(&self) -> Result<()> {
         let Some(mut child) = self.running().take() else { return Ok(()) };
         process::signal(child.id(), "TERM")?;
@@ -238,8 +240,8 @@ impl Lab {
         ended
     }
 
-    /// Kills the engine without warning and waits until its containerd is gone too: a dockerd started
-    /// before that would wait for it in vain.
+    /// Kills the engine and waits for its containerd to exit, since a dockerd started earlier would
+    /// hang waiting for it.
     pub fn kill_dockerd(&self) -> Result<()> {
         let Some(mut child) = self.running().take() else { return Ok(()) };
         child.kill()?;
@@ -251,18 +253,17 @@ impl Lab {
                 if process::alive(pid) { Err(format!("process {pid} runs")) } else { Ok(()) }
             })?;
         }
-        // A pid in these files may be a zombie that nobody has reaped yet, which dockerd takes for alive.
+        // The PID files may refer to unreaped zombies, which dockerd considers alive.
         for file in [pid_file, self.dir.join("dockerd.pid")] {
             let _ = fs::remove_file(file);
         }
         Ok(())
     }
 
-    /// Ends everything that runs on this host at once, without warning: engine, containers and
-    /// whatever names the host's folder on its command line. What is on disk stays, and so does
-    /// the network.
+    /// Simulates a power loss: kills the engine, the containers, and every process whose command
+    /// line contains the lab directory. Files and the network remain.
     pub fn power_off(&self) -> Result<()> {
-        // The shims are found by their command line, and containers only below their shim.
+        // Shims are found by their command line, and containers only as descendants of their shim.
         process::kill_all_of(&self.dir)?;
         if let Some(group) = &self.group {
             group.kill()?;
@@ -276,8 +277,8 @@ impl Lab {
         Ok(())
     }
 
-    /// Whether a missing program or right keeps labs from working here; says so on standard error,
-    /// and fails with `SMR_LAB=required`.
+    /// Returns whether this machine has the binaries and privileges for a lab, plus the binaries in
+    /// `more`. If not, prints the reason, or panics with `SMR_LAB=required`.
     pub fn possible(more: &[&str]) -> bool {
         let mut missing = missing();
         missing.extend(more.iter().filter(|program| !on_path(program)).map(|p| format!("`{p}`")));
@@ -297,7 +298,7 @@ impl Lab {
     fn shut_down(&self) -> Result<()> {
         if self.running().is_some() {
             for container in self.docker.containers(&json!({}))? {
-                // Gone in the meantime is as good.
+                // The container may already be gone.
                 let _ = self.docker.remove(&container.id);
             }
         }
@@ -321,7 +322,7 @@ impl Drop for Lab {
     }
 }
 
-/// A command in the namespace of a process.
+/// Builds a command that runs in the namespaces of the process `holder`.
 pub(crate) fn in_namespace(holder: u32, program: impl AsRef<OsStr>) -> Command {
     let mut command = Command::new("nsenter");
     let mounts = |process: &str| fs::read_link(format!("/proc/{process}/ns/mnt")).ok();
@@ -336,7 +337,7 @@ pub(crate) fn in_namespace(holder: u32, program: impl AsRef<OsStr>) -> Command {
     command
 }
 
-/// What this machine lacks for a lab.
+/// Lists the lab prerequisites that this machine lacks.
 fn missing() -> Vec<String> {
     let mut missing = Vec::new();
     let root = fs::metadata("/proc/self").is_ok_and(|own| own.uid() == 0);
@@ -353,12 +354,12 @@ fn on_path(program: &str) -> bool {
     path.split(':').any(|folder| Path::new(folder).join(program).exists())
 }
 
-/// A process that does nothing but own a network namespace.
+/// Starts a process that only holds a network namespace.
 pub(crate) fn start_namespace(dir: &Path) -> Result<Child> {
     start_host(dir, &[])
 }
 
-/// The same, with these folders, too, if there are any.
+/// Starts a namespace holder that also has private mounts over `folders`, if any.
 fn start_host(dir: &Path, folders: &[&str]) -> Result<Child> {
     const HOLD: &str = "for folder; do mkdir -p \"$folder\" \"$0.of$folder\" && \
                         mount --bind \"$0.of$folder\" \"$folder\" || exit; done
@@ -395,7 +396,7 @@ pub(crate) fn remove_leftovers() {
     }
 }
 
-/// Ends what still runs for a lab, takes its mounts away and deletes its folder.
+/// Kills a lab's remaining processes, unmounts its mounts and deletes its directory.
 pub(crate) fn remove(dir: &Path) {
     if let Err(error) = process::kill_all_of(dir) {
         eprintln!("lab `{}`: {error:#}", dir.display());

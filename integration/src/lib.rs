@@ -1,9 +1,9 @@
-//! Harness for tests and benches against real engines: a private dockerd in its own network namespace,
-//! images built from Debian packages, and the real `smr` binary.
+//! The harness for tests and benchmarks against real engines: a private dockerd in its own network
+//! namespace, images built from Debian packages, and the real `smr` binary.
 //!
-//! Start reading at [`Lab`], then [`Node`]. Nothing here is used by the product; `xtask` uses
-//! [`images`] and [`docker`] for `up` and the benches. No registry and no internet are needed
-//! beyond the package mirror that the machine is set up with.
+//! Start reading at [`Lab`], then [`Node`]. The product does not use this crate; `xtask` uses
+//! [`images`] and [`docker`] for `up` and the benchmarks. It needs no registry and no internet
+//! access beyond the machine's package mirror.
 
 #![expect(clippy::print_stderr, reason = "a harness talks to the person who runs the tests")]
 

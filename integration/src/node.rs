@@ -1,4 +1,4 @@
-//! The real binary as a node in a [`Lab`], and its command line client.
+//! The real binary running as a node in a [`Lab`], and its command-line client.
 
 use std::{
     fs,
@@ -14,36 +14,37 @@ use serde_json::json;
 
 use crate::{Client, Lab, ReadySocket, docker::Container, process, ready::tail, wait};
 
-/// How long a node may take to be ready; the product promises half a second.
+/// The startup timeout for a node. The product's target is half a second.
 const NODE_START: Duration = Duration::from_secs(30);
 
-/// The library that gives a program another clock, where Debian has it.
+/// Debian's paths of libfaketime.
 const FAKETIME: &[&str] = &[
     "/usr/lib/x86_64-linux-gnu/faketime/libfaketimeMT.so.1",
     "/usr/lib/aarch64-linux-gnu/faketime/libfaketimeMT.so.1",
 ];
 
-/// One node: folder, configuration, log, process. Its home is in the lab, so contexts are too.
+/// A node with its directory, configuration, log and process. Its home directory, and thus its
+/// contexts, are in the lab.
 pub struct Node<'lab> {
     lab: &'lab Lab,
     client: Client,
     child: Option<Child>,
-    /// Where the node that was started says that it is ready.
+    /// The socket on which the started node reports readiness.
     ready: Option<ReadySocket>,
-    /// Variables of the node's process, not of its client.
+    /// Environment variables of the node's process, not of its client.
     variables: Vec<(String, String)>,
 }
 
 impl Deref for Node<'_> {
     type Target = Client;
 
-    /// Everything the client can do can be asked of the node.
+    /// Exposes the client's methods on the node.
     fn deref(&self) -> &Client {
         &self.client
     }
 }
 
-/// The binary under test: `SMR_BIN`, or `smr` beside the folder of the running test.
+/// Returns the binary under test: `SMR_BIN`, or `smr` in the test's target directory.
 pub fn smr_binary() -> Result<PathBuf> {
     if let Some(path) = std::env::var_os("SMR_BIN") {
         return fs::canonicalize(&path).with_context(|| format!("SMR_BIN={}", path.display()));
@@ -57,7 +58,8 @@ pub fn smr_binary() -> Result<PathBuf> {
         .context("no `smr` binary: run `cargo build -p smr` first, or set SMR_BIN")
 }
 
-/// The same program as another version: `SMR_BIN_NEXT`, or the example `smr-next` beside [`smr_binary`].
+/// Returns the binary built as a later version: `SMR_BIN_NEXT`, or the `smr-next` example next to
+/// [`smr_binary`].
 pub fn next_binary() -> Result<PathBuf> {
     if let Some(path) = std::env::var_os("SMR_BIN_NEXT") {
         return fs::canonicalize(&path).with_context(|| format!("SMR_BIN_NEXT={}", path.display()));
@@ -67,7 +69,7 @@ pub fn next_binary() -> Result<PathBuf> {
     fs::canonicalize(&path).with_context(build)
 }
 
-/// The library that gives a program another clock, from Debian's package `faketime`.
+/// Returns the path of libfaketime, from Debian's `faketime` package.
 pub fn clock_library() -> Result<&'static str> {
     let library = FAKETIME.iter().find(|path| Path::new(path).exists());
     library.copied().context("no libfaketime: install the package `faketime`")
@@ -79,14 +81,14 @@ impl<'lab> Node<'lab> {
         Self::start_binary(lab, &smr_binary()?, extra)
     }
 
-    /// As [`start`](Self::start), with a binary of the caller's choice.
+    /// Like [`start`](Self::start), with a specific binary.
     pub fn start_binary(lab: &'lab Lab, binary: &Path, extra: &str) -> Result<Self> {
         let mut node = Self::prepare(lab, binary, extra)?;
         node.restart()?;
         Ok(node)
     }
 
-    /// Writes the configuration and makes the links for the client, without starting anything.
+    /// Writes the configuration and creates the binary symlinks, without starting anything.
     pub fn prepare(lab: &'lab Lab, binary: &Path, extra: &str) -> Result<Self> {
         let dir = lab.dir().join("node");
         fs::create_dir_all(dir.join("home"))?;
@@ -107,8 +109,8 @@ impl<'lab> Node<'lab> {
         Ok(Self { lab, client, child: None, ready: None, variables: Vec::new() })
     }
 
-    /// From its next start on the node runs a copy of this program, which is nobody else's; returns where
-    /// that is. Its client stays.
+    /// Gives the node a private copy of `binary` from its next start on, and returns its path. The
+    /// client binary is unchanged.
     pub fn own_program(&self, binary: &Path) -> Result<PathBuf> {
         let place = self.dir().join("bin/smr");
         fs::remove_file(&place)?;
@@ -116,7 +118,7 @@ impl<'lab> Node<'lab> {
         Ok(place)
     }
 
-    /// Changes the configuration that the node has from its next start on.
+    /// Edits the configuration, effective at the next start.
     pub fn reconfigure(&self, change: impl FnOnce(&str) -> String) -> Result<()> {
         let file = self.dir().join("smr.toml");
         let text = fs::read_to_string(&file)?;
@@ -124,7 +126,7 @@ impl<'lab> Node<'lab> {
         Ok(())
     }
 
-    /// Takes everything of the network of the node, which does not run, off its host.
+    /// Removes the stopped node's network setup from its host.
     pub fn purge(&self) -> Result<()> {
         let config = self.dir().join("smr.toml");
         let mut command = self.program("smr");
@@ -133,7 +135,7 @@ impl<'lab> Node<'lab> {
         Ok(())
     }
 
-    /// Starts the node (again) and waits until it is ready.
+    /// Starts or restarts the node and waits until it is ready.
     pub fn restart(&mut self) -> Result<()> {
         if self.child.is_some() {
             self.stop()?;
@@ -158,8 +160,9 @@ impl<'lab> Node<'lab> {
         Ok(())
     }
 
-    /// Gives the node, from its next start on, another clock: the machine's, moved by so many seconds, or
-    /// by as many as [`move_clock`](Self::move_clock) says later. Time that passes is not changed.
+    /// Offsets the node's wall clock by `seconds` from its next start on.
+    /// [`move_clock`](Self::move_clock) changes the offset later. The monotonic clock is
+    /// unaffected.
     pub fn set_clock(&mut self, seconds: i64) -> Result<()> {
         let library = clock_library()?;
         let clock = self.dir().join("clock").to_string_lossy().into_owned();
@@ -174,14 +177,14 @@ impl<'lab> Node<'lab> {
         self.move_clock(seconds)
     }
 
-    /// Moves the clock of a node that runs with one of its own; it notices within a second.
+    /// Changes the clock offset of a running node. It takes effect within a second.
     pub fn move_clock(&self, seconds: i64) -> Result<()> {
         let file = self.dir().join("clock");
         fs::write(file.with_extension("new"), format!("{seconds:+}\n"))?;
         Ok(fs::rename(file.with_extension("new"), file)?)
     }
 
-    /// Waits until the node that was started says that it is ready.
+    /// Waits until the started node reports that it is ready.
     pub fn wait_ready(&mut self) -> Result<()> {
         let (Some(ready), Some(mut child)) = (self.ready.take(), self.child.take()) else {
             bail!("the node was not started");
@@ -193,20 +196,20 @@ impl<'lab> Node<'lab> {
         outcome
     }
 
-    /// Pid of the running node.
+    /// Returns the PID of the node.
     ///
     /// # Panics
-    /// When it does not run.
+    /// If the node is not running.
     pub fn pid(&self) -> u32 {
         self.child.as_ref().expect("the node runs").id()
     }
 
-    /// Whether the node's process has not ended.
+    /// Returns whether the node's process is running.
     pub fn runs(&mut self) -> bool {
         self.child.as_mut().is_some_and(|child| matches!(child.try_wait(), Ok(None)))
     }
 
-    /// SIGKILL, as a power cut is to a process.
+    /// Kills the node with SIGKILL.
     pub fn kill(&mut self) -> Result<()> {
         let Some(mut child) = self.child.take() else { return Ok(()) };
         child.kill()?;
@@ -214,7 +217,7 @@ impl<'lab> Node<'lab> {
         Ok(())
     }
 
-    /// SIGTERM, and waits for the end; an error when the node did not end with success.
+    /// Sends SIGTERM and waits for the node to exit. Fails unless it exits successfully.
     pub fn stop(&mut self) -> Result<()> {
         let Some(mut child) = self.child.take() else { return Ok(()) };
         process::signal(child.id(), "TERM")?;
@@ -233,19 +236,20 @@ impl<'lab> Node<'lab> {
         Ok(())
     }
 
-    /// Folder of the node's data.
+    /// Returns the node's data directory.
     pub fn data_dir(&self) -> PathBuf {
         self.dir().join("data")
     }
 
-    /// Containers in the lab whose name begins with `prefix`, sorted by name.
+    /// Lists the lab's containers whose name starts with `prefix`, sorted by name.
     pub fn containers(&self, prefix: &str) -> Result<Vec<Container>> {
         let mut containers = self.lab.docker().containers(&json!({}))?;
         containers.retain(|container| container.name.starts_with(prefix));
         Ok(containers)
     }
 
-    /// Waits until exactly `count` containers with this prefix exist and all run; returns them.
+    /// Waits until exactly `count` containers with this prefix exist and all are running, and
+    /// returns them.
     pub fn wait_running(
         &self,
         prefix: &str,

@@ -1,5 +1,5 @@
-//! Debian packages, used without being installed: downloaded with all they depend on, and files picked out of them with
-//! the libraries they need.
+//! Use of Debian packages without installing them: downloads them with their dependencies and
+//! extracts files with the libraries they need.
 
 use std::{
     fs,
@@ -10,7 +10,7 @@ use std::{
 
 use anyhow::{Context, Result, bail};
 
-/// A folder under the system's temporary one that goes away with this value.
+/// A temporary directory, removed on drop.
 pub(crate) struct WorkDir(pub(crate) PathBuf);
 
 impl WorkDir {
@@ -27,7 +27,7 @@ impl Drop for WorkDir {
     }
 }
 
-/// `/bin`, `/sbin`, `/lib`, `/lib64` as links into `/usr`, as Debian has them.
+/// Creates `/bin`, `/sbin`, `/lib` and `/lib64` as symlinks into `/usr`, as on Debian.
 pub(crate) fn make_merged_usr(root: &Path) -> Result<()> {
     for name in ["bin", "sbin", "lib", "lib64"] {
         fs::create_dir_all(root.join("usr").join(name))?;
@@ -36,17 +36,18 @@ pub(crate) fn make_merged_usr(root: &Path) -> Result<()> {
     Ok(())
 }
 
-/// Where packages come from.
+/// A package source.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Source {
-    /// Whatever this machine installs from.
+    /// The machine's configured APT sources.
     Machine,
-    /// This suite of Debian, and nothing else.
+    /// Only this Debian suite.
     Suite(&'static str),
 }
 
 impl Source {
-    /// Options of `apt-get`. Those of a suite keep its lists below `work`, apart from the machine's.
+    /// Returns the `apt-get` options. A suite keeps its package lists under `work`, separate from
+    /// the machine's.
     fn options(self, work: &Path) -> Result<Vec<String>> {
         let Self::Suite(suite) = self else { return Ok(Vec::new()) };
         let key = "/usr/share/keyrings/debian-archive-keyring.gpg";
@@ -60,14 +61,14 @@ impl Source {
             format!("Dir::State::lists={}", path("lists")),
             format!("Dir::Cache={}", path("cache")),
             "Acquire::Languages=none".to_owned(),
-            // The lists of a suite under development expire after a week, those of a mirror that is behind sooner.
+            // The lists of a development suite expire after a week, and sooner on a lagging mirror.
             "Acquire::Check-Valid-Until=false".to_owned(),
         ];
         Ok(settings.into_iter().flat_map(|setting| ["-o".to_owned(), setting]).collect())
     }
 }
 
-/// The mirror of Debian that this machine installs from.
+/// Returns the Debian mirror that this machine uses.
 fn mirror() -> String {
     const DEBIAN: &str = "http://deb.debian.org/debian/";
     let targets = ["indextargets", "--format", "$(REPO_URI)", "Created-By: Packages"];
@@ -75,8 +76,8 @@ fn mirror() -> String {
     known.lines().find(|uri| uri.ends_with("/debian/")).unwrap_or(DEBIAN).to_owned()
 }
 
-/// Downloads packages with all they depend on; returns the file names. Packages that are there already are
-/// not fetched again.
+/// Downloads packages with their dependencies and returns the file names. Cached packages are not
+/// downloaded again.
 pub(crate) fn download(
     source: Source,
     packages: &[&str],
@@ -94,7 +95,7 @@ pub(crate) fn download(
             .args(["-qq", "-y", "-o", "APT::Install-Recommends=false"])
             .args(["-o", "Debug::NoLocking=1", "-o", "APT::Sandbox::User=root"])
             .args(&options)
-            // Nothing counts as installed, whatever this machine has.
+            // Use an empty status file, so that no package counts as installed.
             .args(["-o", &format!("Dir::State::status={}", status.display())])
             .args(["-o", &format!("Dir::Cache::archives={}/", archives.display())])
             .arg(mode)
@@ -106,11 +107,11 @@ pub(crate) fn download(
         update()?;
     }
     if run(&mut apt(cache, "--download-only")).is_err() {
-        // The lists of packages may be missing, or name versions that the mirror has replaced.
+        // The package lists may be missing or stale.
         update()?;
         run(&mut apt(cache, "--download-only"))?;
     }
-    // Names of cached packages are not printed, so ask with an empty cache.
+    // APT does not print cached packages, so query with an empty cache.
     let listed = run(&mut apt(&work.join("nothing"), "--print-uris"))?;
     Ok(listed.lines().filter_map(|line| line.split(' ').nth(1)).map(str::to_owned).collect())
 }
@@ -121,7 +122,8 @@ pub(crate) fn unpack(package: &Path, to: &Path) -> Result<()> {
     run(Command::new("sh").args(["-c", script, "sh"]).arg(package).arg(to)).map(drop)
 }
 
-/// Paths below `root` that match a pattern in which `*` stands for any part of one name.
+/// Returns the paths under `root` that match a pattern in which `*` matches any part of one
+/// component.
 pub(crate) fn expand(root: &Path, pattern: &str) -> Result<Vec<PathBuf>> {
     let mut found = vec![PathBuf::new()];
     for part in pattern.split('/') {
@@ -150,16 +152,16 @@ pub(crate) fn expand(root: &Path, pattern: &str) -> Result<Vec<PathBuf>> {
     Ok(found)
 }
 
-/// Picks files from one tree into another.
+/// A copier of selected files from one tree to another.
 pub(crate) struct Selection {
-    /// Where packages were unpacked.
+    /// The tree of unpacked packages.
     pub(crate) from: PathBuf,
-    /// What gets the files.
+    /// The destination tree.
     pub(crate) to: PathBuf,
 }
 
 impl Selection {
-    /// Copies a file or folder; links with what they point to, programs with their libraries.
+    /// Copies a file or directory, including symlink targets and the libraries of binaries.
     pub(crate) fn keep(&mut self, path: &Path) -> Result<()> {
         let (source, target) = (self.from.join(path), self.to.join(path));
         if target.symlink_metadata().is_ok_and(|meta| !meta.is_dir()) {
@@ -208,7 +210,7 @@ impl Selection {
         Ok(())
     }
 
-    /// Where the tree has a library: in a multi-arch folder of `/usr/lib`, or one of those below it.
+    /// Finds a library in the standard and multiarch library directories and their subdirectories.
     fn library(&self, name: &str) -> Result<PathBuf> {
         for pattern in ["usr/lib/*-linux-gnu", "usr/lib", "usr/lib/*-linux-gnu/*", "usr/lib64"] {
             for folder in expand(&self.from, pattern)? {
@@ -221,12 +223,12 @@ impl Selection {
     }
 }
 
-/// A path below `/lib...` as the path below `/usr` that it is.
+/// Maps a path under `/lib*` to its merged-`/usr` location.
 fn merged(path: &str) -> PathBuf {
     if path.starts_with("lib") { Path::new("usr").join(path) } else { PathBuf::from(path) }
 }
 
-/// Takes `.` and `..` and a leading `/` out of a path.
+/// Resolves `.` and `..` and strips the leading `/`.
 fn normalize(path: &Path) -> PathBuf {
     let mut out = PathBuf::new();
     for part in path.components() {
@@ -240,7 +242,7 @@ fn normalize(path: &Path) -> PathBuf {
     out
 }
 
-/// Runs a command to its end; returns what it printed.
+/// Runs a command to completion and returns its stdout.
 pub(crate) fn run(command: &mut Command) -> Result<String> {
     let program = command.get_program().to_string_lossy().into_owned();
     let output = command.output().with_context(|| format!("cannot run `{program}`"))?;

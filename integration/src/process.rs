@@ -1,4 +1,4 @@
-//! Processes by pid: signals, and everything that belongs to a directory.
+//! Process helpers: signaling by PID, and killing all processes that belong to a directory.
 
 use std::{fs, path::Path, process::Command, time::Duration};
 
@@ -6,7 +6,7 @@ use anyhow::{Result, bail};
 
 use crate::wait;
 
-/// Whether a process with this pid exists and is not a zombie.
+/// Returns whether a process with this PID exists and is not a zombie.
 pub fn alive(pid: u32) -> bool {
     fs::read_to_string(format!("/proc/{pid}/stat"))
         .is_ok_and(|stat| !matches!(state(&stat), Some('Z' | 'X') | None))
@@ -14,7 +14,7 @@ pub fn alive(pid: u32) -> bool {
 
 /// Sends a signal by name (`TERM`, `KILL`, `HUP`). A process that is gone is not an error.
 pub fn signal(pid: u32, name: &str) -> Result<()> {
-    // The shell's own `kill`: there is no procps on a small Debian.
+    // Use the shell builtin: a minimal Debian has no procps.
     let sent = Command::new("sh").args(["-c", &format!("kill -{name} {pid} 2>&1")]).output()?;
     if !sent.status.success() && alive(pid) {
         bail!("cannot send {name} to {pid}: {}", String::from_utf8_lossy(&sent.stdout).trim());
@@ -22,7 +22,7 @@ pub fn signal(pid: u32, name: &str) -> Result<()> {
     Ok(())
 }
 
-/// Asks a process to end and kills it when it has not after `patience`.
+/// Sends SIGTERM, then SIGKILL if the process has not exited within `patience`.
 pub fn stop(pid: u32, patience: Duration) -> Result<()> {
     signal(pid, "TERM")?;
     let gone = || if alive(pid) { Err(format!("process {pid} runs")) } else { Ok(()) };
@@ -33,8 +33,8 @@ pub fn stop(pid: u32, patience: Duration) -> Result<()> {
     Ok(())
 }
 
-/// Kills every process whose command line names `dir`, and all their descendants: what is left of
-/// an engine after its daemon was killed (shims, and the containers below them).
+/// Kills every process whose command line contains `dir`, and all their descendants. This covers
+/// the shims and containers that remain after dockerd is killed.
 pub fn kill_all_of(dir: &Path) -> Result<()> {
     let needle = dir.to_string_lossy().into_owned();
     let own = std::process::id();
@@ -80,7 +80,7 @@ fn processes() -> Vec<Process> {
         .collect()
 }
 
-/// The state letter of a `/proc/<pid>/stat` line.
+/// Returns the state letter of a `/proc/<pid>/stat` line.
 fn state(stat: &str) -> Option<char> {
     stat.rsplit_once(')')?.1.trim_start().chars().next()
 }

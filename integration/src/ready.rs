@@ -1,4 +1,4 @@
-//! The socket on which a started node says that it is ready (systemd's notify protocol).
+//! The socket on which a node reports readiness, using systemd's notify protocol.
 
 use std::{
     fs, io,
@@ -10,7 +10,8 @@ use std::{
 
 use anyhow::{Context, Result, bail};
 
-/// How often a silent start is looked at in another way: whether the process lives, and answers.
+/// The interval for checking, while no notification arrives, whether the process is alive and
+/// answers.
 const LOOK: Duration = Duration::from_millis(100);
 
 /// A listening notify socket. Give its [`path`](Self::path) to the node as `NOTIFY_SOCKET`.
@@ -30,13 +31,13 @@ impl ReadySocket {
         Ok(Self { path: path.to_owned(), socket })
     }
 
-    /// Where it listens.
+    /// Returns the socket path.
     pub fn path(&self) -> &Path {
         &self.path
     }
 
-    /// Returns when the node reports `READY=1`, or when `answers` is true. An error when the process
-    /// ends first or `limit` passes, with the last lines of its log.
+    /// Waits until the node sends `READY=1` or `answers` returns true. Fails with the tail of the
+    /// log if the process exits or `limit` passes first.
     pub fn wait(
         &self,
         child: &mut Child,
@@ -82,7 +83,7 @@ impl Drop for ReadySocket {
     }
 }
 
-/// The last 20 lines of a log file.
+/// Returns the last 20 lines of a log file.
 pub(crate) fn tail(log: &Path) -> String {
     let text = fs::read_to_string(log).unwrap_or_default();
     let lines: Vec<&str> = text.lines().collect();

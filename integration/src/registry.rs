@@ -1,4 +1,4 @@
-//! A real image registry on the loopback of a [`Lab`].
+//! A real image registry on the loopback interface of a [`Lab`].
 
 use std::{
     fs,
@@ -13,19 +13,19 @@ use serde_json::json;
 
 use crate::{Lab, docker::encode, process, ready::tail, wait};
 
-/// Where it listens. Engines speak plain HTTP with a registry of this name.
+/// The registry's address. Engines use plain HTTP for this host name.
 pub const ADDRESS: &str = "localhost:5000";
 
-/// What an image of the docker client is in a registry.
+/// The manifest media type of images pushed by the Docker client.
 const MANIFEST: &str = "application/vnd.docker.distribution.manifest.v2+json";
 
-/// Programs it needs beside those of the lab.
+/// Binaries required in addition to those of a lab.
 const PROGRAMS: &[&str] = &["docker-registry", "htpasswd"];
 
-/// How long it may take to answer; it takes a tenth of a second on a quiet machine.
+/// The startup timeout. Startup takes about 0.1 s on an idle machine.
 const START: Duration = Duration::from_secs(30);
 
-/// A running registry. What was pushed outlives [`stop`](Self::stop); dropping it ends the process.
+/// A running registry, killed on drop. Pushed images survive [`stop`](Self::stop).
 pub struct Registry<'lab> {
     lab: &'lab Lab,
     dir: PathBuf,
@@ -34,12 +34,11 @@ pub struct Registry<'lab> {
 }
 
 impl<'lab> Registry<'lab> {
-    /// A registry for a test, open to everybody or, with `user` and password, to that user only. `None`, with
-    /// the reason on standard error, on a machine that lacks the programs; with `SMR_LAB=required` that
-    /// is a failure.
+    /// Starts a registry that is open, or restricted to `user` (name and password). If a binary is
+    /// missing, prints the reason and returns `None`, or panics with `SMR_LAB=required`.
     ///
     /// # Panics
-    /// When it cannot be started although the machine has what it needs.
+    /// If the registry fails to start although the prerequisites are met.
     pub fn require(lab: &'lab Lab, user: Option<(&str, &str)>) -> Option<Self> {
         let path = std::env::var("PATH").unwrap_or_default();
         let found =
@@ -68,7 +67,7 @@ impl<'lab> Registry<'lab> {
             fs::write(dir.join("htpasswd"), line)?;
             config["auth"] = json!({"htpasswd": {"realm": "lab", "path": dir.join("htpasswd")}});
         }
-        // JSON is YAML.
+        // JSON is valid YAML.
         fs::write(dir.join("config.yml"), config.to_string())?;
         let mut registry = Self { lab, dir, private: user.is_some(), child: None };
         registry.resume()?;
@@ -79,7 +78,7 @@ impl<'lab> Registry<'lab> {
         Ok(registry)
     }
 
-    /// Starts it again with what it had.
+    /// Starts the registry with its existing storage.
     pub fn resume(&mut self) -> Result<()> {
         let log = self.log_path();
         let out = fs::File::options().create(true).append(true).open(&log)?;
@@ -108,7 +107,7 @@ impl<'lab> Registry<'lab> {
         answered.with_context(|| tail(&log))
     }
 
-    /// Ends it: from now on connections are refused.
+    /// Stops the registry, so that connections are refused.
     pub fn stop(&mut self) -> Result<()> {
         let Some(mut child) = self.child.take() else { return Ok(()) };
         child.kill()?;
@@ -116,24 +115,25 @@ impl<'lab> Registry<'lab> {
         Ok(())
     }
 
-    /// Makes it take connections and not answer, until [`thaw`](Self::thaw).
+    /// Suspends the registry, so that it accepts connections but does not respond, until
+    /// [`thaw`](Self::thaw).
     pub fn freeze(&self) -> Result<()> {
         self.signal("STOP")
     }
 
-    /// Lets it answer again.
+    /// Resumes a frozen registry.
     pub fn thaw(&self) -> Result<()> {
         self.signal("CONT")
     }
 
-    /// Everything it has logged; one line for each request, among others.
+    /// Returns the registry's log, which includes one line per request.
     pub fn log(&self) -> String {
         fs::read_to_string(self.log_path()).unwrap_or_default()
     }
 
-    /// Makes an image with a layer of its own, in which `version` is in the file `/version`, pushes it as
-    /// `name` (`pull/app:1`) and removes it from the engine. Returns the full reference. For a moment the
-    /// engine has it: do this before anything wants the image.
+    /// Builds an image with `version` in `/version`, pushes it as `name` (such as `pull/app:1`),
+    /// removes it from the engine, and returns the full reference. The engine has the image
+    /// briefly, so call this before anything needs it.
     pub fn push(&self, name: &str, version: &str) -> Result<String> {
         let reference = format!("{ADDRESS}/{name}");
         let docker = self.lab.docker();
@@ -153,8 +153,8 @@ impl<'lab> Registry<'lab> {
         Ok(reference)
     }
 
-    /// Gives what is `name` (`pull/app:1`) another tag in the registry, which the other thing that had it loses;
-    /// the engine does not notice. Returns the digest. For open registries.
+    /// Points `tag` at the image `name` (such as `pull/app:1`) in the registry, without involving
+    /// the engine, and returns the digest. Works only for open registries.
     pub fn tag(&self, name: &str, tag: &str) -> Result<String> {
         let (repository, old) = name.rsplit_once(':').context("a name without a tag")?;
         let url = |tag: &str| format!("http://{ADDRESS}/v2/{repository}/manifests/{tag}");
@@ -171,12 +171,13 @@ impl<'lab> Registry<'lab> {
         digest.with_context(|| format!("no digest in the answer: {answer}"))
     }
 
-    /// Pulls with the docker client, as the user the registry knows.
+    /// Pulls with the Docker client, logged in as the registry's user.
     pub fn pull(&self, reference: &str) -> Result<()> {
         with_input(self.docker_cli().args(["pull", "--quiet", reference]), "").map(drop)
     }
 
-    /// The docker client with credentials for this registry, kept apart from everybody else's.
+    /// Builds a `docker` command with a separate configuration that holds this registry's
+    /// credentials.
     fn docker_cli(&self) -> Command {
         let mut command = self.lab.docker_cli();
         command.arg("--config").arg(self.dir.join("client"));
@@ -201,7 +202,7 @@ impl Drop for Registry<'_> {
     }
 }
 
-/// Runs a command with this standard input; returns its standard output.
+/// Runs a command with `input` on stdin and returns its stdout.
 fn with_input(command: &mut Command, input: &str) -> Result<String> {
     let mut child = command
         .stdin(Stdio::piped())
@@ -209,7 +210,7 @@ fn with_input(command: &mut Command, input: &str) -> Result<String> {
         .stderr(Stdio::piped())
         .spawn()
         .with_context(|| format!("cannot run `{}`", command.get_program().display()))?;
-    // Closed at the end of the statement: the input ends there.
+    // Stdin is dropped at the end of this statement, which signals EOF.
     child.stdin.take().context("no standard input")?.write_all(input.as_bytes())?;
     let output = child.wait_with_output()?;
     if !output.status.success() {

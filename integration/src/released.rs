@@ -1,5 +1,5 @@
-//! The program of the last release, from which people upgrade: built once out of this repository's history, and
-//! kept.
+//! The binary of the last release, for upgrade tests. It is built once from the repository's
+//! history and cached.
 
 use std::{env, fs, path::PathBuf};
 
@@ -7,15 +7,15 @@ use anyhow::{Context as _, Result};
 
 use crate::cache::cache_dir;
 
-/// The commit that counts as released.
+/// The commit of the last release.
 pub const RELEASE: &str = "170e0246e70600ba1a00ad8081be002ac688ccf4";
 
-/// Where its program is kept once it was built; `cargo xtask test` does that.
+/// Returns the cache path of the release binary, which `cargo xtask test` builds.
 pub fn released_place() -> PathBuf {
     cache_dir().join("released").join(RELEASE).join("smr")
 }
 
-/// The released program: `SMR_BIN_RELEASED`, or the one that is kept.
+/// Returns the release binary: `SMR_BIN_RELEASED`, or the cached one.
 pub fn released_binary() -> Result<PathBuf> {
     if let Some(path) = env::var_os("SMR_BIN_RELEASED") {
         let what = || format!("SMR_BIN_RELEASED={}", path.display());

@@ -1,7 +1,8 @@
-//! Several Docker hosts on one switch, and what can happen to the cables between them.
+//! A rig: several Docker hosts on one virtual switch, with network fault injection.
 //!
-//! The switch is a bridge in a network namespace of its own, so that no firewall rule of this machine sees
-//! the traffic. Faults are made at the switch: a host never cooperates, and never notices.
+//! The switch is a bridge in its own network namespace, so the machine's firewall rules do not see
+//! the traffic. Faults are injected at the switch, without any cooperation from or signal to the
+//! hosts.
 
 use std::{
     fs,
@@ -30,14 +31,14 @@ use crate::{
     lab::{ROOT, in_namespace, remove, start_namespace},
 };
 
-/// First three octets of the hosts' addresses; every rig is a world of its own, so they never collide.
+/// The first three octets of host addresses. Rigs are isolated, so their addresses never collide.
 const NET: &str = "10.77.0";
 
-/// Programs a rig needs beyond those of a lab.
+/// Binaries required in addition to those of a lab.
 const PROGRAMS: &[&str] = &["nft"];
 
-/// Rules of the switch: ports in `off` are dead, `pairs` and `loss` hold what faults add. The priority is
-/// ahead of `br_netfilter`, which takes IP frames away at 0.
+/// The switch's nftables rules. Ports in `off` are disconnected; faults add rules to `pairs` and
+/// `loss`. The priority is ahead of `br_netfilter`, which takes over IP frames at 0.
 const RULES: &str = "table bridge rig {
   set off { typeof iifname; }
   chain pairs { }
@@ -54,7 +55,7 @@ const RULES: &str = "table bridge rig {
 /// Hosts `1..=n` with one engine each. Dropping it stops and removes everything.
 pub struct Rig {
     hosts: Vec<Host>,
-    /// Holders of namespaces of machines without an engine, with the number of their host or port.
+    /// Namespace holders of machines without an engine, with their host or port number.
     routers: Vec<(u32, Child)>,
     switch: Switch,
 }
@@ -83,12 +84,12 @@ impl Deref for Host {
 }
 
 impl Host {
-    /// Its number, from 1.
+    /// Returns the 1-based host number.
     pub fn number(&self) -> u32 {
         self.number
     }
 
-    /// Its address on the switch.
+    /// Returns the host's address on the switch.
     pub fn address(&self) -> String {
         format!("{NET}.{}", self.number)
     }
@@ -97,17 +98,18 @@ impl Host {
 impl Index<u32> for Rig {
     type Output = Host;
 
-    /// The host with this number, from 1.
+    /// Returns the host with this 1-based number.
     fn index(&self, number: u32) -> &Host {
         &self.hosts[number as usize - 1]
     }
 }
 
 impl Rig {
-    /// A rig for a test, or `None` on a machine that cannot have one; see [`Lab::require`].
+    /// Starts a rig for a test, or returns `None` if the machine lacks a prerequisite; see
+    /// [`Lab::require`].
     ///
     /// # Panics
-    /// When it cannot be started although the machine has what it needs.
+    /// If the rig fails to start although the prerequisites are met.
     pub fn require(hosts: u32) -> Option<Self> {
         if !Lab::possible(PROGRAMS) {
             return None;
@@ -115,10 +117,10 @@ impl Rig {
         Some(Self::start(hosts).unwrap_or_else(|error| panic!("cannot start a rig: {error:#}")))
     }
 
-    /// Starts so many hosts.
+    /// Starts a rig with `hosts` hosts.
     pub fn start(hosts: u32) -> Result<Self> {
         let switch = Switch::start()?;
-        // In this thread: what it starts lives as long as the thread does.
+        // Start them on this thread: child processes die with the thread that spawned them.
         let host = |number| {
             let lab = Lab::start_with(number, |holder| switch.plug(number, holder))?;
             Ok(Host { number, lab })
@@ -127,29 +129,30 @@ impl Rig {
         Ok(Self { hosts, routers: Vec::new(), switch })
     }
 
-    /// The hosts, by number.
+    /// Returns the hosts in order.
     pub fn hosts(&self) -> &[Host] {
         &self.hosts
     }
 
-    /// Folder for whatever belongs to no host.
+    /// Returns the directory for files that belong to no host.
     pub fn dir(&self) -> &Path {
         &self.switch.dir
     }
 
-    /// Notes every frame that goes over the switch from now on.
+    /// Starts capturing all frames on the switch.
     pub fn capture(&self) -> Result<Capture> {
         self.capture_if(|_| true)
     }
 
-    /// As [`capture`](Self::capture), but only frames that `keep` wants are kept: for much traffic.
+    /// Like [`capture`](Self::capture), but keeps only frames that match `keep`. Use it for heavy
+    /// traffic.
     pub fn capture_if(&self, keep: impl Fn(&[u8]) -> bool + Send + 'static) -> Result<Capture> {
         capture(self.switch.holder.id(), keep)
     }
 
-    /// Puts a host behind a router of its own that translates addresses: what it sends comes from
-    /// [`Host::address`] and from other ports than it was sent from, what is sent to it there arrives only as
-    /// an answer, or on one of these TCP ports. The host's own address is `192.168.78.2` from now on.
+    /// Puts a host behind its own NAT router. Outgoing traffic comes from [`Host::address`] with
+    /// translated ports. Incoming traffic is accepted only as a reply or on `tcp_ports`. The host's
+    /// own address becomes `192.168.78.2`.
     pub fn put_behind_nat(&mut self, host: u32, tcp_ports: &[u16]) -> Result<()> {
         let holder = self[host].namespace();
         let router = self.switch.namespace(&format!("nat{host}"))?;
@@ -196,19 +199,19 @@ impl Rig {
         run(in_namespace(id, "nft").arg("-f").arg(&rules))
     }
 
-    /// Ends every translation of the host's router, as a router does that was switched off for a moment; the
-    /// next ones get other ports.
+    /// Flushes the NAT mappings of the host's router, as a router reboot would. New mappings get
+    /// different ports.
     pub fn forget_nat(&self, host: u32) -> Result<()> {
         let router = self.routers.iter().find(|(number, _)| *number == host);
         let (_, router) = router.context("the host is not behind NAT")?;
-        // What an interface masqueraded is forgotten with its address.
+        // The kernel drops an interface's masquerade entries when it goes down.
         let ip = |line: &str| run(in_namespace(router.id(), "ip").args(line.split_whitespace()));
         ip("link set wan down")?;
         ip("link set wan up")
     }
 
-    /// One more machine on the switch, without an engine: a network namespace with this address. Returns the
-    /// pid of the process that holds it.
+    /// Adds a machine without an engine to the switch: a network namespace with this number's
+    /// address. Returns the PID of its holder.
     pub fn stranger(&mut self, number: u32) -> Result<u32> {
         let holder = self.switch.namespace(&format!("stranger{number}"))?;
         let id = holder.id();
@@ -217,23 +220,23 @@ impl Rig {
         Ok(id)
     }
 
-    /// Lays a cable to the network namespace of a process, which gets this number's address.
+    /// Connects the network namespace of a process to the switch, with this number's address.
     pub(crate) fn plug(&self, number: u32, process: u32) -> Result<()> {
         self.switch.plug(number, process)
     }
 
-    /// Takes away the cable of this number, which may be gone with the network that it led to.
+    /// Disconnects this port. The link may already be gone along with its namespace.
     pub(crate) fn unplug(&self, number: u32) {
         let _ = self.switch.ip(&["link", "delete", &format!("p{number}")]);
     }
 
-    /// The address of whoever has this number.
+    /// Returns the address of the machine with this number.
     pub fn address_of(&self, number: u32) -> String {
         format!("{NET}.{number}")
     }
 
-    /// A port of the switch for a virtual machine: the process in whose network the machine has to run, and the name
-    /// of the TAP interface there.
+    /// Creates a switch port for a VM. Returns the PID whose network namespace the VM must run in,
+    /// and the TAP interface name.
     pub fn tap(&self, number: u32) -> Result<(u32, String)> {
         let port = format!("p{number}");
         self.switch.ip(&["tuntap", "add", &port, "mode", "tap"])?;
@@ -241,7 +244,7 @@ impl Rig {
         Ok((self.switch.holder.id(), port))
     }
 
-    /// Drops silently all that the host sends and gets.
+    /// Silently drops all traffic from and to a host.
     pub fn cut(&self, host: u32) -> Result<()> {
         self.switch.nft(&format!("add element bridge rig off {{ p{host} }}"))
     }
@@ -251,19 +254,19 @@ impl Rig {
         self.switch.nft(&format!("delete element bridge rig off {{ p{host} }}"))
     }
 
-    /// Drops silently all that goes from one host to another; the way back stays open.
+    /// Silently drops all traffic from one host to another, but not in the reverse direction.
     pub fn cut_one_way(&self, from: u32, to: u32) -> Result<()> {
         let rule = format!("add rule bridge rig pairs iifname p{from} oifname p{to} drop");
         self.switch.nft(&rule)
     }
 
-    /// Drops silently all that goes between two hosts.
+    /// Silently drops all traffic between two hosts.
     pub fn cut_pair(&self, a: u32, b: u32) -> Result<()> {
         self.cut_one_way(a, b)?;
         self.cut_one_way(b, a)
     }
 
-    /// Drops so many per cent of what the host sends.
+    /// Drops `percent` of the frames that a host sends.
     pub fn lose(&self, host: u32, percent: u32) -> Result<()> {
         let rule = format!(
             "add rule bridge rig loss iifname p{host} numgen random mod 100 < {percent} drop"
@@ -278,34 +281,34 @@ impl Rig {
     }
 }
 
-/// Everything that goes over the switch, from the moment it was made.
+/// A running packet capture on the switch.
 pub struct Capture {
     frames: thread::JoinHandle<(Vec<Vec<u8>>, u64)>,
     stop: Arc<AtomicBool>,
 }
 
 impl Capture {
-    /// Ends it; the frames so far.
+    /// Stops the capture and returns the frames.
     ///
     /// # Panics
-    /// When the capturing thread did.
+    /// If the capture thread panicked.
     pub fn end(self) -> Vec<Vec<u8>> {
         self.end_counted().0
     }
 
-    /// Ends it; the frames that were kept, and how many were seen.
+    /// Stops the capture and returns the kept frames and the total number seen.
     ///
     /// # Panics
-    /// When the capturing thread did.
+    /// If the capture thread panicked.
     pub fn end_counted(self) -> (Vec<Vec<u8>>, u64) {
         self.stop.store(true, Ordering::Relaxed);
         self.frames.join().expect("the capturing thread does not panic")
     }
 }
 
-/// Listens to every frame in the network namespace of a process.
+/// Captures all frames in the network namespace of a process.
 fn capture(holder: u32, keep: impl Fn(&[u8]) -> bool + Send + 'static) -> Result<Capture> {
-    /// Every protocol, in network byte order.
+    /// `ETH_P_ALL` in network byte order.
     const ALL: u32 = 0x0300;
     let stop = Arc::new(AtomicBool::new(false));
     let (ended, (told, ready)) = (Arc::clone(&stop), mpsc::channel());
@@ -358,7 +361,7 @@ impl Switch {
         let dir = Path::new(ROOT).join(format!("{}-switch{number}", std::process::id()));
         fs::create_dir_all(&dir).with_context(|| format!("create `{}`", dir.display()))?;
         let switch = Self { holder: start_namespace(&dir)?, dir };
-        // Several switches in a row: the kernel names and addresses of one never meet another's.
+        // Each switch has its own namespace, so interface names and addresses never collide.
         switch.ip(&["link", "add", "br0", "type", "bridge"])?;
         switch.ip(&["link", "set", "br0", "up"])?;
         let rules = switch.dir.join("rules.nft");
@@ -367,14 +370,14 @@ impl Switch {
         Ok(switch)
     }
 
-    /// A namespace of a machine that is no host.
+    /// Creates the namespace of a machine that is not a host.
     fn namespace(&self, name: &str) -> Result<Child> {
         let dir = self.dir.join(name);
         fs::create_dir_all(&dir).with_context(|| format!("create `{}`", dir.display()))?;
         start_namespace(&dir)
     }
 
-    /// Lays a cable between port `p<number>` and `eth0` of the namespace held by `holder`.
+    /// Connects port `p<number>` to `eth0` in the namespace held by `holder`.
     fn plug(&self, number: u32, holder: u32) -> Result<()> {
         self.cable(&format!("p{number}"), "eth0", holder)?;
         let address = format!("{NET}.{number}/24");
@@ -382,7 +385,8 @@ impl Switch {
         run(in_namespace(holder, "ip").args(["link", "set", "eth0", "up"]))
     }
 
-    /// A cable between a new port and a new interface of the namespace held by `holder`.
+    /// Creates a veth pair between a new port and a new interface in the namespace held by
+    /// `holder`.
     fn cable(&self, port: &str, interface: &str, holder: u32) -> Result<()> {
         let holder = holder.to_string();
         let cable =

@@ -1,13 +1,13 @@
-//! Files as `sops` writes them, with values of a test.
+//! Creation of SOPS-encrypted files with test values.
 
 use aes_gcm::{AeadInPlace as _, AesGcm, KeyInit as _, aead::consts::U32, aes::Aes256};
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use sha2::{Digest as _, Sha256, Sha512};
 
-/// The key of age that opens them.
+/// The age key that decrypts these files.
 pub const SOPS_KEY: &str = include_str!("../../crates/sops/tests/files/ours.txt");
 
-/// A file that `sops` itself has encrypted for it, and the key that is in there.
+/// A file that the real `sops` encrypted for that key. `DATA_KEY` is its data key.
 const MADE: &str = include_str!("../../crates/sops/tests/files/some.yaml");
 const DATA_KEY: [u8; 32] = [
     40, 46, 187, 148, 179, 96, 27, 242, 129, 34, 9, 15, 27, 38, 162, 191, 9, 1, 118, 250, 96, 112,
@@ -15,10 +15,11 @@ const DATA_KEY: [u8; 32] = [
 ];
 const WRITTEN_AT: &str = "2026-01-02T03:04:05Z";
 
-/// Encrypts values where they stand in a YAML text. Each comes with the keys that lead to it: `spec:data:password:`.
+/// Encrypts values in place in a YAML text. Each value comes with its key path, such as
+/// `spec:data:password:`.
 ///
 /// # Panics
-/// When a value is not in the text.
+/// If a value is not in the text.
 pub fn sops_encrypt(text: &str, values: &[(&str, &str)]) -> String {
     let mut digest = Sha512::new();
     digest.update(Sha256::digest("sops"));

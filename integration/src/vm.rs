@@ -1,12 +1,12 @@
-//! Machines of their own on the switch of a [`Rig`], for what a network namespace lacks: another kernel, or systemd.
+//! Separate machines on the switch of a [`Rig`], for tests that need another kernel or systemd.
 //!
-//! - [`Vm::start`]: a kernel and busybox in memory, for tests of the network. Five seconds.
-//! - [`Guest`]: Debian with systemd and Docker on a disk that outlives its power. A quarter of a minute.
-//! - [`SystemContainer`]: the same Debian on this machine's kernel. Two seconds, and full speed.
+//! - [`Vm::start`]: a kernel and busybox in memory, for network tests. Starts in 5 s.
+//! - [`Guest`]: Debian with systemd and Docker on a persistent disk. Starts in 15 s.
+//! - [`SystemContainer`]: the same Debian on the host kernel. Starts in 2 s and runs at full speed.
 //!
-//! The first two are emulated, so they work wherever the tests do, and are slow: about a tenth of the machine's
-//! speed. Commands go to a shell behind a port of virtio; the serial port is the console, whose text is in
-//! `console` of the machine's folder.
+//! The first two are emulated, so they work anywhere but run at about a tenth of native speed.
+//! Commands go to a shell on a virtio port. The serial console is written to `console` in the
+//! machine's directory.
 
 mod archive;
 mod contents;
@@ -36,7 +36,7 @@ use shell::Port;
 pub use shell::Shell;
 pub use system_container::SystemContainer;
 
-/// How long it may take to start on a busy machine; on a quiet one it is about five seconds, with systemd ten.
+/// The boot timeout on a busy host. On an idle one, booting takes about 5 s, or 10 s with systemd.
 const BOOT: Duration = Duration::from_mins(3);
 
 const PROGRAM: &str = "qemu-system-x86_64";
@@ -49,33 +49,34 @@ pub struct Vm {
     console: PathBuf,
 }
 
-/// A port of the switch: the process in whose network it is, and the name of the TAP interface there.
+/// A switch port: the PID that holds its network namespace, and the TAP interface name.
 type Tap = (u32, String);
 
-/// What parts one kind of machine from another.
+/// The hardware configuration of a VM.
 struct Hardware<'a> {
     number: u32,
     dir: &'a Path,
     tap: &'a Tap,
     processors: u32,
-    /// In MiB.
+    /// Memory in MiB.
     memory: u32,
     initrd: &'a [u8],
-    /// Disks with their format, and whether the machine may write.
+    /// Disks, each with its format and whether it is writable.
     disks: &'a [(PathBuf, &'static str, bool)],
     arguments: &'static str,
 }
 
 impl Vm {
-    /// Whether this machine can have one; if not, says so on standard error, and fails with `SMR_LAB=required`.
+    /// Returns whether this host can run a VM. If not, prints the reason.
     ///
     /// # Panics
-    /// When the tests are to be run in any case and cannot.
+    /// If it cannot and `SMR_LAB=required` is set.
     pub fn possible() -> bool {
         possible(&[PROGRAM], || Kernel::get(&|line| eprintln!("{line}")).map(drop))
     }
 
-    /// Starts a machine as host `number` of the rig, which must not be one of its hosts, and waits for its shell.
+    /// Starts a VM on the rig and waits for its shell. `number` must not be that of an existing
+    /// host.
     pub fn start(rig: &Rig, number: u32, contents: &Contents) -> Result<Self> {
         let kernel = Kernel::get(&|line| eprintln!("{line}"))?;
         let dir = folder(rig, number)?;
@@ -148,12 +149,12 @@ impl Vm {
         }
     }
 
-    /// Its number on the switch.
+    /// Returns the VM's number on the switch.
     pub fn number(&self) -> u32 {
         self.number
     }
 
-    /// Ends it at once, without warning. What it has on a disk stays.
+    /// Kills the VM immediately. Its disk contents persist.
     pub fn cut_power(self) {}
 }
 
@@ -174,8 +175,8 @@ impl Drop for Vm {
     }
 }
 
-/// Whether this machine has the programs and `prepare` succeeds; if not, says so on standard error, and fails with
-/// `SMR_LAB=required`.
+/// Returns whether the binaries exist and `prepare` succeeds. If not, prints the reason, or panics
+/// with `SMR_LAB=required`.
 fn possible(programs: &[&str], prepare: impl FnOnce() -> Result<()>) -> bool {
     let path = std::env::var("PATH").unwrap_or_default();
     let has = |program: &str| path.split(':').any(|it| Path::new(it).join(program).exists());
@@ -191,7 +192,7 @@ fn possible(programs: &[&str], prepare: impl FnOnce() -> Result<()>) -> bool {
     false
 }
 
-/// The machine's folder, which goes with the rig.
+/// Creates the machine's directory, which is removed with the rig.
 fn folder(rig: &Rig, number: u32) -> Result<PathBuf> {
     let dir = rig.dir().join(format!("vm{number}"));
     fs::create_dir_all(&dir)?;
@@ -208,7 +209,8 @@ fn last_lines(console: &Path) -> String {
     text[text.floor_char_boundary(text.len().saturating_sub(4000))..].to_owned()
 }
 
-/// A copy of a program without what only debuggers read, for a machine that holds all its files in memory.
+/// Copies a binary without its symbols and debug information, for a VM that keeps all files in
+/// memory.
 pub fn stripped(program: &Path, to: &Path) -> Result<()> {
     let output = Command::new("strip")
         .arg("-o")

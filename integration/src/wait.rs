@@ -1,4 +1,4 @@
-//! Waiting for a condition, and the pace of what a test does over and over: the one place that pauses.
+//! Polling for conditions and pacing of repeated actions. This is the only place that sleeps.
 
 use std::{
     thread,
@@ -7,13 +7,13 @@ use std::{
 
 use anyhow::{Result, bail};
 
-/// Shortest pause between two looks; short beside anything waited for.
+/// The minimum polling interval, short compared with anything waited for.
 const PAUSE: Duration = Duration::from_millis(20);
-/// Longest.
+/// The maximum polling interval.
 const LONG_PAUSE: Duration = Duration::from_millis(500);
 
-/// Looks until `look` gives a value, with pauses that grow with the cost of a look: not for measuring. An `Err` from `look` says what was seen instead and is shown,
-/// with `what`, when `limit` has passed.
+/// Polls `look` until it returns a value. The interval grows with the cost of a poll, so do not use
+/// this for measurements. After `limit`, fails with `what` and the last `Err` from `look`.
 pub fn wait<T>(
     what: &str,
     limit: Duration,
@@ -27,19 +27,19 @@ pub fn wait<T>(
             Err(seen) if Instant::now() >= deadline => {
                 bail!("waited {} s for: {what}; last seen: {seen}", limit.as_secs_f32())
             }
-            // Many a look is a program of its own: most of the time is left to what is waited for.
+            // Polls often spawn a process, so leave most of the CPU time to the system under test.
             Err(_) => thread::sleep((begun.elapsed() * 3).clamp(PAUSE, LONG_PAUSE)),
         }
     }
 }
 
-/// Keeps the pace of a load: `every` passes between two questions, packets or lines. Nothing is waited for.
+/// Sleeps to pace a load, such as queries or packets. Not for waiting on a condition.
 pub fn pace(every: Duration) {
     thread::sleep(every);
 }
 
-/// How long something may take that is promised within `limit`: on a machine that has other work, four times
-/// as long. `SMR_TIMES=strict` takes the promise at its word.
+/// Returns the allowance for a promised time limit: four times `limit` to tolerate a busy machine,
+/// or exactly `limit` with `SMR_TIMES=strict`.
 pub fn allowed(limit: Duration) -> Duration {
     if std::env::var("SMR_TIMES").is_ok_and(|word| word == "strict") { limit } else { limit * 4 }
 }

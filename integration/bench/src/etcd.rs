@@ -1,4 +1,4 @@
-//! Members of etcd as child processes, and the two calls of its API that are needed.
+//! etcd members as child processes, and the two API calls that the benchmarks need.
 
 use std::{
     net::TcpListener,
@@ -13,7 +13,7 @@ use prost::Message;
 use tonic::{Request, client::Grpc, transport::Channel};
 use tonic_prost::ProstCodec;
 
-/// How long a cluster may take until it accepts writes.
+/// The timeout for a new cluster to accept writes.
 const START: Duration = Duration::from_secs(30);
 
 /// `etcdserverpb.PutRequest`, the fields used here.
@@ -27,7 +27,7 @@ pub struct PutRequest {
     pub value: Vec<u8>,
 }
 
-/// `etcdserverpb.PutResponse`; its content is not looked at.
+/// `etcdserverpb.PutResponse`; its content is ignored.
 #[derive(Clone, PartialEq, Message)]
 pub struct PutResponse {}
 
@@ -51,7 +51,7 @@ struct Header {
     member_id: u64,
 }
 
-/// Running members of etcd; they end when this is dropped.
+/// Running etcd members, killed on drop.
 #[derive(Debug)]
 pub struct Etcd {
     children: Vec<Child>,
@@ -59,7 +59,7 @@ pub struct Etcd {
 }
 
 impl Etcd {
-    /// Starts so many members with their data below `dir` and waits until each takes writes.
+    /// Starts `members` members with their data under `dir`, and waits until each accepts writes.
     pub async fn start(dir: &Path, members: usize) -> anyhow::Result<Self> {
         let ports = free_ports(2 * members)?;
         let url = |port: u16| format!("http://127.0.0.1:{port}");
@@ -95,12 +95,12 @@ impl Etcd {
         Ok(etcd)
     }
 
-    /// A handle for writers to the member with this number, from 0; clones share one connection.
+    /// Returns a writer for the member with this 0-based index. Clones share one connection.
     pub fn putter(&self, member: usize) -> Putter {
         Putter(Grpc::new(self.channels[member].clone()))
     }
 
-    /// Number of the member that leads, from 0.
+    /// Returns the 0-based index of the leader.
     pub async fn leader(&self) -> anyhow::Result<usize> {
         for (number, channel) in self.channels.iter().enumerate() {
             let mut grpc = Grpc::new(channel.clone());
@@ -116,7 +116,7 @@ impl Etcd {
         anyhow::bail!("no member of etcd says that it leads")
     }
 
-    /// Pids of the members.
+    /// Returns the PIDs of the members.
     pub fn pids(&self) -> Vec<u32> {
         self.children.iter().map(Child::id).collect()
     }
@@ -131,7 +131,7 @@ impl Drop for Etcd {
     }
 }
 
-/// Writes keys to etcd.
+/// A client that writes keys to etcd.
 #[derive(Debug, Clone)]
 pub struct Putter(Grpc<Channel>);
 
@@ -147,9 +147,9 @@ impl Putter {
     }
 }
 
-/// Different ports of this machine that nobody listens on.
+/// Returns `count` distinct free local ports.
 pub fn free_ports(count: usize) -> anyhow::Result<Vec<u16>> {
-    // All are held until all are known, so that none is given twice.
+    // Keep all listeners open until the end, so that no port is returned twice.
     let held: Vec<TcpListener> =
         (0..count).map(|_| TcpListener::bind("127.0.0.1:0")).collect::<Result<_, _>>()?;
     held.iter().map(|listener| Ok(listener.local_addr()?.port())).collect()

@@ -1,4 +1,4 @@
-//! Parts that the benchmarks share: timing of writers, the members compared, tables.
+//! Shared benchmark code: load generation, the clusters under test, and statistics.
 //!
 //! Start reading at the binaries in `src/bin`; each prints a ratio measured in one run.
 

@@ -1,19 +1,19 @@
-//! Runs writers at once and measures them.
+//! Running and measuring concurrent writers.
 
 use std::time::{Duration, Instant};
 
-/// What a run of writers achieved.
+/// The throughput and latency of a run.
 #[derive(Debug, Clone, Copy)]
 pub struct Figures {
     /// Acknowledged writes per second.
     pub per_second: f64,
     /// Median latency.
     pub p50: Duration,
-    /// Latency that one write in a hundred exceeds.
+    /// 99th percentile latency.
     pub p99: Duration,
 }
 
-/// Runs `writers` tasks for `time`; each calls `write` again and again with its number and a counter.
+/// Runs `writers` tasks for `time`. Each calls `write` in a loop with its index and a counter.
 pub async fn run<W, F>(writers: usize, time: Duration, write: W) -> anyhow::Result<Figures>
 where
     W: Fn(usize, u64) -> F + Clone + Send + 'static,
@@ -43,7 +43,7 @@ where
     Ok(figures(latencies, start.elapsed()))
 }
 
-/// Sums up latencies measured over `elapsed`.
+/// Summarizes latencies measured over `elapsed`.
 pub fn figures(mut latencies: Vec<Duration>, elapsed: Duration) -> Figures {
     latencies.sort_unstable();
     let at = |share: f64| {
@@ -58,7 +58,7 @@ pub fn figures(mut latencies: Vec<Duration>, elapsed: Duration) -> Figures {
     }
 }
 
-/// The figures with the median rate.
+/// Returns the round with the median throughput.
 pub fn median(mut rounds: Vec<Figures>) -> Option<Figures> {
     rounds.sort_by(|a, b| a.per_second.total_cmp(&b.per_second));
     rounds.get(rounds.len() / 2).copied()

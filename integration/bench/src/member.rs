@@ -1,7 +1,7 @@
-//! Members of our store as processes that talk as nodes do: HTTP/2 over mutual TLS.
+//! Store members as processes that communicate like nodes, by HTTP/2 over mutual TLS.
 //!
-//! A member is this very program, run again with [`CHILD`]. Clients write by a message of kind
-//! `Propose` whose body is ours; the member makes a write of it, as a node does with what its users ask.
+//! A member is this binary, re-executed with [`CHILD`]. Clients send a `Propose` message with a
+//! benchmark-specific body, which the member turns into a write, as a node does with user requests.
 
 use std::{
     collections::BTreeSet,
@@ -25,24 +25,24 @@ use smr_store::{Member, Options, Rpc, RpcKind, Store, Transport};
 
 use crate::etcd::free_ports;
 
-/// First argument of a process that is a member.
+/// The first argument of a member process.
 pub const CHILD: &str = "--member";
 
-/// Id of the process with the clients; no member has it.
+/// The node ID of the client process, distinct from all member IDs.
 const CLIENTS: u64 = 99;
 
 const CLUSTER: &str = "bench";
 
-/// What a member says once it is one of the voters, or leads them.
+/// The line that the first member prints once all members are voters.
 const READY: &str = "ready";
 
-/// How long members may take to become a cluster.
+/// The timeout for forming the cluster.
 const START: Duration = Duration::from_secs(30);
 
-/// How long the certificates live.
+/// The certificate lifetime.
 const LIFETIME: Duration = Duration::from_hours(24);
 
-/// Running members; they end when this is dropped.
+/// Running members, killed on drop.
 pub struct Members {
     children: Vec<Child>,
     members: Vec<Member>,
@@ -50,7 +50,7 @@ pub struct Members {
 }
 
 impl Members {
-    /// Starts so many members with their data below `dir` and waits until all are voters.
+    /// Starts `count` members with their data under `dir`, and waits until all are voters.
     pub async fn start(dir: &Path, count: usize) -> anyhow::Result<Self> {
         std::fs::create_dir_all(dir)?;
         let authority = Authority::create(LIFETIME, Timestamp::now())?;
@@ -91,12 +91,12 @@ impl Members {
         Ok(all)
     }
 
-    /// A handle for writers to the member with this number, from 0; clones share one connection.
+    /// Returns a writer for the member with this 0-based index. Clones share one connection.
     pub fn putter(&self, member: usize) -> Putter {
         Putter { peers: self.peers.clone(), member: self.members[member].clone() }
     }
 
-    /// Number of the member that leads, from 0.
+    /// Returns the 0-based index of the leader.
     pub async fn leader(&self) -> anyhow::Result<usize> {
         for (number, member) in self.members.iter().enumerate() {
             let rpc = Rpc { kind: RpcKind::Propose, body: Vec::new() };
@@ -107,7 +107,7 @@ impl Members {
         bail!("no member says that it leads")
     }
 
-    /// Pids of the members.
+    /// Returns the PIDs of the members.
     pub fn pids(&self) -> Vec<u32> {
         self.children.iter().map(Child::id).collect()
     }
@@ -122,7 +122,7 @@ impl Drop for Members {
     }
 }
 
-/// Writes keys through one member.
+/// A client that writes keys through one member.
 #[derive(Clone)]
 pub struct Putter {
     peers: Peers,
@@ -142,8 +142,8 @@ impl Putter {
     }
 }
 
-/// What the process does that is a member: serves until its standard input ends. `arguments` are an id, the
-/// common directory, and the addresses of all members by id.
+/// Runs a member until stdin is closed. `arguments` are its ID, the shared directory, and the
+/// addresses of all members in ID order.
 pub async fn child(arguments: &[String]) -> anyhow::Result<()> {
     let [id, dir, addresses] = arguments else {
         bail!("`{CHILD}` takes an id, a directory and addresses");
@@ -180,7 +180,7 @@ pub async fn child(arguments: &[String]) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Makes all members voters of the founder's cluster.
+/// Adds all members to the first member's cluster as voters.
 async fn form(store: &Store, members: &[Member]) -> anyhow::Result<()> {
     let deadline = Instant::now() + START;
     let mut leadership = store.leadership();
@@ -213,7 +213,7 @@ fn own_peers(dir: &Path, id: u64) -> anyhow::Result<(Peers, TlsMaterial)> {
     Ok((Peers::new(config), material))
 }
 
-/// What a member answers: the store's messages as a node does, and the clients.
+/// The peer service of a member, which handles Raft messages and client writes.
 struct BenchService {
     store: Store,
     peers: Peers,

@@ -1,8 +1,8 @@
-//! The physical limit: one thread that writes and syncs, and does nothing else.
+//! The hardware baseline: one thread that only writes and syncs.
 //!
-//! It runs as a process of its own with real-time priority (`chrt`) where that is allowed. On a machine
-//! that has other work a lone thread that sleeps in `fdatasync` otherwise waits for the next tick of
-//! the scheduler each time, 4 ms instead of 0.1 ms, and measures that instead of the disk.
+//! It runs in a separate process with real-time priority (`chrt`) if permitted. Otherwise, on a
+//! busy machine, a single thread that sleeps in `fdatasync` waits for the next scheduler tick each
+//! time, and measures 4 ms of scheduling instead of 0.1 ms of disk.
 
 use std::{
     fs::{File, OpenOptions},
@@ -15,10 +15,10 @@ use std::{
 
 use crate::load::{Figures, figures};
 
-/// First argument of the process that measures.
+/// The first argument of the measuring process.
 pub const CHILD: &str = "--raw-child";
 
-/// Measures in a process of its own: this program, run again with [`CHILD`].
+/// Runs the measurement in a child process: this binary, re-executed with [`CHILD`].
 pub fn measure(path: &Path, writers: usize, bytes: usize, time: Duration) -> io::Result<Figures> {
     let program = std::env::current_exe()?;
     let run = |mut command: Command| -> io::Result<Output> {
@@ -41,7 +41,7 @@ pub fn measure(path: &Path, writers: usize, bytes: usize, time: Duration) -> io:
     Ok(Figures { per_second, p50, p99 })
 }
 
-/// What the process does that [`measure`] starts; answers what it is to print.
+/// Runs the child side of [`measure`] and returns the line to print.
 pub fn child(arguments: &[String]) -> anyhow::Result<String> {
     let [path, writers, bytes, seconds] = arguments else {
         anyhow::bail!("`{CHILD}` takes a file, writers, bytes and seconds");
@@ -52,12 +52,11 @@ pub fn child(arguments: &[String]) -> anyhow::Result<String> {
     Ok(format!("{} {p50} {p99}", figures.per_second))
 }
 
-/// As large as a log file of the store.
+/// The file size, equal to that of a store log file.
 const SIZE: u64 = 8 * 1024 * 1024;
 
-/// A file whose blocks are all written already: a sync of an overwrite moves data only, no metadata
-/// of the file system. A file that grows, or one whose blocks are only reserved, costs a commit of the
-/// file system's journal each time and is no limit.
+/// A fully pre-written file, so that syncing an overwrite flushes only data. A growing or merely
+/// preallocated file needs a journal commit for each sync and would not show the hardware limit.
 #[derive(Debug)]
 struct Raw {
     file: File,
@@ -76,8 +75,8 @@ impl Raw {
         Ok(Self { file, at: 0 })
     }
 
-    /// Writes `writers` values of `bytes` at once and calls `fdatasync`, again and again for `time`: what
-    /// that many writers could have at best if each of them waits for each of its writes.
+    /// Writes `writers` values of `bytes` each and calls `fdatasync`, in a loop for `time`. This is
+    /// the upper bound for that many writers that each wait for every write.
     fn run(&mut self, writers: usize, bytes: usize, time: Duration) -> io::Result<Figures> {
         let data = vec![7; bytes * writers];
         let mut latencies = Vec::new();

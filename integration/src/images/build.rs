@@ -17,7 +17,8 @@ const PASSWD: &str = "root:x:0:0:root:/root:/bin/sh\nwww-data:x:33:33::/:/bin/fa
     nobody:x:65534:65534::/:/bin/false\n";
 const GROUP: &str = "root:x:0:\nwww-data:x:33:\nnogroup:x:65534:\n";
 
-/// Downloads, unpacks, picks and packs. `packages` is the folder of downloaded packages, shared by all recipes.
+/// Downloads and unpacks the packages, selects the files and archives them. `packages` is the
+/// download directory shared by all recipes.
 pub(super) fn build(recipe: &Recipe, packages: &Path, tar: &Path) -> Result<()> {
     let work = WorkDir::create(recipe.name)?;
     let unpacked = work.0.join("unpacked");

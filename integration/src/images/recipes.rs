@@ -1,27 +1,28 @@
-//! What is in each image.
+//! The contents of each image.
 
-/// A small image: which packages, which files of them, and what is added.
+/// The description of a small image: packages, files selected from them, and additions.
 #[derive(Debug)]
 pub struct Recipe {
     /// Name of the image, without repository and tag.
     pub name: &'static str,
-    /// Debian packages to unpack, with all they depend on.
+    /// Debian packages to unpack, with their dependencies.
     pub packages: &'static [&'static str],
-    /// Files and folders to keep, relative to the root; `*` stands for any part of a name. The libraries
-    /// of programs come along by themselves.
+    /// Files and directories to keep, relative to the root; `*` matches any part of a name. The
+    /// libraries of binaries are included automatically.
     pub files: &'static [&'static str],
-    /// Programs to link into `/usr/local/bin`, with the same pattern language.
+    /// Binaries to link into `/usr/local/bin`, in the same pattern syntax.
     pub links: &'static [&'static str],
-    /// Files of our own: path, whether it is a program, text. A path ending in `/` is an empty folder.
+    /// Additional files: path, executable flag and content. A path that ends in `/` is an empty
+    /// directory.
     pub own: &'static [(&'static str, bool, &'static str)],
-    /// Dockerfile lines.
+    /// Dockerfile instructions.
     pub changes: &'static [&'static str],
 }
 
 impl Recipe {
-    /// Changes whenever anything in the recipe does.
+    /// Returns a hash that changes whenever the recipe does.
     pub fn stamp(&self) -> String {
-        // FNV-1a: no need to resist anyone, only to notice edits.
+        // FNV-1a is sufficient: it only has to detect edits.
         let hash = format!("1 {self:?}").bytes().fold(0xcbf2_9ce4_8422_2325_u64, |hash, byte| {
             (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3)
         });

@@ -1,4 +1,4 @@
-//! The file system a virtual machine starts with: an archive in the form of `cpio -H newc`, in memory.
+//! The initramfs of a VM: an in-memory archive in `cpio -H newc` format.
 
 use std::{
     collections::BTreeSet,
@@ -9,7 +9,7 @@ use std::{
 
 use anyhow::{Context as _, Result, bail};
 
-/// Files of an initial file system.
+/// A builder for an initramfs.
 #[derive(Default)]
 pub(super) struct Archive {
     bytes: Vec<u8>,
@@ -18,29 +18,30 @@ pub(super) struct Archive {
 }
 
 impl Archive {
-    /// Adds a file with its folders; `path` begins without a slash. What is there already stays.
+    /// Adds a file and its parent directories. `path` has no leading slash. Existing entries are
+    /// kept.
     pub(super) fn file(&mut self, path: &str, mode: u32, content: &[u8]) {
         self.folders(path);
         self.entry(path, 0o100_000 | mode, content);
     }
 
-    /// Adds an empty folder.
+    /// Adds an empty directory.
     pub(super) fn folder(&mut self, path: &str) {
         self.folders(path);
         self.entry(path, 0o040_755, &[]);
     }
 
-    /// Adds a link.
+    /// Adds a symlink.
     pub(super) fn link(&mut self, path: &str, to: &str) {
         self.folders(path);
         self.entry(path, 0o120_777, to.as_bytes());
     }
 
-    /// Adds a program of this machine as `path`, with the libraries it needs where it looks for them.
+    /// Adds a host binary as `path`, and its shared libraries at their original paths.
     pub(super) fn program(&mut self, from: &Path, path: &str) -> Result<()> {
         let content = fs::read(from).with_context(|| format!("read `{}`", from.display()))?;
         self.file(path, 0o755, &content);
-        // A program without libraries makes it fail.
+        // Ignore the exit status: `ldd` fails for static binaries.
         let listed = Command::new("ldd").arg(from).output().context("cannot run `ldd`")?;
         for line in String::from_utf8_lossy(&listed.stdout).lines() {
             if line.contains("not found") {
@@ -54,7 +55,7 @@ impl Archive {
         Ok(())
     }
 
-    /// The archive.
+    /// Appends the trailer and returns the archive.
     pub(super) fn finish(mut self) -> Vec<u8> {
         self.names.clear();
         self.entry("TRAILER!!!", 0, &[]);

@@ -1,4 +1,4 @@
-//! Files that a machine gets from a test.
+//! Files that a test provides to a machine.
 
 use std::{
     fs,
@@ -10,21 +10,21 @@ use anyhow::Result;
 
 use super::archive::Archive;
 
-/// What a machine starts with. Paths in it have no leading slash.
+/// The initial files of a machine. Destination paths have no leading slash.
 #[derive(Debug, Default, Clone)]
 pub struct Contents {
-    /// Programs of this machine with where they are to be.
+    /// Host binaries with their destination paths.
     pub programs: Vec<(PathBuf, String)>,
-    /// Links with what they point to.
+    /// Symlinks with their targets.
     pub links: Vec<(String, String)>,
     /// Text files, readable by root only.
     pub files: Vec<(String, String)>,
-    /// Other files of this machine with where they are to be.
+    /// Other host files with their destination paths.
     pub copies: Vec<(PathBuf, String)>,
 }
 
 impl Contents {
-    /// For a machine that has nothing else.
+    /// Adds the files and the binaries' libraries, for a machine that has none.
     pub(super) fn add_with_libraries(&self, archive: &mut Archive) -> Result<()> {
         for (from, path) in &self.programs {
             archive.program(from, path)?;
@@ -32,9 +32,9 @@ impl Contents {
         self.add_to(archive)
     }
 
-    /// For a machine that has the libraries.
+    /// Adds the files only, for a machine that has the libraries.
     pub(super) fn add_to(&self, archive: &mut Archive) -> Result<()> {
-        // Those that are there already stay.
+        // Binaries that are already in the archive are kept.
         for (from, path) in &self.programs {
             archive.file(path, 0o755, &fs::read(from)?);
         }
@@ -50,7 +50,7 @@ impl Contents {
         Ok(())
     }
 
-    /// The same below a folder.
+    /// Writes the files under `root`.
     pub(super) fn write_to(&self, root: &Path) -> Result<()> {
         let place = |path: &str| {
             let place = root.join(path);

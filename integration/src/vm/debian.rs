@@ -1,6 +1,6 @@
-//! Debian with systemd and Docker: a tree of files that is built once for each release and kept, and a disk of it.
+//! Debian with systemd and Docker: a cached root tree for each release, and a disk image of it.
 //!
-//! Needs root and Debian's packages, but no loop device and no boot loader.
+//! Building needs root and Debian's packages, but no loop device or boot loader.
 
 use std::{
     fs,
@@ -14,7 +14,7 @@ use anyhow::{Context as _, Result, bail};
 use super::Kernel;
 use crate::{DockerVersion, Lab, cache::kept};
 
-/// What is in the tree beside Debian's essential packages.
+/// Packages in addition to Debian's essential ones.
 const PACKAGES: &[&str] = &[
     "busybox-static",
     "dbus",
@@ -28,7 +28,7 @@ const PACKAGES: &[&str] = &[
     "systemd-sysv",
 ];
 
-/// Units that take time and do nothing for a test. There is no udev, so nobody tells systemd of the terminals.
+/// Units that only cost time in a test. Without udev, systemd never sees the terminals.
 const MASKED: &[&str] = &[
     "apt-daily-upgrade.timer",
     "apt-daily.timer",
@@ -43,8 +43,8 @@ const MASKED: &[&str] = &[
     "systemd-timesyncd.service",
 ];
 
-/// The shell that tests talk to, on a port that only virtual machines have. Nobody reads what it would do for a
-/// terminal.
+/// The unit for the shell that tests use, on a port that only VMs have. It needs no terminal
+/// features.
 const SHELL: &str = "[Unit]
 DefaultDependencies=no
 ConditionVirtualization=vm
@@ -56,7 +56,7 @@ Restart=always
 WantedBy=sysinit.target
 ";
 
-/// Apparent size of the disk; what nobody writes takes no place.
+/// The apparent size of the sparse disk image.
 const DISK_SIZE: &str = "4G";
 
 /// A release of Debian.
@@ -69,7 +69,7 @@ pub enum Release {
 }
 
 impl Release {
-    /// Its name in Debian's archive.
+    /// Returns the suite name in Debian's archive.
     pub fn suite(self) -> &'static str {
         match self {
             Self::Bookworm => "bookworm",
@@ -77,21 +77,22 @@ impl Release {
         }
     }
 
-    /// The engine's command line client has a package of its own since Debian 13.
+    /// Returns the packages to install. The Docker client has been a separate package since Debian
+    /// 13.
     fn packages(self) -> Vec<&'static str> {
         let client = (self == Self::Trixie).then_some("docker-cli");
         PACKAGES.iter().copied().chain(client).collect()
     }
 
-    /// The tree in the cache, built now if there is none. Tests do not write to it.
+    /// Returns the cached root tree, building it if necessary. Tests must not write to it.
     pub fn tree(self, progress: &dyn Fn(&str)) -> Result<PathBuf> {
         let recipe = format!("1 {:?} {MASKED:?} {SHELL}", self.packages());
         let what = format!("Debian {} with systemd and Docker", self.suite());
         kept(self.suite(), &recipe, &what, progress, |place| self.build_tree(place))
     }
 
-    /// The disk in the cache, made now if there is none, with the modules of this kernel. Machines start from a copy
-    /// that has only what they changed.
+    /// Returns the cached disk image with this kernel's modules, building it if necessary. Machines
+    /// boot from a copy-on-write overlay.
     pub fn disk(self, kernel: &Kernel, progress: &dyn Fn(&str)) -> Result<PathBuf> {
         let tree = self.tree(progress)?;
         let recipe = format!("2 {} {} {DISK_SIZE}", tree.display(), kernel.image.display());
@@ -104,7 +105,7 @@ impl Release {
         let mut command = Command::new("mmdebstrap");
         command
             .args(["--quiet", "--mode=root", "--variant=minbase", "--skip=check/empty"])
-            // The cache may be where only root looks.
+            // The cache may be accessible only to root.
             .arg("--aptopt=APT::Sandbox::User \"root\"")
             .args(
                 ["doc", "info", "locale", "man"]
@@ -114,7 +115,7 @@ impl Release {
             .arg(self.suite())
             .arg(place);
         run(&mut command)?;
-        // What kept the tree small is not for what tests install.
+        // The settings that kept the tree small must not affect packages that tests install.
         for settings in ["etc/dpkg/dpkg.cfg.d/99mmdebstrap", "etc/apt/apt.conf.d/99mmdebstrap"] {
             fs::remove_file(place.join(settings))?;
         }
@@ -126,15 +127,15 @@ impl Release {
         fs::create_dir_all(units.join("sysinit.target.wants"))?;
         symlink("../test-shell.service", units.join("sysinit.target.wants/test-shell.service"))?;
         fs::write(place.join("etc/hostname"), "debian\n")?;
-        // Refused at once, where a resolver that nobody reaches is waited for.
+        // Make DNS queries fail immediately instead of timing out on an unreachable resolver.
         fs::remove_file(place.join("etc/resolv.conf")).ok();
         fs::write(place.join("etc/resolv.conf"), "nameserver 127.0.0.1\n")?;
         Ok(())
     }
 }
 
-/// Files of the tree by another name, the kernel's modules and an engine's images beside them, and all of it as a file
-/// system.
+/// Builds a file system image from a hard-linked copy of the tree, the kernel modules and an
+/// engine's image store.
 fn build_disk(tree: &Path, kernel: &Kernel, place: &Path) -> Result<()> {
     let root = place.with_extension("root");
     let _ = fs::remove_dir_all(&root);
@@ -145,15 +146,15 @@ fn build_disk(tree: &Path, kernel: &Kernel, place: &Path) -> Result<()> {
         run(Command::new("cp").arg("-a").arg(&kernel.modules).arg(&modules))?;
         let version = kernel.modules.file_name().context("modules are in a folder")?;
         run(Command::new("chroot").arg(&root).arg("depmod").arg(version))?;
-        // An engine on this machine has the small image at once; under emulation it would take long. The oldest version:
-        // what it stored, the engines of later releases open, too.
+        // Import the busybox image natively, since that is slow under emulation. Use the oldest
+        // engine: later ones can read its data.
         let lab = Lab::start_on(DockerVersion::V20)?;
         lab.stop_dockerd()?;
         let engine = root.join("var/lib/docker");
         let _ = fs::remove_dir_all(&engine);
         run(Command::new("cp").arg("-a").arg(lab.dir().join("data")).arg(&engine))?;
         run(Command::new("truncate").args(["-s", DISK_SIZE]).arg(place))?;
-        // Half a second less at each start under emulation without sums of the metadata.
+        // Disabling metadata checksums saves half a second per emulated boot.
         let options = ["-q", "-F", "-O", "^metadata_csum", "-E", "lazy_itable_init=0", "-d"];
         run(Command::new("mkfs.ext4").args(options).arg(&root).arg(place))
     })();

@@ -1,4 +1,4 @@
-//! A virtual machine with Debian, systemd and Docker, whose disk outlives its power.
+//! A VM with Debian, systemd and Docker on a persistent disk.
 
 use std::{
     fs,
@@ -14,7 +14,7 @@ use super::{
 };
 use crate::{Rig, images};
 
-/// A host of a rig with a disk, which is on while there is a [`Vm`] of it.
+/// A rig host with a disk. It is powered on while a [`Vm`] for it exists.
 pub struct Guest {
     number: u32,
     dir: PathBuf,
@@ -25,11 +25,11 @@ pub struct Guest {
 }
 
 impl Guest {
-    /// Whether this machine can have one of this release, which is built now if it never was; if not, says so on
-    /// standard error, and fails with `SMR_LAB=required`.
+    /// Returns whether this host can run a guest of this release, building its image if necessary.
+    /// If not, prints the reason.
     ///
     /// # Panics
-    /// When the tests are to be run in any case and cannot.
+    /// If it cannot and `SMR_LAB=required` is set.
     pub fn possible(release: Release) -> bool {
         let say = |line: &str| eprintln!("{line}");
         possible(&[PROGRAM, "qemu-img", "mmdebstrap", "mkfs.ext4"], || {
@@ -38,7 +38,7 @@ impl Guest {
         })
     }
 
-    /// Puts a machine on the switch as host `number` of the rig, which must not be one of its hosts. It is off.
+    /// Attaches a powered-off guest to the rig. `number` must not be that of an existing host.
     pub fn new(rig: &Rig, number: u32, release: Release) -> Result<Self> {
         let say = |line: &str| eprintln!("{line}");
         let kernel = Kernel::get(&say)?;
@@ -58,8 +58,8 @@ impl Guest {
         Ok(Self { number, dir, tap, kernel, disk, address })
     }
 
-    /// Switches it on with these files added to its disk, and waits for its shell. Systemd still starts other things
-    /// then.
+    /// Boots the guest with these files added to its disk, and waits for its shell. Systemd may
+    /// still be starting other units.
     pub fn boot(&self, contents: &Contents) -> Result<Vm> {
         let mut archive = Archive::default();
         contents.add_to(&mut archive)?;

@@ -1,4 +1,4 @@
-//! What a virtual machine starts with: all it has, or what finds its disk.
+//! The initramfs of a VM: either its whole system, or just enough to mount its disk.
 
 use std::{fs, path::Path};
 
@@ -6,10 +6,10 @@ use anyhow::{Context as _, Result};
 
 use super::{Contents, Kernel, archive::Archive};
 
-/// What the machine needs to be on the network, and for its shell.
+/// The modules for networking and the shell port.
 const MODULES: &[&str] = &["virtio_pci", "virtio_net", "virtio_console"];
 
-/// What the tests of the network need of a machine that lives in memory.
+/// The modules that network tests need in an in-memory VM.
 const NETWORK: &[&str] = &[
     "crc32c_generic",
     "nf_tables",
@@ -21,16 +21,16 @@ const NETWORK: &[&str] = &[
     "wireguard",
 ];
 
-/// What it takes to mount a disk.
+/// The modules for mounting a disk.
 const DISK: &[&str] = &["virtio_blk", "crc32c_generic", "ext4"];
 
-/// Programs of this machine that one in memory gets, where they are installed.
+/// Host binaries that an in-memory VM gets, if they are installed.
 const PROGRAMS: &[&str] = &["wg", "nft"];
 
-/// A machine that lives in memory: busybox and these contents.
+/// Builds the initramfs of an in-memory VM: busybox and `contents`.
 pub(super) fn in_memory(kernel: &Kernel, address: &str, contents: &Contents) -> Result<Vec<u8>> {
     let (mut archive, mut init) = begin(kernel, address, NETWORK)?;
-    // The shell sees no terminal, so it prints nothing of its own.
+    // The shell has no terminal, so it prints no prompts.
     init.push_str(
         "until ls /dev/vport*p1; do sleep 0.1; done\n\
          exec 3<>$(ls /dev/vport*p1)\nwhile :; do cat <&3; sleep 0.1; done | setsid sh >&3 2>&1\npoweroff -f\n",
@@ -47,7 +47,8 @@ pub(super) fn in_memory(kernel: &Kernel, address: &str, contents: &Contents) -> 
     Ok(archive.finish())
 }
 
-/// Puts the machine on the network, unpacks the second disk over the first, and goes on as what is there.
+/// Builds an initramfs that sets up the network, unpacks the second disk over the first, and
+/// switches root to it.
 pub(super) fn of_disk(kernel: &Kernel, address: &str, name: &str) -> Result<Vec<u8>> {
     let (mut archive, mut init) = begin(kernel, address, DISK)?;
     archive.folder("new");
@@ -61,7 +62,7 @@ pub(super) fn of_disk(kernel: &Kernel, address: &str, name: &str) -> Result<Vec<
     Ok(archive.finish())
 }
 
-/// Busybox, and a script that loads modules and sets the network up.
+/// Returns an archive with busybox, and an init script that loads modules and sets up the network.
 fn begin(kernel: &Kernel, address: &str, modules: &[&str]) -> Result<(Archive, String)> {
     let mut archive = Archive::default();
     for folder in ["dev", "proc", "sys", "tmp", "root", "var/run", "etc", "bin", "sbin"] {

@@ -1,4 +1,5 @@
-//! A kernel that has what this machine's lacks: Debian's own, unpacked from its package, never installed.
+//! Debian's kernel, for features that the host kernel lacks. It is unpacked from its package, never
+//! installed.
 
 use std::{
     fs,
@@ -10,7 +11,7 @@ use anyhow::{Context as _, Result, bail};
 
 use crate::cache::cache_dir;
 
-/// Package that names the newest kernel for virtual machines.
+/// The metapackage of the latest kernel for VMs.
 const PACKAGE: &str = "linux-image-cloud-amd64";
 
 /// A kernel and its modules.
@@ -18,13 +19,13 @@ const PACKAGE: &str = "linux-image-cloud-amd64";
 pub struct Kernel {
     /// The file to boot.
     pub image: PathBuf,
-    /// Folder with all modules below it.
+    /// The root directory of the modules.
     pub(super) modules: PathBuf,
 }
 
 impl Kernel {
-    /// The one in the cache; fetches it if there is none. Where there is no network afterwards, as in a lab, a call
-    /// before has brought it.
+    /// Returns the cached kernel, downloading it if necessary. Call it beforehand if there will be
+    /// no network, as in a lab.
     pub fn get(progress: &dyn Fn(&str)) -> Result<Self> {
         if std::env::consts::ARCH != "x86_64" {
             bail!("virtual machines are for x86-64 so far");
@@ -39,7 +40,7 @@ impl Kernel {
         let moved = fetched.and_then(|()| Ok(fs::rename(&work, &home)?));
         if let Err(error) = moved {
             let _ = fs::remove_dir_all(&work);
-            // Another run was faster.
+            // Another run may have finished first.
             return Self::find(&home).ok_or(error);
         }
         Self::find(&home).context("the package has no kernel")
@@ -55,8 +56,8 @@ impl Kernel {
         modules.is_dir().then_some(Self { image, modules })
     }
 
-    /// Files of these modules and all they depend on, in an order in which they can be loaded. Names that this kernel
-    /// has no module for are passed over: what is built in needs none.
+    /// Returns the files of these modules and their dependencies in load order. Names without a
+    /// module file are skipped, since they may be built in.
     pub fn modules(&self, names: &[&str]) -> Result<Vec<PathBuf>> {
         let mut all = Vec::new();
         list(&self.modules, &mut all)?;
@@ -81,7 +82,7 @@ fn fetch(work: &Path) -> Result<()> {
     let download =
         || run(Command::new("apt-get").args(["-qq", "download", &package]).current_dir(work));
     if download().is_err() {
-        // Lists that name versions that the mirror no longer has.
+        // The package lists may be stale.
         run(Command::new("apt-get").args(["-qq", "update"]))?;
         download()?;
     }
@@ -90,7 +91,7 @@ fn fetch(work: &Path) -> Result<()> {
     run(Command::new("sh").args(["-c", script]).current_dir(work)).map(drop)
 }
 
-/// Name of the package that the newest kernel is in.
+/// Returns the package name of the latest kernel.
 fn newest() -> Result<String> {
     let listed = run(Command::new("apt-cache").args(["depends", PACKAGE]))?;
     let depends = listed.lines().filter_map(|line| line.trim().strip_prefix("Depends: "));
@@ -128,7 +129,7 @@ fn add(all: &[PathBuf], name: &str, chosen: &mut Vec<PathBuf>) -> Result<()> {
     Ok(())
 }
 
-/// What a module says it depends on: `depends=a,b` between zeros.
+/// Parses a module's dependencies from its NUL-delimited `depends=a,b` field.
 fn needs(module: &[u8]) -> Vec<String> {
     const FIELD: &[u8] = b"\0depends=";
     let Some(at) = module.windows(FIELD.len()).position(|window| window == FIELD) else {

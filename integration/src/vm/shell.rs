@@ -1,4 +1,4 @@
-//! Lines of shell in another machine, and the port of a virtual one that takes them.
+//! Running shell commands in another machine, and the virtio port that carries them to a VM.
 
 use std::{
     io::{BufRead as _, BufReader, Write as _},
@@ -10,18 +10,18 @@ use anyhow::{Context as _, Result, bail};
 
 use crate::wait;
 
-/// How long one command may take.
+/// The timeout for one command.
 const COMMAND: Duration = Duration::from_mins(5);
 
-/// A machine that runs lines of shell as root.
+/// A machine that runs shell commands as root.
 pub trait Shell {
-    /// Runs a line; returns how it ended and what it printed, standard error included.
+    /// Runs a command and returns its exit code and combined stdout and stderr.
     fn run(&mut self, line: &str) -> Result<(i32, String)>;
 
-    /// The last lines of its console.
+    /// Returns the last lines of the console.
     fn console(&self) -> String;
 
-    /// Runs a line; returns what it printed. An error when it fails.
+    /// Runs a command and returns its output. Fails on a nonzero exit code.
     fn sh(&mut self, line: &str) -> Result<String> {
         let (code, printed) = self.run(line).with_context(|| format!("`{line}` in the machine"))?;
         if code != 0 {
@@ -30,7 +30,7 @@ pub trait Shell {
         Ok(printed)
     }
 
-    /// Runs a line again and again until it succeeds and prints this; returns all that it printed.
+    /// Retries a command until it succeeds and prints `expected`, and returns its output.
     fn until(&mut self, line: &str, expected: &str, limit: Duration) -> Result<String> {
         wait(&format!("`{line}` to print `{expected}`"), limit, || match self.run(line) {
             Ok((0, printed)) if printed.contains(expected) => Ok(printed),
@@ -40,7 +40,7 @@ pub trait Shell {
     }
 }
 
-/// A shell behind a port of virtio.
+/// A shell on a virtio port.
 pub(super) struct Port {
     stream: BufReader<UnixStream>,
 }
@@ -77,7 +77,7 @@ impl Port {
         Ok(String::from_utf8_lossy(&text).replace('\r', ""))
     }
 
-    /// What is said before the machine listens is lost, so it is said until there is an answer.
+    /// Repeats a probe until the shell answers, since input sent before it listens is lost.
     fn wait_shell(&mut self, limit: Duration) -> Result<()> {
         self.stream.get_ref().set_read_timeout(Some(Duration::from_secs(1)))?;
         let mut heard = Vec::new();

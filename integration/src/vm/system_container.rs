@@ -1,4 +1,4 @@
-//! Debian with systemd and Docker on this machine's kernel, by `systemd-nspawn`.
+//! Debian with systemd and Docker on the host kernel, run by `systemd-nspawn`.
 
 use std::{
     fs,
@@ -13,33 +13,34 @@ use anyhow::{Context as _, Result, bail};
 use super::{Contents, Release, Shell, folder, last_lines, possible};
 use crate::{Docker, Rig, images, process, wait};
 
-/// How long it may take to start on a busy machine; on a quiet one it is two seconds.
+/// The boot timeout on a busy host. On an idle one, booting takes 2 s.
 const BOOT: Duration = Duration::from_mins(1);
 
 const PROGRAM: &str = "systemd-nspawn";
 
-/// The engine makes groups for containers in all hierarchies, of which systemd has one and may not write to others.
+/// A drop-in that remounts all cgroup hierarchies writable. The engine creates cgroups in each, but
+/// systemd can write only to its own.
 const GROUPS: &str = "[Service]
 ExecStartPre=/bin/sh -c 'grep \" cgroup \" /proc/mounts | while read -r from point rest; do \
     mount -o remount,bind,rw $point; done'
 ";
 
-/// A running machine. Dropping it ends it; nothing that it wrote stays.
+/// A running system container. Dropping it stops it and discards its changes.
 pub struct SystemContainer {
     number: u32,
     dir: PathBuf,
     groups: Vec<PathBuf>,
     child: Option<Child>,
-    /// The machine's first process, by the number it has here.
+    /// The host PID of the container's init process.
     init: u32,
 }
 
 impl SystemContainer {
-    /// Whether this machine can have one of this release, which is built now if it never was; if not, says so on
-    /// standard error, and fails with `SMR_LAB=required`.
+    /// Returns whether this host can run a container of this release, building its tree if
+    /// necessary. If not, prints the reason.
     ///
     /// # Panics
-    /// When the tests are to be run in any case and cannot.
+    /// If it cannot and `SMR_LAB=required` is set.
     pub fn possible(release: Release) -> bool {
         let say = |line: &str| eprintln!("{line}");
         possible(&[PROGRAM, "mmdebstrap"], || {
@@ -48,8 +49,8 @@ impl SystemContainer {
         })
     }
 
-    /// Starts a machine with these files as host `number` of the rig, which must not be one of its hosts, and waits
-    /// until systemd has started all that is enabled.
+    /// Starts a container with these files on the rig, and waits until systemd has started all
+    /// enabled units. `number` must not be that of an existing host.
     pub fn start(rig: &Rig, number: u32, release: Release, contents: &Contents) -> Result<Self> {
         let dir = folder(rig, number)?;
         let name = format!("vm{number}");
@@ -68,15 +69,15 @@ impl SystemContainer {
         Ok(machine)
     }
 
-    /// Ends all that runs in it at once, without warning, and starts it again with the files it has.
+    /// Kills all its processes and boots it again with the same files.
     pub fn power_cycle(&mut self, rig: &Rig) -> Result<()> {
         self.end();
         rig.unplug(self.number);
         self.boot(rig)
     }
 
-    /// The release's files, and above them those of the machine, which are in memory. An engine makes no layers on
-    /// layers, so its files are elsewhere.
+    /// Mounts an in-memory overlay on the release's tree. The engine's data is kept outside it,
+    /// since the engine cannot run overlays on an overlay.
     fn mount(&self, tree: &Path) -> Result<PathBuf> {
         let [layers, root] = ["layers", "root"].map(|name| self.dir.join(name));
         for folder in [&layers, &root, &self.dir.join("docker")] {
@@ -100,7 +101,7 @@ impl SystemContainer {
         let log = fs::File::options().create(true).append(true).open(self.dir.join("console"))?;
         let mut command = Command::new("setpriv");
         command.args(["--pdeathsig", "KILL", "--", "sh", "-c"]);
-        // The shell moves itself into the control groups and becomes the program.
+        // The shell joins the cgroups and then execs the program.
         command.arg("while [ \"$1\" != -- ]; do echo $$ >\"$1\"; shift; done; shift; exec \"$@\"");
         command.arg("sh").args(self.groups.iter().map(|group| group.join("cgroup.procs")));
         command
@@ -112,13 +113,13 @@ impl SystemContainer {
                 "--notify-ready=yes",
             ])
             .arg(format!("--machine=vm{}", self.number))
-            // What runc needs.
+            // System calls that runc needs.
             .arg("--system-call-filter=add_key keyctl bpf")
             .arg(format!("--bind={}:/var/lib/docker", self.dir.join("docker").display()))
             .arg("--directory")
             .arg(self.dir.join("root"))
             .args(["systemd.condition-first-boot=no", "systemd.show_status=0"])
-            // Means nothing to systemd; what a killed test leaves is found by its folder.
+            // Ignored by systemd. Leftovers of a killed test are found by this directory.
             .arg(format!("smr.lab={}", self.dir.display()))
             .env("NOTIFY_SOCKET", &notify)
             .stdin(Stdio::null())
@@ -129,7 +130,7 @@ impl SystemContainer {
         rig.plug(self.number, self.init)
     }
 
-    /// Systemd tells when all is started, and the program with which process it began.
+    /// Waits for systemd's readiness notification and for nspawn to report the init PID.
     fn wait_ready(&mut self, socket: &UnixDatagram) -> Result<()> {
         let (mut message, mut is_ready) = ([0; 4096], false);
         let (child, init) = (&mut self.child, &mut self.init);
@@ -147,7 +148,8 @@ impl SystemContainer {
         .with_context(|| self.console())
     }
 
-    /// With its first process all others end, and that one does not end with the program.
+    /// Kills init, which takes all other processes with it. Killing only nspawn would leave init
+    /// running.
     fn end(&mut self) {
         if self.init != 0 {
             let _ = process::signal(self.init, "KILL");
@@ -181,7 +183,7 @@ impl Shell for SystemContainer {
 
 impl Drop for SystemContainer {
     fn drop(&mut self) {
-        // Containers are in groups that are not the machine's.
+        // Docker containers are in cgroups outside the machine's, so stop them explicitly.
         if self.init != 0 {
             let _ = self
                 .run("systemctl stop smr; docker rm -f $(docker ps -aq); systemctl stop docker");
@@ -204,8 +206,8 @@ fn run(command: &mut Command) -> Result<()> {
     Ok(())
 }
 
-/// Groups for the machine alone, in every hierarchy that systemd uses: two in one group would take each other's
-/// services for their own.
+/// Creates dedicated cgroups in every hierarchy that systemd uses. Two systemd instances in one
+/// cgroup would mistake each other's services for their own.
 fn control_groups(name: &str) -> Result<Vec<PathBuf>> {
     let mounts = fs::read_to_string("/proc/self/mounts")?;
     let mut groups = Vec::new();
@@ -224,7 +226,7 @@ fn control_groups(name: &str) -> Result<Vec<PathBuf>> {
     Ok(groups)
 }
 
-/// Removes a group with all that is in it, where no process is left.
+/// Removes a cgroup recursively, except for parts that still have processes.
 fn remove_group(group: &Path) {
     for entry in fs::read_dir(group).into_iter().flatten().flatten() {
         if entry.path().is_dir() {

@@ -1,4 +1,5 @@
-//! Durable writes per second and their tail: three members of ours against three of etcd, on one disk.
+//! Benchmark of durable write throughput and tail latency: three smr store members against three
+//! etcd members, on one disk.
 
 #![expect(clippy::print_stdout, reason = "a benchmark prints its table")]
 
@@ -14,22 +15,23 @@ use smr_bench::{
     member::{self, Members},
 };
 
-/// Members of each cluster.
+/// Number of members in each cluster.
 const MEMBERS: usize = 3;
 
-/// Writes per second and p99 of three members of the store and of etcd.
+/// Compares writes per second and p99 latency of three-member clusters of the store and of etcd.
 #[derive(Debug, Parser)]
 struct Arguments {
-    /// Directory on the disk to measure; a subdirectory is made and removed.
+    /// Directory on the disk to measure; a temporary subdirectory is created in it.
     #[arg(long, default_value = ".")]
     dir: PathBuf,
-    /// Rounds; the two take turns in who is first, the table shows the median of each figure.
+    /// Number of rounds. The order of the two systems alternates; the table shows the median of
+    /// each figure.
     #[arg(long, default_value_t = 5)]
     rounds: usize,
     /// Seconds per measurement.
     #[arg(long, default_value_t = 3.0)]
     seconds: f64,
-    /// Seconds before each measurement that do not count.
+    /// Warm-up seconds before each measurement.
     #[arg(long, default_value_t = 1.0)]
     warm: f64,
     /// Size of a value in bytes.
@@ -38,16 +40,17 @@ struct Arguments {
     /// Numbers of concurrent clients.
     #[arg(long, value_delimiter = ',', default_values_t = [1, 64, 256])]
     clients: Vec<usize>,
-    /// All clients write through the leader; otherwise they take the members in turn, the leader first.
+    /// Send all writes to the leader. By default, clients are spread round-robin, starting with the
+    /// leader.
     #[arg(long)]
     leader: bool,
 }
 
-/// What one measurement gave.
+/// The result of one measurement.
 #[derive(Clone, Copy)]
 struct Sample {
     figures: Figures,
-    /// Processor time of all members per write, in microseconds.
+    /// CPU time of all members per write, in microseconds.
     cpu: f64,
 }
 
@@ -79,7 +82,7 @@ async fn main() -> anyhow::Result<()> {
     Ok(())
 }
 
-/// The member that a client writes through.
+/// Returns the member that a client writes to.
 fn member_of(client: usize, leader: usize, only_leader: bool) -> usize {
     if only_leader { leader } else { (leader + client) % MEMBERS }
 }
@@ -139,7 +142,7 @@ where
     Ok(Sample { figures, cpu: used * 1e6 / writes })
 }
 
-/// Processor time that these processes have used.
+/// Returns the total CPU time of these processes in seconds.
 fn cpu_seconds(pids: &[u32]) -> anyhow::Result<f64> {
     let mut ticks = 0;
     for pid in pids {

@@ -1,4 +1,5 @@
-//! Durable writes per second: the store in this process against one member of etcd, on one disk.
+//! Benchmark of durable writes per second: the in-process store against one etcd member, on one
+//! disk.
 
 #![expect(clippy::print_stdout, reason = "a benchmark prints its table")]
 
@@ -15,13 +16,13 @@ use smr_bench::{
 };
 use smr_store::{Op, Options, Store, Txn};
 
-/// Durable writes per second of the store and of etcd.
+/// Compares durable writes per second of the store and of etcd.
 #[derive(Debug, Parser)]
 struct Arguments {
-    /// Directory on the disk to measure; a subdirectory is made and removed.
+    /// Directory on the disk to measure; a temporary subdirectory is created in it.
     #[arg(long, default_value = ".")]
     dir: PathBuf,
-    /// Rounds; stores take turns, the table shows the median round.
+    /// Number of rounds. The stores alternate; the table shows the median round.
     #[arg(long, default_value_t = 5)]
     rounds: usize,
     /// Seconds per measurement.
@@ -33,10 +34,10 @@ struct Arguments {
     /// Numbers of concurrent writers.
     #[arg(long, value_delimiter = ',', default_values_t = [1, 16, 64])]
     writers: Vec<usize>,
-    /// Leaves etcd out.
+    /// Skip etcd.
     #[arg(long)]
     alone: bool,
-    /// Only opens and measures the store in this directory.
+    /// Only open and measure the existing store in this directory.
     #[arg(long, hide = true)]
     idle: Option<PathBuf>,
 }
@@ -97,7 +98,7 @@ async fn main() -> anyhow::Result<()> {
     print_idle(&scratch.path().join("idle")).await
 }
 
-/// What a quiet store of 10,000 objects costs: reading all of them, opening, memory.
+/// Prints the list time, open time and memory use of an idle store with 10,000 objects.
 async fn print_idle(dir: &Path) -> anyhow::Result<()> {
     let store = Store::open(Options::new(dir)).await?;
     for chunk in 0..100 {
@@ -105,7 +106,7 @@ async fn print_idle(dir: &Path) -> anyhow::Result<()> {
         store.txn((0..100).map(put).fold(Txn::new(), Txn::then)).await?;
     }
     store.shutdown().await;
-    // A process of its own: memory that the writers above used does not count.
+    // Use a separate process, so that memory used by the writers is not counted.
     let child =
         std::process::Command::new(std::env::current_exe()?).arg("--idle").arg(dir).status()?;
     anyhow::ensure!(child.success(), "measuring an idle store failed");
