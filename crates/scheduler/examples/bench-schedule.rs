@@ -1,5 +1,6 @@
-//! `cargo xtask bench schedule`: 100,000 replicas on 1,000 nodes, from nothing and after one loss.
-//! Times are those of the processor, so that a busy machine does not matter; elapsed ones are beside.
+//! `cargo xtask bench schedule`: schedules 100,000 replicas on 1,000 nodes, from scratch and after
+//! a node loss. It measures CPU time, so that other load does not matter, and also prints wall
+//! time.
 #![allow(clippy::print_stdout, reason = "a bench prints")]
 
 use std::{collections::BTreeMap, fs, time::Instant};
@@ -14,7 +15,7 @@ use smr_scheduler::{Decision, Node, Scheduler, Workload};
 const NODES: u64 = 1_000;
 const ROUNDS: u64 = 10;
 
-/// `OBJECTS REPLICAS` pairs that make 100,000 replicas.
+/// `(objects, replicas)` pairs that total 100,000 replicas.
 const SHAPES: &[(u32, u32)] = &[(1_000, 100), (10_000, 10), (100_000, 1)];
 
 fn main() {
@@ -63,7 +64,7 @@ fn measure(objects: u32, replicas: u32) {
     );
 }
 
-/// Milliseconds of the processor and elapsed.
+/// A stopwatch for CPU and wall time, in milliseconds.
 struct Stopwatch {
     cpu: f64,
     started: Instant,
@@ -79,7 +80,7 @@ impl Stopwatch {
     }
 }
 
-/// Time this thread ran.
+/// Returns this thread's CPU time.
 fn cpu_millis() -> f64 {
     let text = fs::read_to_string("/proc/thread-self/schedstat").unwrap_or_default();
     let nanos = text.split(' ').next().and_then(|it| it.parse::<f64>().ok());
@@ -104,8 +105,8 @@ fn node(id: u64) -> Node {
     }
 }
 
-/// A mix of what people write: most by rank, some in chunks, some with ports, constraints,
-/// affinities, zones.
+/// Builds a realistic mix of workloads: mostly ranked, some chunked, and some with ports,
+/// constraints, affinities or zones.
 fn workload(object: u32, replicas: u32) -> Workload {
     let mut spec = ContainersSpec {
         image: "nginx".to_owned(),
@@ -137,7 +138,7 @@ fn workload(object: u32, replicas: u32) -> Workload {
     Workload::new(group, format!("w{object}"), &BTreeMap::new(), 1, &spec)
 }
 
-/// Most memory this process ever had.
+/// Returns this process's peak resident memory.
 fn peak_kib() -> u64 {
     let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
     let line = status.lines().find_map(|line| line.strip_prefix("VmHWM:"));

@@ -1,9 +1,9 @@
-//! Contiguous chunks of indexes (spec 5).
+//! Splitting replica indexes into contiguous chunks.
 
 use std::ops::RangeInclusive;
 
-/// The indexes 1 to `replicas` in one chunk for each of `targets`: contiguous, in order, the first
-/// `replicas mod targets` chunks one longer. Empty chunks are empty ranges.
+/// Splits the indexes 1 to `replicas` into `targets` contiguous, ordered chunks. The first
+/// `replicas mod targets` chunks get one extra index. Chunks may be empty.
 pub fn chunks(replicas: u32, targets: usize) -> Vec<RangeInclusive<u32>> {
     let Ok(count) = u32::try_from(targets) else { return Vec::new() };
     (0..count)
@@ -15,8 +15,8 @@ pub fn chunks(replicas: u32, targets: usize) -> Vec<RangeInclusive<u32>> {
         .collect()
 }
 
-/// Which of `targets` chunks has the index, from 0; `None` when the index lies beyond `replicas` or
-/// there is no target.
+/// Returns the 0-based chunk that contains `index`, or `None` if the index is out of range or there
+/// are no targets.
 pub fn chunk_of(index: u32, replicas: u32, targets: usize) -> Option<usize> {
     let count = u32::try_from(targets).ok().filter(|count| *count > 0)?;
     if index == 0 || index > replicas {

@@ -1,29 +1,29 @@
-//! What comes out.
+//! The scheduler's output types.
 
 use std::collections::BTreeMap;
 
 use jiff::Timestamp;
 use smr_model::{Reason, ReplicaKey};
 
-/// Where a replica goes.
+/// The placement decision for one replica.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Decision {
     /// It runs on this node.
     Node(u64),
-    /// It stays on this node although that is down, drained or no longer fits, because it may not
-    /// leave, may not leave yet, or fits nowhere else.
+    /// It stays on a node that is down, drained or no longer fits, because it may not move (yet) or
+    /// fits nowhere else.
     Waiting {
         /// The node.
         node: u64,
-        /// What is being waited for.
+        /// The reason for waiting.
         reason: Reason,
     },
-    /// No node is fit.
+    /// No node fits.
     Pending(Reason),
 }
 
 impl Decision {
-    /// The node, if there is one.
+    /// Returns the chosen node, if any.
     pub fn node(&self) -> Option<u64> {
         match self {
             Self::Node(node) | Self::Waiting { node, .. } => Some(*node),
@@ -31,7 +31,7 @@ impl Decision {
         }
     }
 
-    /// Why it is not simply running.
+    /// Returns the reason the replica is waiting or pending.
     pub fn reason(&self) -> Option<&Reason> {
         match self {
             Self::Node(_) => None,
@@ -40,31 +40,31 @@ impl Decision {
     }
 }
 
-/// Where every replica goes.
+/// The decisions for all replicas.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Placement {
-    /// By replica.
+    /// The decisions, by replica.
     pub decisions: BTreeMap<ReplicaKey, Decision>,
-    /// When a grace period ends, so that the answer may become another one without any change.
+    /// When the next grace period ends, which may change the result without any other change.
     pub recheck: Option<Timestamp>,
 }
 
-/// A decision that is not the one from before.
+/// A decision that differs from the previous one.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Change {
     /// The replica.
     pub key: ReplicaKey,
-    /// Where it goes; `None` when it is not wanted any more.
+    /// The new decision; `None` if the replica should no longer exist.
     pub decision: Option<Decision>,
 }
 
-/// A replica that goes to another node to even out the load.
+/// A move of a replica to balance the load.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Move {
     /// The replica.
     pub key: ReplicaKey,
-    /// Where it is.
+    /// The source node.
     pub from: u64,
-    /// Where it goes.
+    /// The destination node.
     pub to: u64,
 }

@@ -1,4 +1,4 @@
-//! Why a replica is where it is, node by node.
+//! Per-node explanation of a replica's placement.
 
 use std::fmt;
 
@@ -6,56 +6,57 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use smr_model::Reason;
 
-/// Why a replica is where it is.
+/// An explanation of a replica's placement.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Explanation {
-    /// The replica, `containers/shop/shop-web-1`.
+    /// The replica, for example `containers/shop/shop-web-1`.
     pub replica: String,
-    /// What decides, in words: `strategy binpack`, `spread uniform, chunk of node 2`.
+    /// The placement rule that applies, for example `strategy binpack` or `spread uniform: node 2`.
     pub rule: String,
-    /// The node it is on or goes to.
+    /// Id of the node that the replica is assigned to.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub node: Option<u64>,
-    /// Why it is pending or waits.
+    /// The reason the replica is pending or waiting.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reason: Option<Reason>,
-    /// Every node, the best first, then those that refuse it by id.
+    /// All nodes: first those that fit, best first, then the rejected ones by id.
     pub nodes: Vec<NodeVerdict>,
 }
 
-/// One node.
+/// The scheduler's evaluation of one node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct NodeVerdict {
-    /// Id.
+    /// Id of the node.
     pub id: u64,
-    /// Name.
+    /// Name of the node.
     pub name: String,
-    /// Whether the replica is on it or goes to it.
+    /// Whether the replica is assigned to this node.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub chosen: bool,
-    /// Filters that refuse it; it fits when there are none.
+    /// The filters that reject this node. The node fits if there are none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub refused: Vec<Refused>,
-    /// What it is ranked by when it fits: `1 preference broken, 2 of its replicas, 40 % reserved`.
+    /// The ranking factors of a node that fits, for example `1 preference broken, 2 other of its
+    /// replicas, 5 replicas, 40 % reserved`.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub score: String,
 }
 
-/// One filter that refuses a node.
+/// A filter that rejects a node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Refused {
-    /// `health`, `engine`, `availability`, `spread`, `constraint`, `platform`, `volume`, `affinity`,
-    /// `maxPerNode`, `port`, `cpu` or `memory`.
+    /// Name of the filter: `health`, `engine`, `availability`, `spread`, `constraint`, `platform`,
+    /// `volume`, `affinity`, `maxPerNode`, `port`, `cpu` or `memory`.
     pub filter: String,
-    /// With the numbers: `lacks memory (need 10GiB, free 2GiB)`.
+    /// The reason, for example `lacks memory (need 10 GiB, free 2 GiB)`.
     pub message: String,
 }
 
 impl fmt::Display for Explanation {
-    /// One line for the replica, one for each node.
+    /// Writes one line for the replica and one per node.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}: {}", self.replica, self.rule)?;
         if let Some(reason) = &self.reason {

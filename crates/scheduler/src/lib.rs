@@ -1,22 +1,23 @@
-//! Which node runs which replica: a pure function of nodes, definitions and where things are now.
+//! The scheduler: assigns replicas to nodes as a pure function of nodes, definitions and current
+//! assignments.
 //!
-//! Start reading at [`schedule`]: it takes a [`Cluster`] and says for every replica where it goes,
-//! or why it cannot go anywhere. [`explain`] shows each node with each filter that refused it. Both
-//! are built on [`Scheduler`], which keeps what it counted, so that one change among 100,000
-//! replicas costs little.
+//! Start reading at [`schedule`], which takes a [`Cluster`] and returns each replica's node or the
+//! reason it has none. [`explain`] lists the filters that rejected each node. Both use
+//! [`Scheduler`], which is incremental, so that one change among 100,000 replicas is cheap.
 //!
 //! The rules, in short:
 //!
-//! * A replica that has a node stays there. It leaves when its node is lost or drained, when its
-//!   definition changed and the node no longer fits, or when its policy lets it ([`Scheduler`]).
-//! * Neither `spread` nor `placement`: the home node, where the object was applied. `spread`:
-//!   contiguous chunks ([`chunks`]). `placement`: filters, then a strategy.
-//! * Among nodes that fit, the fewest broken preferences win, then the evenest spread over
+//! - An assigned replica stays on its node. It moves if the node is lost or drained, if its
+//!   definition changed and the node no longer fits, or if its policy allows it ([`Scheduler`]).
+//! - Without `spread` or `placement`, replicas run on the home node, where the object was applied.
+//!   `spread` assigns contiguous chunks ([`chunks`]). `placement` applies filters and then a
+//!   strategy.
+//! - Nodes that fit are ranked by fewest violated preferences, then the most even spread over
 //!   `spreadOver`, then the strategy, then the lowest id.
-//! * Reservations count, limits do not. Replicas under their old definition count with the old
-//!   reservations.
+//! - Reservations count, limits do not. A replica that still runs its old definition counts with
+//!   its old reservations.
 //!
-//! Nothing here reads a clock or draws a random number, and the order of the input does not matter.
+//! The crate uses no clock or randomness, and its result does not depend on the input order.
 
 mod chunks;
 mod decision;
@@ -39,16 +40,16 @@ pub use workload::{Replica, Workload};
 use jiff::Timestamp;
 use smr_model::ReplicaKey;
 
-/// Code of the reason of a replica that fits on no node.
+/// Reason code: the replica fits on no node.
 pub const UNSCHEDULABLE: &str = smr_model::Assignment::UNSCHEDULABLE;
 
-/// Code of the reason of a replica that waits for its own node.
+/// Reason code: the replica is waiting for its node to come back.
 pub const NODE_UNAVAILABLE: &str = "NodeUnavailable";
 
-/// Everything placement depends on.
+/// All inputs to scheduling.
 #[derive(Debug, Clone)]
 pub struct Cluster {
-    /// The time, for grace periods.
+    /// The current time, used for grace periods.
     pub now: Timestamp,
     /// All members.
     pub nodes: Vec<Node>,
@@ -56,7 +57,7 @@ pub struct Cluster {
     pub workloads: Vec<Workload>,
 }
 
-/// Where every replica goes. Replicas that are not in the result are not wanted any more.
+/// Schedules all replicas. Replicas that are not in the result should no longer exist.
 pub fn schedule(cluster: &Cluster) -> Placement {
     let mut scheduler = Scheduler::from_cluster(cluster);
     let changes = scheduler.settle(cluster.now);
@@ -65,8 +66,8 @@ pub fn schedule(cluster: &Cluster) -> Placement {
     Placement { decisions, recheck: scheduler.recheck() }
 }
 
-/// Why a replica is, or would be, where it is: every node with every filter that refuses it. `None`
-/// for a replica nobody asked for.
+/// Explains a replica's placement by listing every node with the filters that reject it. Returns
+/// `None` for an unknown replica.
 pub fn explain(cluster: &Cluster, key: &ReplicaKey) -> Option<Explanation> {
     let mut scheduler = Scheduler::from_cluster(cluster);
     scheduler.settle(cluster.now);

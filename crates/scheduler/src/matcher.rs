@@ -1,4 +1,4 @@
-//! Rules of `placement` made ready to be compared.
+//! Compiled constraints and affinities of `placement`.
 
 use std::{cmp::Ordering, collections::BTreeMap, net::IpAddr};
 
@@ -11,12 +11,12 @@ use smr_model::{
 
 use crate::node::Node;
 
-/// A text, text with `*`, or regular expression.
+/// An exact string, a glob with `*`, or a regular expression.
 #[derive(Debug, Clone)]
 enum Pattern {
-    /// Lower case.
+    /// A lowercased string.
     Exact(String),
-    /// The parts between the stars, lower case.
+    /// The lowercased parts between the wildcards.
     Glob(Vec<String>),
     Regex(Regex),
     Never,
@@ -50,7 +50,7 @@ impl Pattern {
     }
 }
 
-/// Whether `text` is the parts in order, with anything between them.
+/// Returns whether `text` consists of `parts` in order, with anything in between.
 fn glob(parts: &[String], text: &str) -> bool {
     let [first, middle @ .., last] = parts else { return false };
     let Some(mut rest) = text.strip_prefix(first.as_str()) else { return false };
@@ -61,10 +61,10 @@ fn glob(parts: &[String], text: &str) -> bool {
     rest.ends_with(last.as_str())
 }
 
-/// A constraint.
+/// A compiled node constraint.
 #[derive(Debug, Clone)]
 pub(crate) struct NodeTest {
-    /// As it is shown.
+    /// The display text.
     pub(crate) text: String,
     pub(crate) soft: bool,
     constraint: Option<(Constraint, Pattern)>,
@@ -83,7 +83,7 @@ impl NodeTest {
         Self { text: constraint.to_string(), soft, constraint: Some((constraint, pattern)) }
     }
 
-    /// A constraint nobody can read: no node satisfies it.
+    /// Creates a test that no node satisfies, for an unparsable constraint.
     pub(crate) fn never(text: &str) -> Self {
         Self { text: text.to_owned(), soft: false, constraint: None }
     }
@@ -94,7 +94,7 @@ impl NodeTest {
         let text = |text: &str| match (operator, &constraint.value) {
             (Operator::Equal, _) => pattern.matches(text),
             (Operator::NotEqual, _) => !pattern.matches(text),
-            // A label that is absent has no place in an order.
+            // A missing label fails every ordered comparison.
             (_, Value::Text(value)) => !text.is_empty() && operator.holds(natural_cmp(text, value)),
             _ => false,
         };
@@ -140,7 +140,8 @@ impl NodeTest {
     }
 }
 
-/// Compares versions by as many parts as the constraint names: `20.10.24` is not greater than `20`.
+/// Compares only as many version components as the constraint has, so `20.10.24` is not greater
+/// than `20`.
 fn version(
     operator: Operator,
     version: &str,
@@ -166,7 +167,7 @@ fn version(
     operator.holds(Ordering::Equal)
 }
 
-/// The value of an attribute for `spreadOver`; empty for a label that is absent.
+/// Returns a node attribute for `spreadOver`. A missing label gives an empty string.
 pub(crate) fn attribute(node: &Node, attribute: &Attribute) -> String {
     match attribute {
         Attribute::Node | Attribute::Name => node.name.clone(),
@@ -186,7 +187,8 @@ pub(crate) fn attribute(node: &Node, attribute: &Attribute) -> String {
     }
 }
 
-/// Whether an image for `platform` (`linux/amd64`, `linux/arm/v7`, `arm64`) runs on the node.
+/// Returns whether an image for `platform` (`linux/amd64`, `linux/arm/v7`, `arm64`) runs on the
+/// node.
 pub(crate) fn runs_on(node: &Node, platform: &str) -> bool {
     let mut parts = platform.split('/');
     let (first, second) = (parts.next().unwrap_or_default(), parts.next());
@@ -199,12 +201,12 @@ pub(crate) fn runs_on(node: &Node, platform: &str) -> bool {
     same(os, platform_os(&node.os)) && same(platform_arch(arch), platform_arch(&node.arch))
 }
 
-/// What images call the system the engine names.
+/// Maps the engine's OS name to the name used in image platforms.
 pub(crate) fn platform_os(os: &str) -> &'static str {
     if os.to_ascii_lowercase().contains("windows") { "windows" } else { "linux" }
 }
 
-/// What images call an architecture.
+/// Maps an architecture to the name used in image platforms.
 pub(crate) fn platform_arch(arch: &str) -> &str {
     match arch {
         "x86_64" | "x86-64" => "amd64",
@@ -215,7 +217,8 @@ pub(crate) fn platform_arch(arch: &str) -> &str {
     }
 }
 
-/// The address in `10.0.0.1`, `10.0.0.1:9212`, `[::1]:9212` or `https://10.0.0.1:1443`.
+/// Extracts the IP address from `10.0.0.1`, `10.0.0.1:9212`, `[::1]:9212` or
+/// `https://10.0.0.1:1443`.
 fn address(text: &str) -> Option<IpAddr> {
     let text = text.split_once("://").map_or(text, |(_, rest)| rest);
     let text = text.split('/').next().unwrap_or_default();
@@ -241,10 +244,10 @@ fn contains(network: IpAddr, bits: u8, address: IpAddr) -> bool {
     }
 }
 
-/// An affinity.
+/// A compiled affinity.
 #[derive(Debug, Clone)]
 pub(crate) struct Target {
-    /// As it is shown, without its marks.
+    /// The display text, without the anti-affinity and preference markers.
     pub(crate) text: String,
     pub(crate) anti: bool,
     pub(crate) soft: bool,
@@ -253,22 +256,22 @@ pub(crate) struct Target {
 
 #[derive(Debug, Clone)]
 enum What {
-    /// Group and name without stars.
+    /// A group and name without wildcards.
     Object(String, String),
     Objects(Pattern, Pattern),
     Label(String, Pattern),
     Never,
 }
 
-/// How the objects a target may mean are found without looking at all.
+/// An index hint for finding a target's objects without a full scan.
 pub(crate) enum Lookup<'a> {
-    /// Only this one.
+    /// Only this object can match.
     Object(&'a str, &'a str),
-    /// Only objects with this label.
+    /// Only objects with this label can match.
     Label(&'a str),
-    /// Any.
+    /// Any object can match.
     All,
-    /// None.
+    /// No object can match.
     Nothing,
 }
 
@@ -285,7 +288,7 @@ impl Target {
         Self { text, anti: affinity.anti, soft: affinity.soft, what }
     }
 
-    /// An affinity nobody can read: nothing satisfies it.
+    /// Creates a target that nothing satisfies, for an unparsable affinity.
     pub(crate) fn never(text: &str) -> Self {
         Self { text: text.to_owned(), anti: false, soft: false, what: What::Never }
     }

@@ -5,20 +5,20 @@ use std::collections::BTreeMap;
 use jiff::Timestamp;
 use smr_model::{Availability, Health, Member, NodeHealth, NodeRole, NodeSettings, NodeStatus};
 
-/// What placement needs to know of a node.
+/// The node properties that scheduling needs.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Node {
     /// Id.
     pub id: u64,
     /// Name.
     pub name: String,
-    /// Labels of its configuration, with those of administrators over them.
+    /// Labels from its configuration, overridden by those that administrators set.
     pub labels: BTreeMap<String, String>,
     /// Labels of its engine.
     pub engine_labels: BTreeMap<String, String>,
-    /// Operating system as the engine names it, `Debian GNU/Linux 12`.
+    /// The operating system as reported by the engine, such as `Debian GNU/Linux 12`.
     pub os: String,
-    /// Architecture as the engine names it, `x86_64`.
+    /// The architecture as reported by the engine, such as `x86_64`.
     pub arch: String,
     /// Version of the kernel.
     pub kernel: String,
@@ -28,31 +28,31 @@ pub struct Node {
     pub driver: String,
     /// Addresses, with or without port.
     pub addresses: Vec<String>,
-    /// Processors of the machine, in thousandths; 0 when not known yet.
+    /// CPU capacity in millicores; 0 if not known yet.
     pub cpu_millis: u64,
-    /// Memory of the machine in bytes; 0 when not known yet.
+    /// Memory capacity in bytes; 0 if not known yet.
     pub memory: u64,
-    /// Processors kept for the machine itself, in thousandths.
+    /// CPU reserved for the system, in millicores.
     pub reserved_cpu_millis: u64,
-    /// Bytes of memory kept for the machine itself.
+    /// Memory reserved for the system, in bytes.
     pub reserved_memory: u64,
-    /// What may be placed on it.
+    /// Whether it is active, paused or drained.
     pub availability: Availability,
-    /// Whether it is drained to be powered off: what no other node can run is stopped too.
+    /// Whether it is drained for a power-off, which also stops replicas that no other node can run.
     pub stops_all: bool,
-    /// Whether it answers.
+    /// Whether it is up or down.
     pub health: Health,
-    /// Since when it does not answer.
+    /// When it went down.
     pub down_since: Option<Timestamp>,
-    /// Whether its engine answers.
+    /// Whether its engine is reachable.
     pub engine_ready: bool,
-    /// Whether it may vote.
+    /// Whether it is a voter or a worker.
     pub role: NodeRole,
 }
 
 impl Node {
-    /// A node from what is stored about it. Without a status (it has never reported) its engine
-    /// counts as not ready; without a verdict it counts as answering.
+    /// Builds a node from its stored records. Without a status (it has never reported), its engine
+    /// counts as not ready. Without a health record, it counts as up.
     pub fn from_records(
         member: &Member,
         status: Option<&NodeStatus>,
@@ -94,17 +94,17 @@ impl Node {
         node
     }
 
-    /// Whether new replicas may come.
+    /// Returns whether it accepts new replicas.
     pub fn accepts(&self) -> bool {
         self.is_active() && self.engine_ready
     }
 
-    /// Whether what is there may stay: it answers and is not drained.
+    /// Returns whether its replicas may stay: it is up and not drained.
     pub fn keeps_replicas(&self) -> bool {
         self.health == Health::Ready && self.availability != Availability::Drain
     }
 
-    /// Whether it answers and is open for new replicas, whatever its engine does.
+    /// Returns whether it is up and active, regardless of its engine's state.
     pub fn is_active(&self) -> bool {
         self.health == Health::Ready && self.availability == Availability::Active
     }

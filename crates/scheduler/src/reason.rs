@@ -1,4 +1,4 @@
-//! Filters that refuse a node, in words.
+//! Reasons for rejecting a node, and their messages.
 
 use std::collections::BTreeMap;
 
@@ -6,33 +6,33 @@ use smr_model::{Bytes, Cpus, Protocol};
 
 use crate::{explanation::Refused, rules::Rules};
 
-/// Longest reason, in bytes.
+/// Maximum length of a reason, in bytes.
 const LONGEST: usize = 400;
-/// Most kinds of refusal that are named.
+/// Maximum number of distinct rejections named in a reason.
 const KINDS: usize = 6;
 
-/// Why a node is refused, in the order filters are asked. Small, for it is made often.
+/// The reason a node is rejected, in filter order. Kept small because it is created in a hot path.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Refusal {
-    /// Not among those the replica may go to.
+    /// The node is not among those that the definition allows.
     Elsewhere,
-    /// Not a member any more.
+    /// The node is no longer a member.
     Removed,
     Down,
     Drained,
     Paused,
     Engine,
-    /// The constraint at this position.
+    /// The constraint at this index fails.
     Constraint(u16),
     Platform,
-    /// The data of its volumes is on this other node.
+    /// The replica's data is on this other node.
     Data(u64),
-    /// The affinity at this position.
+    /// The affinity at this index fails.
     Affinity(u16),
-    /// Something there must not have it beside itself.
+    /// A replica on the node has an anti-affinity to this one.
     Guarded,
     MaxPerNode,
-    /// Something that is not of the cluster has a port of the host.
+    /// A process outside the cluster holds a required host port.
     Foreign,
     Port(Protocol, u16),
     Cpu {
@@ -61,7 +61,7 @@ impl Refusal {
         }
     }
 
-    /// Refusals that are counted together.
+    /// Returns the key under which rejections are counted together.
     fn group(self) -> Self {
         match self {
             Self::Cpu { .. } => Self::Cpu { free: 0 },
@@ -78,24 +78,24 @@ impl Refusal {
     }
 }
 
-/// What the words need besides the refusal.
+/// The context needed to format rejections.
 pub(crate) struct Words<'a> {
     pub(crate) rules: &'a Rules,
-    /// The node that the object was applied at, as messages name it.
+    /// Display name of the node that the object was applied at.
     pub(crate) origin: String,
     pub(crate) cpu_millis: u64,
     pub(crate) memory: u64,
 }
 
 impl Words<'_> {
-    /// One filter of one node.
+    /// Formats one rejection of one node.
     pub(crate) fn refused(&self, refusal: Refusal) -> Refused {
         let message = self.predicate(refusal, true, refusal.free());
         Refused { filter: refusal.filter().to_owned(), message }
     }
 
-    /// `3 nodes: 2 have port 80 taken, 1 lacks memory (need 10GiB, free 2GiB)`, by the first filter
-    /// that refused each node.
+    /// Summarizes each node's first rejection, for example `3 nodes: 2 have port 80 taken, 1 lacks
+    /// memory (need 10 GiB, free 2 GiB)`.
     pub(crate) fn counted(&self, refusals: &[Refusal]) -> String {
         let mut counts: BTreeMap<Refusal, (usize, u64)> = BTreeMap::new();
         for refusal in refusals {
@@ -104,7 +104,7 @@ impl Words<'_> {
             entry.1 = entry.1.max(refusal.free());
         }
         let mut counts: Vec<_> = counts.into_iter().collect();
-        // Most first; those not asked for at all last.
+        // Most frequent first, and nodes that were never candidates last.
         counts.sort_by_key(|(refusal, (count, _))| {
             (*refusal == Refusal::Elsewhere, usize::MAX - count, *refusal)
         });
@@ -196,14 +196,14 @@ fn at_most(one: bool) -> &'static str {
     if one { "" } else { "at most " }
 }
 
-/// A size people can compare: at most one decimal.
+/// Formats a size with at most one decimal.
 fn size(bytes: u64) -> String {
     for (shift, unit) in [(30, "GiB"), (20, "MiB"), (10, "KiB")] {
         if bytes >> shift > 0 {
             if bytes.is_multiple_of(1 << shift) {
                 return format!("{} {unit}", bytes >> shift);
             }
-            // Cut, not rounded: what is said to be free is free.
+            // Round down, so that free space is never overstated.
             let tenths = (u128::from(bytes) * 10) >> shift;
             return format!("{}.{} {unit}", tenths / 10, tenths % 10);
         }
@@ -211,7 +211,7 @@ fn size(bytes: u64) -> String {
     Bytes(bytes).to_string()
 }
 
-/// At most 60 characters.
+/// Truncates a text to 60 characters.
 fn short(text: &str) -> String {
     match text.char_indices().nth(60) {
         Some((at, _)) => format!("{}...", &text[..at]),

@@ -1,4 +1,4 @@
-//! What a definition says about placement, and nothing else of it.
+//! The placement-related parts of a definition.
 
 use std::{net::IpAddr, time::Duration};
 
@@ -11,19 +11,19 @@ use smr_model::{
 
 use crate::matcher::{NodeTest, Target};
 
-/// A port of the host.
+/// A host port.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct HostPort {
     /// Protocol.
     pub protocol: Protocol,
     /// Number, never 0.
     pub port: u16,
-    /// Address it is bound to; `None` for all.
+    /// The bind address; `None` for all addresses.
     pub address: Option<IpAddr>,
 }
 
 impl HostPort {
-    /// Whether one excludes the other on the same node.
+    /// Returns whether the two ports conflict on the same node.
     pub fn overlaps(&self, other: &Self) -> bool {
         let everywhere = self.address.is_none() || other.address.is_none();
         self.protocol == other.protocol
@@ -32,20 +32,20 @@ impl HostPort {
     }
 }
 
-/// What one replica takes from its node.
+/// The resources that one replica reserves on its node.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Request {
-    /// Processors it is promised, in thousandths.
+    /// Reserved CPU in millicores.
     pub cpu_millis: u64,
-    /// Bytes of memory it is promised.
+    /// Reserved memory in bytes.
     pub memory: u64,
     /// Host ports it binds.
     pub ports: Vec<HostPort>,
 }
 
 impl Request {
-    /// What a replica of this definition takes. In the network of the host its container ports are
-    /// the host's; ports the engine chooses do not count.
+    /// Returns the resources that a replica of this definition reserves. With host networking, its
+    /// container ports count as host ports. Ports that the engine picks do not count.
     pub fn of(spec: &ContainersSpec) -> Self {
         let own_host = spec.network_mode == "host";
         let mut host_ports: Vec<HostPort> = ports(spec)
@@ -68,26 +68,26 @@ impl Request {
     }
 }
 
-/// How nodes are chosen.
+/// The method of choosing nodes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Mode {
-    /// The home node while it is open, any when it is not.
+    /// The home node while it is active, otherwise any node.
     Home,
-    /// Chunks over these nodes, ascending; never another one.
+    /// Chunks over these nodes, in ascending order. No other node is used.
     Specific(Vec<u64>),
-    /// Chunks over all open nodes.
+    /// Chunks over all active nodes.
     Uniform,
-    /// By rank.
+    /// The best-ranked node under this strategy.
     Ranked(Strategy),
 }
 
-/// What a definition says about placement.
+/// The compiled placement rules of a definition.
 #[derive(Debug, Clone)]
 pub(crate) struct Rules {
     pub(crate) replicas: u32,
     pub(crate) mode: Mode,
     pub(crate) request: Request,
-    /// Rules about the node alone, with their texts as one key for caching.
+    /// Constraints that depend only on the node. `tests_key` is their cache key.
     pub(crate) tests: Vec<NodeTest>,
     pub(crate) tests_key: String,
     pub(crate) platforms: Vec<String>,
@@ -96,14 +96,15 @@ pub(crate) struct Rules {
     pub(crate) max_per_node: Option<u32>,
     pub(crate) reschedule: Reschedule,
     pub(crate) grace: Duration,
-    /// Whether volumes keep a replica where they are.
+    /// Whether volumes pin a replica to the node that has them.
     pub(crate) pinned: bool,
 }
 
-/// Levels of `spreadOver` that count; ranks have room for so many.
+/// Maximum number of `spreadOver` levels, limited by the bits in a score.
 const LEVELS: usize = 4;
 
-/// Whether a definition says nothing about nodes, so that its replicas run on the one that it was applied at.
+/// Returns whether a definition names no nodes or placement, so that its replicas run on the node
+/// it was applied at.
 pub fn runs_where_applied(spec: &ContainersSpec) -> bool {
     match &spec.spread {
         Some(spread) => spread.spread == SpreadKind::Specific && spread.agents.is_empty(),
@@ -128,7 +129,7 @@ impl Rules {
         };
         let tests = placement.constraints.iter().map(|text| match text.parse::<Constraint>() {
             Ok(constraint) => NodeTest::new(constraint),
-            // Refused when it is applied; what is stored nevertheless must not be ignored.
+            // Validation rejects this on apply. If it is stored anyway, it must not be ignored.
             Err(_) => NodeTest::never(text),
         });
         let affinity = placement.affinity.iter().map(|text| match text.parse::<Affinity>() {
@@ -167,7 +168,7 @@ impl Rules {
         self.mode == Mode::Ranked(Strategy::Global)
     }
 
-    /// The word for what decides.
+    /// Describes the placement mode.
     pub(crate) fn mode_text(&self) -> String {
         match &self.mode {
             Mode::Home => "the node it was applied at".to_owned(),

@@ -1,4 +1,4 @@
-//! Keeps what it counted between two decisions.
+//! The incremental scheduler and its state.
 
 mod explain;
 mod jobs;
@@ -25,36 +25,37 @@ use crate::{
     workload::Workload,
 };
 
-/// Nodes and objects with everything counted, so that a change costs what it touches.
+/// An incremental scheduler. It tracks the load of all nodes, so that the cost of a change depends
+/// only on what it affects.
 ///
-/// Tell it what changed ([`set_node`](Self::set_node), [`set_workload`](Self::set_workload) and their
-/// opposites), then ask it to [`settle`](Self::settle). It takes its own decisions as carried out;
-/// where one could not be written down, set the workload again as it really is. A clone answers
-/// "what if".
+/// Report changes with [`set_node`](Self::set_node), [`set_workload`](Self::set_workload) and their
+/// `remove_` counterparts, then call [`settle`](Self::settle). The scheduler assumes that its
+/// decisions take effect; if one could not be persisted, set the workload again with its actual
+/// state. Use a clone for a dry run.
 #[derive(Debug, Clone, Default)]
 pub struct Scheduler {
     nodes: Nodes,
     jobs: Jobs,
-    /// Objects to look at.
+    /// Objects that need scheduling.
     dirty: BTreeSet<u32>,
-    /// Objects with a replica that is pending or waits.
+    /// Objects with a pending or waiting replica.
     unsettled: BTreeSet<u32>,
-    /// Whether something changed that they may wait for.
+    /// Whether something changed that may unblock the unsettled objects.
     stirred: bool,
-    /// Ends of grace periods.
+    /// Grace period deadlines, with their objects.
     timers: BTreeSet<(Timestamp, u32)>,
-    /// Replicas of removed objects, to be reported.
+    /// Removed replicas that have not been reported yet.
     gone: BTreeSet<ReplicaKey>,
     cache: Cache,
 }
 
 impl Scheduler {
-    /// Nothing yet.
+    /// Creates an empty scheduler.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Everything at once.
+    /// Creates a scheduler with all nodes and workloads of `cluster`.
     pub fn from_cluster(cluster: &Cluster) -> Self {
         let mut scheduler = Self::new();
         for node in &cluster.nodes {
@@ -66,7 +67,7 @@ impl Scheduler {
         scheduler
     }
 
-    /// Adds a node, or replaces what is known of it.
+    /// Adds or updates a node.
     pub fn set_node(&mut self, node: Node) {
         let at = self.nodes.position(node.id);
         if self.nodes.info(at) == Some(&node) {
@@ -75,7 +76,7 @@ impl Scheduler {
         self.change_node(at, Some(node));
     }
 
-    /// Forgets a node. What was there goes elsewhere.
+    /// Removes a node. Its replicas are rescheduled.
     pub fn remove_node(&mut self, id: u64) {
         if let Some(at) = self.nodes.find(id) {
             self.change_node(at, None);
@@ -91,7 +92,8 @@ impl Scheduler {
             engine_ready: false,
             ..node.clone()
         };
-        // Health comes and goes; what a node is changes seldom.
+        // Keep the cache across health changes, which are frequent. The other properties rarely
+        // change.
         if self.nodes.info(at).map(facts) != node.as_ref().map(facts) {
             self.cache.clear();
         }
@@ -102,7 +104,7 @@ impl Scheduler {
         self.stirred = true;
     }
 
-    /// Adds an object, or replaces what is known of it and of where its replicas are.
+    /// Adds or replaces an object and the assignments of its replicas.
     pub fn set_workload(&mut self, mut workload: Workload) {
         let before = self
             .jobs
@@ -117,7 +119,7 @@ impl Scheduler {
         let at = self.jobs.insert(workload);
         for (position, replica) in replicas.into_iter().enumerate() {
             let (mut item, node) = Item::new(replica);
-            // What was said stays said as long as it is what is.
+            // Keep the previous decision as long as it matches the actual assignment.
             item.decision = said
                 .remove(&item.index)
                 .and_then(|before| before.decision)
@@ -138,7 +140,7 @@ impl Scheduler {
         self.stirred = true;
     }
 
-    /// Forgets an object and its replicas.
+    /// Removes an object and its replicas.
     pub fn remove_workload(&mut self, group: &str, name: &str) {
         let Some(at) = self.jobs.find(group, name) else { return };
         for item in self.take_job(at) {
@@ -147,7 +149,7 @@ impl Scheduler {
         self.stirred = true;
     }
 
-    /// Takes an object out; its replicas are no longer counted.
+    /// Removes an object, releases its replicas' reservations and returns the replicas.
     fn take_job(&mut self, at: u32) -> Vec<Item> {
         let Some(job) = self.jobs.remove(at) else { return Vec::new() };
         for (position, item) in job.items.iter().enumerate() {
@@ -164,19 +166,19 @@ impl Scheduler {
         job.items
     }
 
-    /// The node on which a replica makes one of these volumes.
+    /// Returns the node on which a replica is creating one of these volumes.
     pub fn maker(&self, volumes: &[String]) -> Option<u64> {
         self.nodes.maker(volumes)
     }
 
-    /// What was decided for a replica.
+    /// Returns the last decision for a replica.
     pub fn decision(&self, key: &ReplicaKey) -> Option<&Decision> {
         let job = self.jobs.get(self.jobs.find(&key.group, &key.name)?)?;
         let at = job.items.binary_search_by_key(&key.index, |item| item.index).ok()?;
         job.items[at].decision.as_ref()
     }
 
-    /// What was decided for all replicas.
+    /// Returns the last decisions for all replicas.
     pub fn placement(&self) -> Placement {
         let jobs = self.jobs.positions().filter_map(|at| self.jobs.get(at));
         let decisions = jobs.flat_map(|job| {
@@ -185,12 +187,13 @@ impl Scheduler {
         Placement { decisions: decisions.collect(), recheck: self.recheck() }
     }
 
-    /// When to settle again although nothing changed: the next end of a grace period.
+    /// Returns when the next grace period ends. The caller must settle again then, even without a
+    /// change.
     pub fn recheck(&self) -> Option<Timestamp> {
         self.timers.first().map(|(time, _)| *time)
     }
 
-    /// Replicas on a node, ascending.
+    /// Returns the sorted replicas on a node.
     pub fn replicas_on(&self, node: u64) -> Vec<ReplicaKey> {
         let Some(at) = self.nodes.find(node) else { return Vec::new() };
         let seats = &self.nodes.slots[at as usize].replicas;
@@ -205,7 +208,7 @@ impl Scheduler {
         keys
     }
 
-    /// Processors (in thousandths) and bytes of memory that are promised on a node.
+    /// Returns the CPU (millicores) and memory (bytes) reserved on a node.
     pub fn promised_on(&self, node: u64) -> (u64, u64) {
         self.nodes.find(node).map_or((0, 0), |at| {
             let load = &self.nodes.loads[at as usize];

@@ -9,54 +9,56 @@ use smr_model::{Reason, spec::ContainersSpec};
 
 use crate::rules::{Request, Rules};
 
-/// A `containers` object and where its replicas are.
+/// A `containers` object and the assignments of its replicas.
 #[derive(Debug, Clone)]
 pub struct Workload {
     /// Group of the object.
     pub group: String,
     /// Name of the object.
     pub name: String,
-    /// Its labels, for affinities of others.
+    /// Its labels, which affinities match against.
     pub labels: BTreeMap<String, String>,
-    /// The node that received the apply.
+    /// The node that the object was applied at.
     pub home: u64,
-    /// Nodes on which something that is not of the cluster keeps a port of the host that it publishes.
+    /// Nodes on which a process outside the cluster holds a host port that the object publishes.
     pub blocked: BTreeSet<u64>,
-    /// Its replicas that have an assignment already, in any order. Missing ones are new.
+    /// Its replicas that already have an assignment, in any order. Missing ones are treated as new.
     pub replicas: Vec<Replica>,
     pub(crate) rules: Arc<Rules>,
 }
 
-/// A replica that exists.
+/// An existing replica.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Replica {
-    /// Index, from 1. With the strategy `global` it is the id of the node.
+    /// The 1-based index, or the node id with the `global` strategy.
     pub index: u32,
-    /// Where it is assigned to.
+    /// Its assigned node.
     pub node: Option<u64>,
-    /// Whether it was assigned under another definition than the current one (its assignment has
-    /// another generation) and now takes the current one. Its node is chosen again then; it stays
-    /// if that fits, and is where `spread` says.
+    /// Whether it is switching from another generation to the current one. Its node is then
+    /// re-evaluated, and it stays if the node fits and matches `spread`.
     pub changed: bool,
-    /// Whether it runs where its rules do not allow it, because no other node was fit: it moves once one is.
+    /// Whether it runs on a node that violates its rules because no other node fit. It moves once
+    /// one does.
     pub misplaced: bool,
-    /// What it holds under its old definition, while the rollout has not stepped it. It stays where
-    /// it is then, unless its node is lost or drained.
+    /// Its reservations under the old definition, until the rollout reaches it. Meanwhile it stays
+    /// on its node unless that is lost or drained.
     pub held: Option<Box<Request>>,
-    /// The node that has its data, if they keep it there: it runs there or nowhere.
+    /// The node that its data pins it to. It runs there or not at all.
     pub data_on: Option<u64>,
-    /// Why it cannot be placed yet, when it is not known where its data are. One that has a node stays there.
+    /// The reason it cannot be placed while its data location is unknown. An assigned replica stays
+    /// on its node.
     pub hold: Option<Reason>,
-    /// Engine names of volumes that do not exist yet and that it shares with others: they are made on one node only, so
-    /// all that would make the same one go where the first of them is.
+    /// Engine names of shared volumes that do not exist yet. Each must be created on only one node,
+    /// so all replicas that need it follow the first.
     pub makes: Vec<String>,
-    /// Whether it ran to its end where it is, and is not to run again: that its node is lost, drained or
-    /// removed, or that another one is emptier, is no reason to run it elsewhere.
+    /// Whether it has run to completion. It is not run again if its node is lost, drained or
+    /// removed, or for rebalancing.
     pub done: bool,
 }
 
 impl Workload {
-    /// An object without replicas. `labels` are those of `meta`; those of the definition are added.
+    /// Creates a workload without replicas. `labels` come from `meta`; the spec's labels are added
+    /// to them.
     pub fn new(
         group: impl Into<String>,
         name: impl Into<String>,
@@ -77,19 +79,19 @@ impl Workload {
         }
     }
 
-    /// The same with replicas.
+    /// Sets the existing replicas.
     pub fn with_replicas(mut self, replicas: Vec<Replica>) -> Self {
         self.replicas = replicas;
         self
     }
 
-    /// The same with nodes that are blocked.
+    /// Sets the blocked nodes.
     pub fn with_blocked(mut self, nodes: BTreeSet<u64>) -> Self {
         self.blocked = nodes;
         self
     }
 
-    /// Whether its volumes keep a replica on the node that has them.
+    /// Returns whether its volumes pin a replica to the node that has them.
     pub fn is_pinned(&self) -> bool {
         self.rules.pinned
     }

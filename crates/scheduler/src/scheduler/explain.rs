@@ -1,4 +1,4 @@
-//! Every node with every filter.
+//! Evaluates every filter on every node to explain a placement.
 
 use smr_model::ReplicaKey;
 
@@ -10,8 +10,8 @@ use super::{
 use crate::explanation::{Explanation, NodeVerdict};
 
 impl Scheduler {
-    /// Why a replica is, or would be, where it is, by what was decided last. `None` for a replica
-    /// nobody asked for.
+    /// Explains a replica's placement based on the last decisions. Returns `None` for an unknown
+    /// replica.
     pub fn explain(&self, key: &ReplicaKey) -> Option<Explanation> {
         let mut there = self.clone_without(key)?;
         let at = there.jobs.find(&key.group, &key.name)?;
@@ -66,7 +66,7 @@ impl Scheduler {
         })
     }
 
-    /// The same, with the replica not counted.
+    /// Returns a copy of the scheduler in which the replica is not counted.
     fn clone_without(&self, key: &ReplicaKey) -> Option<Self> {
         let at = self.jobs.find(&key.group, &key.name)?;
         let items = &self.jobs.get(at)?.items;

@@ -1,4 +1,4 @@
-//! Objects with their replicas, and how they are found by what affinities say.
+//! The scheduler's objects and replicas, with indexes for affinity lookups.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,14 +11,14 @@ use crate::{
     workload::{Replica, Workload},
 };
 
-/// An object. Its replicas are in `items`, ascending by index.
+/// An object. Its replicas are in `items`, sorted by index.
 #[derive(Debug, Clone)]
 pub(super) struct Job {
     pub(super) workload: Workload,
     pub(super) items: Vec<Item>,
-    /// Nodes with the data of replicas that are not wanted now, by index: they may be wanted again.
+    /// Data locations of scaled-down replicas, by index, in case they are scaled up again.
     pub(super) data: BTreeMap<u32, u64>,
-    /// For the strategy `random`.
+    /// The seed for the `random` strategy.
     pub(super) seed: u64,
 }
 
@@ -35,7 +35,7 @@ pub(super) struct Item {
     pub(super) hold: Option<Reason>,
     pub(super) makes: Vec<String>,
     pub(super) done: bool,
-    /// What was said last.
+    /// The last decision.
     pub(super) decision: Option<Decision>,
 }
 
@@ -44,7 +44,7 @@ impl Job {
         ReplicaKey::new(&self.workload.group, &self.workload.name, item.index)
     }
 
-    /// What an item takes from its node.
+    /// Returns the resources that a replica reserves.
     pub(super) fn request<'a>(&'a self, item: &'a Item) -> &'a Request {
         item.held.as_deref().unwrap_or(&self.workload.rules.request)
     }
@@ -69,15 +69,15 @@ impl Item {
     }
 }
 
-/// All objects, by position. Positions are used again.
+/// All objects, by position. Positions are reused.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Jobs {
     slots: Vec<Option<Job>>,
     free: BTreeSet<u32>,
-    /// By group and name.
+    /// Positions, by group and name.
     by_key: BTreeMap<String, BTreeMap<String, u32>>,
     by_label: BTreeMap<String, BTreeSet<u32>>,
-    /// Objects that must be apart from another one, by what their targets look for.
+    /// Objects with a hard anti-affinity to other objects, indexed by their target.
     guards_of_object: BTreeMap<(String, String), BTreeSet<u32>>,
     guards_of_label: BTreeMap<String, BTreeSet<u32>>,
     guards_of_all: BTreeSet<u32>,
@@ -97,14 +97,14 @@ impl Jobs {
         self.slots.get_mut(at as usize)?.as_mut()
     }
 
-    /// All positions, by group and name.
+    /// Returns all positions, sorted by group and name.
     pub(super) fn positions(&self) -> impl Iterator<Item = u32> {
         self.by_key.values().flat_map(BTreeMap::values).copied()
     }
 
-    /// These positions, by group and name.
+    /// Returns these positions, sorted by group and name.
     pub(super) fn sorted(&self, positions: &BTreeSet<u32>) -> Vec<u32> {
-        // Most of them: they are in order already.
+        // For a large subset, filtering the sorted index is cheaper than sorting.
         if positions.len() > self.slots.len() / 8 {
             let mut wanted = vec![false; self.slots.len()];
             for at in positions {
@@ -191,7 +191,7 @@ impl Jobs {
         Some(job)
     }
 
-    /// Positions of the objects a target means.
+    /// Returns the positions of the objects that match a target.
     pub(super) fn meant(&self, target: &Target) -> Vec<u32> {
         let matches = |at: &u32| {
             self.get(*at).is_some_and(|job| {
@@ -210,7 +210,7 @@ impl Jobs {
         }
     }
 
-    /// Positions of other objects that must be apart from this one.
+    /// Returns the positions of other objects with a hard anti-affinity to this one.
     pub(super) fn guards(&self, at: u32) -> BTreeSet<u32> {
         let Some(job) = self.get(at) else { return BTreeSet::new() };
         let it = &job.workload;
@@ -234,7 +234,7 @@ impl Jobs {
     }
 }
 
-/// What must not be beside an object, other than itself alone.
+/// Returns an object's hard anti-affinities, except those that target only itself.
 fn guards(workload: &Workload) -> impl Iterator<Item = &Target> {
     workload.rules.affinity.iter().filter(move |target| {
         let itself = matches!(
@@ -254,7 +254,8 @@ fn forget<K: Ord>(map: &mut BTreeMap<K, BTreeSet<u32>>, key: &K, at: u32) {
     }
 }
 
-/// FNV-1a of group and name; part of what `random` means, so it must never change.
+/// Returns the FNV-1a hash of group and name. It determines `random` placement, so it must never
+/// change.
 fn seed(group: &str, name: &str) -> u64 {
     let bytes = group.bytes().chain([b'/']).chain(name.bytes());
     bytes.fold(0xcbf2_9ce4_8422_2325, |hash, byte| {

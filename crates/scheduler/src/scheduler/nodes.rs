@@ -1,4 +1,4 @@
-//! Nodes with what is placed on them.
+//! The scheduler's nodes and their load.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -13,23 +13,23 @@ use crate::{
     rules::{HostPort, Request},
 };
 
-/// A replica: position of its job, and its position there.
+/// A reference to a replica: its job's position and its position within the job.
 pub(super) type Seat = (u32, u32);
 
-/// All nodes, by position. A position is kept for good, also when the node is removed.
+/// All nodes, by position. A position is never reused, even after its node is removed.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Nodes {
-    /// What is looked at for every replica, close together.
+    /// The data read for every placement, stored contiguously for cache locality.
     pub(super) loads: Vec<Load>,
     pub(super) slots: Vec<Slot>,
-    /// Those that take new replicas, by what is reserved.
+    /// The nodes that accept new replicas, sorted by reserved share.
     pub(super) order: Order,
     by_id: BTreeMap<u64, u32>,
-    /// New volumes with the nodes that make them, and for how many replicas.
+    /// For each volume being created, the number of replicas creating it, by node.
     making: BTreeMap<String, BTreeMap<u32, u32>>,
 }
 
-/// What is reserved on a node, and of how much.
+/// A node's capacity and reservations.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Load {
     pub(super) id: u64,
@@ -37,24 +37,24 @@ pub(super) struct Load {
     pub(super) memory: u64,
     pub(super) used_cpu: u64,
     pub(super) used_memory: u64,
-    /// Reciprocals, so that ranking does not divide; 0 when there is nothing to divide by.
+    /// Reciprocals of the capacities, to avoid division while ranking; 0 if the capacity is 0.
     per_cpu: f64,
     per_memory: f64,
     pub(super) count: u32,
-    /// Whether new replicas may come.
+    /// Whether the node accepts new replicas.
     pub(super) accepts: bool,
 }
 
 #[derive(Debug, Clone, Default)]
 pub(super) struct Slot {
-    /// `None` when it is not a member (any more).
+    /// `None` if the node is not a member.
     pub(super) info: Option<Node>,
     pub(super) replicas: BTreeSet<Seat>,
     ports: BTreeMap<(Protocol, u16), Vec<Option<IpAddr>>>,
 }
 
 impl Nodes {
-    /// The position of a node, made if there is none.
+    /// Returns a node's position, allocating one if needed.
     pub(super) fn position(&mut self, id: u64) -> u32 {
         let next = self.loads.len() as u32;
         *self.by_id.entry(id).or_insert_with(|| {
@@ -68,7 +68,7 @@ impl Nodes {
         self.by_id.get(&id).copied()
     }
 
-    /// Positions of all members, by id.
+    /// Returns the positions of all members, sorted by id.
     pub(super) fn members(&self) -> impl Iterator<Item = u32> {
         self.by_id.values().copied().filter(|at| self.slots[*at as usize].info.is_some())
     }
@@ -141,14 +141,14 @@ impl Nodes {
         }
     }
 
-    /// A replica there makes these volumes.
+    /// Records that a replica on this node is creating these volumes.
     pub(super) fn begin_making(&mut self, at: u32, volumes: &[String]) {
         for volume in volumes {
             *self.making.entry(volume.clone()).or_default().entry(at).or_default() += 1;
         }
     }
 
-    /// A replica that made these volumes there is gone from there.
+    /// Records that a replica that was creating these volumes has left this node.
     pub(super) fn end_making(&mut self, at: u32, volumes: &[String]) {
         for volume in volumes {
             let Some(nodes) = self.making.get_mut(volume) else { continue };
@@ -164,13 +164,13 @@ impl Nodes {
         }
     }
 
-    /// The node that makes one of these volumes already, for another replica.
+    /// Returns the node on which another replica is already creating one of these volumes.
     pub(super) fn maker(&self, volumes: &[String]) -> Option<u64> {
         let nodes = volumes.iter().find_map(|volume| self.making.get(volume))?;
         nodes.keys().next().map(|at| self.id(*at))
     }
 
-    /// The first of these ports that is taken.
+    /// Returns the first of these ports that is taken.
     pub(super) fn port_taken(&self, at: u32, ports: &[HostPort]) -> Option<HostPort> {
         let slot = &self.slots[at as usize];
         ports.iter().copied().find(|port| {
@@ -181,7 +181,7 @@ impl Nodes {
         })
     }
 
-    /// Whether a replica that no other node can run may keep running on this drained node.
+    /// Returns whether a replica that no other node can run may keep running on this drained node.
     pub(super) fn may_keep_running(&self, at: u32) -> bool {
         self.info(at).is_some_and(|info| {
             info.health == Health::Ready
@@ -190,7 +190,7 @@ impl Nodes {
         })
     }
 
-    /// Whether what is there may stay: the node answers and is not drained.
+    /// Returns whether the node's replicas may stay: it is up and not drained.
     pub(super) fn keeps(&self, at: u32) -> bool {
         self.info(at).is_some_and(Node::keeps_replicas)
     }
@@ -205,12 +205,12 @@ impl Load {
         self.memory.saturating_sub(self.used_memory)
     }
 
-    /// Shares of processors and memory that one thousandth and one byte are.
+    /// Returns the fractions of the node's capacity that one millicore and one byte represent.
     pub(super) fn reciprocals(&self) -> (f64, f64) {
         (self.per_cpu, self.per_memory)
     }
 
-    /// Reserved shares of processors and memory together with one more request, in millionths.
+    /// Returns the sum of the reserved CPU and memory shares after adding `request`, in millionths.
     pub(super) fn reserved_with(&self, request: &Request) -> i64 {
         let cpu = (self.used_cpu + request.cpu_millis) as f64 * self.per_cpu;
         let memory = (self.used_memory + request.memory) as f64 * self.per_memory;

@@ -1,22 +1,22 @@
-//! Open nodes from the emptiest to the fullest, so that the fittest one is found without looking at
-//! all of them.
+//! An index of schedulable nodes from emptiest to fullest, so that the best node can be found
+//! without a full scan.
 
 use super::nodes::Load;
 use crate::rules::Request;
 
-/// Reserved shares end here, in millionths; ranks have room for no more.
+/// Upper bound of a reserved share, in millionths, limited by the bits in a rank.
 pub(super) const MOST_RESERVED: i64 = 0x0fff_ffff;
 
-/// What rounding may add up to, in millionths.
+/// Maximum accumulated rounding error, in millionths.
 const ROUNDING: i64 = 2;
 
-/// Nodes that take new replicas, ascending by what is reserved on them.
+/// The nodes that accept new replicas, in ascending order of reserved share.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Order {
-    /// Reserved share, position.
+    /// Pairs of reserved share and position.
     nodes: Vec<(i64, u32)>,
-    /// What one more request adds to the reserved share of a node is never less, or more, than by these
-    /// reciprocals of capacities; `None` as long as there was no node.
+    /// The smallest and largest capacity reciprocals, which bound how much a request adds to any
+    /// node's share. `None` until a node is added.
     bounds: Option<Bounds>,
 }
 
@@ -42,14 +42,14 @@ impl Order {
         }
     }
 
-    /// Removes a node that is as it was when it was added.
+    /// Removes a node. `load` must match the indexed value.
     pub(super) fn remove(&mut self, at: u32, load: &Load) {
         if let Ok(place) = self.nodes.binary_search(&(reserved(load), at)) {
             self.nodes.remove(place);
         }
     }
 
-    /// Puts a node where it belongs now; `before` is as it was added.
+    /// Moves a node to its new place in the order. `before` must match the indexed value.
     pub(super) fn change(&mut self, at: u32, before: &Load, now: &Load) {
         let (old, new) = ((reserved(before), at), (reserved(now), at));
         let Ok(from) = self.nodes.binary_search(&old) else { return };
@@ -63,16 +63,16 @@ impl Order {
         }
     }
 
-    /// The emptiest first: each with the least that can be reserved on it, and on all after it,
-    /// together with the request.
+    /// Iterates from the emptiest node. Each comes with a lower bound on the reserved share,
+    /// including `request`, of it and all later nodes.
     pub(super) fn emptiest(&self, request: &Request) -> impl Iterator<Item = (i64, u32)> {
         let least = self.added(request, |(least, _)| least).saturating_sub(ROUNDING);
         let bound = move |reserved: i64| reserved.saturating_add(least).clamp(0, MOST_RESERVED);
         self.nodes.iter().map(move |(reserved, at)| (bound(*reserved), *at))
     }
 
-    /// The fullest first: each with the most that can be reserved on it, and on all after it, together
-    /// with the request.
+    /// Iterates from the fullest node. Each comes with an upper bound on the reserved share,
+    /// including `request`, of it and all later nodes.
     pub(super) fn fullest(&self, request: &Request) -> impl Iterator<Item = (i64, u32)> {
         let most = self.added(request, |(_, most)| most).saturating_add(ROUNDING);
         let bound = move |reserved: i64| reserved.saturating_add(most).clamp(0, MOST_RESERVED);

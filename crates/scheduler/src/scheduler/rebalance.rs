@@ -1,4 +1,4 @@
-//! Moves that even out the load.
+//! Rebalancing of replicas across nodes.
 
 use std::collections::BTreeSet;
 
@@ -10,18 +10,18 @@ use crate::{
     rules::Mode,
 };
 
-/// A node must have this much more reserved (millionths of processors and memory together) before a
-/// replica leaves it for that alone: moving has a price.
+/// Minimum difference in reserved share (CPU plus memory, in millionths) that justifies the cost of
+/// a move on its own.
 const WORTH: i64 = 200_000;
 
 impl Scheduler {
-    /// At most `budget` moves that make the cluster evener, carried out in here already. `onto`
-    /// names the nodes that may receive (those that just joined); all when `None`.
+    /// Returns at most `budget` moves that balance the cluster, and applies them to the scheduler's
+    /// state. `onto` limits the destinations, for example to nodes that just joined.
     ///
-    /// Only replicas that are meant to be spread move: `spread: uniform` and the strategy `spread`.
-    /// Never those that are pinned by volumes, on their old definition, pending, or may not be
-    /// rescheduled. A move takes a replica from a node with at least two more of its object, or else
-    /// from a node that is much fuller.
+    /// Only replicas that should be spread are moved: `spread: uniform`, the `spread` strategy, and
+    /// `binpack` with `spreadOver`. Replicas that are pinned by volumes, still on their old
+    /// definition, pending or not reschedulable are never moved. A move must even out the object's
+    /// replicas over nodes or `spreadOver` branches, or else leave a much fuller node.
     pub fn rebalance(&mut self, onto: Option<&BTreeSet<u64>>, budget: usize) -> Vec<Move> {
         let mut moves = Vec::new();
         let order: Vec<u32> = self.jobs.positions().collect();
@@ -41,14 +41,14 @@ impl Scheduler {
         moves
     }
 
-    /// The best move of a replica of an object: its position, from where and to where.
+    /// Returns the best move for one of an object's replicas: its position, source and destination.
     fn improvement(&mut self, at: u32, onto: Option<&BTreeSet<u64>>) -> Option<(u32, u32, u32)> {
         let job = self.jobs.get(at)?;
         if !is_even(job) {
             return None;
         }
         let mut view = View::new(&self.nodes, &self.jobs, at, job, &mut self.cache);
-        // From where it has most replicas, the fullest first, the highest index first.
+        // Prefer the node with most of its replicas, then the fullest node, then the highest index.
         let mut candidates: Vec<(u32, u32)> = job
             .items
             .iter()
@@ -72,7 +72,7 @@ impl Scheduler {
                 std::cmp::Reverse(position),
             )
         });
-        // One replica of a node stands for the others there.
+        // One replica per node represents all replicas there.
         candidates.dedup_by_key(|(_, node)| *node);
         for (position, from) in candidates {
             let item = &job.items[position as usize];
@@ -109,7 +109,7 @@ impl Scheduler {
     }
 }
 
-/// Whether the replicas of an object are meant to be spread evenly.
+/// Returns whether an object's replicas should be spread evenly.
 fn is_even(job: &Job) -> bool {
     let rules = &job.workload.rules;
     let spread = matches!(rules.mode, Mode::Uniform | Mode::Ranked(Strategy::Spread));

@@ -1,4 +1,4 @@
-//! From what changed to where replicas go.
+//! The scheduling pass, which turns pending changes into decisions.
 
 use std::{
     borrow::Cow,
@@ -21,31 +21,31 @@ use crate::{
     rules::Mode,
 };
 
-/// What becomes of a replica before anything is placed.
+/// The classification of a replica before any placement.
 enum Verdict {
-    /// It stays.
+    /// It stays, with this decision.
     Stay(Decision),
-    /// It stays if its node fits and is the right one.
+    /// It stays if its node still fits and is the one that its rules choose.
     Check,
-    /// It keeps its node unless that refuses it and another one fits.
+    /// It stays unless its node no longer fits and another one does.
     Improve,
-    /// It goes.
+    /// It needs a new node.
     Place,
 }
 
-/// One call of [`Scheduler::settle`].
+/// The state of one [`Scheduler::settle`] call.
 struct Pass {
     now: Timestamp,
     changes: Vec<Change>,
     /// Replicas to be placed.
     queue: BTreeSet<Seat>,
-    /// Where replicas in the queue run now: they keep running there if no other node fits.
+    /// The nodes that queued replicas currently run on. They stay there if no other node fits.
     left: BTreeMap<Seat, u32>,
 }
 
 impl Scheduler {
-    /// Decides for everything that is affected by what changed, and returns the decisions that are
-    /// not those from before, by replica.
+    /// Schedules everything affected by the changes since the last call. Returns the decisions that
+    /// changed, sorted by replica.
     pub fn settle(&mut self, now: Timestamp) -> Vec<Change> {
         while let Some((time, job)) = self.timers.first().copied().filter(|(time, _)| *time <= now)
         {
@@ -62,6 +62,8 @@ impl Scheduler {
         }
         let dirty = std::mem::take(&mut self.dirty);
         let order = self.jobs.sorted(&dirty);
+        // Classify all objects before placing any, so that departing replicas free their resources
+        // first.
         let mut checks: Vec<(u32, Vec<(u32, bool)>)> = Vec::new();
         for &at in &order {
             let found = self.classify(at, &mut pass);
@@ -80,7 +82,7 @@ impl Scheduler {
             for &at in &order {
                 self.keep(at, &mut pass);
             }
-            // Others may have to run beside what stays.
+            // The replicas that stayed may satisfy the affinities of others.
             self.retry(&order, &mut pass);
         }
         for at in order {
@@ -94,16 +96,16 @@ impl Scheduler {
             }
         }
         let mut changes = pass.changes;
-        // The last word on each replica counts.
+        // Keep only the last change for each replica.
         changes.reverse();
         changes.sort_by(|one, other| one.key.cmp(&other.key));
         changes.dedup_by(|later, first| later.key == first.key);
         changes
     }
 
-    /// Brings the list of replicas in line with the definition and says what becomes of each. What
-    /// has to go is no longer counted afterwards. Returns what has to be checked, with whether it
-    /// only might improve.
+    /// Matches an object's replica list to its definition and classifies each replica. Those that
+    /// need a new node are uncounted and queued. Returns the positions to check, each with a flag
+    /// for [`Verdict::Improve`].
     fn classify(&mut self, at: u32, pass: &mut Pass) -> Vec<(u32, bool)> {
         if !self.timers.is_empty() {
             self.timers.retain(|(_, job)| *job != at);
@@ -148,7 +150,7 @@ impl Scheduler {
                 let stays = there.is_some_and(|item| {
                     let fixed = item.held.is_some()
                         || (!item.changed && job.workload.rules.reschedule != Reschedule::Always);
-                    // A node that is down keeps its replica until it is removed or drained.
+                    // A node that is down keeps its replica until the node is removed or drained.
                     let open = item.done
                         || self
                             .nodes
@@ -165,7 +167,7 @@ impl Scheduler {
         if job.items.iter().map(|item| item.index).eq(wanted.iter().copied()) {
             return;
         }
-        // Positions change, so everything is counted anew.
+        // Positions change, so recount all replicas.
         let old = job.items.len() as u32;
         let nodes: Vec<Option<u32>> = job.items.iter().map(|item| item.node).collect();
         for position in 0..old {
@@ -201,7 +203,7 @@ impl Scheduler {
         }
     }
 
-    /// Decides about replicas whose node is chosen again.
+    /// Re-evaluates the nodes of replicas that were classified for a check.
     fn check(&mut self, at: u32, found: &[(u32, bool)], pass: &mut Pass) {
         let Some(job) = self.jobs.get(at) else { return };
         let mut view = View::new(&self.nodes, &self.jobs, at, job, &mut self.cache);
@@ -213,7 +215,8 @@ impl Scheduler {
             let item = &*self.bound(&job.items[position as usize]);
             let chunked = matches!(job.workload.rules.mode, Mode::Specific(_) | Mode::Uniform);
             let chunked = chunked || job.workload.rules.mode == Mode::Home;
-            // Chunks are exact when a definition is applied: a node that is open gets its own.
+            // Applying a definition restores exact chunks: a replica moves to its chunk's node if
+            // that fits.
             let elsewhere = !improve
                 && chunked
                 && view.desired(&self.nodes, &job.workload.rules, item.index).is_some_and(|it| {
@@ -224,7 +227,7 @@ impl Scheduler {
                 (false, None) => Some((node, Decision::Node(self.nodes.id(node)))),
                 (_, Some(refusal)) if improve => Some(match view.best(&self.nodes, job, item) {
                     Some(better) => (better, Decision::Node(self.nodes.id(better))),
-                    // Rather where it no longer fits than nowhere.
+                    // A node that no longer fits is better than none.
                     None => (node, self.unfit(job, node, refusal)),
                 }),
                 _ => None,
@@ -243,7 +246,8 @@ impl Scheduler {
         }
     }
 
-    /// A replica, bound to the node where another one creates a volume that it would create too.
+    /// Returns the replica, pinned to the node where another replica is already creating a volume
+    /// they share.
     fn bound<'a>(&self, item: &'a Item) -> Cow<'a, Item> {
         match self.nodes.maker(&item.makes) {
             maker @ Some(_) if item.data_on.is_none() => {
@@ -261,7 +265,7 @@ impl Scheduler {
         Decision::Waiting { node: self.nodes.id(node), reason }
     }
 
-    /// Places the replicas of an object that are in the queue.
+    /// Places an object's queued replicas and returns whether any was placed.
     fn place(&mut self, at: u32, pass: &mut Pass) -> bool {
         let positions: Vec<u32> =
             pass.queue.range((at, 0)..=(at, u32::MAX)).map(|(_, position)| *position).collect();
@@ -276,14 +280,15 @@ impl Scheduler {
         let mut ranking = first
             .filter(|_| equal && positions.len() > 2)
             .and_then(|item| Ranking::new(&view, &self.nodes, job, item));
-        // Replicas of one object are refused for the same reasons until one of them is placed.
+        // Replicas of one object are rejected for the same reasons until one is placed, so cache
+        // the message.
         let mut refused: Option<(Option<u64>, String)> = None;
         let mut placed = false;
         for position in positions {
             let seat = (at, position);
             let Some(job) = self.jobs.get(at) else { break };
             let item = &job.items[position as usize];
-            // Whether it is pending then, or stays where it runs, is decided afterwards.
+            // `keep` decides later whether such a replica becomes pending or stays where it runs.
             let may_stay = pass.left.contains_key(&seat);
             if let Some(reason) = item.hold.clone() {
                 if !may_stay {
@@ -339,8 +344,8 @@ impl Scheduler {
         placed
     }
 
-    /// Leaves replicas of an object where they run if no other node fits: neither a drain nor rules that no node satisfies may
-    /// stop a database.
+    /// Leaves an object's replicas on their current nodes if no other node fits. A drain or an
+    /// unsatisfiable rule must not stop a workload such as a database.
     fn keep(&mut self, at: u32, pass: &mut Pass) {
         let queue = pass.queue.range((at, 0)..=(at, u32::MAX));
         let seats: Vec<(Seat, u32)> =
@@ -371,7 +376,7 @@ impl Scheduler {
         }
     }
 
-    /// What is said of a replica that stays on a node, because no other one fits.
+    /// Returns the decision for a replica that stays on a node because no other one fits.
     fn misplaced(&self, view: &View, job: &Job, item: &Item, node: u32) -> Decision {
         let availability = self.nodes.info(node).map(|info| info.availability);
         if availability == Some(Availability::Drain) {
@@ -389,7 +394,7 @@ impl Scheduler {
         }
     }
 
-    /// Why no node fits.
+    /// Returns a message that explains why no node fits.
     pub(super) fn refused(&self, view: &View, job: &Job, item: &Item) -> String {
         let mut refusals: Vec<Refusal> = self
             .nodes
@@ -400,7 +405,7 @@ impl Scheduler {
         words(&self.nodes, job, Some(item)).counted(&refusals)
     }
 
-    /// What was placed may be what others wait for.
+    /// Retries queued replicas with affinities, which newly placed replicas may satisfy.
     fn retry(&mut self, order: &[u32], pass: &mut Pass) {
         loop {
             let mut placed = false;
@@ -425,7 +430,7 @@ impl Scheduler {
         self.nodes.add(node, seat, job.request(&job.items[seat.1 as usize]));
     }
 
-    /// Where it was counted.
+    /// Releases a replica's reservations and returns the node it was counted on.
     pub(super) fn uncount(&mut self, seat: Seat) -> Option<u32> {
         let job = self.jobs.get_mut(seat.0)?;
         let node = job.items[seat.1 as usize].node.take()?;
@@ -473,12 +478,12 @@ pub(super) fn words<'a>(nodes: &Nodes, job: &'a Job, item: Option<&'a Item>) -> 
     }
 }
 
-/// What becomes of a replica, and when to look again.
+/// Classifies a replica and returns when its grace period ends, if one is running.
 fn verdict(nodes: &Nodes, job: &Job, item: &Item, now: Timestamp) -> (Verdict, Option<Timestamp>) {
     let Some(node) = item.node else { return (Verdict::Place, None) };
     let rules = &job.workload.rules;
     let id = nodes.id(node);
-    // It is not run again because its node is lost, drained or removed.
+    // A finished replica does not run again, even if its node is lost, drained or removed.
     if item.done {
         return (Verdict::Stay(Decision::Node(id)), None);
     }
@@ -523,7 +528,7 @@ fn verdict(nodes: &Nodes, job: &Job, item: &Item, now: Timestamp) -> (Verdict, O
         return (verdict, None);
     }
     let verdict = if item.data_on.is_some_and(|data| data != id) {
-        // It came here by a definition without them, and got, or got back, one that has them.
+        // It moved here under a definition without the volumes, and now has one with them.
         Verdict::Improve
     } else if item.held.is_some() {
         Verdict::Stay(Decision::Node(id))

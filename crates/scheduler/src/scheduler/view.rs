@@ -1,4 +1,4 @@
-//! One object against all nodes: filters and ranks.
+//! Filtering and ranking of all nodes for one object.
 
 use std::{
     cmp::Reverse,
@@ -21,25 +21,25 @@ use crate::{
     rules::{Mode, Request, Rules},
 };
 
-/// What constraints and platforms say of a node.
+/// The result of an object's constraints and platforms for one node.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Static {
     refused: Option<Refusal>,
-    /// Preferences it does not satisfy.
+    /// Number of preferences that the node violates.
     broken: u32,
 }
 
-/// What rules about nodes alone say, and in which branches nodes are, by the texts of the rules.
-/// Kept from one object to the next, until a node becomes another one.
+/// Cached node-only results and `spreadOver` branches, keyed by rule text. Shared by all objects
+/// and cleared when a node's properties change.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Cache {
     statics: BTreeMap<String, Arc<Vec<Static>>>,
     branches: BTreeMap<Vec<Attribute>, Arc<Vec<Branches>>>,
-    /// Ids of the nodes that answer, are open and are not refused, ascending.
+    /// Sorted ids of the nodes that are up, active and not rejected.
     open: BTreeMap<String, Arc<[u64]>>,
 }
 
-/// Most entries of each kind; objects beyond that pay for themselves.
+/// Maximum number of entries per cache. A full cache is cleared.
 const MOST_CACHED: usize = 512;
 
 /// One level of `spreadOver`: the branch of each node, and the number of branches.
@@ -56,7 +56,7 @@ impl Cache {
         self.open.clear();
     }
 
-    /// A node began or ceased to be open.
+    /// Invalidates the cached lists of active nodes.
     pub(super) fn forget_open(&mut self) {
         self.open.clear();
     }
@@ -106,38 +106,39 @@ impl Cache {
     }
 }
 
-/// How a node that fits ranks; the least wins.
+/// The score of a node that fits. Lower is better.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Score {
     pub(super) broken: u32,
-    /// Replicas in its branches, 16 bits for each level.
+    /// The object's replica counts in the node's branches, 16 bits per level.
     pub(super) branches: u64,
     rank: u64,
     id: u64,
 }
 
-/// One object against all nodes.
+/// The state for filtering and ranking all nodes for one object.
 pub(super) struct View {
     statics: Arc<Vec<Static>>,
-    /// Replicas of the object, by node.
+    /// The object's replica count, by node.
     pub(super) own: Vec<u32>,
     terms: Vec<Term>,
-    /// Nodes with something that must be apart from it; empty when there is none.
+    /// Whether each node runs a replica with an anti-affinity to the object. Empty if no object has
+    /// one.
     guarded: Vec<bool>,
     branches: Arc<Vec<Branches>>,
-    /// Replicas of the object, by level and branch.
+    /// The object's replica counts, by level and branch.
     counts: Vec<Vec<u32>>,
-    /// The only node allowed, as long as it is open.
+    /// The home node, which is the only one allowed while it is active.
     home: Option<u32>,
-    /// Over which chunks go, by id.
+    /// Ids of the nodes that chunks are assigned to.
     targets: Arc<[u64]>,
 }
 
-/// An affinity, and how many replicas each node has of what it means.
+/// An affinity with the number of matching replicas on each node.
 struct Term {
     anti: bool,
     soft: bool,
-    /// Whether it means the object itself too.
+    /// Whether the affinity also matches the object itself.
     own: bool,
     counts: Vec<u32>,
     total: u32,
@@ -169,7 +170,7 @@ impl View {
             };
             for meant in jobs.meant(target) {
                 if meant == at {
-                    // Counted together with `own`.
+                    // Counted by `add`, together with `own`.
                     term.own = true;
                 } else if let Some(other) = jobs.get(meant) {
                     for node in other.items.iter().filter_map(|item| item.node) {
@@ -207,12 +208,12 @@ impl View {
         view
     }
 
-    /// Counts a replica of the object.
+    /// Counts a replica of the object on a node.
     pub(super) fn add(&mut self, node: u32) {
         self.count(node, 1);
     }
 
-    /// Takes a replica of the object away.
+    /// Uncounts a replica of the object from a node.
     pub(super) fn remove(&mut self, node: u32) {
         self.count(node, -1);
     }
@@ -230,19 +231,19 @@ impl View {
         }
     }
 
-    /// Where `spread` says a replica goes.
+    /// Returns the node that `spread` assigns to a replica.
     pub(super) fn desired(&self, nodes: &Nodes, rules: &Rules, index: u32) -> Option<u32> {
         let chunk = chunk_of(index, rules.replicas, self.targets.len())?;
         nodes.find(self.targets[chunk])
     }
 
-    /// Whether constraints and platforms allow the node.
+    /// Returns whether constraints and platforms allow the node.
     pub(super) fn suits(&self, node: u32) -> bool {
         self.statics[node as usize].refused.is_none()
     }
 
-    /// The first filter that refuses a node. `staying` is for a replica that is there already (and
-    /// is not counted): a node that takes nothing new may keep it.
+    /// Returns the first filter that rejects a node. Set `staying` for an uncounted replica that is
+    /// already there: a node that accepts no new replicas may still keep it.
     pub(super) fn refusal(
         &self,
         nodes: &Nodes,
@@ -258,8 +259,8 @@ impl View {
         }
     }
 
-    /// Whether a replica that was on this node could run there, whatever the rules of its placement say. Where its data are
-    /// not, or where its port of the host is taken, it cannot.
+    /// Returns whether a replica could keep running on this node, ignoring its placement rules. It
+    /// cannot if the node is down or removed, lacks its data, or has its host port taken.
     pub(super) fn can_run(&self, nodes: &Nodes, job: &Job, item: &Item, node: u32) -> bool {
         let test = self.test(nodes, job, item, node, true, |refusal| match refusal {
             Refusal::Removed | Refusal::Down | Refusal::Data(_) | Refusal::Port(..) => {
@@ -270,7 +271,7 @@ impl View {
         test.is_continue()
     }
 
-    /// Every filter that refuses a node.
+    /// Returns every filter that rejects a node.
     pub(super) fn refusals(
         &self,
         nodes: &Nodes,
@@ -284,7 +285,7 @@ impl View {
             found.push(refusal);
             ControlFlow::Continue(())
         });
-        // The cached verdict names only the first constraint.
+        // The cached result has only the first failed constraint.
         if let Some(info) = nodes.info(node) {
             let rules = &job.workload.rules;
             for (position, test) in rules.tests.iter().enumerate() {
@@ -357,10 +358,10 @@ impl View {
         ControlFlow::Continue(())
     }
 
-    /// Whether the definition lets the replica on this node at all.
+    /// Returns whether the placement mode allows the replica on this node.
     fn allowed(&self, job: &Job, item: &Item, node: u32, load: &Load) -> bool {
         match &job.workload.rules.mode {
-            // Where it was applied matters less than where its data are, which is a filter of its own.
+            // The data location, which has its own filter, overrides the home node.
             Mode::Home => item.data_on.is_some() || self.home.is_none_or(|home| home == node),
             Mode::Specific(agents) => agents.binary_search(&load.id).is_ok(),
             Mode::Ranked(Strategy::Global) => load.id == u64::from(item.index),
@@ -368,7 +369,7 @@ impl View {
         }
     }
 
-    /// How a node that fits ranks.
+    /// Scores a node that fits.
     #[inline]
     pub(super) fn score(&self, nodes: &Nodes, job: &Job, item: &Item, node: u32) -> Score {
         let at = node as usize;
@@ -391,7 +392,7 @@ impl View {
         Score { broken, branches, rank, id: load.id }
     }
 
-    /// The fittest node.
+    /// Returns the best node that fits.
     pub(super) fn best(&self, nodes: &Nodes, job: &Job, item: &Item) -> Option<u32> {
         let fits = |node: &u32| self.refusal(nodes, job, item, *node, false).is_none();
         if let Some(only) = item.data_on {
@@ -404,11 +405,11 @@ impl View {
         let request = job.request(item);
         match job.workload.rules.mode {
             Mode::Ranked(Strategy::Random | Strategy::Global) => best.try_all(),
-            // Its branches decide before ranks do.
+            // Branch counts take priority over rank, so the ordered index cannot prune.
             _ if self.counts.iter().flatten().any(|count| *count > 0) => best.try_all(),
             Mode::Ranked(Strategy::Binpack) => {
                 for (most, node) in nodes.order.fullest(request) {
-                    // The higher, the better; replicas on the node count in the lowest bits.
+                    // Fuller is better, and the replica count occupies the low bits.
                     if best.is_beyond(!((most as u64 + 1) << RESERVED_SHIFT)) {
                         break;
                     }
@@ -428,7 +429,7 @@ impl View {
     }
 }
 
-/// The search for the fittest node.
+/// The state of a search for the best node.
 struct Best<'a> {
     view: &'a View,
     nodes: &'a Nodes,
@@ -442,7 +443,7 @@ impl Best<'_> {
         (0..self.nodes.loads.len() as u32).for_each(|node| self.try_one(node));
     }
 
-    /// The cheapest filters first, and the dear ones only for what would win.
+    /// Evaluates a node. Cheap filters run first, and expensive ones only if the node would win.
     #[inline]
     fn try_one(&mut self, node: u32) {
         let Self { view, nodes, job, item, .. } = *self;
@@ -460,7 +461,7 @@ impl Best<'_> {
         }
     }
 
-    /// Whether no node can win that has at least this rank.
+    /// Returns whether no node with this rank or a worse one can win.
     #[inline]
     fn is_beyond(&self, rank: u64) -> bool {
         self.found
@@ -469,13 +470,12 @@ impl Best<'_> {
     }
 }
 
-/// Nodes by score, for many equal replicas of one object: the nodes are looked at once, not once for
-/// each replica.
+/// A heap of nodes by score, so that placing many identical replicas scans the nodes only once.
 pub(super) struct Ranking(BinaryHeap<Reverse<(Score, u32)>>);
 
 impl Ranking {
-    /// For replicas like `item`. `None` where placing one changes the ranks of other nodes, or
-    /// where there is nothing to rank.
+    /// Builds a ranking for replicas like `item`. Returns `None` if placing one changes the scores
+    /// of other nodes, or if there is nothing to rank.
     pub(super) fn new(view: &View, nodes: &Nodes, job: &Job, item: &Item) -> Option<Self> {
         let mode = &job.workload.rules.mode;
         let local = view.branches.is_empty()
@@ -492,7 +492,7 @@ impl Ranking {
         })
     }
 
-    /// The fittest node. Once a replica is counted there, call [`update`](Self::update).
+    /// Pops the best node. Call [`update`](Self::update) after counting a replica on it.
     pub(super) fn take(
         &mut self,
         view: &View,
@@ -501,8 +501,8 @@ impl Ranking {
         item: &Item,
     ) -> Option<u32> {
         while let Some(Reverse((score, node))) = self.0.pop() {
-            // A node that refuses does so for good: it only gets fuller. An old score has a new one
-            // beside it.
+            // Drop rejected nodes, since they only get fuller. Drop stale entries too: the heap has
+            // a current one for that node.
             if view.score(nodes, job, item, node) == score
                 && view.refusal(nodes, job, item, node, false).is_none()
             {
@@ -512,16 +512,16 @@ impl Ranking {
         None
     }
 
-    /// Ranks a node anew.
+    /// Pushes a node with its current score.
     pub(super) fn update(&mut self, view: &View, nodes: &Nodes, job: &Job, item: &Item, node: u32) {
         self.0.push(Reverse((view.score(nodes, job, item, node), node)));
     }
 }
 
-/// Bits for the number of replicas on a node, below its reserved share.
+/// Number of low rank bits, below the reserved share, that hold a node's replica count.
 const RESERVED_SHIFT: u32 = 20;
 
-/// Reserved share, then number of replicas, in 48 bits.
+/// Packs the reserved share and then the replica count into 48 bits.
 fn fullness(load: &Load, request: &Request) -> u64 {
     let reserved = load.reserved_with(request).clamp(0, MOST_RESERVED) as u64;
     reserved << RESERVED_SHIFT | u64::from(load.count.min(0xf_ffff))
@@ -532,13 +532,13 @@ impl Term {
         if self.anti {
             self.counts[at] == 0
         } else {
-            // The first of those that want to be together may go anywhere.
+            // The first replica of a self-affine object may go anywhere.
             self.counts[at] > 0 || (self.own && self.total == 0)
         }
     }
 }
 
-/// Why a node that takes nothing new refuses.
+/// Returns the rejection for a node that accepts no new replicas.
 fn closed(nodes: &Nodes, node: u32, staying: bool) -> Option<Refusal> {
     let Some(info) = nodes.info(node) else { return Some(Refusal::Removed) };
     match (info.health, info.availability) {
@@ -578,7 +578,8 @@ fn platform_fits(rules: &Rules, info: &crate::Node) -> bool {
     rules.platforms.is_empty() || rules.platforms.iter().any(|platform| runs_on(info, platform))
 }
 
-/// A branch is a path: the zone, the zone and the rack, and so on.
+/// Computes the branches of each `spreadOver` level. A branch is a path, such as the zone, then the
+/// zone and rack.
 fn branches(nodes: &Nodes, rules: &Rules) -> Vec<Branches> {
     let mut paths: Vec<String> = vec![String::new(); nodes.loads.len()];
     let mut levels = Vec::new();
@@ -597,7 +598,7 @@ fn branches(nodes: &Nodes, rules: &Rules) -> Vec<Branches> {
     levels
 }
 
-/// A number that looks random and is always the same for the same object, index and node.
+/// Returns a deterministic pseudo-random number for an object, index and node.
 fn mix(seed: u64, index: u32, node: u64) -> u64 {
     let mut bits = seed ^ u64::from(index).wrapping_mul(0x9e37_79b9_7f4a_7c15);
     bits ^= node.wrapping_mul(0xd1b5_4a32_d192_ed03);

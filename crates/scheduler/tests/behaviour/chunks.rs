@@ -1,4 +1,4 @@
-//! `spread` and the home node (spec 5).
+//! Tests of `spread` and the home node.
 
 use crate::support::*;
 use smr_model::{
@@ -43,7 +43,7 @@ fn published_examples_hold() {
     check(2, Some((Specific, &[])), &[1, 2], &[&[], &[1, 2]]);
 }
 
-/// The same object applied again with other agents: replicas follow.
+/// Replicas move when the object is applied again with other agents.
 #[test]
 fn applying_again_moves_replicas() {
     let nodes = || vec![node(1), node(2)];
@@ -54,7 +54,7 @@ fn applying_again_moves_replicas() {
     };
     assert_eq!(again(&[1], [1, 2]), "web-1 1, web-2 1");
     assert_eq!(again(&[2], [1, 1]), "web-1 2, web-2 2");
-    // Not stepped by the rollout yet: they stay.
+    // They stay until the rollout reaches them.
     let held = |i: u32| Replica { changed: true, held: Some(Box::default()), ..on(i, 1) };
     let web = object("web", &spread(2, Specific, &[2])).with_replicas(vec![held(1), held(2)]);
     assert_eq!(shown(&cluster(nodes(), vec![web])), "web-1 1, web-2 1");

@@ -1,4 +1,4 @@
-//! What the scheduler decides, from outside.
+//! Black-box tests of the scheduler's decisions.
 
 mod chunks;
 mod properties;

@@ -1,4 +1,4 @@
-//! What holds for every cluster.
+//! Property tests over random clusters.
 
 use std::collections::BTreeMap;
 
@@ -36,7 +36,7 @@ fn a_node(id: u64) -> impl Strategy<Value = Node> {
 struct Object {
     name: &'static str,
     spec: ContainersSpec,
-    /// Where replicas are, by index.
+    /// The current nodes of its replicas, by index.
     now: Vec<Option<u64>>,
 }
 
@@ -114,7 +114,7 @@ fn new_cluster(nodes: &[Node], objects: &[Object], keep: bool) -> Cluster {
     cluster(nodes.to_vec(), objects.iter().map(|it| workload(it, keep)).collect())
 }
 
-/// Where each replica is: `(object, index)` to node.
+/// A map from `(object, index)` to node.
 type Where = BTreeMap<(String, u32), Option<u64>>;
 
 fn placed(cluster: &Cluster) -> Where {
@@ -122,7 +122,8 @@ fn placed(cluster: &Cluster) -> Where {
     decisions.into_iter().map(|(key, it)| ((key.name, key.index), it.node())).collect()
 }
 
-/// Why a new replica of `object` cannot be on `node`, judged without the scheduler.
+/// Returns the reason a new replica of `object` cannot run on `node`, computed independently of the
+/// scheduler.
 fn refusal(
     nodes: &[Node],
     objects: &[Object],
@@ -212,7 +213,7 @@ fn refusal(
 proptest! {
     #![proptest_config(ProptestConfig { cases: 400, ..ProptestConfig::default() })]
 
-    /// Without anything placed before, everything keeps every rule.
+    /// Scheduling from scratch satisfies every rule.
     #[test]
     fn rules_hold_and_only_what_fits_nowhere_is_pending(nodes in nodes(), objects in objects()) {
         let places = placed(&new_cluster(&nodes, &objects, false));
@@ -225,7 +226,7 @@ proptest! {
             match at {
                 Some(id) => {
                     let mut why = refusal(&nodes, &objects, &others, object, *id);
-                    // Those that only follow may have been first.
+                    // A replica with an affinity may have been the first of its group.
                     if why.as_deref() == Some("together") {
                         why = None;
                     }
@@ -254,7 +255,7 @@ proptest! {
         prop_assert_eq!(schedule(&one), schedule(&other));
     }
 
-    /// Replicas on nodes that answer and are not drained stay, and a second look changes nothing.
+    /// Replicas stay on nodes that are up and not drained, and scheduling again changes nothing.
     #[test]
     fn what_is_placed_stays(nodes in nodes(), objects in objects()) {
         let first = new_cluster(&nodes, &objects, true);
@@ -280,10 +281,10 @@ proptest! {
         prop_assert_eq!(placed(&second), places);
     }
 
-    /// Definitions that changed, step by step or at once, never break the rules either.
+    /// Changed definitions never violate the rules, whether rolled out gradually or at once.
     #[test]
     fn changed_replicas_keep_the_rules(nodes in nodes(), objects in objects()) {
-        // What is there is legal: it was placed by rules.
+        // Start from a valid placement that the scheduler produced.
         let before = placed(&new_cluster(&nodes, &objects, false));
         let mut changed = new_cluster(&nodes, &objects, false);
         for workload in &mut changed.workloads {
@@ -297,7 +298,8 @@ proptest! {
             let chunked = object.spec.spread.is_some();
             for index in 1..=object.spec.replica_count() {
                 let key = (object.name.to_owned(), index);
-                // Same rules, so those by rank stay; chunks may become exact.
+                // The rules are unchanged, so ranked replicas stay. Chunked ones may move to their
+                // exact chunk.
                 if !chunked && before[&key].is_some() {
                     prop_assert_eq!(after[&key], before[&key]);
                 }
@@ -316,7 +318,7 @@ proptest! {
         }
     }
 
-    /// Many equal replicas at once go where they would go one after the other.
+    /// Placing identical replicas at once gives the same result as placing them one by one.
     #[test]
     fn many_at_once_are_many_in_a_row(nodes in nodes(), object in an_object("a"), count in 3..12_u32) {
         prop_assume!(object.spec.placement.is_some());
@@ -338,7 +340,7 @@ proptest! {
         prop_assert_eq!(at_once, in_a_row);
     }
 
-    /// Told bit by bit, the scheduler ends with the same counts as told at once.
+    /// Incremental updates end with the same counts as loading the final state at once.
     #[test]
     fn counting_survives_changes(
         before in nodes(), after in nodes(), objects in objects(), gone in 0..6_usize,

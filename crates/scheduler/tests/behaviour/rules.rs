@@ -1,4 +1,4 @@
-//! Filters, strategies, and when replicas stay.
+//! Tests of filters, strategies and when replicas stay on their node.
 
 use std::collections::BTreeMap;
 
@@ -57,7 +57,7 @@ fn strategies_rank_nodes() {
     assert_eq!(one(by(Strategy::Spread)), "web-1 1, web-2 2, web-3 3");
     assert_eq!(one(by(Strategy::Global)), "web-1 1, web-2 2, web-3 3");
     assert_eq!(one(by(Strategy::Random)), one(by(Strategy::Random)));
-    // Full nodes are left.
+    // Full nodes are skipped.
     let big = sized(placed(3, |_| {}), 3000, 0);
     assert_eq!(one(placed(3, |_| {})), "web-1 1, web-2 1, web-3 1");
     assert_eq!(shown(&cluster(nodes(), vec![object("web", &big)])), "web-1 1, web-2 2, web-3 3");
@@ -76,7 +76,7 @@ fn random_uses_many_nodes_and_never_changes_its_mind() {
     };
     let placement = schedule(&few);
     assert!(counts(&placement).values().all(|count| *count >= 4), "{:?}", counts(&placement));
-    // One more node takes only what is its own.
+    // Adding a node moves replicas only onto that node.
     let more = schedule(&cluster((1..=5).map(node).collect(), vec![web]));
     for (key, decision) in &more.decisions {
         assert!(decision.node() == Some(5) || Some(decision) == placement.decisions.get(key));
@@ -153,7 +153,7 @@ fn affinities_hold_both_ways() {
     assert_eq!(shown(&cluster(nodes(), vec![follows.clone(), z])), "a-1 2, z-1 2");
     let why = "2 nodes: 2 do not run `containers/shop/z`";
     assert_eq!(shown(&cluster(nodes(), vec![follows])), format!("a-1 ({why})"));
-    // Whoever names the other, they are apart.
+    // Anti-affinity applies regardless of which object declares it.
     let apart = beside("a", 1, "!containers/shop/z");
     let z = object("z", &placed(1, |_| {}));
     assert_eq!(shown(&cluster(nodes(), vec![apart, z.clone()])), "a-1 1, z-1 2");
@@ -161,7 +161,7 @@ fn affinities_hold_both_ways() {
     let labels = [("tier".to_owned(), "db".to_owned())].into();
     let db = Workload::new("shop", "db", &labels, 1, &placed(1, |_| {}));
     assert_eq!(shown(&cluster(nodes(), vec![apart, db])), "db-1 1, zz-1 2");
-    // With itself.
+    // Anti-affinity to itself.
     let own = beside("web", 3, "!containers/shop/web");
     let why = "2 nodes: 2 run `containers/shop/web`";
     assert_eq!(shown(&cluster(nodes(), vec![own])), format!("web-1 1, web-2 2, web-3 ({why})"));
@@ -278,7 +278,7 @@ fn a_lost_node_is_waited_for_as_long_as_said() {
     assert!(matches!(placement.decisions[&key("web", 1)], Decision::Waiting { node: 1, .. }));
     cluster.now = until;
     assert_eq!(schedule(&cluster).decisions[&key("web", 1)], Decision::Node(2));
-    // The same without beginning anew.
+    // The same with incremental updates.
     let mut scheduler = Scheduler::new();
     for node in [down(1), node(2)] {
         scheduler.set_node(node);
@@ -321,7 +321,7 @@ fn volumes_pin_replicas_to_their_data() {
     );
     let back = shown(&cluster(vec![node(1), node(2)], vec![with(None, &spec)]));
     assert_eq!(back, "db-1 1");
-    // By a definition without the volume it went elsewhere, and is to have the volume again.
+    // It moved under a definition without the volume, and now has the volume again.
     let replica = Replica { index: 1, node: Some(2), data_on: Some(1), ..Replica::default() };
     let held = Replica { held: Some(Box::default()), ..replica.clone() };
     for replica in [replica, held] {
@@ -330,12 +330,12 @@ fn volumes_pin_replicas_to_their_data() {
         let stays = shown(&cluster(vec![down(1), node(2)], vec![away]));
         assert!(stays.starts_with("db-1 2 ("), "what runs goes on: {stays}");
     }
-    // Who asks says whether the data keep it there.
+    // The caller decides through `data_on` whether data pins a replica.
     let free = Replica { index: 1, node: Some(1), ..Replica::default() };
     spec.volumes = vec![volume(true)];
     let free = object("db", &spec).with_replicas(vec![free]);
     assert_eq!(shown(&cluster(vec![down(1), node(2)], vec![free])), "db-1 2");
-    // Applied at another node, it stays with them.
+    // When applied at another node, it stays with its data.
     spec.placement = None;
     spec.volumes = vec![volume(false)];
     let mut applied = with(Some(1), &spec);
@@ -347,7 +347,7 @@ fn volumes_pin_replicas_to_their_data() {
 #[test]
 fn data_elsewhere_are_remembered_while_a_node_is_away() {
     let spec = placed(1, |it| it.strategy = Some(Strategy::Global));
-    // It got its data before there was to be one on each node.
+    // Its data dates from before the strategy became `global`.
     let replica = Replica { index: 2, data_on: Some(1), ..Replica::default() };
     let mut scheduler = Scheduler::default();
     scheduler.set_node(node(1));
@@ -391,7 +391,7 @@ fn a_drain_leaves_running_what_no_other_node_can_run() {
     assert_eq!(reason.code, Assignment::STAYS_ON_DRAINED);
     assert!(scheduler.settle(now()).is_empty(), "nothing is decided twice");
     assert_eq!(scheduler.replicas_on(1), [key("web", 1)]);
-    // What has to run beside it may stay beside it.
+    // A replica with an affinity to it may stay too.
     let beside = beside("near", 1, "containers/shop/web").with_replicas(vec![on(1, 1)]);
     let both = shown(&cluster(vec![drained.clone(), node(2)], vec![web(), beside]));
     assert!(both.starts_with("near-1 1 (") && both.contains("web-1 1 ("), "{both}");
@@ -407,7 +407,7 @@ fn a_drain_leaves_running_what_no_other_node_can_run() {
     scheduler.set_node(labelled(1, "disk", "ssd"));
     scheduler.settle(now());
     assert_eq!(scheduler.decision(&key("web", 1)), Some(&Decision::Node(1)));
-    // Alone, a node keeps everything.
+    // The only node of a cluster keeps everything.
     let alone = shown(&cluster(vec![drained], vec![web()]));
     assert_eq!(alone, "web-1 1 (node `n1` is drained, and the cluster has no other one)");
 }
@@ -423,7 +423,7 @@ fn rules_that_no_node_satisfies_stop_nothing() {
     let why =
         "node `n1` no longer fits: it does not match `node.labels.disk==ssd`; no other node fits";
     assert_eq!((decision.node(), decision.reason().unwrap().message.as_str()), (Some(1), why));
-    // Another leader knows it by the assignment.
+    // A new leader learns this from the assignment.
     let misplaced = Replica { misplaced: true, ..on(1, 1) };
     let web = object("web", &spec).with_replicas(vec![misplaced]);
     let mut other = Scheduler::from_cluster(&cluster(vec![node(1), node(2)], vec![web]));
@@ -434,7 +434,7 @@ fn rules_that_no_node_satisfies_stop_nothing() {
         scheduler.settle(now());
         assert_eq!(scheduler.decision(&key("web", 1)), Some(&Decision::Node(2)));
     }
-    // A port that is taken, or data that are elsewhere, cannot be had by staying.
+    // A replica cannot stay if its port is taken or its data is elsewhere.
     let taken =
         object("a", &published(placed(1, |_| {}), "80", "80")).with_replicas(vec![on(1, 1)]);
     let wants =
@@ -537,12 +537,12 @@ fn a_volume_that_several_make_is_made_on_one_node() {
     let spec = placed(1, |it| it.strategy = Some(Strategy::Spread));
     let with = |name: &str, replicas| object(name, &spec).with_replicas(replicas);
     let nodes = || vec![node(1), node(2), node(3)];
-    // At the same moment, each with an emptier node to go to.
+    // Both are placed in one pass, although an emptier node is available.
     let both = vec![with("a", vec![makes(1, None, "v")]), with("b", vec![makes(1, None, "v")])];
     assert_eq!(shown(&cluster(nodes(), both)), "a-1 1, b-1 1");
     let apart = vec![with("a", vec![makes(1, None, "v")]), with("b", vec![makes(1, None, "w")])];
     assert_eq!(shown(&cluster(nodes(), apart)), "a-1 1, b-1 2");
-    // One was placed before, and the other one comes first by name.
+    // One is already placed, and the other sorts first by name.
     let later = vec![with("a", vec![makes(1, None, "v")]), with("b", vec![makes(1, Some(3), "v")])];
     assert_eq!(shown(&cluster(nodes(), later)), "a-1 3, b-1 3");
     // Both wait for a node, and two come back at once.

@@ -1,4 +1,4 @@
-//! Clusters for tests.
+//! Builders for test clusters.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +9,7 @@ use smr_model::{
 };
 use smr_scheduler::{Cluster, Node, Replica, Workload, schedule};
 
-/// A node that is ready, with 4 processors and 8 GiB.
+/// Returns a ready node with 4 CPUs and 8 GiB.
 pub(crate) fn node(id: u64) -> Node {
     Node {
         id,
@@ -23,12 +23,12 @@ pub(crate) fn node(id: u64) -> Node {
     }
 }
 
-/// The same with a label.
+/// Returns a ready node with a label.
 pub(crate) fn labelled(id: u64, key: &str, value: &str) -> Node {
     Node { labels: [(key.to_owned(), value.to_owned())].into(), ..node(id) }
 }
 
-/// A definition by `placement`.
+/// Returns a definition with `placement`.
 pub(crate) fn placed(replicas: u32, change: impl FnOnce(&mut Placement)) -> ContainersSpec {
     let mut placement = Placement::default();
     change(&mut placement);
@@ -36,36 +36,36 @@ pub(crate) fn placed(replicas: u32, change: impl FnOnce(&mut Placement)) -> Cont
     ContainersSpec { replicas, placement: Some(placement), ..plain() }
 }
 
-/// A definition without any word on placement.
+/// Returns a definition without placement rules.
 pub(crate) fn plain() -> ContainersSpec {
     ContainersSpec { image: "busybox".to_owned(), ..ContainersSpec::default() }
 }
 
-/// A definition by `spread`.
+/// Returns a definition with `spread`.
 pub(crate) fn spread(replicas: u32, spread: SpreadKind, agents: &[u64]) -> ContainersSpec {
     let spread = Some(Spread { spread, agents: agents.to_vec() });
     ContainersSpec { replicas: Some(replicas), spread, ..plain() }
 }
 
-/// With reservations.
+/// Adds reservations to a definition.
 pub(crate) fn sized(mut spec: ContainersSpec, cpu_millis: u64, memory: u64) -> ContainersSpec {
     spec.cpu_reservation = Some(Cpus(cpu_millis));
     spec.memory_reservation = Some(Bytes(memory));
     spec
 }
 
-/// With a published port.
+/// Adds a published port to a definition.
 pub(crate) fn published(mut spec: ContainersSpec, container: &str, host: &str) -> ContainersSpec {
     spec.ports.push(Port { container: container.to_owned(), host: host.to_owned() });
     spec
 }
 
-/// `shop/NAME`, applied at node 1.
+/// Returns the workload `shop/NAME`, applied at node 1.
 pub(crate) fn object(name: &str, spec: &ContainersSpec) -> Workload {
     Workload::new("shop", name, &BTreeMap::new(), 1, spec)
 }
 
-/// A replica that is on a node.
+/// Returns a replica that is assigned to a node.
 pub(crate) fn on(index: u32, node: u64) -> Replica {
     Replica { index, node: Some(node), ..Replica::default() }
 }
@@ -82,7 +82,7 @@ pub(crate) fn now() -> Timestamp {
     Timestamp::from_second(1_000_000).expect("a time")
 }
 
-/// `web-1 2, web-2 (why)`: where every replica goes.
+/// Schedules a cluster and formats the result as `web-1 2, web-2 (reason)`.
 pub(crate) fn shown(cluster: &Cluster) -> String {
     let placement = schedule(cluster);
     let words = placement.decisions.iter().map(|(key, decision)| {

@@ -1,4 +1,4 @@
-//! The search for the fittest node finds what looking at all nodes finds.
+//! The pruned search for the best node agrees with a full scan.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +12,7 @@ use smr_model::{
 use super::*;
 use crate::{Node, Scheduler, Workload};
 
-/// Processors, memory, whether it is down.
+/// A node's CPUs, its memory, and whether it is down.
 type Sizes = (u64, u64, bool);
 
 fn node(id: u64, (cpus, memory, is_down): Sizes) -> Node {
