@@ -299,7 +299,7 @@ impl DockerEngine {
                 continue;
             }
             if mount.read_only {
-                // Files cannot be copied to this path through the container itself.
+                // The mount is read-only in this container, so write through a helper container.
                 self.write_volume_files(&mount.source, &spec.image, &seed.files).await?;
             } else {
                 let target = seed.target.trim_end_matches('/');

@@ -39,8 +39,8 @@ const LAST_LINES: &str = "12";
 /// Time allowed for the engine's response in addition to the container's stop timeout.
 const GRACE: Duration = Duration::from_secs(20);
 
-/// Returns the id of the container that a process runs in, if any. Only the main process can be
-/// queried by any user.
+/// Returns the id of the container that a process runs in, if any. Reads `/proc/<pid>/mountinfo`;
+/// only the main process can be queried by every user.
 pub fn container_of(process: i32) -> Option<String> {
     id_in(&fs::read_to_string(format!("/proc/{process}/mountinfo")).ok()?)
 }
