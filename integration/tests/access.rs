@@ -1,4 +1,5 @@
-//! Who has no good certificate gets nothing; who has one gets what the role allows.
+//! Access control: clients without a valid certificate get nothing, and others get what their role
+//! allows.
 
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
@@ -8,7 +9,7 @@ use jiff::Timestamp;
 use smr_integration::{Lab, Node, smr_binary};
 use smr_pki::{Authority, Context, ContextStore, Role, Subject};
 
-/// Paths of the control API and what people try first.
+/// Paths of the control API and commonly probed ones.
 const PATHS: &[&str] = &[
     "/",
     "/connect",
@@ -143,8 +144,8 @@ fn an_expired_certificate_and_a_strangers_one_are_refused() {
     }
 }
 
-/// A node that found an authority where it begins its own, and that authority: a test may have what no
-/// user can.
+/// Starts a node with a pre-created CA and returns both, so that the test can issue certificates
+/// that users cannot.
 fn node_with_authority(lab: &Lab) -> (Node<'_>, Authority) {
     let mut node = Node::prepare(lab, &smr_binary().unwrap(), "").unwrap();
     let pki = node.data_dir().join("pki");
@@ -157,7 +158,7 @@ fn node_with_authority(lab: &Lab) -> (Node<'_>, Authority) {
     (node, authority)
 }
 
-/// A context with a certificate of an hour from `now`.
+/// Adds a context with a certificate that is valid for an hour from `now`.
 fn add_context(node: &Node, name: &str, authority: &Authority, role: Role, now: Timestamp) {
     let subject = Subject::user(name, role).unwrap();
     let credentials = authority.issue(&subject, Duration::from_hours(1), now).unwrap();

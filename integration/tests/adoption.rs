@@ -1,4 +1,4 @@
-//! The node may die at any moment; containers and acknowledged objects do not.
+//! Containers and acknowledged objects survive a node crash at any moment.
 
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
@@ -60,7 +60,7 @@ fn a_container_that_vanishes_while_the_node_is_away_is_made_again() {
     assert_ne!(before[1].id, after[1].id);
 }
 
-/// `SMR_KILLS` sets how often; the default is the number that the product promises.
+/// `SMR_KILLS` sets the number of kills; the default is the number that the product promises.
 #[test]
 fn every_acknowledged_object_survives_kills_in_a_stream_of_applies() {
     let Some(lab) = Lab::require() else { return };
@@ -73,7 +73,7 @@ fn every_acknowledged_object_survives_kills_in_a_stream_of_applies() {
 
     let mut names = Vec::new();
     for kill in 0..kills {
-        // The next write is under way when the node dies; how far it got differs from round to round.
+        // Kill the node with a write in progress, at a point that varies between rounds.
         for _ in 0..=kill % 4 {
             names.push(acknowledged.recv_timeout(LIMIT).unwrap());
         }
@@ -96,7 +96,7 @@ fn every_acknowledged_object_survives_kills_in_a_stream_of_applies() {
     assert!(names.len() >= kills, "{} acknowledged in {kills} rounds", names.len());
 }
 
-/// Applies one object after the other; sends the name of each that was acknowledged.
+/// Applies objects one at a time and sends the name of each acknowledged one.
 fn write_until(client: &Client, ended: &mpsc::Receiver<()>, acknowledge: &mpsc::Sender<String>) {
     for number in 0.. {
         if ended.try_recv() == Err(mpsc::TryRecvError::Disconnected) {

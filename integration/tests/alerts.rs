@@ -1,4 +1,4 @@
-//! People are told when a replica cannot start, and when it can again.
+//! Alerts fire when a replica cannot start and resolve when it can.
 
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
@@ -15,7 +15,7 @@ use smr_integration::{Client, Cluster, Lab, Node, Rig, smr_binary, wait};
 
 const LIMIT: Duration = Duration::from_mins(1);
 
-/// One replica; without the object that it looks for it cannot start.
+/// One replica that cannot start without the object it looks up.
 const WEB: &str = "
 prefix: simplecontainer.io/v1
 kind: containers
@@ -35,7 +35,7 @@ meta: {group: shop, name: late}
 spec: {data: {a: b}}
 ";
 
-/// Takes one message and answers it.
+/// Reads and answers one webhook request.
 fn take(stream: TcpStream, sender: &Sender<Value>) {
     let mut stream = BufReader::new(stream);
     let mut length = 0;
@@ -56,13 +56,14 @@ fn take(stream: TcpStream, sender: &Sender<Value>) {
     sender.send(serde_json::from_slice(&body).unwrap()).unwrap();
 }
 
-/// A web server in the network of the node; its port and what it is sent.
+/// Starts a webhook receiver in the node's network namespace. Returns its port and a channel of
+/// messages.
 fn receiver(node: &Client, address: &str) -> (u16, Receiver<Value>) {
     let bind = || {
         node.enter().unwrap();
         TcpListener::bind(address).unwrap()
     };
-    // A thread that goes into another network stays there.
+    // Use a separate thread, since entering a namespace is permanent.
     let listener = thread::scope(|scope| scope.spawn(bind).join().unwrap());
     let port = listener.local_addr().unwrap().port();
     let (sender, received) = channel();
@@ -107,7 +108,7 @@ fn a_replica_that_cannot_start_gives_one_message_and_its_mending_another_one() {
     assert_eq!(listed, "");
 }
 
-/// How often a message of this list (`begun` or `ended`) was about an object that begins so.
+/// Counts the alerts in this list (`begun` or `ended`) whose object starts with `object`.
 fn count(messages: &[Value], list: &str, object: &str) -> usize {
     let alerts = messages.iter().filter_map(|message| message[list].as_array()).flatten();
     alerts.filter(|it| it["object"].as_str().is_some_and(|name| name.starts_with(object))).count()
@@ -135,7 +136,7 @@ fn another_leader_tells_the_end_of_what_the_lost_one_has_told() {
     while count(&messages, "begun", "containers/shop/") == 0 {
         messages.push(received.recv_timeout(LIMIT).unwrap());
     }
-    // A leader that is lost before it has noted that would leave it to the next one to say it again.
+    // If the leader failed before recording the notification, its successor would send it again.
     wait("the message to be noted", LIMIT, || {
         let text = cluster[other].ok(&["alerts", "--output", "json"]);
         let list = text.map_err(|error| format!("{error:#}"))?;

@@ -1,4 +1,5 @@
-//! A backup of a running node brings back what it held, whatever happened since, there and elsewhere.
+//! A backup of a running node restores its state despite later changes, on the same machine or
+//! another.
 
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
@@ -61,7 +62,7 @@ fn a_restored_node_has_what_the_backup_has_and_its_containers_go_on() {
     assert_eq!(later.code, 1, "what came after the backup is not there: {later:?}");
 }
 
-/// `smr` as somebody types it, without a terminal.
+/// Runs `smr` without a terminal.
 fn smr(node: &Node, arguments: &[&str]) -> Output {
     node.program("smr").args(arguments).output().unwrap()
 }
@@ -161,7 +162,7 @@ fn a_backup_and_its_passphrase_are_enough_on_another_machine() {
     assert!(revealed.contains("a2VwdA=="), "the secret is there and can be opened");
     let nodes = new.ok(&["node", "ls"]).unwrap();
     assert!(nodes.contains("phoenix") && !nodes.contains("m1"), "{nodes}");
-    // It is a cluster that others join.
+    // The restored cluster can issue join tokens.
     let token = new.ok(&["token", "create", "--quiet"]).unwrap();
     assert!(!token.trim().is_empty());
     new.restart().unwrap();
@@ -183,7 +184,7 @@ fn without_a_passphrase_the_data_key_makes_the_backup_whole() {
     assert!(told.contains("authentic: yes"), "{told}");
     node.stop().unwrap();
 
-    // On a machine without the data key nobody can say whether it is authentic.
+    // Without the data key, the backup cannot be authenticated.
     let pki = node.data_dir().join("pki");
     fs::rename(&pki, node.dir().join("safe")).unwrap();
     let restore = ["backup", "restore", &file, "--config", &config, "--force"];

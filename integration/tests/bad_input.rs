@@ -1,5 +1,5 @@
-//! Bad input against real nodes: the message is pinned, the exit code is not zero, and nothing
-//! changes. The messages are in `bad_input/*.txt`; `SMR_REGENERATE=1` writes them anew.
+//! Bad input against real nodes: each case has a pinned message, exits nonzero and changes nothing.
+//! The messages are in `bad_input/*.txt`; `SMR_REGENERATE=1` regenerates them.
 
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
@@ -65,7 +65,7 @@ fn every_bad_input_has_its_message_fails_and_changes_nothing() {
         told.take(&node, case.name, &line, &file, &output);
     }
     assert_eq!(state(&node), before, "nothing was changed by any of it");
-    // What no node can run is accepted, and says why it waits; by then somebody has found out why, on any machine.
+    // Unschedulable objects are accepted and report why they are pending, even on a slow machine.
     for (name, rule) in [
         ("waits: for a node that does not exist", "spread: {spread: specific, agents: [99]}"),
         ("waits: for a label", "placement: {constraints: [node.labels.zone==mars]}"),
@@ -80,8 +80,8 @@ fn every_bad_input_has_its_message_fails_and_changes_nothing() {
 
 const CONTAINERS: &str = "kind: containers\nmeta: {group: a, name: b}\nspec:\n  image: x\n";
 
-/// All that users can change, each object with the revision of its last change. (The revision of the
-/// whole also counts what nodes say of themselves.)
+/// Returns all user-modifiable objects with their modification revisions. The global revision is
+/// unsuitable, because node statuses also advance it.
 fn state(node: &Node) -> String {
     let mut all = String::new();
     for kind in ["configuration", "secret", "containers", "network", "volume"] {
@@ -100,8 +100,8 @@ fn state(node: &Node) -> String {
     all
 }
 
-/// A node that found an authority where it begins its own, and that authority: a test may have what no
-/// user can.
+/// Starts a node with a pre-created CA and returns both, so that the test can issue certificates
+/// that users cannot.
 fn node_with_authority<'lab>(lab: &'lab Lab, config: &str) -> (Node<'lab>, Authority) {
     let mut node = Node::prepare(lab, &smr_binary().unwrap(), config).unwrap();
     let pki = node.data_dir().join("pki");

@@ -1,4 +1,4 @@
-//! Certificates of a running cluster: revoked at once, replaced with their authority, renewed in time.
+//! Certificates in a running cluster: immediate revocation, CA rotation and timely renewal.
 
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
@@ -13,7 +13,7 @@ use serde_json::Value;
 use smr_integration::{Cluster, Node, Rig, wait};
 
 const LIMIT: Duration = Duration::from_mins(1);
-/// How long a revoked certificate may still be accepted somewhere.
+/// The maximum time for a revocation to reach all nodes.
 const REVOKED_WITHIN: Duration = Duration::from_secs(2);
 
 const THREE: &str = "
@@ -29,8 +29,8 @@ spec:
   stopSignal: SIGKILL
 ";
 
-/// Makes a user at the first node; every node gets the context, under the user's name, and keeps its own
-/// as the active one.
+/// Creates a user on the first node and gives every node a context with that name, without
+/// activating it.
 fn add_user(cluster: &Cluster<'_>, name: &str, role: &str) {
     let config = cluster[1].dir().join("smr.toml");
     let made = cluster[1]
@@ -47,7 +47,7 @@ fn add_user(cluster: &Cluster<'_>, name: &str, role: &str) {
     }
 }
 
-/// A stream as a user that has said something, with its open end.
+/// Starts a watch as `user` and returns it, with its stdout, once it has produced output.
 fn stream(node: &Node<'_>, user: &str) -> (Child, ChildStdout) {
     let mut child = node
         .program("smrctl")
@@ -61,7 +61,7 @@ fn stream(node: &Node<'_>, user: &str) -> (Child, ChildStdout) {
     (child, out)
 }
 
-/// Numbers and ids of the containers.
+/// Returns the host numbers and IDs of the containers.
 fn ids(cluster: &Cluster<'_>) -> Vec<(u32, String)> {
     let containers = (1..).zip(cluster.nodes());
     let all = containers.flat_map(|(number, node)| {
@@ -126,11 +126,11 @@ fn a_new_authority_takes_over_while_everything_runs() {
     let leader = cluster.leader(1).unwrap();
     let term = cluster.status(1).unwrap()["term"].clone();
 
-    // It stops before it locks people out.
+    // The rotation stops before it would lock users out.
     let refused = cluster[1].smrctl(&["cert", "rotate-ca"]).unwrap();
     assert_eq!(refused.code, 1, "{refused:?}");
     assert!(refused.stderr.contains("bob"), "{refused:?}");
-    // One who asked meanwhile has a certificate of the new one.
+    // A user created during the rotation gets a certificate from the new CA.
     add_user(&cluster, "eve", "viewer");
     cluster[1].ok(&["cert", "rotate-ca", "finish", "--force"]).unwrap();
     wait("the old authority to be refused", LIMIT, || {
@@ -146,7 +146,7 @@ fn a_new_authority_takes_over_while_everything_runs() {
     assert_eq!(ids(&cluster), before, "no container was touched");
     assert_eq!(cluster.leader(1).unwrap(), leader);
     assert_eq!(cluster.status(1).unwrap()["term"], term);
-    // What starts anew has nothing but the new one.
+    // A restarted node has only the new CA.
     let other = leader % 3 + 1;
     cluster.node(other).restart().unwrap();
     cluster.wait_ready().unwrap();
@@ -157,7 +157,8 @@ fn a_new_authority_takes_over_while_everything_runs() {
     a_node_that_was_off_learns_the_next_one(&mut cluster);
 }
 
-/// Left behind by force, it trusts nobody whom the others trust. The members know it by its key, and it knows them.
+/// After a forced rotation, a node that was offline shares no CA with the others. It and the
+/// members recognize each other by their keys.
 fn a_node_that_was_off_learns_the_next_one(cluster: &mut Cluster<'_>) {
     cluster.node(3).stop().unwrap();
     cluster.wait_ready_of(&[1, 2], &[1, 2]).unwrap();
@@ -177,7 +178,7 @@ fn a_node_that_was_off_learns_the_next_one(cluster: &mut Cluster<'_>) {
     cluster.wait_running("three last", "three-last-", LIMIT, |found| found.len() == 3).unwrap();
 }
 
-/// The end of the newest certificate of each node.
+/// Returns the expiry of each node's newest certificate.
 fn ends(cluster: &Cluster<'_>) -> Vec<Timestamp> {
     let text = cluster[1].ok(&["cert", "ls", "--output", "json"]).unwrap();
     let list: Value = serde_json::from_str(&text).unwrap();
@@ -210,7 +211,7 @@ fn certificates_of_nodes_are_renewed_while_they_run() {
     assert!(ends(&cluster).iter().all(|end| *end < soon), "{:?}", ends(&cluster));
     let pids: Vec<u32> = cluster.nodes().iter().map(Node::pid).collect();
 
-    // Ten minutes are left of an hour.
+    // Ten minutes of the one-hour lifetime remain.
     for node in cluster.nodes() {
         node.move_clock(0).unwrap();
     }
@@ -219,7 +220,7 @@ fn certificates_of_nodes_are_renewed_while_they_run() {
         if ends.iter().all(|end| *end > soon) { Ok(()) } else { Err(format!("{ends:?}")) }
     })
     .unwrap();
-    // Now the former ones have ended; who connects anew sees the new ones.
+    // The previous certificates have expired; new connections see the renewed ones.
     for node in cluster.nodes() {
         node.move_clock(minutes(20)).unwrap();
     }

@@ -1,4 +1,4 @@
-//! Several real nodes form a cluster, place replicas and answer for each other.
+//! Real nodes form a cluster, place replicas and forward requests to each other.
 
 use std::time::Duration;
 
@@ -6,7 +6,7 @@ use smr_integration::{Cluster, Rig, wait};
 
 const LIMIT: Duration = Duration::from_mins(1);
 
-/// The published examples of placement (the busybox of `minimal-cluster-*`).
+/// Returns the busybox definition of the published placement examples (`minimal-cluster-*`).
 fn busybox(replicas: u32, spread: &str) -> String {
     format!(
         "prefix: simplecontainer.io/v1\nkind: containers\n\
@@ -62,7 +62,7 @@ fn replicas_go_where_the_published_examples_put_them() {
         let expected = placed(expected);
         cluster.wait_running(&what, "example-", LIMIT, |found| found == expected).unwrap();
     }
-    // The same table, whichever node is asked.
+    // Every node returns the same table.
     let states = |number: u32| {
         let text = cluster[number].ok(&["ps", "--output", "json"]).unwrap();
         let list: serde_json::Value = serde_json::from_str(&text).unwrap();
@@ -70,12 +70,12 @@ fn replicas_go_where_the_published_examples_put_them() {
         rows.iter().map(|row| (row["key"].clone(), row["node"].clone())).collect::<Vec<_>>()
     };
     assert_eq!(states(1), states(2));
-    // Logs and commands reach replicas wherever they are.
+    // Logs and exec reach replicas on any node.
     let said = cluster[1]
         .ok(&["exec", "containers/example/example-busybox-5", "-c", "echo from afar"])
         .unwrap();
     assert_eq!(said.trim(), "from afar");
-    // Without `spread` replicas go to the node that is asked.
+    // Without `spread`, replicas run on the node that received the apply.
     cluster[2].ok(&["remove", "containers/example/busybox", "--wait"]).unwrap();
     cluster[2].apply(&busybox(2, "")).unwrap();
     let expected = placed(&[(1, 2), (2, 2)]);
@@ -127,7 +127,8 @@ fn a_drain_leaves_a_database_running_where_its_data_are() {
     cluster.wait_running("the database as before", "example-", LIMIT, there(3)).unwrap();
     cluster[1].ok(&["events", "--wait", "drain_success", "--node", "n3"]).unwrap();
 
-    // Before a power-off it is stopped too, and it starts again with the node.
+    // Draining with `--stop` before a power-off stops it too; it starts again when the node
+    // returns.
     cluster[1].ok(&["node", "drain", "n3", "--stop", "--wait"]).unwrap();
     assert_eq!(cluster[3].containers("example-").unwrap(), []);
     cluster[1].ok(&["node", "uncordon", "n3"]).unwrap();

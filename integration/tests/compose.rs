@@ -1,4 +1,5 @@
-//! The projects of `integration/compose`, and generated ones, in normal form, field by field as the real Compose has it.
+//! Compares the normal form of the projects in `integration/compose`, and of generated ones, field
+//! by field with the real Compose.
 
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
@@ -20,7 +21,7 @@ mod generator;
 #[path = "compose/intended.rs"]
 mod intended;
 
-/// All files below a directory, by their absolute paths.
+/// Reads all files under a directory, keyed by absolute path.
 fn files(dir: &Path) -> Memory {
     let mut files = BTreeMap::new();
     let mut open = vec![dir.to_owned()];
@@ -36,17 +37,17 @@ fn files(dir: &Path) -> Memory {
     Memory(files)
 }
 
-/// What Compose makes of the project in a directory.
+/// Returns the normal form that Compose produces for the project in `dir`.
 fn theirs(program: &Path, dir: &Path) -> Result<Value, String> {
     let mut command = Command::new(program);
     let command = command.args(["config", "--format", "json"]).current_dir(dir);
-    // Collecting garbage is much of the work of such a short run.
+    // Raise `GOGC`: garbage collection dominates such a short run.
     let output = command.env_clear().env("HOME", "/root").env("GOGC", "800").output().unwrap();
     if !output.status.success() {
         let said = String::from_utf8_lossy(&output.stderr);
         return Err(said.lines().filter(|line| !line.contains("level=warning")).collect());
     }
-    // What it prints can be read again, so every `$` is doubled.
+    // The output is a valid Compose file, so every `$` is escaped.
     let text = String::from_utf8(output.stdout).unwrap().replace("$$", "$");
     Ok(serde_json::from_str(&text).unwrap())
 }
@@ -76,7 +77,7 @@ fn ours(dir: &Path) -> Result<Value, String> {
     }
 }
 
-/// Where two values differ. Compose writes some fields out that say nothing.
+/// Collects the differences between two values, ignoring empty fields that Compose writes out.
 fn differences(path: &str, theirs: &Value, ours: &Value, found: &mut Vec<String>) {
     let says_nothing = |value: &Value| match value {
         Value::Null => true,
@@ -103,7 +104,8 @@ fn differences(path: &str, theirs: &Value, ours: &Value, found: &mut Vec<String>
     }
 }
 
-/// How the readings of the project in a directory differ. A refusal by either program counts.
+/// Returns the differences between smr and Compose for the project in `dir`. A rejection by either
+/// counts as one.
 fn compare(program: &Path, dir: &Path) -> Vec<String> {
     let mut found = Vec::new();
     match (theirs(program, dir), ours(dir)) {
@@ -116,7 +118,8 @@ fn compare(program: &Path, dir: &Path) -> Vec<String> {
     found
 }
 
-/// As [`compare`], for files in one text. A line `=== NAME` begins another file than `compose.yaml`.
+/// Like [`compare`], for files given in one text. It starts with `compose.yaml`; a line `=== NAME`
+/// starts another file.
 fn compare_text(program: &Path, text: &str) -> Vec<String> {
     let temporary = tempfile::tempdir().unwrap();
     let dir = fs::canonicalize(temporary.path()).unwrap().join("My Shop");
@@ -129,7 +132,7 @@ fn compare_text(program: &Path, text: &str) -> Vec<String> {
     compare(program, &dir)
 }
 
-/// The program of a version, or nothing if the test is to be skipped.
+/// Returns the binary of a version, or `None` if the test should be skipped.
 #[expect(clippy::print_stderr, reason = "a test that skips itself says so")]
 fn require(version: Version) -> Option<PathBuf> {
     match version.program() {

@@ -1,7 +1,7 @@
-//! The projects of `integration/compose` run with Compose on one host and with smr on three, and behave alike: what
-//! runs, how it ended, which names containers find, what ports answer.
+//! Runs the projects in `integration/compose` with Compose on one host and with smr on three, and
+//! compares container states, exit codes, name resolution and port responses.
 //!
-//! A handful runs in CI; `cargo xtask projects` runs all.
+//! CI runs a few; `cargo xtask projects` runs all.
 
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
@@ -17,7 +17,7 @@ use std::{
 use serde_json::Value;
 use smr_integration::{Cluster, Lab, Node, Rig, compose, pace, wait};
 
-/// Those of CI: a database, a cache and workers; jobs; networks.
+/// The projects for CI: a database with a cache and workers, jobs, and networks.
 const SOME: [&str; 3] = ["shop", "migrate", "networks"];
 
 /// Projects that are not compared, and why.
@@ -31,25 +31,25 @@ const APART: [(&str, &str); 7] = [
     ("include-long", "Docker publishes no port of an internal network, smr does"),
 ];
 
-/// Everything that the projects need.
+/// The images that the projects need.
 const IMAGES: [&str; 5] = ["busybox", "app", "redis", "postgres", "nginx"];
 
-/// How long a project may take until it is as it will be.
+/// The timeout for a project to settle.
 const LIMIT: Duration = Duration::from_mins(2);
 
-/// What one notices of a project.
+/// The observable behavior of a project.
 #[derive(Debug, Default, PartialEq, Eq)]
 struct Seen {
     /// The states of the containers of each service.
     services: BTreeMap<String, Vec<String>>,
-    /// What fixed ports of hosts answer.
+    /// The responses on fixed host ports.
     ports: BTreeMap<u64, String>,
-    /// Which service finds which name.
+    /// The names that each service can resolve.
     names: BTreeSet<(String, String)>,
 }
 
 impl Seen {
-    /// Whether something is still on its way.
+    /// Returns whether any container is still starting.
     fn is_moving(&self) -> bool {
         let moves =
             |state: &String| matches!(state.as_str(), "created" | "starting" | "restarting");
@@ -57,12 +57,12 @@ impl Seen {
     }
 }
 
-/// A service name as smr writes it.
+/// Converts a service name to smr's spelling.
 fn plain(service: &str) -> String {
     service.to_lowercase().replace(['_', '.'], "-")
 }
 
-/// What is to be seen of the containers that `service` knows.
+/// Observes the containers that `service` maps to a service name.
 fn look<L: Deref<Target = Lab>>(
     hosts: &[L],
     wanted: &BTreeSet<String>,
@@ -91,7 +91,7 @@ fn look<L: Deref<Target = Lab>>(
             for port in fixed_ports(&all) {
                 let url = format!("http://127.0.0.1:{port}/");
                 let answer = lab.curl(&["--max-time", "2", "-w", " %{http_code}", &url]);
-                // How a connection ends that nobody answers is a matter of chance.
+                // The error for an unanswered connection varies, so normalize it.
                 seen.ports.insert(port, answer.unwrap_or_else(|_| "no answer".to_owned()));
             }
             let pid = state["Pid"].as_u64().unwrap();
@@ -102,17 +102,18 @@ fn look<L: Deref<Target = Lab>>(
     seen
 }
 
-/// TCP ports of the host that the definition names: others are the engine's choice.
+/// Returns the TCP host ports that the definition fixes. The engine chooses the others.
 fn fixed_ports(container: &Value) -> BTreeSet<u64> {
     let ports = container["HostConfig"]["PortBindings"].as_object().into_iter().flatten();
     let tcp = ports.filter(|(port, _)| port.ends_with("/tcp"));
     let bindings = tcp.flat_map(|(_, bindings)| bindings.as_array().into_iter().flatten());
-    // Of a range the first free one is taken.
+    // The engine picks the first free port of a range.
     let first = |it: &Value| it["HostPort"].as_str()?.split('-').next()?.parse().ok();
     bindings.filter_map(first).filter(|it| *it != 0).collect()
 }
 
-/// Whether a container finds a name, asked as its C library would: with its resolver and its search domains.
+/// Returns whether a container can resolve a name, using its resolver and search domains as libc
+/// would.
 fn resolves(pid: u64, name: &str) -> bool {
     let config =
         fs::read_to_string(format!("/proc/{pid}/root/etc/resolv.conf")).unwrap_or_default();
@@ -133,7 +134,7 @@ fn resolves(pid: u64, name: &str) -> bool {
     })
 }
 
-/// The real Compose on a host of its own.
+/// The real Compose on its own host.
 struct Compose<'lab> {
     program: PathBuf,
     lab: &'lab Lab,
@@ -152,7 +153,7 @@ impl Compose<'_> {
         Ok(String::from_utf8(output.stdout).unwrap())
     }
 
-    /// Names by which containers of the project may look for each other.
+    /// Returns the names by which the project's containers may look each other up.
     fn names(&self, dir: &Path) -> Result<BTreeSet<String>, String> {
         let config = self.run(dir, &["config", "--format", "json"])?;
         let config: Value = serde_json::from_str(&config).unwrap();
@@ -210,7 +211,7 @@ fn projects_behave_on_three_nodes_as_with_compose_on_one() {
     assert!(differ.is_empty(), "{}", differ.join("\n\n"));
 }
 
-/// Runs a project here and there; says what differs.
+/// Runs a project with both tools and returns the differences.
 fn compare(
     compose: &Compose<'_>,
     rig: &Rig,
@@ -251,7 +252,7 @@ fn compare(
     let mut now = Seen::default();
     let alike = wait("the project to behave alike", LIMIT, || {
         now = look(rig.hosts(), &names, &of_smr);
-        // An alias is a name of the service on all its networks, not on one.
+        // In smr, an alias applies to all networks of a service, not just one.
         let is_alias = |name: &str| !expected.services.contains_key(&plain(name));
         // A virtual address exists as long as its service, also after the last container has exited.
         let has_exited = |name: &str| {
@@ -272,7 +273,7 @@ fn compare(
     removed.map_err(|error| format!("{error:#}")).map(drop)
 }
 
-/// A project moves from Compose to smr on its machine with what it has written, and back.
+/// A project migrates from Compose to smr on the same machine with its data, and back.
 #[test]
 fn a_project_is_taken_over_with_its_data_and_given_back() {
     let Some(lab) = Lab::require() else { return };
@@ -294,7 +295,7 @@ fn a_project_is_taken_over_with_its_data_and_given_back() {
     compose.run(&dir, &["up", "--detach"]).unwrap();
     run("echo one >/data/x; echo one >/pages/x");
 
-    // Two of them never write to the same data.
+    // Containers of Compose and smr must never write to the same data concurrently.
     node.ok(&["apply", &path]).unwrap();
     let said = wait("smr to say who is in its way", LIMIT, || {
         let replica = node.ok(&["inspect", "containers/diary/diary-app-1"]);

@@ -1,4 +1,4 @@
-//! The dashboard in a real browser, over a real node: what a person finds there, and what never happens.
+//! Dashboard content and safety, tested in a real browser against a real node.
 
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
@@ -8,7 +8,7 @@ use smr_integration::{
     browser::{self, Browser},
 };
 
-/// A script, wherever a text of a user is shown.
+/// An XSS payload, placed wherever user text is displayed.
 const HOSTILE: &str = "<img src=x onerror=\"window.ran=1\"><script>window.ran=1</script>";
 
 fn web(command: &str) -> String {
@@ -34,7 +34,7 @@ fn the_first_page_leads_to_the_reason_the_log_line_and_the_way_back() {
     let node = Node::start(&lab, "").unwrap();
     node.apply(&web("echo started; sleep 3600")).unwrap();
 
-    // The link signs in and lands where it leads.
+    // The link signs in and opens its target page.
     let dashboard = Dashboard::start(&node, &["containers/shop/web"]).unwrap();
     let browser = Browser::start(&node).unwrap();
     browser.resize(1100, 600).unwrap();
@@ -43,7 +43,7 @@ fn the_first_page_leads_to_the_reason_the_log_line_and_the_way_back() {
     browser.wait_text("main", "2 of 2 ready").unwrap();
     assert_eq!(browser.eval("location.hash").unwrap(), "", "the code is gone from the address");
 
-    // A change that crashes is on the first page, without a reload.
+    // A change that crashes appears on the overview without a reload.
     browser.click("header a", "Overview").unwrap();
     browser.wait_text(".calm", "Everything runs").unwrap();
     apply(&node, &web("echo 'fatal: no database' >&2; exit 3"));
@@ -56,7 +56,7 @@ fn the_first_page_leads_to_the_reason_the_log_line_and_the_way_back() {
     browser.wait_text(".line.o2", "exit code 3").unwrap();
     browser.picture("dashboard-logs").unwrap();
 
-    // And so is the last version.
+    // So is the rollback to the previous version.
     browser.click("header a", "Overview").unwrap();
     browser.click(".need button", "Go back to 1").unwrap();
     browser.wait_text("dialog", "Its definition becomes that of generation 1 again").unwrap();
@@ -73,7 +73,7 @@ fn no_text_ever_runs_and_every_page_fits_a_phone() {
     let Some(lab) = Lab::require() else { return };
     let node = Node::start(&lab, "").unwrap();
     node.apply(&web(&format!("echo '{}'; sleep 3600", HOSTILE.replace('\'', "")))).unwrap();
-    // Of this one the reason has a text of the user in it.
+    // This object's failure reason contains user text.
     let lost = "kind: containers\nmeta: {group: shop, name: lost}\nspec: {image: busybox, tag: latest, configurations: [{group: shop, name: none}]}\n";
     apply(&node, lost);
 
@@ -112,8 +112,8 @@ fn no_text_ever_runs_and_every_page_fits_a_phone() {
     }
 }
 
-/// Loses the answer to a change, as a browser does whose network goes away in between; answers with what the page makes
-/// of it.
+/// A script that drops the response to a change, as a network outage would, and returns how the
+/// page handles it.
 const LOST: &str = "import(document.querySelector('link[href*=\"session.js\"]').href).then(({ api }) => {
   const own = window.fetch;
   window.fetch = async (...all) => {
@@ -124,7 +124,8 @@ const LOST: &str = "import(document.querySelector('link[href*=\"session.js\"]').
   return api('nodes/1', { method: 'PATCH', body: '{\"labels\":{\"disk\":\"quick\"}}' }).then((node) => node.effectiveLabels.disk, (error) => error);
 })";
 
-/// Browsers give up on what they are loading when a network card comes or goes, and each container has one.
+/// Browsers abort loading when a network interface appears or disappears, and each container has
+/// one.
 #[test]
 fn a_page_opens_while_network_cards_come_and_go() {
     if !Lab::possible(browser::PROGRAMS) {

@@ -1,4 +1,4 @@
-//! The dashboard's pages at a node, in a real browser: who gets in by a link, what he may do there, and until when.
+//! The dashboard served by a node, in a real browser: sign-in links, permissions and expiry.
 
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
@@ -12,11 +12,12 @@ const PAGES: &str = "[dashboard]\nlisten = [\"0.0.0.0:8443\"]\n";
 const WEB: &str = "kind: containers\nmeta: {group: shop, name: web}\nspec:\n  image: busybox\n  tag: latest\n  \
                    replicas: 1\n  stopSignal: SIGKILL\n  args: [sh, -c, echo started; sleep 3600]\n";
 
-/// The browser takes the node's own certificate, and a name of somebody else leads it here too.
+/// Chromium arguments that accept the node's certificate and resolve a foreign host name to the
+/// node.
 const ARGUMENTS: &[&str] =
     &["--ignore-certificate-errors", "--host-resolver-rules=MAP evil.example 127.0.0.1"];
 
-/// Buttons that change something.
+/// An expression that counts the buttons that change something.
 const OFFERS: &str = "[...document.querySelectorAll('main button')].filter((it) => /Restart|Scale|Delete|Edit|Drain|Go back/.test(it.textContent)).length";
 
 fn link(node: &Node<'_>, arguments: &[&str]) -> String {
@@ -42,7 +43,8 @@ fn a_link_signs_one_browser_in_as_long_as_its_user_counts() {
     let made = user.output().unwrap();
     assert!(made.status.success(), "{made:?}");
 
-    // A viewer, though the user is an operator: he sees everything and is offered no change.
+    // The link defaults to the viewer role, even for an operator: everything is visible, nothing is
+    // editable.
     let first = link(&node, &["containers/shop/web"]);
     let browser = Browser::start_with(&node, ARGUMENTS).unwrap();
     browser.open(&first).unwrap();
@@ -57,7 +59,7 @@ fn a_link_signs_one_browser_in_as_long_as_its_user_counts() {
     browser.picture("dashboard-node").unwrap();
     let page = browser.eval("location.href").unwrap().as_str().unwrap().to_owned();
 
-    // The link is used up, which is no harm to the browser that it has signed in.
+    // The link cannot be reused, but the browser that it signed in keeps its session.
     browser.open("about:blank").unwrap();
     browser.open(&first).unwrap();
     browser.wait_text("main", "this link was used before, and is good only once").unwrap();
@@ -66,11 +68,11 @@ fn a_link_signs_one_browser_in_as_long_as_its_user_counts() {
     browser.open(&page).unwrap();
     browser.wait_text(".calm", "Everything runs").unwrap();
 
-    // By a name that somebody else lets lead here, nothing is answered.
+    // Requests for a foreign host name (DNS rebinding) are rejected.
     browser.open("https://evil.example:8443/").unwrap();
     browser.wait_text("body", "the dashboard does not answer as `evil.example:8443`").unwrap();
 
-    // The node ends and comes back: the page goes on by itself, and shows what is new.
+    // After a node restart, the page reconnects and shows the new state.
     browser.open(&page).unwrap();
     browser.wait_text(".live.on", "live").unwrap();
     node.stop().unwrap();
@@ -81,12 +83,13 @@ fn a_link_signs_one_browser_in_as_long_as_its_user_counts() {
     browser.click("header a", "Workloads").unwrap();
     browser.wait_text("main", "other").unwrap();
 
-    // As the operator that he is, he runs a command and reads the log, through the API inside the node.
+    // With the operator role, the user runs a command and reads logs through the node's in-process
+    // API.
     browser.open("about:blank").unwrap();
     browser.open(&link(&node, &["--role", "operator", "containers/shop/web"])).unwrap();
     browser.wait_text("header", "kim, operator").unwrap();
     browser.wait_text("main button", "Restart").unwrap();
-    // Chromium gives up on requests while the network card of the new container appears.
+    // Chromium aborts requests while the new container's network interface appears.
     let run = "(function run() { return fetch('/-/exec/' + location.pathname.split('/')[1] + '/shop/shop-web-1', {method: 'POST', \
                headers: {authorization: 'Bearer ' + localStorage.getItem('smr.token')}, \
                body: JSON.stringify({command: ['echo', 'hello']})}).then((it) => it.text(), run); })()";
@@ -95,13 +98,13 @@ fn a_link_signs_one_browser_in_as_long_as_its_user_counts() {
     browser.click("main a", "Logs").unwrap();
     browser.wait_text(".line", "started").unwrap();
 
-    // Whoever is revoked is out, on an open page too.
+    // Revoking the certificate signs the user out, even on an open page.
     node.ok(&["cert", "revoke", "kim"]).unwrap();
     browser.wait_text("main", "signed in by `kim`, whose certificate is revoked").unwrap();
     let refused = node.smrctl(&["--context", "kim", "dashboard", "--at", "1"]).unwrap();
     assert_ne!(refused.code, 0, "{refused:?}");
 
-    // By the number or name of a node, the link has the port of its configuration.
+    // Given a node number or name, the link uses the port from that node's configuration.
     let own = node.ok(&["dashboard", "--at", "1", "--for", "1h"]).unwrap();
     assert!(own.starts_with("https://") && own.contains(":8443/"), "{own}");
 }

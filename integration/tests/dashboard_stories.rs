@@ -1,6 +1,6 @@
-//! What people do with the dashboard, from beginning to end, in a real browser.
+//! End-to-end user stories for the dashboard, in a real browser.
 //!
-//! Those that take long are for `cargo xtask stories`.
+//! The slow ones run with `cargo xtask stories`.
 
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
@@ -15,10 +15,10 @@ use smr_integration::{
 
 const LIMIT: Duration = Duration::from_mins(1);
 
-/// How long a page is watched that changes all the time, unless `SMR_STORY_SECONDS` says otherwise.
+/// Seconds to watch a constantly changing page, unless `SMR_STORY_SECONDS` is set.
 const BUSY: u64 = 60;
 
-/// What a page may keep after that which it did not have before.
+/// The allowed memory growth of that page, in bytes.
 const GROWTH: f64 = 2e6;
 
 fn busybox(name: &str, replicas: u32, script: &str, more: &str) -> String {
@@ -29,7 +29,7 @@ fn busybox(name: &str, replicas: u32, script: &str, more: &str) -> String {
     )
 }
 
-/// Six replicas on three nodes that need a second to become ready.
+/// Returns six replicas for three nodes, each taking a second to become ready.
 fn six(say: &str) -> String {
     let more = format!(
         "  spread: {{spread: uniform}}\n  envs: ['SAY={say}']\n  readiness: [{{command: [test, -e, /tmp/ready]}}]\n"
@@ -42,7 +42,7 @@ fn apply(node: &Node<'_>, yaml: &str) {
     node.ok(&["apply", &path]).unwrap();
 }
 
-/// A dashboard of a node, and a browser that is signed in there.
+/// Starts a dashboard for a node and a browser signed in to it.
 fn open(node: &Node<'_>, arguments: &[&str]) -> (Dashboard, Browser) {
     let dashboard = Dashboard::start(node, arguments).unwrap();
     let browser = Browser::start(node).unwrap();
@@ -103,7 +103,7 @@ fn logs_of_three_nodes_are_one(
     let container = cluster[*host].containers("shop-talk-2").unwrap().remove(0);
     rig[*host].docker().kill(&container.id).unwrap();
     browser.wait_text(".line.o2", "exit code 137").unwrap();
-    // It goes on with the next container, and the others never stopped.
+    // The log continues with the next container, and the other logs are not interrupted.
     let after = "(() => { const rows = [...document.querySelectorAll('.line')]; \
                  const end = rows.findIndex((it) => it.matches('.o2')); \
                  return new Set(rows.slice(end + 1).map((it) => it.querySelector('.who').textContent)).size === 3; })()";
@@ -123,7 +123,7 @@ fn lost_nodes_and_a_lost_quorum_are_told(rig: &Rig, dashboard: &Dashboard, brows
     browser.wait_text(".tile", "2 of 3").unwrap();
     rig.cut(2).unwrap();
     browser.wait_text(".notice", "nothing can be changed").unwrap();
-    // What is known stays to be seen.
+    // The last known state remains visible.
     browser.wait_text(".tile", "replicas ready").unwrap();
     rig.join(2).unwrap();
     rig.join(3).unwrap();
@@ -192,7 +192,7 @@ fn a_viewer_sees_no_button_and_is_refused_by_hand() {
         browser.wait_text("main", text).unwrap();
         assert_eq!(browser.eval(acts).unwrap(), "", "{path}");
     }
-    // Whoever sends the request without a button is refused, whichever way it takes.
+    // Handcrafted requests are rejected on every route.
     let by_hand = |method: &str, path: &str| {
         let request = format!(
             "fetch('/-/{path}', {{method: '{method}', body: '{{}}', headers: {{\
@@ -235,7 +235,7 @@ fn a_commit_that_changes_a_tag_is_seen_compared_and_synced() {
     browser.wait_text(".title .pill", "in sync").unwrap();
     node.wait_running("shop-", 1, LIMIT).unwrap();
 
-    // The first page says that a commit is waiting, and leads to what it changes.
+    // The overview shows the pending commit and links to its diff.
     browser.click("header a", "Overview").unwrap();
     browser.wait_text(".calm", "Everything runs").unwrap();
     repository.commit("Newer", &[("web.yaml", &text.replace("tag: latest", "tag: next"))]).unwrap();
@@ -270,7 +270,7 @@ fn everything_is_done_by_keyboard_alone() {
     let (_dashboard, browser) = open(&node, &[]);
     let heading = |text: &str| browser.wait_text("h1", text).unwrap();
 
-    // To every page.
+    // Navigate to every page.
     for (key, title) in [
         ("n", "Nodes"),
         ("e", "Events"),
@@ -283,7 +283,7 @@ fn everything_is_done_by_keyboard_alone() {
         browser.press(&["g", key]).unwrap();
         heading(title);
     }
-    // Find, choose, open, read, and back.
+    // Search, select, open, read and go back.
     browser.press(&["/", "w", "e", "b"]).unwrap();
     let found = "document.querySelectorAll('.table .row:not(.head)').length === 1";
     browser.wait("one workload", found).unwrap();
@@ -313,7 +313,7 @@ fn everything_is_done_by_keyboard_alone() {
     .unwrap();
     browser.wait("an end of the question", closed).unwrap();
 
-    // Scale: the number is where the focus is.
+    // Scale: the number field has the focus.
     browser.tab_to(".title button", "Scale").unwrap();
     browser.press(&[ENTER]).unwrap();
     browser.wait("a number", "document.activeElement.type === 'number'").unwrap();
@@ -326,7 +326,7 @@ fn everything_is_done_by_keyboard_alone() {
     browser.tab_to("main button", "Edit").unwrap();
     browser.press(&[ENTER]).unwrap();
     browser.tab_to("textarea", "").unwrap();
-    // To the end of that line, which is a long way with the arrows.
+    // Move the cursor to the end of that line by script; it would take many arrow keys.
     let place = "(() => { const it = document.activeElement, at = it.value.indexOf('replicas: 2') + 11; \
                  it.setSelectionRange(at, at); return at > 11; })()";
     browser.wait("the definition", place).unwrap();
@@ -343,7 +343,7 @@ fn a_page_with_a_hundred_changes_a_second_does_not_grow() {
         return;
     }
     let Some(lab) = Lab::require() else { return };
-    // Its folder is all that is wanted of the node, which never runs.
+    // The node never runs; only its directory is needed.
     let binary = smr_binary().unwrap();
     let played = binary.with_file_name("examples").join("played");
     assert!(played.is_file(), "run `cargo build --workspace --example played` first");
@@ -362,7 +362,7 @@ fn a_page_with_a_hundred_changes_a_second_does_not_grow() {
     };
     let seconds = std::env::var("SMR_STORY_SECONDS").ok().and_then(|it| it.parse().ok());
     let seconds = seconds.unwrap_or(BUSY);
-    // What is made once, such as compiled code, does not count.
+    // Warm up first, so that one-time allocations such as compiled code do not count.
     pace(Duration::from_secs(10));
     let before = kept();
     pace(Duration::from_secs(seconds));

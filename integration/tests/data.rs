@@ -1,4 +1,5 @@
-//! Data of replicas stay on their node, and replicas with them, whatever is done to the definition.
+//! Replica data stays on its node, and replicas stay with their data, however the definition
+//! changes.
 
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
@@ -8,7 +9,7 @@ use smr_integration::{Cluster, Rig, wait};
 
 const LIMIT: Duration = Duration::from_mins(1);
 
-/// A database: each of its starts adds a line to its volume.
+/// Returns a database definition that appends a line to its volume on each start.
 fn database(version: u32, replicas: u32) -> String {
     format!(
         "kind: containers\nmeta: {{group: shop, name: db}}\nspec:\n  image: busybox\n  tag: latest\n  \
@@ -18,7 +19,7 @@ fn database(version: u32, replicas: u32) -> String {
     )
 }
 
-/// Replicas that make the node of the database the fullest.
+/// Returns replicas that make the database's node the most loaded.
 fn others(count: u32, node: u32) -> String {
     format!(
         "kind: containers\nmeta: {{group: shop, name: others}}\nspec:\n  image: busybox\n  tag: latest\n  \
@@ -27,7 +28,7 @@ fn others(count: u32, node: u32) -> String {
     )
 }
 
-/// Waits until the database runs there and its volume tells of so many starts.
+/// Waits until the database runs on `host` and its volume records `starts` starts.
 fn wait_starts(cluster: &Cluster, host: u32, starts: u32) {
     let what = format!("start {starts} on host {host}");
     wait(&what, LIMIT, || {
@@ -52,12 +53,12 @@ fn data_stay_where_they_are() {
     let home = found.unwrap()[0].1;
     wait_starts(&cluster, home, 1);
 
-    // Another definition, applied at another node.
+    // Apply a changed definition through another node.
     let other = home % 3 + 1;
     cluster[other].apply(&database(2, 1)).unwrap();
     wait_starts(&cluster, home, 2);
 
-    // Switched off for a while, in which its node gets other work.
+    // Scale to zero while the node gets other work.
     cluster[1].apply(&database(2, 0)).unwrap();
     cluster.wait_running("none", "shop-db-", LIMIT, <[_]>::is_empty).unwrap();
     cluster[1].apply(&others(3, home)).unwrap();
@@ -70,7 +71,7 @@ fn data_stay_where_they_are() {
     assert_eq!(listed["items"][0]["source"], "shopdata", "{listed}");
     assert_eq!(listed["items"][0]["nodeId"], home, "{listed}");
 
-    // Forgotten, it starts on an emptier node, without them.
+    // Once the volume is forgotten, the replica starts without its data on a less loaded node.
     cluster[1].apply(&database(2, 0)).unwrap();
     cluster.wait_running("none", "shop-db-", LIMIT, <[_]>::is_empty).unwrap();
     cluster[1].ok(&["volume", "forget", "containers/shop/db"]).unwrap();

@@ -1,10 +1,11 @@
-//! Replicas that wait for others go on at once when those are ready.
+//! Replicas start as soon as their dependencies are ready.
 
 use std::time::{Duration, Instant};
 
 use smr_integration::{Lab, Node};
 
-/// The one that waits comes first in every order of names, and nothing else happens when the other is ready.
+/// A dependency chain in which the dependent sorts first, and no other event occurs when its
+/// dependency becomes ready.
 const CHAIN: &str = "
 prefix: simplecontainer.io/v1
 kind: containers

@@ -1,4 +1,4 @@
-//! What `dig` sees: pinned questions to the DNS server, with unbound and dnsmasq as upstreams.
+//! Pinned `dig` queries against the DNS server, with unbound and dnsmasq as upstreams.
 
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 #![expect(clippy::print_stderr, reason = "a skipped test says so")]
@@ -17,10 +17,10 @@ use smr_integration::wait;
 
 const PATIENCE: Duration = Duration::from_secs(20);
 
-/// Arguments of dig, and what must come back: status, flags, then the records of answer and
-/// authority section, sorted.
+/// Arguments for `dig` and the expected result: status, flags, then the sorted answer and authority
+/// records.
 const PINNED: &[(&str, &str)] = &[
-    // Names of the cluster.
+    // Cluster names.
     ("cluster.shop-web-1.private", "NOERROR qr aa rd ra; A 10.10.0.1"),
     ("cluster.shop.web.private", "NOERROR qr aa rd ra; A 10.10.0.1; A 10.10.0.2; A 10.10.0.3"),
     ("CLUSTER.Shop.weB.PRIVATE", "NOERROR qr aa rd ra; A 10.10.0.1; A 10.10.0.2; A 10.10.0.3"),
@@ -34,7 +34,7 @@ const PINNED: &[(&str, &str)] = &[
     ("alpha.node.private", "NOERROR qr aa rd ra; A 10.0.0.1"),
     ("cluster.shop-web-3.private AAAA", "NOERROR qr aa rd ra; AAAA fd00::3"),
     ("any.cluster.shop.web.private AAAA", "NOERROR qr aa rd ra; AAAA fd00::3"),
-    // What is not there.
+    // Missing names and records.
     ("cluster.shop-web-1.private AAAA", "NOERROR qr aa rd ra; SOA private."),
     ("private MX", "NOERROR qr aa rd ra; SOA private."),
     ("shop-web-1.private", "NOERROR qr aa rd ra; SOA private."),
@@ -59,13 +59,13 @@ const PINNED: &[(&str, &str)] = &[
     ("cluster.shop-web-1.private ANY +notcp", "NOERROR qr aa rd ra; A 10.10.0.1"),
     ("-x 10.10.0.2", "NOERROR qr aa rd ra; PTR cluster.shop-web-2.private."),
     ("-x fd00::3", "NOERROR qr aa rd ra; PTR cluster.shop-web-3.private."),
-    // Out of the ordinary.
+    // Unusual queries.
     ("version.bind CH TXT", "REFUSED qr rd ra"),
     ("private +edns=1 +noednsnegotiation", "BADVERS qr rd ra"),
     ("private +opcode=notify +noedns", "NOTIMP qr rd ra"),
     ("+header-only", "FORMERR qr rd ra"),
     ("private +dnssec +nocookie +norecurse MX", "NOERROR qr aa ra; SOA private."),
-    // Of others.
+    // External names.
     ("a.up.example", "NOERROR qr rd ra; A 192.0.2.7"),
     ("alias.up.example", "NOERROR qr rd ra; CNAME a.up.example."),
     ("a.up.example AAAA", "NOERROR qr rd ra; SOA up.example."),
@@ -98,7 +98,7 @@ fn long_answers_come_over_tcp() {
     assert_eq!(count("cluster.shop.many.private +noedns"), (false, 90), "dig asks again over TCP");
     assert_eq!(count("cluster.shop.many.private +tcp"), (false, 90));
     assert_eq!(count("cluster.shop.many.private +bufsize=4096 +ignore"), (true, 73));
-    // An upstream's answer that does not fit into a datagram.
+    // An upstream response that does not fit in a datagram.
     let (cut, answers) = count("many.up.example +ignore");
     assert!(cut && answers < 90, "{answers}");
     assert_eq!(count("many.up.example +tcp"), (false, 90));
@@ -111,7 +111,8 @@ fn the_second_upstream_answers_when_the_first_is_gone() {
     let Some(mut world) = World::start() else { return };
     assert_eq!(world.dig("a.up.example"), "NOERROR qr rd ra; A 192.0.2.7");
     world.unbound.stop();
-    // Kept, and then asked of the other one, which knows other names.
+    // Cached names still resolve; new queries fail over to the second upstream, which has other
+    // names.
     assert_eq!(world.dig("a.up.example"), "NOERROR qr rd ra; A 192.0.2.7");
     assert_eq!(world.dig("b.down.example"), "NOERROR qr rd ra; A 192.0.2.8");
     world.dnsmasq.stop();
@@ -130,14 +131,14 @@ struct World {
     _folder: Folder,
 }
 
-/// A program that ends with its owner.
+/// A child process, killed on drop.
 struct Process(Child);
 
-/// A folder that goes with its owner.
+/// A directory, removed on drop.
 struct Folder(std::path::PathBuf);
 
 impl World {
-    /// `None`, with the reason printed, if a program is not installed.
+    /// Starts the servers. If a binary is missing, prints the reason and returns `None`.
     fn start() -> Option<Self> {
         let programs =
             [("dig", "bind9-dnsutils"), ("unbound", "unbound"), ("dnsmasq", "dnsmasq-base")];
@@ -306,8 +307,8 @@ fn dig(server: SocketAddr, arguments: &str) -> String {
     String::from_utf8_lossy(&output.stdout).into_owned()
 }
 
-/// Status, flags, and the records, sorted: type and data, of an SOA record without an answer its
-/// name.
+/// Summarizes `dig` output as status, flags and sorted records. A record is its type and data; for
+/// an SOA in a negative response, its type and name.
 fn summary(printed: &str) -> String {
     let after = |word: &str, end: char| {
         let rest = printed.split_once(word).map_or("", |(_, rest)| rest);
@@ -339,7 +340,7 @@ fn find(program: &str) -> Option<std::path::PathBuf> {
     folders.map(|folder| Path::new(folder).join(program)).find(|path| path.exists())
 }
 
-/// A port that is free now.
+/// Returns a currently free port.
 fn free_port() -> u16 {
     UdpSocket::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port()
 }

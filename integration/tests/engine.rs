@@ -1,4 +1,4 @@
-//! Docker goes away and comes back, in order or not, while replicas run.
+//! Docker stops or crashes and comes back while replicas are running.
 
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
@@ -10,7 +10,7 @@ const REPLICAS: usize = 20;
 
 const LIMIT: Duration = Duration::from_mins(3);
 
-/// They end at SIGTERM, so that the engine's own shutdown is quick.
+/// Replicas that exit on SIGTERM, so that the engine shuts down quickly.
 const TWENTY: &str = "
 prefix: simplecontainer.io/v1
 kind: containers

@@ -1,5 +1,5 @@
-//! The server for etcd clients beside a real etcd: the same operations, compared; stock `etcdctl`; a
-//! client that speaks flannel's protocol.
+//! Tests of the etcd-compatible server: comparison with a real etcd, the stock `etcdctl`, and a
+//! client that behaves like flannel.
 
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 

@@ -1,5 +1,5 @@
-//! Everyday commands on real hosts: `stop`, `start`, `scale`, `restart --wait`, `run`, `logs` of an object; and what they
-//! say about versions that are not well.
+//! Everyday commands on real hosts (`stop`, `start`, `scale`, `restart --wait`, `run`, `logs` of an
+//! object), and their output for unhealthy versions.
 
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
@@ -51,7 +51,8 @@ fn replicas_are_stopped_started_scaled_and_given_commands_through_any_node() {
     let container = rig[2].docker().inspect("shop-db-1").unwrap();
     assert_eq!(container["HostConfig"]["LogConfig"]["Config"]["max-size"], "10m");
 
-    // Beside a running replica with a host port, on the other node; with names, input and the exit code.
+    // `run` works next to a running replica with a host port on the other node, with name
+    // resolution, stdin and the exit code.
     let script = "cat >/data/x; echo $WORD; nc -w 5 web 80 </dev/null && echo reached >&2; exit 7";
     let mut run = node.program("smrctl");
     run.args(["run", "-i", "shop/db", "--", "sh", "-c", script]);
@@ -75,7 +76,7 @@ fn replicas_are_stopped_started_scaled_and_given_commands_through_any_node() {
     })
     .unwrap();
 
-    // No apply undoes a stop, and none waits for what is stopped.
+    // An apply neither undoes a stop nor waits for stopped replicas.
     node.ok(&["stop", "shop/web-2"]).unwrap();
     node.apply(&web(2)).unwrap();
     assert_eq!(states(node, "web"), ["running", "stopped"]);
@@ -97,7 +98,7 @@ fn replicas_are_stopped_started_scaled_and_given_commands_through_any_node() {
     cluster[1].ok(&["restart", "shop/db", "--wait"]).unwrap();
     assert_eq!(states(&cluster[1], "db"), ["running"]);
 
-    // The default ports of a node make way, and the overlay and names keep working.
+    // The node moves off its default ports, and the overlay and DNS keep working.
     let ports = "ports: [{container: 51820/udp, host: '51820'}, {container: 10052-10054/udp, host: '10052-10054'}]";
     cluster[2].apply(&service("vpn", "exec sleep 3600", ports)).unwrap();
     let status = cluster[2].smrctl(&["net", "status", "-o", "json"]).unwrap().stdout;

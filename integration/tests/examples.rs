@@ -1,4 +1,5 @@
-//! The examples as text: every definition is valid, without a warning, and uses an image that we build.
+//! Static checks of the examples: every definition is valid, has no warnings, and uses an image
+//! that the harness builds.
 
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
@@ -43,7 +44,7 @@ fn the_compose_file_is_valid_and_every_image_can_be_built() {
     }
 }
 
-/// The definitions of all packs, rendered as somebody would who sets no variable.
+/// Returns the definitions of all packs, rendered with their default variables.
 fn definitions() -> Vec<Piece> {
     let packs = fs::read_dir("../examples").unwrap().flatten().map(|pack| pack.path());
     let read = |pack: PathBuf| smr_pack::read_dir(&pack, &[], Timestamp::now()).unwrap().pieces;

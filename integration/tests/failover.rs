@@ -1,5 +1,5 @@
-//! What real clusters meet: killed leaders, partitions, power cuts, lossy links. Nothing acknowledged is
-//! lost, and at quiet exactly the desired replicas run.
+//! Cluster failures: killed leaders, partitions, power cuts and lossy links. No acknowledged write
+//! is lost, and the cluster converges to exactly the desired replicas.
 
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
@@ -43,7 +43,7 @@ fn with_six(rig: &Rig) -> Cluster<'_> {
     cluster
 }
 
-/// Six replicas, none of them on `host`.
+/// Returns a check for six replicas, none of them on `host`.
 fn six_without(host: u32) -> impl Fn(&[(String, u32)]) -> bool {
     move |found| found.len() == 6 && found.iter().all(|(_, at)| *at != host)
 }
@@ -56,8 +56,8 @@ fn others(host: u32) -> [u32; 2] {
     }
 }
 
-/// Applies one object after the other through whichever client answers; sends the name of each that was
-/// acknowledged.
+/// Applies objects one at a time through any client that responds, and sends the name of each
+/// acknowledged one.
 fn write_until(clients: &[Client], ended: &mpsc::Receiver<()>, acknowledge: &mpsc::Sender<String>) {
     for number in 0_usize.. {
         if ended.try_recv() == Err(mpsc::TryRecvError::Disconnected) {
@@ -76,8 +76,8 @@ fn write_until(clients: &[Client], ended: &mpsc::Receiver<()>, acknowledge: &mps
     }
 }
 
-/// Runs `faults` while objects are applied through every node; then every acknowledged one must be there,
-/// on every node.
+/// Runs `faults` while objects are applied through every node, then asserts that every node has all
+/// acknowledged objects.
 fn under_load<'rig>(
     cluster: &mut Cluster<'rig>,
     faults: impl FnOnce(&mut Cluster<'rig>, &mut dyn FnMut(usize)),
@@ -171,7 +171,8 @@ fn a_minority_keeps_its_containers_and_refuses_writes() {
     let victim = others(cluster.leader(1).unwrap())[0];
     let kept = cluster[victim].containers("six-").unwrap();
     rig.cut(victim).unwrap();
-    // The majority gives its replicas to others; the minority knows nothing of that and keeps them.
+    // The majority reschedules the replicas; the minority is unaware of that and keeps them
+    // running.
     let elsewhere =
         |found: &[(String, u32)]| found.iter().filter(|(_, host)| *host != victim).count() == 6;
     cluster.wait_running("six in the majority", "six-", LIMIT, elsewhere).unwrap();
@@ -223,7 +224,7 @@ fn one_way_and_flapping_links_disturb_no_leader() {
     let leader = cluster.leader(1).unwrap();
     let term = status(leader)["term"].clone();
     let victim = others(leader)[0];
-    // It hears nobody, but everybody hears it.
+    // The victim receives nothing, but its own packets still arrive.
     for other in others(victim) {
         rig.cut_one_way(other, victim).unwrap();
     }
@@ -293,7 +294,7 @@ fn a_rolling_restart_of_all_nodes_restarts_no_container() {
 fn replicas_of_a_node_without_engine_run_elsewhere_in_the_end() {
     let Some(rig) = Rig::require(3) else { return };
     let cluster = formed(&rig);
-    // What must not run twice waits for the node that has it, and not for ever.
+    // A stop-first replica waits for its previous node, but not indefinitely.
     cluster[1]
         .apply(&SIX.replace("replicas: 6", "replicas: 6\n  update: {order: stop-first}"))
         .unwrap();
@@ -321,7 +322,7 @@ fn a_replica_goes_where_its_port_is_free() {
     let cluster = formed(&rig);
     let foreign = ["run", "-d", "--name", "theirs", "-p", "8080:80", "busybox", "sleep", "3600"];
     assert!(rig[1].docker_cli().args(foreign).status().unwrap().success());
-    // Two replicas need a node each; the first one would be on the first node.
+    // The two replicas need a node each; the first would normally go to the first node.
     let ports = "  ports: [{container: '80', host: '8080'}]\n";
     let yaml = SIX.replace("replicas: 6", "replicas: 2") + ports;
     cluster[2].apply(&yaml).unwrap();

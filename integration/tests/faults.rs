@@ -1,5 +1,5 @@
-//! What single machines meet: a clock that jumps, a copied data directory, a node that dies again and
-//! again. The others go on, and the one says what is wrong.
+//! Faults of a single machine: clock jumps, a copied data directory, repeated crashes. The other
+//! nodes continue, and the affected one reports the problem.
 
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
@@ -30,7 +30,7 @@ spec:
   stopSignal: SIGKILL
 ";
 
-/// An object of about so many bytes.
+/// Returns an object of about `bytes` bytes.
 fn large(name: &str, bytes: usize) -> String {
     format!(
         "prefix: simplecontainer.io/v1\nkind: configuration\nmeta: {{group: large, name: {name}}}\n\
@@ -56,7 +56,7 @@ fn others(host: u32) -> [u32; 2] {
     }
 }
 
-/// What a node says the time is: that of the newest status of its own.
+/// Returns a node's view of the time, from its latest log line.
 fn time_of(cluster: &Cluster<'_>, number: u32) -> Timestamp {
     let log = cluster[number].log();
     let stamps = log.lines().rev().filter_map(|line| line.split_whitespace().next()?.parse().ok());
@@ -67,7 +67,7 @@ fn time_of(cluster: &Cluster<'_>, number: u32) -> Timestamp {
 fn a_clock_that_jumps_disturbs_nothing() {
     let Some(rig) = Rig::require(3) else { return };
     let mut cluster = Cluster::prepare(&rig, "[telemetry]\nlog_level = \"debug\"\n").unwrap();
-    // What is valid was made long ago; nobody accepts what is from the future.
+    // Issue the certificates well in the past, since ones from the future are rejected.
     for number in 1..=3 {
         cluster.node(number).set_clock(-2 * 3600).unwrap();
     }
@@ -116,7 +116,7 @@ fn a_clock_that_jumps_disturbs_nothing() {
     let status: Value = cluster.status(leader).unwrap();
     assert_eq!(status["term"], term, "nobody was disturbed");
     assert_eq!(ids(&cluster), before, "no container was touched");
-    // Replicas come and go while one node lives an hour ahead.
+    // Scale down and up while one node's clock is an hour ahead.
     cluster.node(follower).move_clock(3600).unwrap();
     cluster[1].apply(&SIX.replace("replicas: 6", "replicas: 3")).unwrap();
     cluster.wait_running("three", "six-", LIMIT, |found| found.len() == 3).unwrap();
@@ -141,14 +141,14 @@ fn an_older_copy_of_a_data_directory_is_refused() {
     assert!(said.contains("the data directory of node `3` is a copy"), "{said}");
     cluster[1].ok(&["ps"]).unwrap();
 
-    // The right one goes on.
+    // The correct data directory still works.
     fs::remove_dir_all(&own).unwrap();
     fs::rename(own.with_extension("new"), &own).unwrap();
     cluster.node(3).restart().unwrap();
     cluster.wait_ready().unwrap();
 }
 
-/// Starts a node that must not stay, and returns what it says before it ends.
+/// Starts a node that must refuse to run, and returns its log output.
 fn refused(cluster: &mut Cluster<'_>, number: u32) -> String {
     let before = cluster[number].log().len();
     cluster.node(number).spawn().unwrap();
@@ -156,7 +156,7 @@ fn refused(cluster: &mut Cluster<'_>, number: u32) -> String {
     cluster[number].log().split_off(before)
 }
 
-/// Waits until a node has ended by itself.
+/// Waits until a node has exited on its own.
 fn wait_ended(cluster: &mut Cluster<'_>, number: u32) {
     wait("the node to end", LIMIT, || {
         if cluster.node(number).runs() { Err("it runs".to_owned()) } else { Ok(()) }
@@ -175,7 +175,7 @@ fn a_name_that_is_taken_is_refused_at_join() {
     fs::write(&config, text.replace("name = \"n2\"", "name = \"n1\"")).unwrap();
     let said = refused(&mut cluster, 2);
     assert!(said.contains("the name `n1` belongs to node `1` of the cluster"), "{said}");
-    // The token was not used up by that.
+    // The failed attempt did not consume the token.
     fs::write(&config, text).unwrap();
     cluster.node(2).restart().unwrap();
     cluster.wait_ready().unwrap();
@@ -205,7 +205,7 @@ fn a_node_that_dies_again_and_again_disturbs_no_leader() {
     assert_eq!(stored.lines().count(), 10, "{stored}");
 }
 
-/// A small disk of its own under the data directory of a node that was not started yet.
+/// A small file system mounted at the data directory of a node that has not started yet.
 struct SmallDisk(PathBuf);
 
 impl SmallDisk {
@@ -217,7 +217,7 @@ impl SmallDisk {
         Self(path)
     }
 
-    /// Fills it to the last block.
+    /// Fills the file system completely.
     fn fill(&self) {
         let free =
             Command::new("df").args(["--output=avail", "-B1"]).arg(&self.0).output().unwrap();
@@ -237,7 +237,7 @@ impl Drop for SmallDisk {
     }
 }
 
-/// More than a log has room for without a new file.
+/// Writes enough data to require a new log file.
 fn write_much(cluster: &Cluster<'_>, through: u32, name: &str) {
     for number in 0..100 {
         cluster[through].apply(&large(&format!("{name}{number}"), 200_000)).unwrap();
@@ -252,7 +252,7 @@ fn a_full_disk_on_one_node_stops_nobody_else() {
     cluster.wait_voters(3).unwrap();
     disk.fill();
     write_much(&cluster, 1, "full");
-    // It cannot keep what it is sent, and says so.
+    // The node cannot persist what it receives, and exits with an error.
     wait_ended(&mut cluster, 3);
     let log = cluster[3].log();
     assert!(log.contains("No space left") || log.contains("no space left"), "{log}");
@@ -264,7 +264,8 @@ fn a_full_disk_on_one_node_stops_nobody_else() {
     assert_eq!(stored.lines().count(), 101, "{stored}");
 }
 
-/// Writes go on, through whomever, once another node leads than the third. Returns the file that was applied.
+/// Waits until a write succeeds, which needs a leader other than the third node. Returns the
+/// applied file.
 fn write_without_third(cluster: &Cluster<'_>) -> String {
     let path = cluster[1].file("one.yaml", &large("one", 10)).unwrap();
     wait("a write", LIMIT, || {
@@ -295,7 +296,7 @@ fn a_leader_whose_disk_is_full_hands_over_the_lead() {
     cluster[3].apply(&large("after", 10)).unwrap();
 }
 
-/// A file system of its own under the data directory of a node that was not started yet, which can be frozen.
+/// A freezable file system mounted at the data directory of a node that has not started yet.
 struct OwnDisk(PathBuf);
 
 impl OwnDisk {
@@ -312,9 +313,10 @@ impl OwnDisk {
         disk
     }
 
-    /// From now on no write to it comes to an end.
+    /// Freezes the file system, so that all writes block.
     fn freeze(&self) -> Frozen {
-        // Thawed by another process, also when this one is killed: what waits for the disk could not even end.
+        // A separate process thaws it even if this one is killed: processes blocked on the disk
+        // could not exit otherwise.
         let script = "trap '' TERM INT; fsfreeze -f \"$0\" && echo; cat; fsfreeze -u \"$0\"";
         let mut command = Command::new("sh");
         command.args(["-c", script]).arg(&self.0).stdin(Stdio::piped()).stdout(Stdio::piped());
@@ -331,7 +333,7 @@ impl Drop for OwnDisk {
     }
 }
 
-/// A disk that does not answer for as long as this lives. Made after the cluster, so that it ends before.
+/// A guard that keeps a disk frozen. Create it after the cluster, so that it is dropped first.
 struct Frozen(Child);
 
 impl Drop for Frozen {
@@ -362,7 +364,7 @@ fn a_leader_whose_disk_does_not_answer_is_replaced_and_its_replicas_run_elsewher
         if is_told { Ok(()) } else { Err(node.to_string()) }
     })
     .unwrap();
-    // It cannot know that its own are not wanted any more.
+    // The stalled node cannot learn that its replicas were rescheduled.
     let elsewhere = |found: &[(String, u32)]| found.iter().filter(|(_, at)| *at != 3).count() == 6;
     cluster.wait_running("six elsewhere", "six-", LIMIT, elsewhere).unwrap();
     for arguments in [&["apply", &path][..], &["ps"]] {
@@ -387,12 +389,13 @@ fn a_clone_on_another_machine_is_refused() {
     cluster.node(3).stop().unwrap();
     let own = cluster[3].data_dir();
     fs::remove_dir_all(&own).unwrap();
-    // Taken while the original runs, as when a machine is cloned: it counts one start more.
+    // A copy taken while the original runs, as when a machine is cloned. Its start count is one
+    // higher.
     copy(&cluster[2].data_dir(), &own);
     let said = refused(&mut cluster, 3);
     assert!(said.contains("is a copy: the original runs at"), "{said}");
     cluster.wait_ready_of(&[1, 2], &[1, 2]).unwrap();
-    // The original was started anew after the copy was taken: both count the same.
+    // The original restarted after the copy was taken, so both have the same start count.
     cluster.node(2).stop().unwrap();
     fs::remove_dir_all(&own).unwrap();
     copy(&cluster[2].data_dir(), &own);
@@ -417,7 +420,7 @@ fn an_older_copy_elects_nobody() {
     cluster.node(3).stop().unwrap();
     fs::remove_dir_all(&own).unwrap();
     fs::rename(own.with_extension("old"), &own).unwrap();
-    // Nobody leads: two of three are there, and one of them has forgotten what it said.
+    // No leader can be elected: two of three nodes are up, and one of them has lost its state.
     cluster.node(1).kill().unwrap();
     wait("nobody to lead", LIMIT, || {
         let path = cluster[2].file("lost.yaml", &large("lost", 10)).unwrap();
@@ -470,7 +473,7 @@ fn who_is_removed_before_its_first_start_is_told() {
     let Some(rig) = Rig::require(2) else { return };
     let mut cluster = Cluster::prepare(&rig, "").unwrap();
     cluster.found().unwrap();
-    // Nobody is there: the leader cannot bring the state.
+    // The advertised address is unreachable, so the leader cannot send the state.
     let config = cluster[2].dir().join("smr.toml");
     let text = fs::read_to_string(&config).unwrap();
     let wrong = "listen = [\"0.0.0.0:9212\"]\naddress = \"10.77.0.99:9212\"";

@@ -1,4 +1,4 @@
-//! A repository becomes what runs, from real Git servers.
+//! GitOps end to end, from real Git servers to running containers.
 
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
@@ -11,7 +11,7 @@ use smr_integration::{
 
 const LIMIT: Duration = Duration::from_mins(1);
 
-/// One replica that waits.
+/// Returns the definition of one sleeping replica.
 fn busybox(name: &str, env: &str) -> String {
     format!(
         "kind: containers\nmeta:\n  group: example\n  name: {name}\nspec:\n  image: busybox   # small\n  \
@@ -38,7 +38,7 @@ fn view(node: &Node<'_>, name: &str) -> Value {
     found.cloned().unwrap_or(Value::Null)
 }
 
-/// Waits until the repository is as wanted.
+/// Waits until the repository's view satisfies `wanted`.
 #[track_caller]
 fn wait_for(node: &Node<'_>, name: &str, what: &str, wanted: impl Fn(&Value) -> bool) -> Value {
     let found = wait(&format!("{name}: {what}"), LIMIT, || {
@@ -53,7 +53,7 @@ fn wait_state(node: &Node<'_>, name: &str, state: &str) -> Value {
     wait_for(node, name, state, |view| view["status"]["state"] == state)
 }
 
-/// Waits until these containers run, each with what it says.
+/// Waits until these containers are running, each with its `SAY` value.
 #[track_caller]
 fn wait_running(node: &Node<'_>, lab: &Lab, wanted: &[(&str, &str)]) {
     let running = || -> Result<(), String> {
@@ -122,7 +122,7 @@ fn a_repository_is_applied_when_somebody_says_so() {
         );
         assert!(node.ok(&["gitops", "repositories"]).unwrap().contains(&server.http(repository)));
 
-        // A new commit is seen, and waits.
+        // A new commit is detected but not applied.
         repository.commit("Second", &[(file, &busybox("busybox", "two"))]).unwrap();
         wait_state(node, "plain-manual", "drifted");
         let diff = node.ok(&["gitops", "diff", "gitops/examples/plain-manual"]).unwrap();
@@ -136,7 +136,7 @@ fn a_repository_is_applied_when_somebody_says_so() {
         let history = node.ok(&["gitops", "history", "gitops/examples/plain-manual"]).unwrap();
         assert!(history.contains("Second") && history.contains("First"), "{history}");
 
-        // What somebody removes is missed, and not made again.
+        // A removed object is reported as drift but not recreated.
         node.ok(&["remove", "containers/example/busybox"]).unwrap();
         wait_state(node, "plain-manual", "drifted");
         wait_running(node, lab, &[]);
@@ -159,7 +159,7 @@ fn a_repository_is_kept_applied() {
         wait_state(node, "auto", "insync");
         wait_running(node, lab, &[("example-a-1", "one"), ("example-b-1", "one")]);
 
-        // What somebody changes or removes is put back.
+        // Objects that a user changes or removes are restored.
         let said =
             node.smrctl(&["apply", &node.file("a.yaml", &busybox("a", "me")).unwrap()]).unwrap();
         assert!(said.stderr.contains("belongs to `gitops/examples/auto`"), "{}", said.stderr);
@@ -167,7 +167,7 @@ fn a_repository_is_kept_applied() {
         assert!(said.stderr.contains("whose next sync makes it again"), "{}", said.stderr);
         wait_running(node, lab, &[("example-a-1", "one"), ("example-b-1", "one")]);
 
-        // A mistake in one file changes nothing, and is placed.
+        // An error in one file changes nothing and is reported with its location.
         let wrong = b.replace("envs:", "enviroment: 1\n  replicas: x\n  envs:");
         let changed = busybox("a", "two");
         repository.commit("Wrong", &[("a.yaml", &changed), ("b.yaml", &wrong)]).unwrap();
@@ -177,13 +177,13 @@ fn a_repository_is_kept_applied() {
         node.ok(&["remove", "containers/example/b"]).unwrap();
         wait_running(node, lab, &[("example-a-1", "one"), ("example-b-1", "one")]);
 
-        // Corrected: what is gone from the repository is removed, what is new is made.
+        // After the fix, objects deleted from the repository are removed and new ones are created.
         let c = busybox("c", "one");
         repository.commit("Right", &[("b.yaml", ""), ("c.yaml", &c)]).unwrap();
         wait_running(node, lab, &[("example-a-1", "two"), ("example-c-1", "one")]);
         wait_state(node, "auto", "insync");
 
-        // The object goes, and what came from its repository with it.
+        // Removing the `gitops` object also removes the objects it created.
         node.ok(&["remove", "gitops/examples/auto"]).unwrap();
         wait_running(node, lab, &[]);
         assert!(!node.log().contains("PRIVATE KEY"), "a key is in the log");
@@ -201,7 +201,7 @@ fn what_runs_already_goes_on_when_a_repository_takes_it_over() {
         let address = format!("file://{}", repository.bare().display());
         apply(node, &gitops("local", &address, "  automaticSync: true\n"));
         wait_state(node, "local", "insync");
-        // A change that follows reaches the same object.
+        // A later commit keeps the same object.
         repository
             .commit("Second", &[("a.yaml", &text), ("b.yaml", &busybox("b", "one"))])
             .unwrap();
@@ -273,7 +273,7 @@ fn a_repository_of_repositories_comes_and_goes_as_a_whole() {
         wait_running(node, lab, &[("example-busybox-1", "auto")]);
         wait_state(node, "plain-auto", "insync");
         wait_state(node, "app-of-apps", "insync");
-        // The object belongs to the one that was first.
+        // The object stays with its first owner.
         wait_state(node, "plain-manual", "definitions_invalid");
         node.ok(&["remove", "gitops/examples/app-of-apps", "--wait"]).unwrap();
         wait_running(node, lab, &[]);
@@ -310,7 +310,7 @@ fn one_file_makes_a_machine_the_application_of_a_repository() {
     wait_running(&node, &lab, &[("example-a-1", "one")]);
     wait_state(&node, "main", "insync");
 
-    // It is asked every six minutes; a webhook is faster.
+    // Polling takes up to six minutes; a webhook triggers a fetch sooner.
     let second = repository.commit("Second", &[("deploy/a.yaml", &busybox("a", "two"))]).unwrap();
     let body = format!(
         "{{\"ref\":\"refs/heads/main\",\"repository\":{{\"clone_url\":\"{}\"}}}}",
@@ -355,7 +355,7 @@ fn a_pack_travels_through_a_registry() {
     wait_running(&node, &lab, &[("example-web-1", "hello")]);
 }
 
-/// Runs a program in a directory; returns whether it went well and all that it said.
+/// Runs a command in `dir` and returns whether it succeeded, and its combined output.
 fn run(command: &mut Command, dir: &std::path::Path) -> (bool, String) {
     let done = command.current_dir(dir).output().unwrap();
     let said = String::from_utf8_lossy(&[done.stdout, done.stderr].concat()).into_owned();
@@ -511,7 +511,7 @@ fn the_older_words_do_the_same() {
             "{text}"
         );
         assert_eq!(state["commit"], first.as_str());
-        // What was printed can be applied again.
+        // The printed output can be applied again.
         let printed = node.file("printed.json", &text).unwrap();
         assert!(smr(&["apply", &printed]).contains("object applied: gitops"));
         let said = smr(&["remove", &path]);

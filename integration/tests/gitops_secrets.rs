@@ -1,4 +1,4 @@
-//! What lets a cluster into repositories, and what is encrypted there, is shown nowhere.
+//! Repository credentials and encrypted repository content never appear in any output.
 
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
@@ -9,7 +9,7 @@ use smr_integration::{GitServer, Lab, Node, Registry, SOPS_KEY, sops_encrypt, wa
 
 const LIMIT: Duration = Duration::from_mins(1);
 
-/// Secrets that are found nowhere else, each with what it is.
+/// Unique secret values, each with a description.
 #[derive(Default)]
 struct Secrets(Vec<(&'static str, String)>);
 
@@ -21,7 +21,7 @@ impl Secrets {
         secret
     }
 
-    /// Sees that a text has none of them.
+    /// Asserts that `text` contains none of the secrets.
     #[track_caller]
     fn check(&self, place: &str, text: &str) {
         for (what, secret) in &self.0 {
@@ -113,7 +113,7 @@ fn secrets_of_repositories_are_shown_nowhere() {
     )
     .unwrap();
 
-    // Who is let in nowhere.
+    // Credentials that the server rejects.
     let wrong = secrets.new_one("wrong password");
     let token = secrets.new_one("token in an address");
     let address = server.http(&http);
@@ -163,7 +163,7 @@ fn secrets_of_repositories_are_shown_nowhere() {
     assert_eq!(applied.code, 0, "{}", applied.stderr);
     secrets.check("apply", &(applied.stdout + &applied.stderr));
 
-    // An address with a password is refused, without being told.
+    // A URL with a password is rejected without being echoed.
     let in_address = secrets.new_one("password in an address");
     let address = address.replace("http://", &format!("http://deploy:{in_address}@"));
     let file = node.file("refused.yaml", &object("refused", &address, "")).unwrap();
@@ -208,7 +208,7 @@ fn secrets_of_repositories_are_shown_nowhere() {
     let revealed = node.ok(&["get", "secret/shop/db", "--reveal"]).unwrap();
     assert!(revealed.contains(&sealed), "an administrator may ask: {revealed}");
 
-    // What somebody changes shows as drift: what was encrypted is on the other side of it.
+    // A manual change shows as drift, in a diff whose other side is the decrypted value.
     let mine: String = ["a", "other"].map(|name| configuration(name, "mine") + "---\n").concat();
     node.apply(&mine).unwrap();
     for name in ["http", "ssh"] {
@@ -216,7 +216,7 @@ fn secrets_of_repositories_are_shown_nowhere() {
     }
     show_all(&lab, &node, &secrets);
 
-    // A change in the repository has the lines of that change, and nothing that was decrypted for it.
+    // A commit contains only the changed lines, and no decrypted data.
     let patch = "spec: {data: {k: two}}";
     let said = node.ok(&["gitops", "commit", "gitops/shop/http", "configuration/shop/b", patch]);
     secrets.check("gitops commit", &said.unwrap());
@@ -225,7 +225,7 @@ fn secrets_of_repositories_are_shown_nowhere() {
     assert!(commit.contains("+    k: two"), "{commit}");
     secrets.check("the commit", &commit);
 
-    // A mistake in an encrypted file is told without the value.
+    // An error in an encrypted file is reported without the value.
     let number = secrets.new_one("encrypted value that is wrong");
     let wrong = format!(
         "kind: containers\nmeta: {{group: shop, name: x}}\nspec:\n  image: a\n  replicas: {number}\n"
@@ -246,7 +246,7 @@ fn secrets_of_repositories_are_shown_nowhere() {
     show_all(&lab, &node, &secrets);
 }
 
-/// Looks for secrets in everything that is shown of repositories.
+/// Checks all repository-related output for secrets.
 #[track_caller]
 fn show_all(lab: &Lab, node: &Node<'_>, secrets: &Secrets) {
     for format in ["json", "yaml", "wide"] {

@@ -1,7 +1,7 @@
-//! Data live through whatever happens to nodes and definitions: a counter goes on, and a database has every
-//! row it acknowledged.
+//! Data survives random node faults and definition changes: a counter never resets, and a database
+//! keeps every acknowledged row.
 //!
-//! `SMR_HISTORIES` says how many histories there are, `SMR_SEED` begins with another one.
+//! `SMR_HISTORIES` sets the number of histories and `SMR_SEED` the first seed.
 
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
@@ -10,9 +10,9 @@ use std::time::Duration;
 use smr_integration::{Cluster, Random, Rig, pace, wait};
 
 const LIMIT: Duration = Duration::from_mins(2);
-/// Objects that go through the same events, each a history of its own.
+/// Number of objects that go through the same events; each counts as one history.
 const AT_ONCE: u32 = 10;
-/// Events of a history.
+/// Number of events per history.
 const EVENTS: u32 = 6;
 
 fn below(random: &mut Random, end: u32) -> u32 {
@@ -23,7 +23,7 @@ fn number(name: &str, default: u32) -> u32 {
     std::env::var(name).ok().and_then(|it| it.parse().ok()).unwrap_or(default)
 }
 
-/// Counts its starts in its volume.
+/// Returns a definition that counts its starts in its volume.
 fn counter(round: u32, index: u32, version: u32, replicas: u32) -> String {
     format!(
         "kind: containers\nmeta: {{group: h{round}, name: c{index}}}\nspec:\n  image: busybox\n  tag: latest\n  \
@@ -33,13 +33,14 @@ fn counter(round: u32, index: u32, version: u32, replicas: u32) -> String {
     )
 }
 
-/// Asks one node for it and waits for nothing; it may be cut off.
+/// Applies through one node without waiting or checking the result, since the node may be
+/// partitioned.
 fn ask(cluster: &Cluster, host: u32, yaml: &str) {
     let path = cluster[host].file("ask.yaml", yaml).unwrap();
     cluster[host].smrctl(&["apply", &path]).unwrap();
 }
 
-/// Hosts whose engine has a volume.
+/// Returns the hosts whose engine has this volume.
 fn having(rig: &Rig, volume: &str) -> Vec<u32> {
     let has = |host: &u32| {
         let path = format!("/volumes/{volume}");
@@ -48,10 +49,10 @@ fn having(rig: &Rig, volume: &str) -> Vec<u32> {
     (1..=3).filter(has).collect()
 }
 
-/// One event; what was refused or found nobody changes nothing.
+/// Performs one random event. Rejected or unanswered requests have no effect.
 fn happen(rig: &Rig, cluster: &mut Cluster, random: &mut Random, round: u32, version: &mut u32) {
     let host = below(random, 3) + 1;
-    // Asked at another one, which may answer.
+    // Send requests to another node, which may still be reachable.
     let other = host % 3 + 1;
     let name = format!("n{host}");
     let length = Duration::from_millis(u64::from(below(random, 9_000)) + 500);
@@ -139,7 +140,7 @@ fn no_counter_begins_anew() {
     }
 }
 
-/// A database whose image declares the volume, and whose definition lists none.
+/// Returns a database whose volume is declared by its image, not by its definition.
 fn database(version: u32) -> String {
     format!(
         "kind: containers\nmeta: {{group: shop, name: db}}\nspec:\n  image: smr-examples/postgres\n  tag: '1'\n  \
@@ -147,7 +148,7 @@ fn database(version: u32) -> String {
     )
 }
 
-/// Inserts a row, and says how many there are.
+/// Inserts a row and returns the row count.
 fn insert(rig: &Rig, home: u32) -> Result<u32, String> {
     let query = "PGPASSWORD=x psql -h 127.0.0.1 -U postgres -Atqc 'create table if not exists t (i serial); insert into t default values; select count(*) from t'";
     let docker = rig[home].docker();
@@ -173,7 +174,7 @@ fn a_database_has_every_row_it_acknowledged() {
     let mut rows = 0;
     let mut check = |what: &str| {
         let count = wait(what, LIMIT, || insert(&rig, home)).unwrap();
-        // One whose answer was lost may be there as well.
+        // A row whose acknowledgement was lost may also be present.
         assert!(count > rows, "{what}: {count} rows, and there were {rows}");
         rows = count;
     };

@@ -1,5 +1,5 @@
-//! Images without a registry: copied from node to node, and pushed by users; credentials of private registries, kept once for
-//! all nodes.
+//! Images without a registry, copied between nodes or pushed by users, and cluster-wide credentials
+//! for private registries.
 
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
@@ -14,7 +14,7 @@ use smr_integration::{Client, Cluster, Docker, Lab, Node, Registry, Rig, wait};
 
 const LIMIT: Duration = Duration::from_mins(3);
 
-/// Makes an image with a layer of its own, in which `version` is in the file `/version`.
+/// Builds an image with `version` in the file `/version`.
 fn make(docker: &Docker, name: &str, version: &str) {
     let script = format!("echo {version} >/version");
     let maker = docker.run("maker", "busybox:latest", &["sh", "-c", &script]).unwrap();
@@ -25,7 +25,7 @@ fn make(docker: &Docker, name: &str, version: &str) {
     docker.remove(&maker).unwrap();
 }
 
-/// Replicas of an image on these nodes.
+/// Returns a definition with one replica of an image on each of these nodes.
 fn definition(name: &str, image: &str, nodes: &str, more: &str) -> String {
     let (repository, tag) = image.rsplit_once(':').unwrap();
     let replicas = nodes.split(',').count();
@@ -37,7 +37,7 @@ fn definition(name: &str, image: &str, nodes: &str, more: &str) -> String {
     )
 }
 
-/// Which image a container was made from.
+/// Returns the `/version` of a container's image.
 fn version(docker: &Docker, container: &str) -> String {
     let said = docker.exec(container, &["cat", "/version"]);
     said.map(|said| said.output.trim().to_owned()).unwrap_or_default()
@@ -67,7 +67,8 @@ fn an_image_that_one_node_has_runs_on_another() {
         |docker: &Docker| docker.call("GET", "/images/web:dev/json", None).unwrap()["Id"].clone();
     assert_eq!(id(rig[1].docker()), id(rig[2].docker()));
 
-    // Somebody gives the tag to another image: what runs already counts, and this is said.
+    // The tag moves to another image on one host: the running image wins, and the conflict is
+    // reported.
     let stray = "web:dev";
     rig[1].docker().call("POST", "/images/web:dev/tag?repo=kept&tag=1", None).unwrap();
     make(rig[1].docker(), stray, "second");
@@ -81,7 +82,7 @@ fn an_image_that_one_node_has_runs_on_another() {
 fn a_pushed_image_runs_everywhere_and_a_newer_one_after_a_restart() {
     let Some(rig) = Rig::require(3) else { return };
     let cluster = Cluster::form(&rig, "").unwrap();
-    // The user's own Docker is that of the third host, where nothing runs.
+    // The third host, which runs no replicas, acts as the user's Docker.
     let own = rig[3].docker();
     let push = |version: &str| {
         make(own, "web:dev", version);
@@ -166,7 +167,7 @@ fn credentials_of_a_registry_are_kept_once_and_shown_to_nobody() {
     until("two", "denied again", &is_denied);
     assert_ne!(node.smrctl(&["registry", "logout", "localhost:5000"]).unwrap().code, 0);
 
-    // What Docker has is taken without a word about it.
+    // Docker's stored credentials are used without prompting.
     let home = node.dir().join("home/.docker");
     std::fs::create_dir_all(&home).unwrap();
     let config = lab.dir().join("registry/client/config.json");

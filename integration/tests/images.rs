@@ -1,4 +1,4 @@
-//! The images of the examples, by themselves: what goes wrong here is no fault of the node.
+//! Tests of the example images without a node, to tell image problems from node problems.
 
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
@@ -45,7 +45,7 @@ fn start(docker: &Docker, name: &str, image: &str, envs: &[&str], host: &Value) 
     docker.call("POST", &format!("/containers/{name}/start"), None).unwrap();
 }
 
-/// Output of a shell command in a container once it succeeds.
+/// Retries a shell command in a container until it succeeds, and returns its output.
 fn until_ok(docker: &Docker, container: &str, script: &str) -> String {
     wait(script, Duration::from_secs(30), || match docker.exec(container, &["sh", "-c", script]) {
         Ok(done) if done.code == 0 => Ok(done.output),

@@ -1,4 +1,4 @@
-//! Each way to install smr, from a clean machine to an answer and back, with the commands of its documentation.
+//! Runs each documented installation method, from a clean machine to a working service and back.
 
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
@@ -11,19 +11,19 @@ mod texts;
 
 use machine::Machine;
 
-/// The pack that every way ends with, too.
+/// The example pack that every method must also run.
 const EXAMPLE: &str = "../examples/hello/definitions/hello.yaml";
 
-/// Where nothing but Docker is installed.
+/// The `smrctl` command for a machine that has only Docker.
 const IN_CONTAINER: &str = "docker exec --interactive smr /smrctl";
 
-/// Runs the commands of a section, and the example with `smrctl` as it is called there.
+/// Runs the commands of a section, then the example, using that section's way to call `smrctl`.
 fn answers(machine: &Machine, commands: &str, smrctl: &str) {
     machine.release();
     machine.ok(&page::commands("Say hello"));
     let said = machine.ok(commands);
     assert!(said.ends_with("hello\n"), "{said}");
-    // Its port is the same.
+    // The example uses the same port.
     machine.ok(&format!("{smrctl} remove containers/hello/web --wait"));
     let example = std::fs::canonicalize(EXAMPLE).unwrap();
     let said = machine.ok(&format!(
@@ -40,7 +40,7 @@ fn every_section_of_the_page_is_run_by_a_test() {
         "With smrmgr",
         "In a container",
         "In a container with published ports",
-        // These two need systemd, and the last one minutes: `vm_install.rs`.
+        // Two of these need systemd and the last takes minutes; see `vm_install.rs`.
         "Debian package",
         "By hand",
         "With cargo",
@@ -80,7 +80,7 @@ fn a_container_with_published_ports_answers_there() {
     let said = machine
         .ok("ETCDCTL_API=3 etcdctl --endpoints 127.0.0.1:2379 endpoint status --write-out fields");
     assert!(said.contains("\"Version\""), "{said}");
-    // What a command leaves behind is seen off, and a signal ends the node in order.
+    // Orphaned processes are reaped, and a signal stops the node gracefully.
     machine.ok("docker cp $(command -v busybox) smr:/busybox
                 docker exec smr /busybox sh -c '/busybox sleep 0.1 & /busybox true'");
     smr_integration::wait("no zombies", std::time::Duration::from_secs(10), || {
@@ -92,7 +92,7 @@ fn a_container_with_published_ports_answers_there() {
     let code =
         machine.ok("docker stop smr >/dev/null; docker inspect --format '{{.State.ExitCode}}' smr");
     assert_eq!(code, "0\n");
-    // Another container is the same node.
+    // The node keeps its identity in another container.
     machine.ok(
         "docker start smr && docker exec smr /smr agent events --wait cluster_started --timeout 1m",
     );
@@ -104,7 +104,7 @@ fn a_container_with_published_ports_answers_there() {
 fn a_container_that_is_somebody_s_machine_is_not_stopped_with_the_node_in_it() {
     let Some(machine) = Machine::require() else { return };
     machine.release();
-    // The program without the labels of its image, and another main process.
+    // Run the binary without its image's labels and under a different main process.
     machine.ok(
         "docker load --quiet --input smr-*-linux-amd64-image.tar
          docker create --name made smr:dev; docker cp $(command -v busybox) made:/busybox

@@ -1,5 +1,5 @@
-//! The WireGuard of a real kernel, in a virtual machine beside the hosts: as a flannel peer that smr has nothing to do
-//! with, and then as the backend `wireguard-kernel` of a node.
+//! Kernel WireGuard in a VM next to the hosts: first as an independent flannel peer, then as a
+//! node's `wireguard-kernel` backend.
 
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
@@ -24,7 +24,7 @@ use support::{LIMIT, address, eventually, status, wait_mesh, web};
 const NUMBER: u32 = 60;
 const SUBNETS: &str = "/coreos.com/network/subnets/";
 
-/// `smr.toml` of the node in the machine. It has no engine, so it runs nothing itself.
+/// The `smr.toml` of the node in the VM. It has no engine, so it runs no containers.
 const CONFIG: &str = r#"
 [data]
 dir = "/tmp/data"
@@ -43,7 +43,7 @@ token_file = "/etc/token"
 backend = "wireguard-kernel"
 "#;
 
-/// The façade of host 1, as a stock client sees it.
+/// Runs the stock `etcdctl` against the etcd API of host 1.
 fn etcdctl(rig: &Rig, line: &[&str], input: &str) -> String {
     let mut command = rig[1].command("etcdctl");
     command.args(["--endpoints", "127.0.0.1:2379"]).args(line);
@@ -57,7 +57,7 @@ fn etcdctl(rig: &Rig, line: &[&str], input: &str) -> String {
     printed
 }
 
-/// A new key: private, public.
+/// Generates a key and returns its private and public parts.
 fn key() -> (String, String) {
     let private = Command::new("wg").arg("genkey").output().unwrap().stdout;
     let mut public = Command::new("wg");
@@ -69,7 +69,7 @@ fn key() -> (String, String) {
     (text(private), text(public))
 }
 
-/// Leases a subnet as flannel does; returns the id of the lease.
+/// Leases a subnet as flannel does, and returns the lease ID.
 fn lease(rig: &Rig, subnet: &str, public_address: &str, key: &str) -> String {
     let granted = etcdctl(rig, &["lease", "grant", "600"], "");
     let id = granted.split_whitespace().nth(1).unwrap().to_owned();
@@ -84,17 +84,17 @@ fn lease(rig: &Rig, subnet: &str, public_address: &str, key: &str) -> String {
     id
 }
 
-/// Runs a line in the machine until it succeeds and prints this.
+/// Retries a command in the VM until it succeeds and prints `expected`.
 fn until(vm: &mut Vm, line: &str, expected: &str) -> String {
     vm.until(line, expected, LIMIT).unwrap()
 }
 
-/// Asks for echoes from the machine.
+/// Pings an address from the VM until it answers.
 fn ping(vm: &mut Vm, to: &str) {
     until(vm, &format!("ping -c 1 -W 2 {to} || true"), "1 packets received");
 }
 
-/// A script does what flannel does, with the kernel's WireGuard, and exchanges pings with containers.
+/// Emulates flannel with kernel WireGuard and exchanges pings with containers.
 fn flannel_peer(rig: &Rig, cluster: &Cluster<'_>, vm: &mut Vm) {
     let (private, public) = key();
     let id = lease(rig, "10.10.77.0-24", "10.77.0.60", &public);
@@ -132,7 +132,7 @@ fn flannel_peer(rig: &Rig, cluster: &Cluster<'_>, vm: &mut Vm) {
     vm.sh("ip link del flannel-wg; rm /tmp/key").unwrap();
 }
 
-/// The node's peers as the kernel has them: key, endpoint, networks, when the last handshake was.
+/// Returns the node's peers from the kernel: key, endpoint, allowed IPs and last handshake.
 fn peers(vm: &mut Vm) -> Vec<[String; 4]> {
     let dump = vm.sh("wg show smr0 dump").unwrap();
     let peer = |line: &str| {
@@ -163,7 +163,7 @@ fn node(rig: &Rig, cluster: &Cluster<'_>, vm: &mut Vm) {
         eventually(rig, host, &container, &format!("ping -c 1 -W 2 {device}"));
     }
 
-    // What the kernel has is what the plan says, and what stock programs see.
+    // The kernel's state, as stock tools show it, matches the plan.
     let mut found = peers(vm);
     found.sort_by(|one, two| one[1].cmp(&two[1]));
     for (host, [key, endpoint, networks, handshake]) in (1..).zip(&found) {
@@ -185,7 +185,7 @@ fn node(rig: &Rig, cluster: &Cluster<'_>, vm: &mut Vm) {
     let alive = told["peers"].as_array().unwrap().iter().filter(|peer| peer["alive"] == true);
     assert_eq!(alive.count(), 2, "{told}");
 
-    // The plan changes, and sessions of others go on.
+    // A change of the plan does not disturb the sessions of other peers.
     let (_, stranger) = self::key();
     let id = lease(rig, "10.10.78.0-24", "10.77.0.61", &stranger);
     until(vm, "wg show smr0 allowed-ips", "10.10.78.0/24");
@@ -198,12 +198,13 @@ fn node(rig: &Rig, cluster: &Cluster<'_>, vm: &mut Vm) {
     etcdctl(rig, &["lease", "revoke", &id], "");
     until(vm, "wg show smr0 allowed-ips | wc -l", "2");
 
-    // Its process ends, the kernel goes on; and one that starts again finds what is there.
+    // Traffic continues after the node exits, and a restarted node adopts the existing state.
     vm.sh("kill -9 $(cat /tmp/pid); wait").unwrap();
     ping(vm, &address(rig, 2, "shop-web-2").to_string());
     eventually(rig, 1, "shop-web-1", &format!("ping -c 1 -W 2 {device}"));
 
-    // After it nothing is left. There is no engine to take the bridge from, which it says at the end.
+    // A purge leaves nothing. It ends by reporting that there is no engine to remove the bridge
+    // from.
     let told = vm.sh("smr stop --purge --config /etc/smr.toml || true").unwrap();
     assert!(told.contains("the engine does not answer"), "{told}");
     let left = vm.sh("ip link; ip route show table all; ip addr; nft list ruleset").unwrap();

@@ -1,4 +1,4 @@
-//! The harness itself: a lab comes up, survives a killed engine, and its images work.
+//! Tests of the harness: a lab starts, survives a killed engine, and runs its images.
 
 use smr_integration::Lab;
 

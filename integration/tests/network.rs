@@ -1,4 +1,4 @@
-//! The network between containers of several hosts: subnets, encryption, names, and what is left on a host.
+//! The multi-host container network: subnets, encryption, DNS, and cleanup on a host.
 
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
@@ -8,10 +8,10 @@ use serde_json::Value;
 use smr_integration::{Cluster, Rig, wait};
 
 const LIMIT: Duration = Duration::from_mins(1);
-/// What must never be seen on the link.
+/// A marker that must never appear in plain text on the wire.
 const MARKER: &str = "plain-text-that-nobody-may-read";
 
-/// A group of web servers, one on each host, that serve the marker.
+/// Returns web servers, one per host, that serve the marker.
 fn web(replicas: u32) -> String {
     format!(
         "prefix: simplecontainer.io/v1\nkind: containers\nmeta: {{group: shop, name: web}}\nspec:\n  \
@@ -24,7 +24,7 @@ fn web(replicas: u32) -> String {
     )
 }
 
-/// The network as a node tells it.
+/// Returns a node's network status.
 fn status(cluster: &Cluster<'_>, host: u32) -> Value {
     let text = cluster[host].ok(&["net", "status", "--output", "json"]).unwrap();
     serde_json::from_str(&text).unwrap()
@@ -50,7 +50,7 @@ fn form(rig: &Rig, hosts: u32) -> Cluster<'_> {
     cluster
 }
 
-/// Runs a command in a container and waits until it succeeds; returns what it printed.
+/// Retries a command in a container until it succeeds, and returns its output.
 fn eventually(rig: &Rig, host: u32, container: &str, command: &str) -> String {
     let what = format!("`{command}` in {container}");
     wait(&what, LIMIT, || {
@@ -61,7 +61,7 @@ fn eventually(rig: &Rig, host: u32, container: &str, command: &str) -> String {
     .unwrap_or_else(|error| panic!("{error:#}"))
 }
 
-/// The addresses a name has in a container, once there are so many at least.
+/// Resolves a name in a container, waiting until it has at least `count` addresses.
 fn resolve(rig: &Rig, host: u32, container: &str, name: &str, count: usize) -> Vec<String> {
     wait(&format!("{count} addresses of {name} in {container}"), LIMIT, || {
         let ran = rig[host].docker().exec(container, &["sh", "-c", &format!("nslookup {name}")]);
@@ -78,7 +78,7 @@ fn resolve(rig: &Rig, host: u32, container: &str, name: &str, count: usize) -> V
     .unwrap_or_else(|error| panic!("{error:#}"))
 }
 
-/// A command that gets the page of a web server; the image's `wget` is of no use.
+/// Returns a command that fetches a server's page. The image's `wget` is unsuitable.
 fn fetch(address: &str) -> String {
     format!("printf 'GET / HTTP/1.0\\r\\n\\r\\n' | nc -w 2 {address} 80 | grep plain")
 }
@@ -105,7 +105,7 @@ fn containers_of_all_hosts_reach_each_other_by_name_and_nobody_else_reads_it() {
             assert!(eventually(&rig, from, &container, &fetch(&address)).contains(MARKER));
             eventually(&rig, from, &container, &format!("ping -c 1 -W 2 {address}"));
         }
-        // All replicas by one name, and by the short one of the same group.
+        // The full name and the group-local short name both resolve to all replicas.
         for name in ["cluster.shop.web.private", "web"] {
             let found = resolve(&rig, from, &container, name, 3);
             for host in 1..=3 {
@@ -114,7 +114,7 @@ fn containers_of_all_hosts_reach_each_other_by_name_and_nobody_else_reads_it() {
             }
         }
     }
-    // A datagram gets there, and what its host says of it comes back: nobody listens.
+    // A datagram reaches the other host, and the port-unreachable error comes back.
     let far = resolve(&rig, 1, "shop-web-1", "cluster.shop-web-2.private", 1).remove(0);
     let ask = format!("nslookup -type=a over-udp {far} 2>&1 | grep refused");
     eventually(&rig, 1, "shop-web-1", &ask);
@@ -160,7 +160,7 @@ fn a_service_gets_its_address_without_a_new_container_and_keeps_it() {
         if has("cluster") && has("bridge") { Ok(found) } else { Err(found.to_string()) }
     })
     .unwrap();
-    // What leads to it goes by the network that it is of.
+    // The virtual address is routed through the network that it belongs to.
     let block = given["bridge"].as_str().unwrap().rsplit_once('.').unwrap().0.to_owned();
     let route = eventually(&rig, 1, "shop-web-1", &format!("ip route | grep '^{block}.*/28'"));
     assert!(route.contains("via 172."), "{route}");
@@ -172,7 +172,7 @@ fn a_service_gets_its_address_without_a_new_container_and_keeps_it() {
         }
     }
 
-    // Without the line it stays, and so do the containers.
+    // Omitting the field keeps both the address and the containers.
     cluster[1].apply(&text).unwrap();
     let wide = cluster[1].ok(&["ps", "--output", "wide"]).unwrap();
     assert!(wide.contains(given["cluster"].as_str().unwrap()), "{wide}");
@@ -182,7 +182,7 @@ fn a_service_gets_its_address_without_a_new_container_and_keeps_it() {
     assert!(status["problems"].as_array().is_none_or(Vec::is_empty), "{status}");
 }
 
-/// Destination port of a UDP packet over IPv4 over Ethernet.
+/// Returns the destination port of a UDP/IPv4 Ethernet frame.
 fn udp_port(frame: &[u8]) -> Option<u16> {
     let ip = frame.get(14..).filter(|_| frame.get(12..14) == Some(&[0x08, 0x00]))?;
     let header = usize::from(ip.first()? & 0x0f) * 4;
@@ -190,7 +190,7 @@ fn udp_port(frame: &[u8]) -> Option<u16> {
     Some(u16::from_be_bytes([port[0], port[1]]))
 }
 
-/// Whether an IPv4 packet is from or to this range.
+/// Returns whether an IPv4 packet is from or to this range.
 fn address_in(frame: &[u8], range: [u8; 2]) -> bool {
     let Some(ip) = frame.get(14..).filter(|_| frame.get(12..14) == Some(&[0x08, 0x00])) else {
         return false;
@@ -210,7 +210,7 @@ fn a_purged_host_is_as_it_was() {
             .lines()
             .filter_map(|line| line.split(": ").nth(1).map(str::to_owned))
             .collect();
-        // Whether anybody is on Docker's own bridge is not what this is about.
+        // Ignore whether Docker's default bridge has any ports.
         let routes = run("ip", &["route"]).replace("linkdown ", "");
         (links, routes, run("nft", &["-s", "list", "ruleset"]))
     };

@@ -1,8 +1,8 @@
-//! The Nix files, as far as they can be tried without NixOS and nixpkgs: they parse, they are formatted, and the module
-//! makes of a configuration what `nix/golden/` says. `SMR_REGENERATE=1` writes that anew.
+//! Tests of the Nix files without NixOS or nixpkgs: they parse, are formatted, and the module's
+//! output matches `nix/golden/`. `SMR_REGENERATE=1` regenerates the golden files.
 //!
-//! `nix/lib.nix` stands in for nixpkgs' `lib`. `SMR_NIXPKGS_LIB`, the folder `lib` of a checkout, puts the real one in
-//! its place: the outcome has to be the same.
+//! `nix/lib.nix` stands in for nixpkgs' `lib`. Set `SMR_NIXPKGS_LIB` to the `lib` directory of a
+//! checkout to use the real one, which must give the same result.
 
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 #![expect(clippy::print_stderr, reason = "a test says that it skips itself")]
@@ -37,7 +37,7 @@ fn nix_files() -> Vec<PathBuf> {
     all
 }
 
-/// Compares with a file in the folder of what is expected, or writes it.
+/// Compares `text` with a golden file, or regenerates the file.
 #[track_caller]
 fn assert_golden(name: &str, text: &str) {
     let path = Path::new(GOLDEN).join(name);
@@ -53,7 +53,7 @@ fn assert_golden(name: &str, text: &str) {
     );
 }
 
-/// What `smr config check` says to a file; an error if it finds mistakes.
+/// Returns the output of `smr config check` for a file, as an error if the file is invalid.
 fn check(text: &str) -> Result<String, String> {
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("smr.toml");
@@ -74,7 +74,7 @@ fn every_nix_file_parses() {
     }
 }
 
-/// Debian 12 has no formatter for Nix. Where there is `nixfmt`, it has the last word.
+/// Debian 12 has no Nix formatter. If `nixfmt` is installed, it is authoritative.
 #[test]
 fn every_nix_file_is_formatted() {
     for file in nix_files() {
@@ -98,13 +98,13 @@ fn every_nix_file_is_formatted() {
     }
 }
 
-/// The values of a key in a unit, which may be there several times.
+/// Returns the values of a unit key, which may be repeated.
 fn values(of: &Value) -> Vec<Value> {
     of.as_array().cloned().unwrap_or_else(|| vec![of.clone()])
 }
 
-/// Takes out of a unit what is, word for word, in that of other distributions: who changes a line there need not pin it
-/// here. That nothing of it is missing is a test of its own.
+/// Removes the settings that are identical in the generic unit, so that changing one there needs no
+/// golden update. A separate test checks that none is missing.
 fn remove_shared(unit: &mut Value) {
     let shared = fs::read_to_string("../packaging/smr.service").unwrap();
     for section in ["unitConfig", "serviceConfig"] {
@@ -159,7 +159,7 @@ fn a_value_of_the_wrong_type_is_refused_and_a_wrong_key_is_found_by_the_program(
     assert!(outcome["check"].as_str().unwrap().contains("/bin/smr config check "), "{outcome:#}");
 }
 
-/// Neither is hardened less than the other.
+/// The NixOS unit and the generic unit must be equally hardened.
 #[test]
 fn the_service_is_that_of_other_distributions() {
     let Some(nix) = Nix::require() else { return };
@@ -174,7 +174,7 @@ fn the_service_is_that_of_other_distributions() {
     for (key, value) in pairs {
         let values = values(&service[key]);
         match key {
-            // The program is in the Nix store, which nobody writes to.
+            // The binary is in the read-only Nix store.
             "ReadWritePaths" if value.contains("/usr/") => {}
             _ if value.contains("/bin/smr") => {
                 let (_, arguments) = value.split_once("/bin/smr").unwrap();
@@ -207,7 +207,7 @@ fn the_flake_has_its_outputs_and_the_machines_of_its_tests_are_good_configuratio
     }
 }
 
-/// A build with Nix sees only the files that `nix/package.nix` names.
+/// A Nix build sees only the files listed in `nix/package.nix`.
 #[test]
 fn the_package_is_built_from_every_file_that_the_program_includes() {
     let Some(nix) = Nix::require() else { return };
@@ -258,7 +258,7 @@ fn the_examples_of_the_manual_work() {
     }
 }
 
-/// One host has the firewall in its older form, the other one in the newer.
+/// One host uses the older form of the NixOS firewall, the other the newer one.
 #[test]
 fn nodes_and_containers_reach_each_other_with_what_the_module_opens() {
     let Some(nix) = Nix::require() else { return };
@@ -286,7 +286,7 @@ fn nodes_and_containers_reach_each_other_with_what_the_module_opens() {
     }
 }
 
-/// Who changes the branch in one file has to run `nix flake update`.
+/// Changing the branch in one file requires `nix flake update`.
 #[test]
 fn the_lock_file_pins_what_the_flake_asks_for() {
     let Some(nix) = Nix::require() else { return };

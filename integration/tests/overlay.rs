@@ -1,7 +1,8 @@
-//! The network between containers of several hosts under what happens to networks: big transfers, lost packets,
-//! hosts that go, come back and move, NAT, rollouts, restarts, strangers' rules, strangers' peers.
+//! The overlay network under stress: large transfers, packet loss, hosts that fail, return or
+//! change address, NAT, rollouts, restarts, foreign firewall rules and foreign peers.
 //!
-//! `SMR_TRANSFER_MB` (50), `SMR_LOSSY_MB` (a tenth of that, at most 20) and `SMR_ROLLOUTS` (3) say how much of it.
+//! `SMR_TRANSFER_MB` (50), `SMR_LOSSY_MB` (a tenth of that, at most 20) and `SMR_ROLLOUTS` (3) set
+//! the size of the tests.
 
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 #![expect(clippy::print_stderr, reason = "how long it took is worth knowing")]

@@ -1,4 +1,4 @@
-//! What `cargo xtask image`, `deb` and `dist` make of a program, as those see it who install it.
+//! The artifacts of `cargo xtask image`, `deb` and `dist`, as users install them.
 
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
@@ -13,7 +13,7 @@ use std::process::Command;
 
 use smr_integration::smr_binary;
 
-/// Runs a command of the `xtask` beside the program under test, with that program; returns what it said.
+/// Runs an `xtask` command on the binary under test and returns its output.
 fn xtask(arguments: &[&str]) -> String {
     let program = smr_binary().unwrap();
     let mut command = Command::new(program.with_file_name("xtask"));
@@ -21,7 +21,7 @@ fn xtask(arguments: &[&str]) -> String {
     output(&mut command)
 }
 
-/// Standard output of a command that succeeds.
+/// Runs a command that must succeed, and returns its stdout.
 fn output(command: &mut Command) -> String {
     let output = command.output().unwrap();
     let said = [output.stdout, output.stderr].map(|text| String::from_utf8(text).unwrap());

@@ -1,4 +1,5 @@
-//! Files and directories of a Compose project: themselves on the node that it is applied at, copies on others.
+//! Files and directories of a Compose project: the originals are mounted on the node it is applied
+//! at, and copies elsewhere.
 
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
@@ -8,8 +9,8 @@ use smr_integration::{Cluster, Rig, wait};
 
 const LIMIT: Duration = Duration::from_mins(1);
 
-/// One replica on each node, with a directory that is only read and a public file; and a proxy with a file that it
-/// writes to.
+/// A project with one replica per node that mounts a read-only directory and a public file, and a
+/// proxy with a writable file.
 const PROJECT: &str = "name: files
 services:
   web:
@@ -60,7 +61,7 @@ fn a_project_has_its_own_files_on_its_node_and_copies_elsewhere() {
     };
     let (here, elsewhere) = (on(1), on(2));
 
-    // What is added later is seen where the directory is; the other node has it after the next apply.
+    // A new file is visible at once on the local node, and on the other node after the next apply.
     fs::write(dir.path().join("music/two"), "second").unwrap();
     assert_eq!(run(&here, "cat /music/two; ls /later").trim(), "second");
     assert_eq!(run(&elsewhere, "ls /music; ls /later").trim(), "one");
@@ -76,7 +77,7 @@ fn a_project_has_its_own_files_on_its_node_and_copies_elsewhere() {
     })
     .unwrap();
 
-    // A file that a service writes to is the file of the project, with its mode, also after a restart.
+    // A writable file is the project's original and keeps its mode, even after a restart.
     let proxy = running("files-proxy-", 1);
     assert_eq!(proxy[0].1, 1, "it is tied to the node that has its file");
     run("files-proxy-1", "stat -c %a /acme.json >> /acme.json");

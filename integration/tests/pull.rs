@@ -1,4 +1,4 @@
-//! Images come from a real registry: open, private, out of reach and back, with a tag that moves.
+//! Image pulls from a real registry: open, private, temporarily unreachable, and with a moving tag.
 
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
@@ -10,7 +10,7 @@ use smr_integration::{Lab, Node, Registry, wait};
 
 const LIMIT: Duration = Duration::from_mins(1);
 
-/// One replica of an image of the registry; `extra` are further lines of its `spec`.
+/// Returns a definition with one replica of a registry image. `extra` are additional `spec` lines.
 fn definition(name: &str, image: &str, extra: &[&str]) -> String {
     let (repository, tag) = image.rsplit_once(':').unwrap();
     let mut text = format!(
@@ -31,7 +31,7 @@ fn apply(node: &Node<'_>, yaml: &str) -> String {
     said
 }
 
-/// Waits until the status of the first replica of object `name` is as wanted, and returns it.
+/// Waits until the status of the first replica of `name` satisfies `wanted`, and returns it.
 fn status(node: &Node<'_>, name: &str, what: &str, wanted: impl Fn(&Value) -> bool) -> Value {
     let seen = wait(&format!("`{name}`: {what}"), LIMIT, || {
         let text = node.ok(&["ps", "--output", "json"]).map_err(|error| format!("{error:#}"))?;
@@ -49,7 +49,7 @@ fn is_running(status: &Value) -> bool {
     status["state"] == "running" && status["imageState"] == "pulled"
 }
 
-/// Whether it failed with this code and a message with these words.
+/// Returns whether the pull failed with this code and a message that contains `words`.
 fn failed(status: &Value, code: &str, words: &str) -> bool {
     let message = status["reason"]["message"].as_str().unwrap_or_default();
     status["state"] == "daemon_failure"
@@ -58,7 +58,7 @@ fn failed(status: &Value, code: &str, words: &str) -> bool {
         && message.contains(words)
 }
 
-/// Which of the pushed images the container was made from.
+/// Returns the `/version` of a container's image.
 fn version(lab: &Lab, container: &str) -> String {
     let said = lab.docker().exec(container, &["cat", "/version"]).unwrap();
     said.output.trim().to_owned()
@@ -75,7 +75,7 @@ fn an_image_the_engine_lacks_is_pulled_and_runs() {
     registry.tag("pull/pinned:2", "1").unwrap();
     let node = Node::start(&lab, "").unwrap();
 
-    // As long as the registry keeps silent, the pull is under way.
+    // The pull stays in progress while the registry is frozen.
     registry.freeze().unwrap();
     apply(&node, &definition("app", &image, &[]));
     status(&node, "app", "pulling", |it| it["imageState"] == "pulling" && it["state"] == "start");
@@ -98,7 +98,7 @@ fn an_image_the_engine_lacks_is_pulled_and_runs() {
 
 #[test]
 fn a_private_image_needs_the_credentials_and_nobody_sees_them() {
-    // Distinctive, and each with the form in which definitions hold it.
+    // Distinctive passwords, each with the base64 form used in definitions.
     const RIGHT: &str = "zq-registry-password-5521";
     const RIGHT_AUTH: &str = "Y2k6enEtcmVnaXN0cnktcGFzc3dvcmQtNTUyMQ==";
     const WRONG: &str = "zq-mistaken-password-8034";
@@ -129,7 +129,7 @@ fn a_private_image_needs_the_credentials_and_nobody_sees_them() {
     .unwrap();
     status(&node, "app", "denied with a wrong password", |it| it["generation"] == 2 && denied(it));
 
-    // By lookup: first nothing is there, then the wrong thing, then the right one.
+    // Credentials by lookup: first missing, then wrong, then correct.
     let lookup = [
         "configuration: {registry: '(( lookup \"secret/pull/registry:auth\" ))'}",
         "registryAuth: (( .registry ))",
@@ -208,7 +208,7 @@ fn a_registry_out_of_reach_is_tried_again_and_told_apart_from_a_missing_tag() {
     status(&node, "absent", "running", is_running);
 }
 
-/// Time from the failure to the next attempt.
+/// Returns the delay between the failure and the next attempt.
 fn delay(status: &Value) -> Option<SignedDuration> {
     let time = |field: &str| status[field].as_str()?.parse::<Timestamp>().ok();
     Some(time("retryAt")?.duration_since(time("since")?))
@@ -226,7 +226,7 @@ fn always_follows_a_moved_tag_and_never_does_not_ask_the_registry() {
     node.apply(&definition("moved", &image, &["pullPolicy: Always"])).unwrap();
     node.apply(&definition("kept", &image, &[])).unwrap();
     registry.tag("pull/app:2", "1").unwrap();
-    // A replica made anew is what the others of its generation are; who asks for it gets what the tag means now.
+    // A recreated replica keeps the image of its generation; `--pull` resolves the tag again.
     let again: [(&str, &[&str], &str); 3] = [
         ("kept", &["restart", "containers/pull/pull-kept-1"], "first"),
         ("moved", &["restart", "containers/pull/pull-moved-1"], "first"),
@@ -248,7 +248,7 @@ fn always_follows_a_moved_tag_and_never_does_not_ask_the_registry() {
     status(&node, "never", "missing and not pulled", refused);
     assert!(!registry.log()[asked..].contains("/v2/"), "{}", &registry.log()[asked..]);
 
-    // Somebody else brings it.
+    // Another Docker client pulls the image.
     registry.pull(&other).unwrap();
     status(&node, "never", "running", is_running);
     assert_eq!(version(&lab, "pull-never-1"), "other");

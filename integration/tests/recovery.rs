@@ -1,5 +1,6 @@
-//! Two of three nodes are lost for good: the third shows what it has, goes on alone when told so, and is
-//! joined again. One of three is damaged: it is repaired by the others, and nothing that is done to it harms them.
+//! Disaster recovery. When two of three nodes are lost for good, the third serves its local data,
+//! recovers alone on request, and accepts new members. When one of three is damaged, the others
+//! repair it and are not harmed by anything done to it.
 
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
@@ -36,7 +37,7 @@ spec:
   spread: {spread: specific, agents: [2]}
 ";
 
-/// Needs the name of a container, and the network, that the former node left behind.
+/// A definition that needs a container name and a network that the previous node left behind.
 const GLOBAL: &str = "
 kind: containers
 meta: {group: keep, name: box}
@@ -50,7 +51,8 @@ spec:
   placement: {constraints: ['node.name==n2']}
 ";
 
-/// `box` on every node, `home` on the one it was applied to, `bound` on the second.
+/// Forms a cluster with `box` on every node, `home` on the node it was applied at, and `bound` on
+/// the second.
 fn form(rig: &Rig) -> Cluster<'_> {
     for host in rig.hosts() {
         host.image("busybox").unwrap();
@@ -61,14 +63,15 @@ fn form(rig: &Rig) -> Cluster<'_> {
     cluster
 }
 
-/// Waits until all replicas run, and nothing is left of one that has moved.
+/// Waits until all replicas are running and no moved replica has a leftover container.
 fn wait_each_once(cluster: &Cluster<'_>) {
     let five = |found: &[(String, u32)]| found.len() == 5;
     let what = "five running containers";
     cluster.wait_running(what, "keep-", Duration::from_secs(60), five).unwrap();
 }
 
-/// The node has all that can run without the others, and says why the rest does not.
+/// Asserts that the node runs everything that can run without the others, and explains why the rest
+/// does not.
 fn has_everything(node: &Node) {
     let revealed = node.ok(&["get", "secret/keep/key", "--reveal"]).unwrap();
     assert!(revealed.contains("a2VwdA=="), "{revealed}");
@@ -112,7 +115,7 @@ fn one_survivor_of_three_goes_on_with_everything() {
     let Some(rig) = Rig::require(3) else { return };
     let mut cluster = form(&rig);
 
-    // While it runs, and while it could go on, it is left alone.
+    // Recovery is refused while the node is running or could continue normally.
     let runs = recover(&cluster[3], &["--yes"]);
     assert!(!runs.status.success(), "{}", shown(&runs));
     assert!(shown(&runs).contains("a node runs in"), "{}", shown(&runs));
@@ -122,7 +125,7 @@ fn one_survivor_of_three_goes_on_with_everything() {
     assert!(shown(&needless).contains("the quorum is not lost"), "{}", shown(&needless));
     cluster.node(3).restart().unwrap();
     cluster.wait_ready().unwrap();
-    // On a slow machine it was away for long enough to lose its replicas.
+    // On a slow machine, the node may have been down long enough to lose its replicas.
     wait_each_once(&cluster);
 
     cluster.node(1).kill().unwrap();
@@ -148,7 +151,7 @@ fn one_survivor_of_three_goes_on_with_everything() {
     let nodes = three.ok(&["node", "ls"]).unwrap();
     assert!(nodes.contains("n3") && !nodes.contains("n1") && !nodes.contains("n2"), "{nodes}");
 
-    // The others join as new members, when their directories are empty.
+    // With empty data directories, the others join as new members.
     let token = three.ok(&["token", "create", "--quiet"]).unwrap();
     fs::write(cluster[2].dir().parent().unwrap().join("token"), token).unwrap();
     let two = cluster.node(2);
@@ -162,7 +165,7 @@ fn one_survivor_of_three_goes_on_with_everything() {
     let stranger = stranger.unwrap();
     cluster.node(2).restart().unwrap();
     cluster.wait_ready_of(&[2, 3], &[2, 3]).unwrap();
-    // It is known by its labels, and in nobody's way any more.
+    // Leftover containers are recognized by their labels and removed.
     let now = container(&cluster[2], "");
     assert!(!left.iter().any(|id| now.contains(id)) && now.contains(&stranger), "{now:?}");
     let events = cluster[3].ok(&["events", "--no-follow"]).unwrap();
@@ -177,7 +180,7 @@ fn restore(node: &Node, file: &str, phrase: &str, more: &[&str]) -> Output {
     command.args(more).output().unwrap()
 }
 
-/// Damages a log in a place after which there are whole records.
+/// Corrupts the write-ahead log at a position that is followed by intact records.
 fn damage(node: &Node) {
     let logs = fs::read_dir(node.data_dir().join("store/wal")).unwrap();
     let mut logs: Vec<_> = logs.map(|it| it.unwrap().path()).collect();
@@ -189,7 +192,7 @@ fn damage(node: &Node) {
     fs::write(log, bytes).unwrap();
 }
 
-/// Starts a node that refuses to; what it says.
+/// Starts a node that must refuse to run, and returns its log output.
 fn refuses_to_start(cluster: &mut Cluster<'_>, number: u32) -> String {
     let before = cluster[number].log().len();
     cluster.node(number).spawn().unwrap();
@@ -201,8 +204,8 @@ fn refuses_to_start(cluster: &mut Cluster<'_>, number: u32) -> String {
     cluster[number].log().split_off(before)
 }
 
-/// The second of three nodes is damaged, is not restored beside the others, is a copy of its own past that says that
-/// all others were removed, and joins again.
+/// The second of three nodes is damaged, is refused a restore next to the others, comes back as a
+/// stale copy that claims all others were removed, and finally rejoins.
 fn a_damaged_member_harms_nobody(cluster: &mut Cluster<'_>, file: &str, phrase: &str) {
     let lines = cluster[2].ok(&["context", "export", "--api", "localhost:1443"]).unwrap();
     let words: Vec<&str> = lines.split_whitespace().collect();
@@ -230,7 +233,7 @@ fn a_damaged_member_harms_nobody(cluster: &mut Cluster<'_>, file: &str, phrase: 
     let said = refuses_to_start(cluster, 2);
     assert!(said.contains("node.json` is damaged") && !said.contains("put it back"), "{said}");
 
-    // An older program restores it all the same: with its key, under its id.
+    // An older version restores it anyway, with its original key and ID.
     let (data, aside) = (cluster[2].data_dir(), cluster[2].dir().join("aside"));
     fs::rename(&data, &aside).unwrap();
     let restored = restore(&cluster[2], file, phrase, &[]);
@@ -246,7 +249,7 @@ fn a_damaged_member_harms_nobody(cluster: &mut Cluster<'_>, file: &str, phrase: 
     .unwrap();
     cluster.wait_ready_of(&[1, 3], &[1, 3]).unwrap();
     assert!(cluster.node(1).runs() && cluster.node(3).runs());
-    // They still know it after all of them were off.
+    // The others still remember it after all of them restart.
     for number in [1, 3] {
         cluster.node(number).kill().unwrap();
     }
@@ -266,7 +269,7 @@ fn a_damaged_member_harms_nobody(cluster: &mut Cluster<'_>, file: &str, phrase: 
     }
     cluster.node(2).restart().unwrap();
     cluster.wait_ready().unwrap();
-    // Its id is another one.
+    // The node has a new ID.
     cluster[1].apply(&OBJECTS.replace("agents: [2]", "agents: [4]")).unwrap();
     wait_each_once(cluster);
 }
@@ -279,7 +282,7 @@ fn a_backup_of_three_nodes_becomes_one_node() {
     fs::write(&phrase, "correct horse battery").unwrap();
     let phrase = phrase.to_string_lossy().into_owned();
     let file = rig[1].dir().join("cluster.backup").to_string_lossy().into_owned();
-    // Any node makes it, whoever leads.
+    // Any node can create the backup, not only the leader.
     let mut create = cluster[2].program("smr");
     let created = create.args(["backup", "create", &file, "--passphrase-file", &phrase]).output();
     let created = created.unwrap();

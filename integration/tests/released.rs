@@ -1,7 +1,8 @@
-//! What a released program wrote, and what was written for it, in the hands of today's: a data folder, a backup,
-//! exported contexts; commands and flags, keys of `smr.toml`, routes and what is sent over them, metrics.
+//! Backward compatibility with the last release: its data directory, backup and exported contexts,
+//! and its commands, flags, `smr.toml` keys, API routes and payloads, and metrics.
 //!
-//! The files of a release are in a folder named after its commit; `make.sh` makes them with a given program.
+//! A release's fixtures are in a directory named after its commit; `make.sh` generates them with a
+//! given binary.
 
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 #![expect(clippy::print_stderr, reason = "a test that skips itself says so")]
@@ -22,7 +23,7 @@ use opened::{Clock, Opened, file};
 use serde_json::Value;
 use smr_integration::wait;
 
-/// Questions whose answers are the same for good: they are about what was stored.
+/// Queries about stored data, whose results must never change.
 const STORED: &[&str] = &[
     "apply OBJECTS --dry-run --output json",
     "rollout history containers/shop/web --output json",
@@ -31,10 +32,10 @@ const STORED: &[&str] = &[
     "cluster settings --output json",
 ];
 
-/// The same about what is removed when its time is over.
+/// A query about stored data that expires.
 const MORTAL: &str = "token ls --output json";
 
-/// Questions about the present: the same things are told, in the same places.
+/// Queries about live state, whose results must keep the same fields.
 const PRESENT: &[&str] = &[
     "list --output json",
     "events --past --output json",
@@ -57,7 +58,7 @@ const PRESENT: &[&str] = &[
     "version --output json",
 ];
 
-/// Everything the node tells of what it has, confidential values included.
+/// Runs all queries, revealing confidential values.
 fn ask(node: &Opened) -> (Answers, Shapes) {
     let names = node.ok("list --output name");
     let reveal = |name: &str| format!("get {name} --reveal --output json");
@@ -67,8 +68,8 @@ fn ask(node: &Opened) -> (Answers, Shapes) {
     (node.answers(stored), shapes(&node.answers(PRESENT.iter().copied())))
 }
 
-/// Compares what a node says with what the released program said on the same data. The present takes a moment to
-/// be told: the node looks for its engine first.
+/// Compares a node's responses with those of the released binary on the same data. Live state takes
+/// a moment to appear, because the node first looks for its engine.
 #[track_caller]
 fn compare(node: &Opened) {
     let path = file("answers.json");
@@ -95,7 +96,7 @@ fn text(lacks: &[Lack]) -> String {
     lacks.iter().map(ToString::to_string).collect::<Vec<_>>().join("\n")
 }
 
-/// A node on the released data folder.
+/// Starts a node on the release's data directory.
 fn opened(clock: Clock) -> Opened {
     let mut node = Opened::prepare(clock);
     node.unpack("data.tar.gz");
@@ -151,7 +152,7 @@ fn released_contexts_are_imported_and_let_in() {
         let exported = fs::read_to_string(file(&format!("{name}.context"))).unwrap();
         let import = format!("context import --offline --yes --name {name} {}", exported.trim());
         node.ok(&import);
-        // The node has other addresses than the one that made them.
+        // The node's addresses differ from those of the node that exported the contexts.
         let moved = node.ok(&format!("context export {name} --api {}", node.api()));
         node.ok(&format!("context import --yes --name {name} {}", moved.trim()));
         let shown = node.ok(&format!("--context {name} get secret/shop/db --output json"));

@@ -1,4 +1,4 @@
-//! The harness itself: hosts reach each other, until a cable is cut or the power is.
+//! Tests of the harness: hosts reach each other until a link or the power is cut.
 
 use std::time::Duration;
 

@@ -1,5 +1,4 @@
-//! A change reaches the replicas while they go on serving: rolling, paused, taken back, tried on a few first,
-//! and across the drain of a node.
+//! Rollouts keep replicas serving: rolling updates, pauses, rollbacks, canaries, and node drains.
 
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
@@ -12,11 +11,11 @@ use serde_json::{Value, json};
 use smr_integration::{Cluster, Rig, docker::encode, wait};
 
 const LIMIT: Duration = Duration::from_mins(1);
-/// A container of [`web`] is good for nothing before.
+/// The time before a container of [`web`] can serve.
 const WARM_UP: Duration = Duration::from_secs(1);
 const WEB: &str = "containers/six/web";
 
-/// Six replicas that need a while to become ready. `say` is what a change changes.
+/// Returns six replicas that take a while to become ready. Changing `say` triggers a rollout.
 fn web(say: &str, more: &str) -> String {
     format!(
         "prefix: simplecontainer.io/v1\nkind: containers\nmeta: {{group: six, name: web}}\n\
@@ -27,7 +26,7 @@ fn web(say: &str, more: &str) -> String {
     )
 }
 
-/// The same, but each container ends at once.
+/// Like `web`, but each container exits immediately.
 fn broken(say: &str) -> String {
     web(say, "").replace("sleep 1; touch /tmp/ready; exec sleep 3600", "exit 7")
 }
@@ -38,7 +37,7 @@ fn formed(rig: &Rig) -> Cluster<'_> {
     cluster
 }
 
-/// What `rollout status` says.
+/// Returns the output of `rollout status`.
 fn rollout(cluster: &Cluster<'_>) -> Value {
     let text = cluster[2].ok(&["rollout", "status", WEB, "--output", "json"]).unwrap();
     serde_json::from_str(&text).unwrap()
@@ -55,12 +54,12 @@ fn wait_state(cluster: &Cluster<'_>, state: &str) -> Value {
     .unwrap()
 }
 
-/// What the replicas that serve say, by index; of a replica that is being changed both may.
+/// Returns the index and `SAY` value of each container. A replica being updated may appear twice.
 fn said(rig: &Rig) -> Vec<(String, String)> {
     let mut found = Vec::new();
     for host in rig.hosts() {
         for container in host.docker().containers(&json!({"label": ["smr.group=six"]})).unwrap() {
-            // It may go between the two looks.
+            // The container may be removed between the list and the inspect.
             let Ok(inside) = host.docker().inspect(&container.id) else { continue };
             let mut environment = inside["Config"]["Env"].as_array().unwrap().iter();
             let say = environment.find_map(|it| it.as_str()?.strip_prefix("SAY="));
@@ -72,16 +71,16 @@ fn said(rig: &Rig) -> Vec<(String, String)> {
     found
 }
 
-/// Whether each of the six says this, and nobody anything else.
+/// Asserts that there are exactly six containers, all with this `SAY` value.
 fn all_say(rig: &Rig, say: &str) {
     let wanted: Vec<_> = (1..=6).map(|index| (index.to_string(), say.to_owned())).collect();
     assert_eq!(said(rig), wanted);
 }
 
-/// The containers that run at one moment, from which the engines' own records are followed.
+/// A snapshot of the running containers, from which engine events are replayed.
 struct Moment {
     nanos: i64,
-    /// Replica of each container, by its id.
+    /// The replica index of each container, by container ID.
     running: BTreeMap<String, String>,
 }
 
@@ -97,8 +96,8 @@ impl Moment {
         Self { nanos, running: all.map(|it| (it.id, it.labels["smr.index"].clone())).collect() }
     }
 
-    /// Fewest replicas that had a container past its warm-up at the same time, since then. What the
-    /// engines recorded counts, so no moment is missed.
+    /// Returns the minimum number of replicas with a warmed-up container since the snapshot. It
+    /// replays engine events, so no moment is missed.
     fn fewest_served(self, rig: &Rig) -> usize {
         let mut changes: Vec<(i64, String, Option<String>)> = Vec::new();
         for host in rig.hosts() {
@@ -123,7 +122,7 @@ impl Moment {
         let until = now();
         for (_, id, begun) in changes.into_iter().filter(|(at, ..)| *at <= until) {
             match begun {
-                // It may have ended before it was warm.
+                // The container may have exited before its warm-up ended.
                 Some(index) if !ended.contains(&id) => drop(serving.insert(id, index)),
                 Some(_) => {}
                 None => {
@@ -137,7 +136,7 @@ impl Moment {
     }
 }
 
-/// Starts and ends of our containers since a moment, as an engine recorded them.
+/// Returns the engine's start and exit events for the test's containers after `since`.
 fn events(docker: &smr_integration::Docker, since: i64) -> Vec<Value> {
     let filters = json!({"type": ["container"], "event": ["start", "die"],
         "label": ["smr.group=six"]});
@@ -173,13 +172,13 @@ fn a_rolling_change_and_its_undoing_keep_every_replica_served() {
     let history = cluster[3].ok(&["rollout", "history", WEB, "--output", "name"]).unwrap();
     assert_eq!(history.lines().collect::<Vec<_>>(), ["3", "2", "1"]);
 
-    // Several at a time are faster and keep what they promise, too.
+    // Parallel updates also keep every replica served.
     let before = Moment::note(&rig);
     cluster[1].apply(&web("three", "update: {parallelism: 3}")).unwrap();
     wait_state(&cluster, "completed");
     all_say(&rig, "three");
     assert_eq!(before.fewest_served(&rig), 6, "three at a time");
-    // With the old one stopped first, one at a time is missing.
+    // With stop-first, one replica at a time is unavailable.
     let before = Moment::note(&rig);
     cluster[1].apply(&web("four", "update: {order: stop-first}")).unwrap();
     wait_state(&cluster, "completed");
@@ -206,7 +205,7 @@ fn a_change_that_fails_stops_and_the_old_replicas_serve() {
     wait_state(&cluster, "completed");
     all_say(&rig, "one");
 
-    // An image that is nowhere stops nothing that runs; a better definition goes ahead of it.
+    // A missing image stops no running container, and a corrected definition supersedes it.
     let absent = web("absent", "").replace("tag: latest", "tag: absent");
     let path = cluster[1].file("absent.yaml", &absent).unwrap();
     cluster[1].ok(&["apply", &path]).unwrap();
@@ -222,7 +221,7 @@ fn a_change_that_fails_stops_and_the_old_replicas_serve() {
     all_say(&rig, "better");
     assert_eq!(before.fewest_served(&rig), 6, "all the time");
 
-    // Asked to, it goes back by itself.
+    // With `onFailure: rollback`, it rolls back automatically.
     let path = cluster[1]
         .file(
             "back.yaml",
@@ -252,7 +251,7 @@ fn another_secret_and_a_restart_keep_every_replica_served() {
     cluster[2].apply(&secret("two")).unwrap();
     wait_state(&cluster, "completed");
     all_say(&rig, "two");
-    // One that is no good goes no further than to the first replica, which gets the former one back.
+    // A bad secret reaches only the first replica, which is rolled back to the previous value.
     let path = cluster[3].file("bad.yaml", &secret("bad")).unwrap();
     let applied = cluster[3].smrctl(&["apply", &path, "--wait"]).unwrap();
     assert_eq!(applied.code, 1, "{applied:?}");

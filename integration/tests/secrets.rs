@@ -1,4 +1,4 @@
-//! A secret is in the container that asked for it, and nowhere else.
+//! A secret appears in the container that requested it and nowhere else.
 
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
@@ -9,10 +9,10 @@ use std::{
 
 use smr_integration::{Lab, Node};
 
-/// Distinctive, so that finding it anywhere is finding the secret.
+/// A distinctive value, so that any match is a leak.
 const PLAIN: &str = "zq-top-secret-value-7193";
 
-/// The same as it is stored by convention.
+/// The same value in its conventional base64 form.
 const ENCODED: &str = "enEtdG9wLXNlY3JldC12YWx1ZS03MTkz";
 
 #[test]
@@ -74,7 +74,8 @@ fn assert_hidden(what: &str, bytes: &[u8]) {
     }
 }
 
-/// Command lines of all processes, but not of this one and its children that look for it.
+/// Returns the command lines of all processes, except this one and its children that search for the
+/// secret.
 fn process_list() -> String {
     let mut list = String::new();
     for entry in fs::read_dir("/proc").unwrap().flatten() {

@@ -1,4 +1,4 @@
-//! The published pages on joining, word for word on two hosts whose names resolve.
+//! Runs the published instructions for joining verbatim, on two hosts with resolvable names.
 
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
@@ -34,7 +34,7 @@ spec:
   stopSignal: SIGKILL
 ";
 
-/// A machine with the three programs, and nothing else but where its Docker is.
+/// A machine with only the three binaries and the address of its Docker engine.
 struct Machine<'rig> {
     lab: &'rig Lab,
     /// Never started by the harness.
@@ -51,7 +51,7 @@ fn machines(rig: &Rig) -> Vec<Machine<'_>> {
 }
 
 impl Machine<'_> {
-    /// A line for the shell, as it is published.
+    /// Builds a command that runs a published shell line verbatim.
     fn command(&self, line: &str) -> Command {
         let dir = self.node.dir();
         let bin = dir.join("bin");
@@ -89,7 +89,8 @@ impl Machine<'_> {
     }
 }
 
-/// Waits until `smrctl ps` on both prints the same table, with all of these; returns it.
+/// Waits until `smrctl ps` prints the same table on both machines, containing all of `shown`, and
+/// returns it.
 fn same_table(machines: &[Machine<'_>], shown: &[&str]) -> String {
     wait("the same table on both", LIMIT, || {
         let tables: Vec<String> = machines.iter().map(|it| it.ok("smrctl ps")).collect();
@@ -122,8 +123,8 @@ fn the_page_on_joining_holds_word_for_word() {
     let table = same_table(&machines, &["example-busybox-1", "example-busybox-2"]);
     assert!(table.contains("node-1") && table.contains("node-2"), "{table}");
 
-    // The cluster is restarted: the leader first, then the other one is drained.
-    // A client of either node sees that it was drained, though it is so for a moment only.
+    // Restart the cluster: the leader first, then the other node is drained. Clients of both nodes
+    // see the drain, although it lasts only a moment.
     let watch = |machine: &Machine<'_>| {
         let mut event = machine.command("smrctl events --wait drain_success");
         event.stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap()
@@ -198,7 +199,7 @@ fn the_first_page_holds_in_its_old_words() {
     assert!(table.contains("smr-agent-1") && table.contains("smr-agent-2"), "{table}");
     two.ok("smrmgr restart -a smr-agent-2 -d smr2.example.com");
     same_table(&machines, &["example-busybox-1", "example-busybox-2"]);
-    // Stopping moves everything away first.
+    // Stopping a node drains it first.
     let stop = "spread:\n    spread: specific\n    agents: [1, 2]";
     two.node.file("Containers.yaml", &BUSYBOX.replace(stop, "spread: {spread: uniform}")).unwrap();
     two.ok("smrctl apply Containers.yaml --wait");
@@ -213,7 +214,7 @@ fn addresses_do_where_there_are_no_names() {
     let Some(rig) = Rig::require(2) else { return };
     let machines = machines(&rig);
     let [one, two] = &machines[..] else { panic!("two machines") };
-    // Two machines of the same host name: the second one is named by the cluster.
+    // Both machines have the same host name, so the cluster names the second node.
     one.ok("smrmgr start -a 10.77.0.1");
     let exported = one.ok("smrctl context export --api 10.77.0.1:1443");
     two.ok(&format!("smr agent import {exported}"));
@@ -225,7 +226,7 @@ fn addresses_do_where_there_are_no_names() {
     }
 }
 
-/// A volume that no engine here can make, and what has nothing to do with it.
+/// A volume that no engine here can create. The constants below are unrelated objects.
 const EXPORTS: &str = "kind: volume
 meta: {group: storage, name: exports}
 spec: {driver: nfs, driver_opts: {type: nfs, o: 'addr=10.0.0.5,rw', device: ':/exports'}}

@@ -52,7 +52,7 @@ fn a_new_version_behind_nginx_is_reached_without_a_restart_of_nginx() {
     let nginx = node.containers("visits-web-").unwrap();
 
     node.ok(&["apply", &example("compose"), "--set", "VERSION=2", "--wait"]).unwrap();
-    // nginx asked for `app` once, when it started.
+    // nginx resolved `app` only once, at startup.
     for _ in 0..10 {
         let answer = page().unwrap();
         assert!(answer.starts_with("version 2, visit "), "{answer}");

@@ -1,5 +1,5 @@
-//! Another version of the program: rolled over a cluster under load, taken back when it is no good. Containers
-//! do not notice.
+//! Rolling upgrades of a cluster under load, with rollback of a bad version. Containers are
+//! unaffected.
 
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
@@ -36,11 +36,11 @@ spec:
   readiness: [{command: ['true']}]
 ";
 
-/// A setting that a version with another name for it does not know.
+/// A setting that the test renames in a binary, so that this version rejects it.
 const SETTING: &str = "election_timeout";
 
-/// Three voters, each with a program of its own, and six replicas. A node is away for as long as a busy machine
-/// takes to start it, and its replicas stay: where they go otherwise is the matter of other tests.
+/// Forms three voters, each with its own binary, and six replicas. A long `down_after` keeps
+/// replicas in place during slow restarts; other tests cover rescheduling.
 fn with_six(rig: &Rig) -> Cluster<'_> {
     let patient = "election_timeout = \"1s\"\ndown_after = \"1m\"\n";
     let mut cluster = Cluster::prepare(rig, patient).unwrap();
@@ -59,14 +59,14 @@ fn with_six(rig: &Rig) -> Cluster<'_> {
     cluster
 }
 
-/// What must not change: processes of nodes, containers of replicas.
+/// Returns the state that must not change: node PIDs and replica containers.
 fn untouched(cluster: &Cluster<'_>) -> (Vec<u32>, Vec<(String, String)>) {
     let containers = cluster.nodes().iter().flat_map(|node| node.containers("six-").unwrap());
     let containers = containers.map(|it| (it.name, it.id)).collect();
     (cluster.nodes().iter().map(|node| node.pid()).collect(), containers)
 }
 
-/// Starts and ends of containers since a moment, as the engines recorded them.
+/// Returns the engines' container start and exit events after `since`.
 fn engine_events(rig: &Rig, since: SystemTime) -> Vec<Value> {
     let seconds = |time: SystemTime| {
         let nanos = SystemTime::UNIX_EPOCH;
@@ -98,8 +98,8 @@ fn text(path: &Path) -> String {
     path.to_str().unwrap().to_owned()
 }
 
-/// Applies one object after the other through whichever node answers, until `work` is done; then every
-/// acknowledged one must be there, on every node.
+/// Applies objects through any responding node while `work` runs, then asserts that every node has
+/// all acknowledged objects.
 fn under_load<'rig>(cluster: &mut Cluster<'rig>, work: impl FnOnce(&mut Cluster<'rig>)) {
     let clients: Vec<Client> = cluster.nodes().iter().map(|node| (**node).clone()).collect();
     let (end, ended) = mpsc::channel::<()>();
@@ -149,7 +149,7 @@ fn a_new_version_goes_over_all_nodes_under_load_and_no_container_notices() {
     assert_eq!(versions(&cluster), [&*old, &*old, &*old], "nothing was done");
 
     under_load(&mut cluster, |cluster| {
-        // Two versions, with each of them in the lead.
+        // Run a mixed-version cluster with each version as the leader in turn.
         let first = plan["nodes"][0]["node"].as_str().unwrap();
         cluster[1].ok(&["upgrade", &next, "--node", first]).unwrap();
         let mixed = versions(cluster);
@@ -171,14 +171,14 @@ fn a_new_version_goes_over_all_nodes_under_load_and_no_container_notices() {
     assert_eq!(untouched(&cluster), before);
     let events = engine_events(&rig, begun);
     assert!(events.is_empty(), "{events:?}");
-    // Nothing is on trial any more: it stays after a restart.
+    // The upgrade is confirmed, so it survives a restart.
     cluster.node(2).restart().unwrap();
     assert_eq!(versions(&cluster), now);
     let started = cluster[3].ok(&["events", "--past", "--output", "wide"]).unwrap();
     assert!(started.contains(&format!("runs v{}", now[0])), "{started}");
 }
 
-/// A version that does not know a setting every node has.
+/// Builds a version that does not recognize a setting that every node has.
 fn forgetful(dir: &Path) -> PathBuf {
     let mut program = fs::read(next_binary().unwrap()).unwrap();
     let needle = SETTING.as_bytes();
@@ -217,7 +217,7 @@ fn a_version_that_does_not_start_is_taken_back_and_nothing_more_is_done() {
     let told = cluster[3].ok(&["events", "--past", "--output", "wide"]).unwrap();
     assert!(told.contains("upgrade_failed"), "{told}");
 
-    // Nor is anything done with what is no program for these machines.
+    // A binary for another architecture is also rejected without any change.
     let mut other = fs::read(smr_binary().unwrap()).unwrap();
     other[18] ^= 0xff;
     let path = cluster[1].dir().join("other");
@@ -231,7 +231,7 @@ fn a_version_that_does_not_start_is_taken_back_and_nothing_more_is_done() {
     assert_eq!(untouched(&cluster), before);
 }
 
-/// Gives a node a program that it keeps for so many seconds if nobody confirms it.
+/// Uploads a binary that the node rolls back after `seconds` unless it is confirmed.
 fn give(client: &Client, node: &str, program: &Path, seconds: u64) -> ProgramInfo {
     let sha256 = sha256(program);
     let bytes = bytes::Bytes::from(fs::read(program).unwrap());
@@ -247,7 +247,7 @@ fn sha256(path: &Path) -> String {
     String::from_utf8(output.stdout).unwrap()[..64].to_owned()
 }
 
-/// Waits until a node runs this program and nothing is on trial, or what is.
+/// Waits until a node runs the binary with this digest and its trial state equals `on_trial`.
 fn wait_for(client: &Client, node: &str, sha256: &str, on_trial: bool) -> ProgramInfo {
     wait("the program", LIMIT, || {
         let found = api::within(client, async |api| api.program(node).await);
@@ -266,7 +266,8 @@ fn a_program_that_nobody_confirms_or_that_dies_is_taken_back() {
     let (next, before) = (next_binary().unwrap(), untouched(&cluster));
     let (old, new) = (sha256(&smr_binary().unwrap()), sha256(&next));
 
-    // Through another node, which goes on answering. The time is enough for a busy machine to see the trial.
+    // Upload through another node, which stays available. The trial is long enough to observe on a
+    // busy machine.
     let given = give(&cluster[1], "n2", &next, 30);
     assert_eq!(given.sha256, new);
     wait_for(&cluster[1], "n2", &new, true);
@@ -280,7 +281,7 @@ fn a_program_that_nobody_confirms_or_that_dies_is_taken_back() {
     cluster.wait_ready().unwrap();
     assert_eq!(untouched(&cluster), before);
 
-    // Power is cut during the trial; whoever starts the node again starts the former program.
+    // After a power cut during the trial, the node starts with the previous binary.
     give(&cluster[1], "n3", &next, 300);
     wait_for(&cluster[1], "n3", &new, true);
     cluster.node(3).kill().unwrap();
@@ -290,7 +291,7 @@ fn a_program_that_nobody_confirms_or_that_dies_is_taken_back() {
     cluster.wait_ready().unwrap();
     assert_eq!(untouched(&cluster).1, before.1);
 
-    // A program that is cut short on its way, or was changed, is not taken.
+    // A truncated or altered upload is rejected.
     let refused = api::within(&cluster[1], async |api| {
         let query = ProgramQuery { sha256: new.clone(), confirm: None };
         let pieces = stream::iter([Ok::<_, Infallible>(bytes::Bytes::from_static(b"\x7fELF"))]);

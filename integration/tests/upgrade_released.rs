@@ -1,5 +1,5 @@
-//! Nodes of the last release get today's program, one after the other: containers keep running, and volumes, networks
-//! and objects are as they were.
+//! A node-by-node upgrade from the last release to the current binary. Containers keep running;
+//! volumes, networks and objects are unchanged.
 
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
@@ -13,7 +13,7 @@ use smr_integration::{Client, Cluster, Lab, Node, Rig, released_binary, smr_bina
 
 const LIMIT: Duration = Duration::from_mins(1);
 
-/// What containers are made of most often, and more.
+/// Definitions that cover the most common container features and some others.
 const OBJECTS: &str = "
 kind: secret
 meta: {group: old, name: key}
@@ -68,12 +68,12 @@ spec:
   stopSignal: SIGKILL
 ";
 
-/// What people would miss on a host.
+/// The state of a host that an upgrade must preserve.
 #[derive(Debug, PartialEq, Eq)]
 struct Kept {
-    /// Ids of containers, with when they were started.
+    /// Container IDs with their start times.
     containers: BTreeMap<String, String>,
-    /// Ids of networks.
+    /// Network IDs.
     networks: BTreeSet<String>,
     volumes: BTreeSet<String>,
 }
@@ -101,7 +101,8 @@ fn on(host: &Lab) -> Kept {
     }
 }
 
-/// Objects with all that is confidential in them, and what the database wrote when it was first started.
+/// Returns all objects with their secrets revealed, and the data that the database wrote at its
+/// first start.
 fn told(by: &Client) -> (BTreeMap<String, Value>, String) {
     let names = by.ok(&["list", "--output", "name"]).unwrap();
     let object = |name: &str| {
@@ -113,7 +114,7 @@ fn told(by: &Client) -> (BTreeMap<String, Value>, String) {
     (names.lines().map(object).collect(), made)
 }
 
-/// Names of the metrics of a host's node.
+/// Returns the metric names of a host's node.
 fn metrics(host: &Lab) -> BTreeSet<String> {
     let fetched =
         host.command("curl").args(["-sf", "http://127.0.0.1:9443/metrics"]).output().unwrap();
@@ -121,7 +122,7 @@ fn metrics(host: &Lab) -> BTreeSet<String> {
     text.lines().filter_map(|line| line.strip_prefix("# TYPE ")).map(str::to_owned).collect()
 }
 
-/// Waits until a node has all metrics that it had; some appear with the first thing they count.
+/// Waits until a node exposes all its previous metrics; some appear only with their first sample.
 fn wait_metrics(host: &Lab, before: &BTreeSet<String>) {
     wait("the metrics of before", LIMIT, || {
         let now = metrics(host);
@@ -139,7 +140,7 @@ fn a_single_node_of_the_release_is_upgraded_in_place() {
     node.own_program(&released_binary().unwrap()).unwrap();
     node.restart().unwrap();
     node.apply(OBJECTS).unwrap();
-    // The token of a restart is compared with what the container was made for.
+    // The restart token is compared with the one that the container was created with.
     let before = on(&lab).containers;
     node.ok(&["restart", "containers/old/old-db-1"]).unwrap();
     wait("the restarted container", LIMIT, || {
@@ -151,7 +152,7 @@ fn a_single_node_of_the_release_is_upgraded_in_place() {
     node.ok(&["events", "--wait", "running", "--resource", "containers/old/old-db-1"]).unwrap();
     let (kept, said, counted) = (on(&lab), told(&node), metrics(&lab));
 
-    // As a package does it: stopped, exchanged, started.
+    // Upgrade as a package does: stop, replace the binary, start.
     node.stop().unwrap();
     node.own_program(&smr_binary().unwrap()).unwrap();
     node.restart().unwrap();
@@ -159,7 +160,7 @@ fn a_single_node_of_the_release_is_upgraded_in_place() {
     assert_eq!(told(&node), said);
     assert_eq!(on(&lab), kept);
     wait_metrics(&lab, &counted);
-    // What is made anew finds its data.
+    // A recreated container finds its data.
     node.apply(&OBJECTS.replace("64MiB", "65MiB")).unwrap();
     assert_eq!(told(&node).1, said.1);
 }
@@ -185,7 +186,7 @@ fn a_cluster_of_the_release_is_upgraded_node_by_node() {
 
     let new = smr_binary().unwrap();
     let new = new.to_str().unwrap();
-    // Both versions lead both.
+    // Each version leads a mixed cluster in turn.
     let first = format!("n{}", cluster.leader(1).unwrap() % 3 + 1);
     cluster[1].ok(&["upgrade", new, "--node", &first]).unwrap();
     cluster.wait_ready().unwrap();
@@ -205,7 +206,7 @@ fn a_cluster_of_the_release_is_upgraded_node_by_node() {
         assert_eq!(told(&cluster[number]), said, "at node {number}");
     }
     wait_metrics(&rig[1], &counted);
-    // Nothing goes back to the release at the next start.
+    // A restart does not revert to the release.
     cluster.node(3).restart().unwrap();
     cluster.wait_ready().unwrap();
     assert_eq!(hosts(), kept);

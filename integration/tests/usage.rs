@@ -1,4 +1,4 @@
-//! What is seen of a node that runs: what its containers use, what changes, and the lines of a log that are wanted.
+//! Observing a running node: container resource usage, watches, and filtered logs.
 
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
@@ -60,7 +60,7 @@ fn the_busy_container_comes_first_with_its_limit() {
         serde_json::from_str(&node.ok(&["top", "nodes", "-o", "json"]).unwrap()).unwrap();
     assert!(nodes[0]["samples"][0]["memory"].as_u64().unwrap() > 0, "{nodes}");
 
-    // Pages ask for what they show.
+    // Dashboard pages query only what they display.
     within(&node, async |api| {
         let of = async |of: &str| {
             let query = UsageQuery { of: Some(of.to_owned()), ..UsageQuery::default() };
@@ -88,7 +88,7 @@ spec:
   stopSignal: SIGKILL
 ";
 
-/// Reads a watch up to an event that is wanted.
+/// Reads a watch until an event matches `wanted`.
 async fn until(
     watch: &mut (impl futures_util::Stream<Item = Result<StreamItem, smr_client::Error>> + Unpin),
     wanted: impl Fn(&WatchEvent) -> bool,
@@ -141,7 +141,7 @@ fn one_watch_tells_of_a_node_that_is_cordoned_and_of_a_change_under_way() {
         until(&mut watch, |event| event.replica.as_ref().is_some_and(|it| it.generation == 2))
             .await;
 
-        // Whoever was cut off is told the same.
+        // A client that resumes from a revision gets the same events.
         let from = Some(synced.revision);
         let mut again = api.watch(&WatchQuery { from, ..query }).await.unwrap();
         until(&mut again, |event| event.id.is_some()).await;

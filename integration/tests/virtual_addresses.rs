@@ -1,5 +1,5 @@
-//! A client that asks for a name once and keeps the address: every request is answered while its service is released,
-//! scaled and drained, and while the programs of all nodes restart.
+//! A client that resolves a name once and keeps the address gets every request answered while the
+//! service is updated, scaled and drained, and while all nodes restart.
 
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
@@ -27,11 +27,11 @@ use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 use smr_integration::{Cluster, Rig, pace, wait};
 
 const LIMIT: Duration = Duration::from_mins(2);
-/// A service without a ready replica lets clients wait for ten seconds.
+/// The client timeout. A service without a ready replica holds clients for ten seconds.
 const PATIENCE: Duration = Duration::from_secs(15);
 const APP: &str = "containers/shop/app";
 
-/// Web servers that close their port on the signal, and finish the requests that they have accepted.
+/// Returns web servers that close their port on the stop signal and finish accepted requests.
 fn app(say: &str, replicas: u32) -> String {
     format!(
         "prefix: simplecontainer.io/v1\nkind: containers\nmeta: {{group: shop, name: app}}\nspec:\n  \
@@ -44,8 +44,9 @@ fn app(say: &str, replicas: u32) -> String {
     )
 }
 
-/// nginx on each host. It resolves `app` once for port 80, and by Docker's resolver for port 81. It never tries a request
-/// twice. A drain leaves it there: the test's clients are in its network.
+/// nginx on each host. It resolves `app` once for port 80, and through Docker's resolver for port
+/// 81. It never retries a request. Drains do not move it, because the test's clients run in its
+/// network namespace.
 const PROXIES: &str = "
 kind: resource
 meta: {group: shop, name: proxy}
@@ -69,18 +70,18 @@ spec:
   readiness: [{command: [wget, -qO-, 'http://127.0.0.1/cgi-bin/fast']}]
 ";
 
-/// The pid of a container.
+/// Returns the PID of a container.
 fn process(rig: &Rig, host: u32, container: &str) -> String {
     rig[host].docker().inspect(container).unwrap()["State"]["Pid"].to_string()
 }
 
-/// Moves this thread into the network of a process.
+/// Moves this thread into the network namespace of a process.
 fn enter_network(process: &str) {
     let space = File::open(format!("/proc/{process}/ns/net")).unwrap();
     move_into_link_name_space(space.as_fd(), Some(LinkNameSpaceType::Network)).unwrap();
 }
 
-/// The address of the service, as the rules of a host have it.
+/// Returns the service's address from a host's nftables rules.
 fn address(rig: &Rig, host: u32) -> Ipv4Addr {
     wait(&format!("rules on host {host}"), LIMIT, || {
         let mut list = rig[host].command("nft");
@@ -96,7 +97,7 @@ fn address(rig: &Rig, host: u32) -> Ipv4Addr {
     .unwrap()
 }
 
-/// What clients got so far.
+/// The shared state and results of the load clients.
 #[derive(Default)]
 struct Load {
     ended: AtomicBool,
@@ -105,11 +106,11 @@ struct Load {
 }
 
 impl Load {
-    /// Asks again and again, each time by another connection, in the network of a process.
+    /// Sends requests in a loop, each on a new connection, from the network namespace of a process.
     fn ask(&self, process: &str, who: &str, address: SocketAddr, page: &str) {
         enter_network(process);
         while !self.ended.load(Ordering::Relaxed) {
-            // Clients that take all processors would only show what happens when nodes cannot work.
+            // Pace the clients, or the test would only measure CPU starvation of the nodes.
             pace(Duration::from_millis(40));
             match request(address, page) {
                 Ok(text) if text.contains("served") => {
@@ -120,7 +121,7 @@ impl Load {
         }
     }
 
-    /// Waits until so many more were answered.
+    /// Waits until `more` further requests are answered.
     fn wait_answered(&self, more: usize) {
         let before = self.answered.load(Ordering::Relaxed);
         wait("further answers", LIMIT, || {
@@ -177,7 +178,7 @@ fn no_request_is_lost_while_a_service_changes() {
         let host = rig[1].namespace().to_string();
         let load = &load;
         scope.spawn(move || load.ask(&host, "host 1", (address, 8000).into(), "fast"));
-        // The threads end also when the test fails.
+        // Stop the threads even if the test fails.
         let _end = End(load);
         load.wait_answered(20);
         load.assert_complete("at first");
@@ -232,13 +233,13 @@ fn a_lost_node_costs_only_the_requests_that_were_sent_to_it() {
         cluster.wait_running("a replacement", "shop-app-", LIMIT, |it| it.len() == 3).unwrap();
         load.wait_answered(50);
     });
-    // One was in flight. One more may have waited for the node longer than the client is patient.
+    // One request was in flight, and one more may have timed out waiting for the node.
     let failed = load.failed.into_inner().unwrap();
     eprintln!("{} requests failed", failed.len());
     assert!(failed.len() <= 2, "{failed:#?}");
 }
 
-/// Ends a load.
+/// A guard that stops the load on drop.
 struct End<'a>(&'a Load);
 
 impl Drop for End<'_> {

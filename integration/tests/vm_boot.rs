@@ -1,5 +1,4 @@
-//! A machine with systemd is switched on, and later its power fails: the workload is back, and so is all that a node
-//! said it had stored.
+//! A systemd machine boots and later loses power. The workload and all acknowledged writes survive.
 
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 #![expect(clippy::print_stderr, reason = "how long each step takes is half of the result")]
@@ -19,7 +18,7 @@ use support::{LIMIT, WORKLOAD, enabled};
 
 const NUMBER: u32 = 70;
 
-/// Writes objects one after the other, and prints the name of each when the node has said that it is stored.
+/// A script that writes objects one at a time and prints the name of each acknowledged one.
 const WRITER: &str = r"number=0
 while :; do
     number=$((number + 1))
@@ -29,17 +28,17 @@ while :; do
 done
 ";
 
-/// `again` cuts the power and switches on again.
+/// Runs the scenario. `again` power-cycles the machine.
 fn survives<M: Shell>(mut machine: M, again: impl FnOnce(M) -> M) {
     let begun = Instant::now();
     let tell = |what: &str| eprintln!("{:5.1} s: {what}", begun.elapsed().as_secs_f64());
-    // Waits for the start that goes on.
+    // This waits for the start that is already in progress.
     machine.sh("systemctl start smr").unwrap();
     tell("the node is ready");
     machine.sh("smrctl apply /root/web.yaml --wait --timeout 5m").unwrap();
     tell("the workload runs");
 
-    // `ProtectClock=` closes `/dev/net/tun` where systemd is older than 253, unless the unit opens it.
+    // Before systemd 253, `ProtectClock=` blocks `/dev/net/tun` unless the unit allows it.
     let status = machine.sh("smrctl net status --output json").unwrap();
     let status: Value = serde_json::from_str(&status).unwrap();
     assert_eq!(status["carries"], true, "{status}");
@@ -82,7 +81,7 @@ fn after_a_power_cut_the_workload_is_back_and_nothing_acknowledged_is_lost() {
     });
 }
 
-/// Here the kernel ends too, and what it had not yet written to the disk is lost.
+/// In a VM the kernel dies too, so unflushed data is lost.
 #[test]
 #[ignore = "minutes of emulation: cargo xtask vm-test"]
 fn a_kernel_that_loses_its_power_loses_nothing_acknowledged_either() {

@@ -1,4 +1,5 @@
-//! Machines of three kinds in one cluster: two with systemd and a kernel of their own, and a network namespace.
+//! A cluster of three kinds of machines: two with systemd and their own kernel, and a network
+//! namespace.
 
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
@@ -17,7 +18,7 @@ use support::{LIMIT, enabled};
 
 const GUESTS: [u32; 2] = [61, 62];
 
-/// A web server on this node, which shows the name of its container.
+/// Returns a web server for this node that serves its container's name.
 fn web(node: u32) -> String {
     format!(
         "prefix: simplecontainer.io/v1\nkind: containers\nmeta: {{group: shop, name: web{node}}}\nspec:\n  \
@@ -45,7 +46,7 @@ fn containers_on_two_guests_and_a_namespace_reach_each_other_by_name() {
         .iter()
         .zip(GUESTS)
         .map(|(guest, number)| {
-            // Workers: under emulation a voter can be too slow for the others.
+            // Join as workers: an emulated voter can be too slow for the others.
             let settings = format!(
                 "[node]\nips = [\"{}\"]\n[api]\nlisten = [\"0.0.0.0:1443\"]\n[cluster]\n\
                  listen = [\"0.0.0.0:9212\"]\njoin = [\"https://{}:1443\"]\ntoken_file = \"/etc/smr/token\"\n\
@@ -68,7 +69,7 @@ fn containers_on_two_guests_and_a_namespace_reach_each_other_by_name() {
     cluster[1].ok(&["apply", &path, "--wait", "--timeout", "5m"]).unwrap();
     tell("a container runs on each");
 
-    // From each container the page of every one, by its name.
+    // Each container fetches every container's page by name.
     let all = "for number in 1 2 3; do \
                wget -q -O - http://cluster.shop-web$number-1.private || exit 1; done; echo all";
     let line = format!("docker exec $(docker ps -q -f name=shop-web) sh -c '{all}'");

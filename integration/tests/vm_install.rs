@@ -1,4 +1,4 @@
-//! The ways to install smr that need systemd, with the commands of their documentation.
+//! Runs the documented installation methods that need systemd.
 
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
@@ -18,7 +18,7 @@ use smr_integration::{
 
 const NUMBER: u32 = 71;
 
-/// Small machines lack these two, and the commands need no more of them than this.
+/// Minimal stubs for two commands that small machines lack.
 const SHIMS: [(&str, &str); 2] = [
     ("sudo", "#!/bin/sh\nexec \"$@\"\n"),
     ("curl", "#!/bin/sh\nexec busybox wget -q -O - \"$2\"\n"),

@@ -1,4 +1,4 @@
-//! Debian's package under a real systemd: an upgrade from the last release, and a purge.
+//! The Debian package under a real systemd: an upgrade from the last release, and a purge.
 
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
@@ -16,7 +16,8 @@ use support::{WORKLOAD, package};
 
 const NUMBER: u32 = 70;
 
-/// All that a package could leave behind, without what tells of it afterwards: logs, caches, Debian's own records.
+/// A script that lists everything a package could leave behind, except logs, caches and Debian's
+/// own records.
 const STATE: &str = r"find / -xdev \( -path /proc -o -path /sys -o -path /dev -o -path /tmp -o -path /run/systemd \
     -o -path /var/log -o -path /var/cache -o -path /var/lib/dpkg -o -path /var/lib/docker -o -path /var/lib/containerd \
     -o -path /var/lib/systemd -o -path /var/lib/apt -o -path /root \) -prune -o -print | sort
@@ -36,7 +37,7 @@ fn contents(packages: &[(PathBuf, &str)]) -> Contents {
     }
 }
 
-/// The last release is installed and runs a workload; this one takes over.
+/// Installs the last release, runs a workload, and upgrades to the current version.
 fn upgrade(machine: &mut SystemContainer) {
     let container = "docker inspect -f '{{.Id}} {{.State.StartedAt}} {{.RestartCount}}' shop-web-1";
     machine.sh("dpkg -i /root/released.deb").unwrap();
@@ -47,7 +48,7 @@ fn upgrade(machine: &mut SystemContainer) {
 
     machine.sh("dpkg -i /root/smr.deb && systemctl is-active smr").unwrap();
     assert_ne!(machine.sh(program).unwrap(), released);
-    // Unchanged, so nothing is waited for that is not there.
+    // The definition is unchanged, so `--wait` must not wait for anything.
     machine.sh("smrctl apply /root/web.yaml --wait").unwrap();
     assert_eq!(machine.sh(container).unwrap(), before);
     let page = machine.sh("docker exec shop-web-1 wget -q -O - http://localhost").unwrap();
@@ -71,7 +72,7 @@ fn purge(machine: &mut SystemContainer) {
     let (left, gone) = (only(&after, &before), only(&before, &after));
     assert!(left.is_empty() && gone.is_empty(), "left:\n{left}\ngone:\n{gone}\n{said}");
 
-    // What containers have stored is the user's, who is told where it is.
+    // Volumes belong to the user: they are kept, and their names are printed.
     assert_eq!(machine.sh("docker volume ls -q").unwrap(), volume);
     for name in volume.split_whitespace() {
         assert!(said.contains(name), "{name}: {said}");

@@ -1,4 +1,4 @@
-//! The unit under a real systemd: who stops a node, who starts it again, and what it may do.
+//! The systemd unit under a real systemd: stopping, restarting and sandboxing of a node.
 
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
@@ -16,17 +16,17 @@ use support::{LIMIT, by_hand};
 
 const NUMBER: u32 = 70;
 
-/// What `systemd-analyze` may say at most of what the unit leaves open, of 10.
+/// The maximum exposure score from `systemd-analyze`, out of 10.
 const EXPOSURE: f64 = 4.0;
 
-/// A machine with the product that was not started yet, or `None` where there can be none.
+/// Starts a machine with the product installed but not started.
 fn machine(rig: &Rig, release: Release, contents: &Contents) -> SystemContainer {
     let mut machine = SystemContainer::start(rig, NUMBER, release, contents).unwrap();
     machine.sh("systemctl daemon-reload").unwrap();
     machine
 }
 
-/// One property of the unit.
+/// Returns one property of the unit.
 fn show(machine: &mut SystemContainer, property: &str) -> String {
     machine.sh(&format!("systemctl show --value -p {property} smr")).unwrap().trim().to_owned()
 }
@@ -48,7 +48,7 @@ fn a_node_ends_for_good_when_it_is_told_to_and_only_then(release: Release) {
     machine.until(again, "NRestarts=1 SubState=running", LIMIT).unwrap();
     assert_ne!(show(&mut machine, "MainPID"), first);
 
-    // A unit that is started again is never `dead` in between, but `auto-restart`.
+    // A unit that systemd restarts goes through `auto-restart`, never `dead`.
     machine.sh("smr stop").unwrap();
     wait_state(&mut machine, "dead");
     assert_eq!(show(&mut machine, "Result"), "success");
@@ -65,14 +65,14 @@ fn a_start_may_take_longer_than_systemd_waits_and_fail_often(release: Release) {
         rig[1].address()
     );
     let mut contents = by_hand(rig.dir(), &settings);
-    // Times of the test, so that it need not wait for ours.
+    // Shorten the timeouts to speed up the test.
     let quick = "[Service]\nTimeoutStartSec=3\nRestartSec=100ms\nRestartSteps=0\n";
     contents
         .files
         .push(("etc/systemd/system/smr.service.d/quick.conf".to_owned(), quick.to_owned()));
     let mut machine = machine(&rig, release, &contents);
 
-    // There is no token yet. Systemd gives up after five failures, unless a unit says otherwise.
+    // There is no token yet. By default, systemd gives up after five failures.
     machine.sh("systemctl start smr || true").unwrap();
     wait("more failures than systemd allows by default", LIMIT, || {
         let failures = show(&mut machine, "NRestarts");
@@ -80,7 +80,7 @@ fn a_start_may_take_longer_than_systemd_waits_and_fail_often(release: Release) {
     })
     .unwrap();
 
-    // Now there is one, but the cluster does not answer.
+    // Now there is a token, but the cluster is unreachable.
     rig.cut(1).unwrap();
     let token = cluster[1].ok(&["token", "create", "--uses", "1", "--quiet"]).unwrap();
     machine
@@ -123,7 +123,7 @@ fn the_overlay_and_an_upgrade_work_with_the_rights_that_a_node_has(release: Rele
     let status = machine.sh("smrctl net status --output json").unwrap();
     let status: Value = serde_json::from_str(&status).unwrap();
     assert_eq!(status["carries"], true, "{status}");
-    // A route that was made from inside of the container's network.
+    // The node can add a route inside the container's network namespace.
     let routes = "docker exec shop-web-1 ip route";
     machine.until(routes, "10.10.0.0/16 via", LIMIT).unwrap();
     let container = "docker inspect -f '{{.Id}} {{.State.StartedAt}}' shop-web-1";
@@ -137,7 +137,7 @@ fn the_overlay_and_an_upgrade_work_with_the_rights_that_a_node_has(release: Rele
     assert_eq!(show(&mut machine, "SubState"), "running");
     assert_eq!(machine.sh(container).unwrap(), before);
 
-    // Nothing was refused that a node then goes on without.
+    // The sandbox denied nothing, not even operations whose failure the node tolerates.
     let log = machine.sh("journalctl --no-pager -u smr").unwrap();
     let refused = |line: &&str| {
         ["denied", "not permitted", "Read-only file system"].iter().any(|word| line.contains(word))
@@ -164,7 +164,7 @@ spec:
   stopSignal: SIGKILL
 ";
 
-/// One test for each release of Debian.
+/// Generates one test per Debian release.
 macro_rules! tests {
     ($($suite:ident $release:ident),*) => {$(
         mod $suite {

@@ -1,4 +1,5 @@
-//! A volume has a place of its own: a replica that has never run goes to the node that has its volume, whoever made it.
+//! Volumes determine placement: a new replica goes to the node that has its volume, regardless of
+//! who created it.
 
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
@@ -9,7 +10,7 @@ use smr_integration::{Cluster, Rig, wait};
 
 const LIMIT: Duration = Duration::from_mins(1);
 
-/// A service that counts its starts in a volume of the project.
+/// Returns a project whose service counts its starts in a volume.
 fn project(service: &str, volume: &str) -> String {
     format!(
         "services:\n  {service}:\n    image: busybox:latest\n    stop_signal: SIGKILL\n    \
@@ -18,7 +19,7 @@ fn project(service: &str, volume: &str) -> String {
     )
 }
 
-/// Writes a project of that name, and applies it at a node.
+/// Writes a project with this name and applies it at a node.
 fn apply(rig: &Rig, cluster: &Cluster, host: u32, name: &str, text: &str) {
     let dir = rig.dir().join(name);
     fs::create_dir_all(&dir).unwrap();
@@ -26,7 +27,7 @@ fn apply(rig: &Rig, cluster: &Cluster, host: u32, name: &str, text: &str) {
     cluster[host].ok(&["apply", &dir.display().to_string()]).unwrap();
 }
 
-/// What another tool left: a volume with one start in it.
+/// Creates a volume with one recorded start, as another tool would have left it.
 fn leave_volume(rig: &Rig, host: u32, volume: &str, labels: &serde_json::Value) {
     let docker = rig[host].docker();
     docker
@@ -43,7 +44,7 @@ fn leave_volume(rig: &Rig, host: u32, volume: &str, labels: &serde_json::Value) 
     docker.remove(id).unwrap();
 }
 
-/// Waits until a container runs on that host alone, and its volume tells of so many starts.
+/// Waits until a container runs only on `host` and its volume records `starts` starts.
 fn wait_starts(rig: &Rig, cluster: &Cluster, container: &str, host: u32, starts: u32) {
     let what = format!("start {starts} of {container} on host {host}");
     let found = wait(&what, LIMIT, || {
@@ -65,19 +66,19 @@ fn a_replica_goes_where_its_volume_is_whoever_made_it() {
     let cluster = Cluster::form(&rig, "").unwrap();
     let labels = |project: &str| json!({"com.docker.compose.project": project, "com.docker.compose.volume": "data"});
 
-    // A project that Compose ran on host 3: applied there, and at another node.
+    // A project that Compose ran on host 3, applied there and at another node.
     for (project_name, at) in [("here", 3), ("there", 1)] {
         leave_volume(&rig, 3, &format!("{project_name}_data"), &labels(project_name));
         apply(&rig, &cluster, at, project_name, &project("db", "{}"));
         wait_starts(&rig, &cluster, &format!("{project_name}-db-1"), 3, 2);
     }
 
-    // The service gets another name. The former one is gone, its volume stays.
+    // Rename the service: the old one is removed, but its volume stays.
     cluster[1].ok(&["remove", "containers/here/db", "--wait"]).unwrap();
     apply(&rig, &cluster, 1, "here", &project("store", "{}"));
     wait_starts(&rig, &cluster, "here-store-1", 3, 3);
 
-    // One that is made elsewhere is waited for.
+    // The replica waits for an external volume to appear.
     apply(&rig, &cluster, 1, "outer", &project("db", "{external: true, name: kept}"));
     let told = wait("the volume to be missed", LIMIT, || {
         let told =
@@ -88,7 +89,7 @@ fn a_replica_goes_where_its_volume_is_whoever_made_it() {
     leave_volume(&rig, 2, "kept", &json!({}));
     wait_starts(&rig, &cluster, "outer-db-1", 2, 2);
 
-    // Two nodes have one: the user says which.
+    // If two nodes have the volume, the user must choose.
     for host in [1, 2] {
         leave_volume(&rig, host, "twice_data", &labels("twice"));
     }

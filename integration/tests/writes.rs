@@ -1,7 +1,6 @@
-//! No acknowledged write is ever lost: not when any one of three nodes is killed at any moment, not when all
-//! are.
+//! No acknowledged write is lost when one or all of three nodes are killed at any moment.
 //!
-//! `SMR_WRITES` says how many writes, `SMR_SEED` repeats the choice of victims and moments.
+//! `SMR_WRITES` sets the number of writes; `SMR_SEED` reproduces the choice of victims and moments.
 
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
@@ -25,11 +24,11 @@ mod api;
 use api::within;
 
 const LIMIT: Duration = Duration::from_mins(1);
-/// Writers at each node.
+/// Number of writers per node.
 const WRITERS: usize = 4;
-/// Pause of a writer whom no node serves, before it tries the next one.
+/// The delay before a writer retries after a failed write.
 const PAUSE: Duration = Duration::from_millis(20);
-/// Nodes that are killed one by one, at least.
+/// Minimum number of single-node kills.
 const KILLS: usize = 8;
 const GROUP: &str = "stream";
 
@@ -37,7 +36,7 @@ fn number(variable: &str) -> Option<usize> {
     Some(std::env::var(variable).ok()?.parse().unwrap())
 }
 
-/// What the writers share.
+/// The state shared by the writers.
 #[derive(Default)]
 struct Stream {
     next: AtomicUsize,
@@ -51,7 +50,7 @@ impl Stream {
         self.acknowledged.lock().unwrap().len()
     }
 
-    /// Waits until so many more writes are acknowledged.
+    /// Waits until `count` more writes are acknowledged.
     fn more(&self, count: usize) {
         let wanted = self.count() + count;
         wait("acknowledged writes", LIMIT, || match self.count() {
@@ -61,7 +60,7 @@ impl Stream {
         .unwrap();
     }
 
-    /// Writes one object after the other through one node.
+    /// Writes objects one at a time through one node.
     async fn write(&self, api: &Api) {
         while !self.ended.load(Ordering::Relaxed) {
             let number = self.next.fetch_add(1, Ordering::Relaxed);
@@ -78,7 +77,7 @@ impl Stream {
         }
     }
 
-    /// Every acknowledged write is in the copy of this node.
+    /// Asserts that this node's copy has every acknowledged write.
     fn assert_stored(&self, client: &Client) {
         let query = ObjectQuery {
             kind: Some("configuration".to_owned()),
@@ -127,7 +126,7 @@ fn no_acknowledged_write_is_lost_when_nodes_are_killed_at_any_moment() {
                 });
             });
         }
-        // Also when something here fails, the writers come to their end.
+        // Stop the writers even if the test fails.
         let end = End(&stream.ended);
         let mut kills = 0;
         while kills < KILLS || stream.count() < writes {
@@ -157,7 +156,7 @@ fn no_acknowledged_write_is_lost_when_nodes_are_killed_at_any_moment() {
     for client in &clients {
         stream.assert_stored(client);
     }
-    // And once more from what is on the disks alone.
+    // Check again after restarting all nodes from disk.
     for number in 1..=3 {
         cluster.node(number).kill().unwrap();
     }
@@ -172,7 +171,7 @@ fn no_acknowledged_write_is_lost_when_nodes_are_killed_at_any_moment() {
     }
 }
 
-/// Ends the writers when it goes.
+/// A guard that stops the writers on drop.
 struct End<'a>(&'a AtomicBool);
 
 impl Drop for End<'_> {

@@ -1,6 +1,6 @@
-//! What is tried of a single node.
+//! Bad-input cases for a single node.
 
-/// What is tried: a command line, and the file it names as `FILE` or the text it reads.
+/// A test case: a command line, and the text that it reads from `FILE` or stdin.
 pub(crate) struct Case {
     pub(crate) name: &'static str,
     pub(crate) arguments: &'static [&'static str],
@@ -11,7 +11,7 @@ const fn apply(name: &'static str, text: &'static str) -> Case {
     Case { name, arguments: &["apply", "FILE"], text }
 }
 
-/// A containers object with a mistake in its rules.
+/// Builds a case for a `containers` object with invalid rules.
 const fn rules(name: &'static str, text: &'static str) -> Case {
     Case { name, arguments: &["apply", "RULES"], text }
 }

@@ -1,4 +1,4 @@
-//! Data directories that are not what they were.
+//! Damaged or altered data directories.
 
 use std::fs;
 

@@ -1,4 +1,4 @@
-//! Nodes that try to join and may not.
+//! Join attempts that must be rejected.
 
 use std::{fs, os::unix::fs::PermissionsExt as _, path::Path, process::Output};
 
@@ -8,32 +8,33 @@ use smr_pki::{Authority, Context, ContextStore, JoinToken, Role, Subject};
 
 use crate::{HOUR, node_with_authority, state, told::Told};
 
-/// Where the cluster answers.
+/// The cluster's API address.
 const API: &str = "https://10.77.0.1:1443";
 
-/// A node that was never started, beside another one on its host.
+/// A fresh node on the same host as an existing one.
 pub(crate) struct Joiner<'a> {
     lab: &'a Lab,
     beside: &'a Node<'a>,
 }
 
-/// What the joiner brings; see [`Joiner::default`] of each field.
+/// The settings of a join attempt. `ATTEMPT` has the defaults.
 pub(crate) struct Attempt<'a> {
     /// Name of the node.
     pub(crate) name: &'a str,
     /// Its own address.
     pub(crate) ip: &'a str,
-    /// Control API to join by; that of the token when empty.
+    /// The control API to join through. If empty, the token's address is used.
     pub(crate) api: &'a str,
     /// Join token.
     pub(crate) token: Option<&'a str>,
     /// Context of a user.
     pub(crate) context: Option<&'a Context>,
-    /// How long to ask. Short only where nobody can answer: a busy machine takes its time.
+    /// The join timeout. Use a short one only if no server can answer, since a busy machine is
+    /// slow.
     pub(crate) patience: &'a str,
 }
 
-/// An attempt that lacks a way in.
+/// The default attempt, which has no token or context.
 pub(crate) const ATTEMPT: Attempt<'static> = Attempt {
     name: "newcomer",
     ip: "10.77.0.1",
@@ -44,19 +45,19 @@ pub(crate) const ATTEMPT: Attempt<'static> = Attempt {
 };
 
 impl<'a> Joiner<'a> {
-    /// Beside this node.
+    /// Creates a joiner on the host of `beside`.
     pub(crate) fn new(lab: &'a Lab, beside: &'a Node<'a>) -> Self {
         Self { lab, beside }
     }
 
-    /// Starts the node, which has to give up.
+    /// Starts the node, which must fail to join.
     pub(crate) fn join(&self, attempt: &Attempt<'_>) -> Output {
         let dir = self.beside.dir().join("joiner");
         let _ = fs::remove_dir_all(&dir);
         fs::create_dir_all(dir.join("home")).unwrap();
         if let Some(token) = attempt.token {
             fs::write(dir.join("token"), token).unwrap();
-            // Who else may read it is for the administrator to say.
+            // The token file's permissions are up to the administrator.
             fs::set_permissions(dir.join("token"), fs::Permissions::from_mode(0o644)).unwrap();
         }
         if let Some(context) = attempt.context {
@@ -68,7 +69,7 @@ impl<'a> Joiner<'a> {
             "" => String::new(),
             api => format!("join = [\"{api}\"]\n"),
         };
-        // Without any of these it would begin a cluster of its own.
+        // Without any of these, the node would bootstrap its own cluster.
         let token_file = match attempt.context {
             Some(_) => String::new(),
             None => format!("token_file = \"{}\"\n", dir.join("token").display()),
@@ -87,7 +88,7 @@ impl<'a> Joiner<'a> {
     }
 
     fn run(&self, dir: &Path) -> Output {
-        // A joiner that is let in would run for ever.
+        // A joiner that is wrongly admitted would run forever.
         let mut command = self.lab.command("timeout");
         command.arg("90").arg(self.beside.dir().join("bin/smr"));
         command.args(["start", "--config"]).arg(dir.join("smr.toml"));
@@ -96,7 +97,7 @@ impl<'a> Joiner<'a> {
     }
 }
 
-/// A token of `authority` that names the cluster's address and begins at `from`.
+/// Issues a token from `authority` for the cluster's address, valid from `from`.
 fn token(authority: &Authority, from: Timestamp) -> String {
     JoinToken::issue(authority, &[API.to_owned()], HOUR, from).unwrap().to_string()
 }
@@ -107,7 +108,7 @@ fn context(authority: &Authority, role: Role, from: Timestamp) -> Context {
     Context::new("someone", API, credentials.bundle()).unwrap()
 }
 
-/// The token with another character at `at`.
+/// Returns the token with the character at `at` changed.
 fn altered(token: &str, at: usize) -> String {
     let other = if token.as_bytes()[at] == b'A' { "B" } else { "A" };
     format!("{}{other}{}", &token[..at], &token[at + 1..])
@@ -136,7 +137,7 @@ fn who_may_not_join_is_told_why_and_the_cluster_stays_as_it_is() {
     let (foreign, late, early) =
         (token(&stranger, now), token(&authority, now - HOUR * 2), token(&authority, now + HOUR));
     let (garbled, next) = (altered(&good, middle), good.replacen("smrjoin1", "smrjoin7", 1));
-    // Signed by the authority of this cluster, which does not know it: a backup was restored since.
+    // Signed by the cluster's CA but unknown to the cluster, as after restoring a backup.
     let unknown = token(&authority, now);
     let with = |token: &'static str| Attempt { token: Some(token), ..ATTEMPT };
     let by = |api: &'static str| Attempt { api, ..ATTEMPT };

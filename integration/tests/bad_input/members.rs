@@ -1,4 +1,4 @@
-//! Three members: what cannot be asked of them, and what one of them alone refuses.
+//! Requests that a three-member cluster rejects, and those that an isolated member rejects.
 
 use std::{
     fs,
@@ -12,7 +12,7 @@ use crate::{
     joining::{ATTEMPT, Attempt, Joiner},
 };
 
-/// How long a refusal for lack of a majority may take on a busy machine.
+/// The timeout for a no-quorum error on a busy machine.
 const SOON: Duration = Duration::from_secs(20);
 
 fn try_all(told: &mut Told, node: &Node<'_>, cases: &[(&str, &[&str])]) {
@@ -22,14 +22,14 @@ fn try_all(told: &mut Told, node: &Node<'_>, cases: &[(&str, &[&str])]) {
     }
 }
 
-/// What users stored, from the copy of the node.
+/// Returns the user objects from the node's local copy.
 fn objects(node: &Node<'_>) -> String {
     ["configuration", "secret", "containers"]
         .map(|kind| node.ok(&["list", kind, "--stale", "--output", "name"]).unwrap())
         .concat()
 }
 
-/// Waits until the first node says so of the second one.
+/// Waits until the first node reports the second one's health as `wanted`.
 fn wait_health(cluster: &Cluster<'_>, wanted: &str) {
     wait(&format!("n2 to be {wanted}"), Duration::from_secs(60), || {
         let nodes = cluster.node_list(1).map_err(|error| format!("{error:#}"))?;
@@ -40,7 +40,7 @@ fn wait_health(cluster: &Cluster<'_>, wanted: &str) {
     .unwrap();
 }
 
-/// Waits until the first node leads, whose copy is then asked for the others.
+/// Waits until the first node is the leader, so that its copy is authoritative.
 fn wait_lead(cluster: &Cluster<'_>) {
     wait("n1 to lead", Duration::from_secs(60), || match cluster.leader(1) {
         Ok(1) => Ok(()),
@@ -67,7 +67,7 @@ fn members_that_are_needed_down_copied_or_removed() {
     cluster[1].apply(GOOD).unwrap();
     let mut told = Told::new("members.txt");
 
-    // ---- all are there
+    // ---- all members are up
     let before = objects(&cluster[1]);
     let again = Attempt { token: Some(&token), ip: "10.77.0.2", ..ATTEMPT };
     let output = Joiner::new(&rig[2], &cluster[2]).join(&again);
@@ -82,7 +82,7 @@ fn members_that_are_needed_down_copied_or_removed() {
         ],
     );
 
-    // ---- one is gone; then two are, and with them the majority
+    // ---- one member is down, then two, which loses the quorum
     let copy = cluster[2].dir().join("copy");
     cluster.node(2).stop().unwrap();
     let copied = |from: &std::path::Path, to: &std::path::Path| {
@@ -133,7 +133,7 @@ fn members_that_are_needed_down_copied_or_removed() {
     told.take(&cluster[1], "no majority: join", "smr start", "", &output);
     assert_eq!(objects(&cluster[1]), before, "nothing was changed");
 
-    // ---- a copy of the data directory, from before
+    // ---- a stale copy of the data directory
     let original = cluster[2].dir().join("original");
     cluster.node(3).spawn().unwrap();
     cluster.node(2).restart().unwrap();
@@ -157,7 +157,7 @@ fn members_that_are_needed_down_copied_or_removed() {
     cluster.node(2).restart().unwrap();
     cluster.wait_ready().unwrap();
 
-    // ---- a member without a vote, and one that is down
+    // ---- a non-voting member, and one that is down
     cluster[1].ok(&["node", "demote", "n2"]).unwrap();
     cluster.wait_voters(1).unwrap();
     wait_lead(&cluster);

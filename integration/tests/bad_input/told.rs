@@ -1,4 +1,4 @@
-//! What the product said, pinned in a file.
+//! Snapshot files of the product's error messages.
 
 use std::{
     fmt::Write as _,
@@ -9,20 +9,20 @@ use std::{
 
 use smr_integration::Client;
 
-/// Messages on their way into, or beside, the file they are pinned in.
+/// Collected messages, to be compared with or written to a snapshot file.
 pub(crate) struct Told {
     path: PathBuf,
     text: String,
 }
 
 impl Told {
-    /// For the file with this name beside this one.
+    /// Creates a collector for the snapshot file with this name.
     pub(crate) fn new(file: &str) -> Self {
         let path = Path::new("tests/bad_input").join(file);
         Self { path, text: String::new() }
     }
 
-    /// Takes in what a command said that had to fail. `file` is shown as `FILE`.
+    /// Records the error of a command that must fail. `file` is replaced with `FILE`.
     #[track_caller]
     pub(crate) fn take(
         &mut self,
@@ -34,10 +34,10 @@ impl Told {
     ) {
         let code = output.status.code().unwrap_or(-1);
         let error = String::from_utf8_lossy(&output.stderr);
-        // 124 is that of a node that went on until it was ended.
+        // Exit code 124 means that the node kept running until `timeout` killed it.
         assert!(code > 0 && code != 124, "{name}: exit code {code}: {output:?}");
         assert!(!error.contains("bWFya2Vy"), "{name}: tells a secret");
-        // A node that starts logs first what it does.
+        // Skip the log lines that a starting node prints first.
         let error = &error[error.find("error:").unwrap_or(0)..];
         let error = if file.is_empty() { error.to_owned() } else { error.replace(file, "FILE") };
         let error = error.replace(&*client.dir().to_string_lossy(), "DIR");
@@ -46,7 +46,7 @@ impl Told {
             write!(self.text, "### {name}\n$ {line}\nexit code {code}\n{}\n\n", error.trim_end());
     }
 
-    /// Compares with the file; `SMR_REGENERATE=1` writes it anew.
+    /// Compares the messages with the snapshot; `SMR_REGENERATE=1` rewrites it.
     #[track_caller]
     pub(crate) fn pinned(&self) {
         let (path, told) = (&self.path, &self.text);
@@ -61,7 +61,7 @@ impl Told {
     }
 }
 
-/// Ids, times and lengths of time differ from run to run.
+/// Normalizes IDs, timestamps and durations, which vary between runs.
 fn without_chance(text: &str) -> String {
     let mut out = String::new();
     let mut word = String::new();
@@ -84,7 +84,7 @@ fn without_chance(text: &str) -> String {
     without_lengths(&out)
 }
 
-/// Tokens are not all of the same length, and a copy may be behind by one start more or less.
+/// Normalizes token lengths and the start count of a stale copy, which also vary.
 fn without_lengths(text: &str) -> String {
     let mut text = text.to_owned();
     for (before, after, instead) in

@@ -1,10 +1,11 @@
-//! Generated projects, compared with both versions of Compose. `SMR_COMPOSE_PROJECTS` says how many, `SMR_SEED` is the first.
+//! Compares generated projects with both Compose versions. `SMR_COMPOSE_PROJECTS` sets their number
+//! and `SMR_SEED` the first seed.
 
 use smr_integration::compose::Version;
 
 use crate::{compare_text, generator::projects, require};
 
-/// Projects for one run of Compose, whose start costs as much as reading dozens of them.
+/// Number of projects per Compose run, since starting it costs as much as reading dozens.
 const BATCH: u64 = 40;
 
 fn compare_with(version: Version) {

@@ -1,4 +1,4 @@
-//! Small valid Compose projects from a seed, by the rules of `grammar.txt`.
+//! A seeded generator of small valid Compose projects, following `grammar.txt`.
 
 use std::{collections::BTreeMap, ops::Range};
 
@@ -30,7 +30,7 @@ impl Generator {
         Self { rules, fields, state: 0 }
     }
 
-    /// A number below `end`, by SplitMix64: consecutive seeds give unrelated projects.
+    /// Returns a number below `end`. Uses SplitMix64, so consecutive seeds give unrelated projects.
     fn below(&mut self, end: usize) -> usize {
         self.state = self.state.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mixed = (self.state ^ (self.state >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
@@ -50,7 +50,7 @@ impl Generator {
         parts.map(expand).collect()
     }
 
-    /// A service with most of these fields, each with a tag of the rule `tag`.
+    /// Generates a service with most of these fields, each tagged according to the rule `tag`.
     fn service(&mut self, name: &str, first_line: &str, fields: &[&str], tag: &str) -> String {
         let mut text = format!("  {name}:\n    {first_line}\n");
         for field in fields {
@@ -64,7 +64,7 @@ impl Generator {
         text
     }
 
-    /// The parts of one project, each with the section or file that it belongs to.
+    /// Generates the parts of one project, each with its section or file.
     fn project(&mut self) -> Vec<(&'static str, String)> {
         // All layers draw from the same few fields, so that they have something to merge.
         let mut fields =
@@ -108,7 +108,8 @@ impl Generator {
 const SERVICES: &str = "services:";
 const OVERRIDE: &str = "=== compose.override.yaml\nservices:";
 
-/// The projects of these seeds in one set of files. All their names contain the seed, so they do not affect each other.
+/// Generates the projects of these seeds as one set of files. All names contain the seed, so the
+/// projects do not interfere.
 pub(crate) fn projects(seeds: Range<u64>, version: Version) -> String {
     let mut generator = Generator::new(version);
     let mut sections: BTreeMap<String, String> = BTreeMap::new();

@@ -1,4 +1,5 @@
-//! The intended differences from Compose: each row of the manual's list has an example, which does differ.
+//! The intended differences from Compose. Each row of the manual's list has an example that must
+//! differ.
 
 use smr_integration::compose::Version::{self, Newer, Older};
 
@@ -6,7 +7,8 @@ use crate::{compare_text, require};
 
 const BOTH: &[Version] = &Version::ALL;
 
-/// The row of the manual, the versions that differ, the rest of a service, and a part of the difference.
+/// The manual's row, the versions that differ, the service fields, and a fragment of the expected
+/// difference.
 const DIFFERENCES: &[(&str, &[Version], &str, &str)] = &[
     ("numbers", BOTH, "environment: {A: 1.10}", r#""1.1", not "1.10""#),
     ("numbers", BOTH, "cpu_shares: 010", "8, not 10"),

@@ -1,4 +1,4 @@
-//! Stock `etcdctl`, as it comes.
+//! Tests with the unmodified `etcdctl`.
 
 use std::{
     io::Write,
@@ -24,7 +24,7 @@ fn text(output: &Output) -> String {
     String::from_utf8_lossy(&output.stdout).into_owned()
 }
 
-/// What it prints; it has to succeed.
+/// Runs `etcdctl`, which must succeed, and returns its stdout.
 async fn etcdctl(address: SocketAddr, arguments: &[&str]) -> String {
     let output = run(command(address, arguments)).await;
     let said = String::from_utf8_lossy(&output.stderr).into_owned();
@@ -32,7 +32,7 @@ async fn etcdctl(address: SocketAddr, arguments: &[&str]) -> String {
     text(&output)
 }
 
-/// What it complains about; it has to fail.
+/// Runs `etcdctl`, which must fail, and returns its stderr.
 async fn complaint(address: SocketAddr, arguments: &[&str]) -> String {
     let output = run(command(address, arguments)).await;
     assert!(!output.status.success(), "{arguments:?}: {}", text(&output));
@@ -178,7 +178,7 @@ async fn leases_hold_keys_and_let_go_of_them() {
     assert_eq!(etcdctl(at, &["get", A]).await, "");
     let gone = etcdctl(at, &["lease", "timetolive", &id]).await;
     assert!(gone.contains("already expired"), "{gone}");
-    // The shortest there is, as in etcd; then it ends by itself.
+    // The TTL is raised to the minimum, as in etcd, and the lease then expires.
     let granted = etcdctl(at, &["lease", "grant", "1"]).await;
     assert!(granted.contains("granted with TTL(2s)"), "{granted}");
     let id = granted.split(' ').nth(1).unwrap().to_owned();

@@ -1,6 +1,5 @@
-//! A client that does what flannel's subnet manager does with etcd: one transaction makes a lease of a
-//! subnet if nobody has it, a watch follows the others from the revision of a listing, a keepalive
-//! keeps it.
+//! A client that mimics flannel's subnet manager: a transaction leases a free subnet, a watch
+//! follows the other subnets from the revision of a listing, and a keepalive renews the lease.
 
 use std::time::Duration;
 
@@ -43,7 +42,7 @@ fn subnets() -> RangeRequest {
     }
 }
 
-/// Makes the key if there is none.
+/// Creates the key if it does not exist.
 async fn make(clients: &mut Clients, key: &[u8], value: &str, lease: i64) -> TxnResponse {
     let absent = Compare {
         result: CompareResult::Equal as i32,
@@ -67,7 +66,7 @@ async fn make(clients: &mut Clients, key: &[u8], value: &str, lease: i64) -> Txn
 }
 
 impl Flannel {
-    /// Takes the first free subnet, and follows those of others.
+    /// Leases the first free subnet and watches the others.
     async fn join(mut clients: Clients, ip: &str, ttl: i64) -> Self {
         let config = RangeRequest { key: CONFIG.into(), ..RangeRequest::default() };
         let config = clients.kv.range(config).await.unwrap().into_inner();
@@ -100,7 +99,7 @@ impl Flannel {
         Self { clients, lease, key, watch, _requests: sender }
     }
 
-    /// The next change of a subnet.
+    /// Returns the next subnet change.
     async fn next(&mut self) -> (EventType, Vec<u8>, i64) {
         let answer = timeout(Duration::from_secs(10), self.watch.message()).await.unwrap();
         let mut events = answer.unwrap().unwrap().events;
@@ -125,7 +124,7 @@ async fn peers_take_keep_and_lose_subnets() {
     assert_eq!(first.next().await, (EventType::Put, second.key.clone(), second.lease));
     assert_eq!(second.next().await, (EventType::Put, second.key.clone(), second.lease));
 
-    // Renewed for longer than it lives without, it stays.
+    // With keepalives, the lease outlives its TTL.
     let (sender, stream) = requests();
     sender.send(LeaseKeepAliveRequest { id: second.lease }).await.unwrap();
     let mut kept = second.clients.lease.lease_keep_alive(stream).await.unwrap().into_inner();
@@ -134,12 +133,12 @@ async fn peers_take_keep_and_lose_subnets() {
         assert!(timeout(Duration::from_secs(1), first.watch.message()).await.is_err());
         sender.send(LeaseKeepAliveRequest { id: second.lease }).await.unwrap();
     }
-    // No longer renewed, it ends, and everybody hears of it.
+    // Without keepalives, it expires and watchers are notified.
     assert_eq!(first.next().await, (EventType::Delete, second.key.clone(), 0));
     sender.send(LeaseKeepAliveRequest { id: second.lease }).await.unwrap();
     while kept.message().await.unwrap().unwrap().ttl != 0 {}
 
-    // The subnet can be taken by the next one.
+    // The next client can take the subnet.
     let third = Flannel::join(ours.clients().await, "10.77.0.4", 600).await;
     assert_eq!(third.key, second.key);
     first.next().await;

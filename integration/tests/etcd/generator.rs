@@ -1,4 +1,4 @@
-//! Random operations, the same for both servers. Revisions in them count from where a server began.
+//! Random operations for both servers. Revisions are relative to each server's starting revision.
 
 use smr_etcd::proto::etcdserverpb::{
     CompactionRequest, Compare, DeleteRangeRequest, PutRequest, RangeRequest, RequestOp,
@@ -9,7 +9,7 @@ use smr_integration::Random;
 const ROOT: &str = "/coreos.com/network/t/";
 const KEYS: [&str; 10] = ["a", "b", "c", "b/1", "b/2", "b/2/x", "c/1", "d", "é", "~"];
 
-/// What to do.
+/// An etcd operation.
 #[derive(Debug, Clone)]
 pub(crate) enum Operation {
     Range(RangeRequest),
@@ -26,12 +26,12 @@ pub(crate) enum Operation {
     Unwatch { id: i64 },
 }
 
-/// Makes operations that fit to what happened so far.
+/// A generator of operations that are consistent with the state so far.
 pub(crate) struct Generator {
     pub(crate) random: Random,
-    /// Newest revision, from the last answer.
+    /// The latest revision, from the last response.
     pub(crate) revision: i64,
-    /// Newest revision that was compacted; 0 for none.
+    /// The latest compacted revision, or 0.
     pub(crate) compacted: i64,
     /// Watches that are open.
     pub(crate) watches: Vec<i64>,
@@ -75,7 +75,7 @@ impl Generator {
         format!("{ROOT}{}", self.random.pick(&KEYS)).into_bytes()
     }
 
-    /// A range inside the part that may be written.
+    /// Returns a range within the writable prefix.
     fn keys(&mut self) -> (Vec<u8>, Vec<u8>) {
         let key = self.key();
         let end = match self.random.below(10) {
@@ -86,7 +86,7 @@ impl Generator {
         (key, end)
     }
 
-    /// A range for a compare, which concerns one area only.
+    /// Returns a range for a compare, which must stay within one key area.
     fn compared_keys(&mut self) -> (Vec<u8>, Vec<u8>) {
         match self.random.below(12) {
             0 => (b"/coreos.com/network/t/\xc3".to_vec(), b"/coreos.com/network/t/\xc4".to_vec()),
@@ -95,7 +95,7 @@ impl Generator {
         }
     }
 
-    /// A range of any kind.
+    /// Returns an arbitrary range.
     fn wide_keys(&mut self) -> (Vec<u8>, Vec<u8>) {
         match self.random.below(20) {
             0 => (vec![0], vec![0]),
@@ -118,7 +118,7 @@ impl Generator {
         1000 + self.random.below(6) as i64
     }
 
-    /// A revision around those that can be read.
+    /// Returns a revision in or just outside the readable range.
     fn some_revision(&mut self) -> i64 {
         let oldest = (self.compacted - 2).max(1);
         let width = self.revision - oldest + 4;
@@ -229,7 +229,7 @@ impl Generator {
         }
     }
 
-    /// 0 for "does not exist", or a revision of late.
+    /// Returns 0 for "does not exist", or a recent revision.
     fn near_revision(&mut self) -> i64 {
         if self.random.chance(40) {
             return 0;
@@ -248,8 +248,9 @@ impl Generator {
         }
     }
 
-    /// Inside of inner transactions there are puts or deletes, not both: a key that is written and
-    /// deleted in one revision has another history in etcd than in the keyspace.
+    /// Generates one operation of a transaction. Nested transactions have puts or deletes but not
+    /// both: etcd and smr record different histories for a key that is written and deleted in one
+    /// revision.
     fn part(&mut self, depth: u32, deletes_inside: bool) -> RequestOp {
         let outermost = depth == 2;
         let request = match self.random.below(10) {
@@ -290,7 +291,7 @@ impl Generator {
     }
 }
 
-/// The end of the range of all keys that start with `key`, as clients compute it.
+/// Returns the range end for the prefix `key`, as clients compute it.
 pub(crate) fn prefix_end(key: &[u8]) -> Vec<u8> {
     let mut end = key.to_vec();
     while let Some(last) = end.pop() {

@@ -1,4 +1,4 @@
-//! Runs operations on one server and makes the answers comparable.
+//! Runs operations on one server and normalizes the responses for comparison.
 
 use std::collections::BTreeMap;
 
@@ -20,17 +20,17 @@ use crate::{generator::Operation, sides::Clients};
 /// One server under comparison.
 pub(crate) struct Runner {
     clients: Clients,
-    /// Revision the server was at when the comparison began.
+    /// The server's revision at the start of the comparison.
     base: i64,
     watch_requests: mpsc::Sender<WatchRequest>,
     watch_answers: Streaming<WatchResponse>,
     lease_requests: mpsc::Sender<LeaseKeepAliveRequest>,
     lease_answers: Streaming<LeaseKeepAliveResponse>,
-    /// What each watch was told.
+    /// The events received by each watch.
     pub(crate) events: BTreeMap<i64, Vec<String>>,
 }
 
-/// Requests of a stream, from a channel.
+/// Returns a sender and the request stream that it feeds.
 pub(crate) fn requests<T: Send + 'static>() -> (mpsc::Sender<T>, impl futures_util::Stream<Item = T>)
 {
     let (sender, receiver) = mpsc::channel(64);
@@ -45,7 +45,7 @@ impl Runner {
         let head = RangeRequest { key: b"/".as_slice().into(), ..RangeRequest::default() };
         let head = clients.kv.range(head).await.unwrap().into_inner();
         let (watch_requests, stream) = requests();
-        // The real server answers a stream only once something was asked on it.
+        // The real server responds on a stream only after its first request.
         let watch_all =
             WatchRequest { request_union: Some(RequestUnion::ProgressRequest(Default::default())) };
         watch_requests.send(watch_all).await.unwrap();
@@ -67,7 +67,7 @@ impl Runner {
         runner
     }
 
-    /// Runs an operation; the answer as text, revisions counted from the base.
+    /// Runs an operation and returns the response as text, with revisions relative to the base.
     pub(crate) async fn run(&mut self, operation: &Operation) -> String {
         match self.try_run(operation.clone()).await {
             Ok(answer) => answer,
@@ -133,7 +133,7 @@ impl Runner {
                 let answer = self.clients.lease.lease_time_to_live(request).await?;
                 let mut answer = answer.into_inner();
                 relative_header(&mut answer.header, base);
-                // Time passes; how much is left is compared elsewhere.
+                // The remaining TTL depends on timing and is compared elsewhere.
                 answer.ttl = answer.ttl.min(1);
                 answer.keys.sort();
                 format!("{answer:?}")
@@ -179,7 +179,7 @@ impl Runner {
         }
     }
 
-    /// Takes the next answer of the watches.
+    /// Receives the next watch response.
     pub(crate) async fn next_events(&mut self) {
         let answer = self.watch_answers.message().await.unwrap().unwrap();
         self.take(answer);
@@ -196,7 +196,7 @@ impl Runner {
         }
     }
 
-    /// How many events all watches were told.
+    /// Returns the total number of events received by all watches.
     pub(crate) fn told(&self) -> usize {
         self.events.values().map(Vec::len).sum()
     }
@@ -256,7 +256,7 @@ fn relative_kv(kv: &mut KeyValue, base: i64) {
     }
 }
 
-/// Keys that are equal in what they are ordered by come in any order from a real etcd.
+/// Normalizes a range response. A real etcd returns keys that tie on the sort field in any order.
 fn relative_range(answer: &mut RangeResponse, base: i64, (target, order): (i32, i32)) {
     relative_header(&mut answer.header, base);
     answer.kvs.iter_mut().for_each(|kv| relative_kv(kv, base));
@@ -270,7 +270,7 @@ fn relative_range(answer: &mut RangeResponse, base: i64, (target, order): (i32, 
         _ => (0, kv.value.to_vec()),
     };
     if answer.more || (target == 4 && answer.kvs.iter().all(|kv| kv.value.is_empty())) {
-        // Which of them the limit cut off is open as well.
+        // It is also unspecified which of them the limit cuts off.
         for kv in &mut answer.kvs {
             let (number, value) = field(kv);
             *kv = KeyValue { version: number, value: value.into(), ..KeyValue::default() };

@@ -11,13 +11,13 @@ use crate::{
     sides::{Ours, Real},
 };
 
-/// Operations of a run; a long one is made with the variable set to 100000.
+/// The variable that sets the number of operations. Use 100000 for a long run.
 const OPERATIONS: &str = "SMR_ETCD_OPERATIONS";
-/// Seed of the operations.
+/// The variable that sets the seed.
 const SEED: &str = "SMR_ETCD_SEED";
-/// Operations after which the events of all watches are compared.
+/// Number of operations between comparisons of the watch events.
 const COMPARE_EVERY: usize = 64;
-/// Key whose events show that both servers have told everything before.
+/// A marker key. Its event shows that a server has delivered all earlier events.
 const MARK: &[u8] = b"/coreos.com/network/mark";
 
 struct Pair {
@@ -35,7 +35,7 @@ impl Pair {
         ours
     }
 
-    /// Waits until both have told everything, and compares.
+    /// Waits until both servers have delivered all events, and compares them.
     async fn compare_events(&mut self) {
         self.marks += 1;
         let value = format!("{}", self.marks).into_bytes();
@@ -50,7 +50,7 @@ impl Pair {
             };
             timeout(Duration::from_secs(20), arrived).await.expect("the mark arrives");
         }
-        // Watches that began in the past are told by etcd in their own time.
+        // etcd catches up watches that start at a past revision asynchronously.
         let deadline = Instant::now() + Duration::from_secs(20);
         while Instant::now() < deadline {
             let count = |runner: &Runner, id: i64| runner.events[&id].len();
@@ -82,7 +82,7 @@ async fn random_operations_have_the_same_results() {
     let (operations, seed) = (number(OPERATIONS, 3000) as usize, number(SEED, 1));
     let ours = Ours::start().await;
     for n in 0..37 {
-        // What clients may not see only shifts revisions.
+        // Keys hidden from clients only shift the revisions.
         ours.store.put(format!("/smr/test/{n}"), "hidden").await.unwrap();
     }
     let real = Real::start();
@@ -105,7 +105,7 @@ async fn random_operations_have_the_same_results() {
             pair.compare_events().await;
         }
         if matches!(operation, Operation::Compact(_)) {
-            // Otherwise those that began in the past would be told of the compaction instead.
+            // Otherwise watches that are still catching up would get a compaction error.
             real.has_looked_back().await;
         }
         let answer = pair.run(&operation).await;
@@ -135,7 +135,7 @@ async fn random_operations_have_the_same_results() {
     ours.stop().await;
 }
 
-/// The revision in the header of an answer.
+/// Returns the revision in a response header.
 fn revision_of(answer: &str) -> Option<i64> {
     let (_, rest) = answer.split_once("ResponseHeader {")?;
     let (_, rest) = rest.split_once("revision: ")?;

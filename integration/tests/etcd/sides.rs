@@ -1,4 +1,4 @@
-//! A real etcd and our server, started on free ports with directories of their own.
+//! A real etcd and our server, each on free ports and with its own directory.
 
 use std::{
     io::{self, Read, Write},
@@ -17,10 +17,10 @@ use smr_store::Store;
 use tempfile::TempDir;
 use tonic::transport::{Channel, Endpoint};
 
-/// How long a server may take.
+/// The timeout for server operations.
 const PATIENCE: Duration = Duration::from_secs(20);
 
-/// A directory in memory if there is one: what is compared are answers, not disks.
+/// Creates a temporary directory, in memory if possible, since disk behavior is not under test.
 fn directory() -> TempDir {
     tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir()).unwrap()
 }
@@ -51,7 +51,7 @@ impl Clients {
     }
 }
 
-/// Our server over a store of its own.
+/// Our server with its own store.
 pub(crate) struct Ours {
     pub(crate) store: Store,
     pub(crate) etcd: Etcd,
@@ -62,7 +62,7 @@ impl Ours {
     pub(crate) async fn start() -> Self {
         let dir = directory();
         let mut options = smr_store::Options::new(dir.path().join("store"));
-        // etcd compacts only when it is told to.
+        // Disable automatic compaction, as in etcd.
         options.keep_revisions = u64::MAX / 2;
         let store = Store::open(options).await.unwrap();
         let listen = "127.0.0.1:0".parse().unwrap();
@@ -80,7 +80,7 @@ impl Ours {
     }
 }
 
-/// A real etcd. Ends when dropped.
+/// A real etcd, killed on drop.
 pub(crate) struct Real {
     child: Child,
     pub(crate) address: SocketAddr,
@@ -110,8 +110,8 @@ impl Real {
         Clients::connect(self.address).await
     }
 
-    /// Waits until every watch that began in the past was told of it. They are looked for ten times a
-    /// second; a metric counts those that wait.
+    /// Waits until all watches that started at a past revision have caught up. etcd syncs them ten
+    /// times a second, and a metric counts the pending ones.
     pub(crate) async fn has_looked_back(&self) {
         let address = self.address;
         let looked = move || {

@@ -1,4 +1,4 @@
-//! What clients see of objects, and what they never see.
+//! The views of objects that etcd clients see, and the keys hidden from them.
 
 use std::time::Duration;
 
@@ -97,7 +97,7 @@ async fn ranges_show_what_is_visible_in_order_and_counted() {
     assert_eq!(answer.kvs[0].value, shown("(( .a ))"));
     let kv = ours.store.get(STORED).unwrap().unwrap();
     assert_eq!(answer.kvs[0].mod_revision, kv.mod_revision as i64);
-    // The same inside of a transaction, which sees its own writes.
+    // The same holds inside a transaction, which sees its own writes.
     let put = PutRequest { key: "/coreos.com/network/x".into(), ..PutRequest::default() };
     let ops = [Request::RequestPut(put), Request::RequestRange(prefix(b"\0"))];
     let success = ops.map(|request| RequestOp { request: Some(request) }).to_vec();
@@ -107,7 +107,7 @@ async fn ranges_show_what_is_visible_in_order_and_counted() {
     assert_eq!((range.count, range.kvs.len()), (4, 4));
     assert_eq!(range.kvs[3].value, shown("(( .a ))"));
     assert_eq!(range.header.unwrap().revision, answer.header.unwrap().revision);
-    // Revisions are the keyspace's: the view as it was.
+    // Views use the keyspace's revisions, so past versions are readable.
     let past = kv.mod_revision as i64;
     ours.store.put(STORED, record("custom", "2")).await.unwrap();
     let old = RangeRequest { revision: past, ..prefix(VIEWS) };
@@ -129,11 +129,11 @@ async fn views_are_not_written_and_hidden_keys_do_not_exist() {
         let refused = clients.kv.put(put.clone()).await.unwrap_err();
         assert_eq!(refused.code(), Code::PermissionDenied, "{key}");
         let ops = vec![RequestOp { request: Some(Request::RequestPut(put)) }];
-        // Also in the branch that would not run.
+        // Rejected even in the branch that would not run.
         let txn = TxnRequest { failure: ops, ..TxnRequest::default() };
         assert_eq!(clients.kv.txn(txn).await.unwrap_err().code(), Code::PermissionDenied, "{key}");
     }
-    // A compare cannot tell whether a hidden key is there, nor what is in it.
+    // A compare reveals neither the existence nor the value of a hidden key.
     for (key, exists) in [
         ("/smr/token/1", false),
         ("/smr/object/a.io/v1/secret/g/n", false),
@@ -164,7 +164,7 @@ async fn views_are_not_written_and_hidden_keys_do_not_exist() {
         let found = format!("{answer:?}");
         assert!(!found.contains("s3cret") && found.contains("count: 1") == exists, "{found}");
     }
-    // A lease that somebody bound to a hidden key is nobody's.
+    // A lease attached to a hidden key is invisible to clients.
     let lease = ours.store.grant_lease(77, 600).await.unwrap().id;
     let op = smr_store::Op::put_leased("/smr/test", "x", lease);
     ours.store.txn(smr_store::Txn::new().then(op)).await.unwrap();
@@ -173,7 +173,7 @@ async fn views_are_not_written_and_hidden_keys_do_not_exist() {
     ours.stop().await;
 }
 
-/// Follows a range on a stream of its own.
+/// Watches a range on a separate stream.
 async fn follow(
     clients: &mut Clients,
     key: &[u8],

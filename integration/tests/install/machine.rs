@@ -1,4 +1,4 @@
-//! A machine without smr: what is installed on it is on no other.
+//! A clean machine whose installations are isolated from all others.
 
 use std::{
     fs,
@@ -9,18 +9,18 @@ use std::{
 
 use smr_integration::{Lab, Output, smr_binary};
 
-/// Where anything of smr could be.
+/// The directories that smr may write to.
 const FOLDERS: [&str; 5] = ["/etc/smr", "/var/lib/smr", "/usr/local/bin", "/root", "/run"];
 
 /// A machine with Docker.
 pub(crate) struct Machine {
     lab: Lab,
-    /// The user, if it is not root: number, and group of the engine's socket.
+    /// The UID of a non-root user, and the GID of the engine's socket.
     user: Option<(u32, u32)>,
 }
 
 impl Machine {
-    /// A clean one; none (with the reason told) where there can be no lab.
+    /// Creates a clean machine. If no lab is possible, prints the reason and returns `None`.
     pub(crate) fn require() -> Option<Self> {
         if !Lab::possible(&["tar", "etcdctl"]) {
             return None;
@@ -29,14 +29,14 @@ impl Machine {
         let machine = Self { lab, user: None };
         let shims = machine.lab.dir().join("shims");
         fs::create_dir(&shims).unwrap();
-        // Root needs no permission, and small machines have no such program.
+        // Stub `sudo`: root does not need it, and minimal machines lack it.
         fs::write(shims.join("sudo"), "#!/bin/sh\nexec \"$@\"\n").unwrap();
         fs::set_permissions(shims.join("sudo"), fs::Permissions::from_mode(0o755)).unwrap();
         fs::create_dir(machine.lab.dir().join("work")).unwrap();
         Some(machine)
     }
 
-    /// The same machine for a user of the group `docker`.
+    /// Switches to a non-root user in the `docker` group.
     pub(crate) fn for_user(mut self) -> Self {
         const USER: u32 = 4321;
         const GROUP: u32 = 4322;
@@ -48,7 +48,7 @@ impl Machine {
         self
     }
 
-    /// Puts a cable between two machines, on which they are 10.77.9.1 and .2, and gives both these names of hosts.
+    /// Connects two machines as 10.77.9.1 and 10.77.9.2, and gives both these host names.
     pub(crate) fn connect(machines: [&Self; 2], hosts: &str) {
         let [one, two] = machines.map(|machine| machine.lab.namespace().to_string());
         let cable =
@@ -65,18 +65,18 @@ impl Machine {
         }
     }
 
-    /// Runs lines as root, whoever the user is.
+    /// Runs shell commands as root, regardless of the configured user.
     pub(crate) fn as_root(&self, lines: &str) {
         let output = self.lab.command("sh").args(["-ec", lines]).output().unwrap();
         assert!(output.status.success(), "{lines}\n{}", String::from_utf8_lossy(&output.stderr));
     }
 
-    /// The engine and its network.
+    /// Returns the underlying lab.
     pub(crate) fn lab(&self) -> &Lab {
         &self.lab
     }
 
-    /// Puts the files of a release into the current folder.
+    /// Puts the release files into the working directory.
     pub(crate) fn release(&self) {
         static RELEASE: OnceLock<tempfile::TempDir> = OnceLock::new();
         let release = RELEASE.get_or_init(|| {
@@ -93,7 +93,7 @@ impl Machine {
         }
     }
 
-    /// Runs lines of bash, as they are published; the first that fails ends them.
+    /// Runs bash commands exactly as documented, stopping at the first failure.
     pub(crate) fn run(&self, lines: &str) -> Output {
         let dir = self.lab.dir().display();
         let mut command = match self.user {
@@ -122,14 +122,14 @@ impl Machine {
         }
     }
 
-    /// What they print when all succeed.
+    /// Runs commands that must succeed, and returns their stdout.
     pub(crate) fn ok(&self, lines: &str) -> String {
         let output = self.run(lines);
         assert_eq!(output.code, 0, "{lines}\n{}{}", output.stdout, output.stderr);
         output.stdout
     }
 
-    /// Everything that smr could have left.
+    /// Returns a listing of everything that smr could leave behind.
     pub(crate) fn state(&self) -> String {
         self.ok(
             "ls -A /etc/smr /var/lib/smr /usr/local/bin /root /etc/systemd/system

@@ -2,13 +2,13 @@
 
 const PAGE: &str = include_str!("../../../docs/install.md");
 
-/// Titles of the sections with commands.
+/// Returns the titles of the sections that have commands.
 pub(crate) fn sections() -> Vec<&'static str> {
     let sections = PAGE.split("\n## ").skip(1).filter(|section| section.contains("```sh"));
     sections.filter_map(|section| section.lines().next()).collect()
 }
 
-/// All blocks of commands of a section.
+/// Returns the command blocks of a section.
 fn blocks(title: &str) -> Vec<&'static str> {
     let start = format!("{title}\n");
     let section = PAGE.split("\n## ").find(|section| section.starts_with(&start));
@@ -17,12 +17,12 @@ fn blocks(title: &str) -> Vec<&'static str> {
     blocks.map(|block| block.split("```").next().unwrap_or_default()).collect()
 }
 
-/// The commands of a section.
+/// Returns the commands of a section as one script.
 pub(crate) fn commands(title: &str) -> String {
     blocks(title).concat()
 }
 
-/// Its commands, and those that begin with `removal`, which take away what the others made.
+/// Splits a section into its setup commands and the cleanup block that starts with `removal`.
 pub(crate) fn with_removal(title: &str, removal: &str) -> (String, String) {
     let (removing, making): (Vec<_>, Vec<_>) =
         blocks(title).into_iter().partition(|block| block.starts_with(removal));

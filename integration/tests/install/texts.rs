@@ -1,5 +1,5 @@
-//! The published texts for simplecontainer, word for word, with the node in a container, as root and as a user of the group
-//! `docker`.
+//! Runs simplecontainer's published instructions verbatim, with the node in a container, as root
+//! and as a member of the `docker` group.
 
 use std::time::Duration;
 
@@ -7,7 +7,7 @@ use smr_integration::wait;
 
 use crate::machine::Machine;
 
-/// "All interfaces" and "localhost only" of the introduction.
+/// Runs "All interfaces" and "localhost only" from the introduction.
 fn introduction(machine: &Machine) {
     machine.ok("smrmgr start -a smr-agent-1 -d smr.example.com");
     let containers = machine.ok("docker ps --format '{{.Names}}'");
@@ -16,12 +16,12 @@ fn introduction(machine: &Machine) {
     let key = machine.ok("cat $HOME/smr/smr/contexts/$(smr context).key");
     let (context, printed) = exported.trim().split_once(' ').unwrap();
     assert_eq!(printed, key.trim());
-    // On the external machine, which has another home.
+    // Simulate the external machine with a different home directory.
     let imported = machine.ok(&format!(
         "export HOME=$PWD/other; mkdir $HOME; smr context import {context} --offline <<< {key}smr context list"
     ));
     assert!(imported.contains("https://smr.example.com:1443"), "{imported}");
-    // The text exports a name that it has not started the node with.
+    // The instructions export a host name that the node was not started with.
     let other = machine.run("smrmgr export https://node1.example.com:1443");
     assert!(other.stderr.contains("does not name `node1.example.com`"), "{other:?}");
     machine.ok("smrmgr stop --now");
@@ -52,7 +52,7 @@ spec:
   networks: [{group: internal, name: cluster}]
 ";
 
-/// "Running cluster mode".
+/// Runs "Running cluster mode".
 fn cluster_mode(one: &Machine, two: &Machine) {
     one.ok("smrmgr start -n smr-node-1 -d node-1.simplecontainer.io");
     one.ok("smrctl context import $(smr agent export --node smr-node-1) -y");
@@ -67,7 +67,7 @@ fn cluster_mode(one: &Machine, two: &Machine) {
     let table = two.ok("smrctl ps");
     assert!(table.contains("smr-node-1") && table.contains("smr-node-2"), "{table}");
     assert_eq!(table.lines().count(), one.ok("smrctl ps").lines().count());
-    // Also with the engines that give a container on two networks no way to other nodes.
+    // This must work even on engines that give a container on two networks no route to other nodes.
     one.ok("smrctl exec containers/example/example-web-1 -- ping -c 3 -W 3 cluster.example-web-2.private");
 }
 
@@ -83,7 +83,7 @@ fn cluster_mode_holds_for_root_and_for_a_user_of_the_group_docker() {
     let one = one.for_user();
     cluster_mode(&one, &two);
 
-    // Who leaves does so in order, and a refusal changes nothing.
+    // A member must leave the cluster before uninstalling, and the refusal changes nothing.
     let refused = two.run("smrmgr uninstall");
     assert_eq!(refused.code, 1, "{refused:?}");
     assert!(refused.stderr.contains("is a member of a cluster with 1 more"), "{refused:?}");
@@ -94,7 +94,7 @@ fn cluster_mode_holds_for_root_and_for_a_user_of_the_group_docker() {
         if removed.code == 0 { Ok(()) } else { Err(removed.stderr) }
     })
     .unwrap();
-    // A context that somebody imported is theirs.
+    // Uninstalling keeps contexts that the user imported.
     two.ok("smrctl context rm node-1.simplecontainer.io; smrmgr uninstall --force");
     assert_eq!(two.state(), before.replace("smr\nsmrctl\nsmrmgr\n", ""));
 }

@@ -1,4 +1,4 @@
-//! Nix with a store of its own, which is gone afterwards: nothing is left in `/nix` or the home directory.
+//! Nix with a temporary store, leaving nothing in `/nix` or the home directory.
 
 use std::{
     path::{Path, PathBuf},
@@ -15,7 +15,8 @@ pub(crate) struct Nix {
 }
 
 impl Nix {
-    /// None if this machine has no Nix, which is told; fails with `SMR_LAB=required`.
+    /// Creates an evaluator. If Nix is missing, prints the reason and returns `None`, or panics
+    /// with `SMR_LAB=required`.
     pub(crate) fn require() -> Option<Self> {
         if on_path(PROGRAM) {
             return Some(Self { folder: tempfile::tempdir().unwrap() });
@@ -30,7 +31,7 @@ impl Nix {
         self.run(Command::new(PROGRAM).arg("--parse").arg(file))
     }
 
-    /// The value of an expression in which the attributes of `default.nix` are known, or the error.
+    /// Evaluates an expression with the attributes of `default.nix` in scope.
     pub(crate) fn evaluate(&self, expression: &str) -> Result<Value, String> {
         let lib = std::env::var("SMR_NIXPKGS_LIB");
         let lib = lib.map(|folder| format!("lib = import {folder};")).unwrap_or_default();
@@ -55,7 +56,7 @@ impl Nix {
         ] {
             command.env(variable, self.folder.path().join(folder));
         }
-        // Root would want a group of builders, and a machine with NixOS its daemon.
+        // Otherwise Nix would need a build users group as root, and the daemon on NixOS.
         command.env("NIX_REMOTE", "local").env_remove("NIX_PATH");
         command.args(["--option", "build-users-group", ""]).output().unwrap()
     }
@@ -66,7 +67,7 @@ pub(crate) fn on_path(program: &str) -> bool {
     std::env::split_paths(&path).any(|folder| folder.join(program).exists())
 }
 
-/// All files below a folder with this ending.
+/// Lists all files under a directory that have this suffix.
 pub(crate) fn files(folder: &Path, ending: &str) -> Vec<PathBuf> {
     let mut found = Vec::new();
     for entry in folder.read_dir().unwrap() {

@@ -1,5 +1,5 @@
-//! The firewall of NixOS, as its two forms set it up: what is not allowed is dropped, and so is what would not be
-//! answered by the interface it came from (`checkReversePath`).
+//! An emulation of both forms of the NixOS firewall. It drops traffic that is not allowed or that
+//! fails the reverse path filter (`checkReversePath`).
 
 use std::fmt::Write as _;
 

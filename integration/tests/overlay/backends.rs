@@ -1,4 +1,4 @@
-//! The backends that do not encrypt, and what is said where a backend cannot be had.
+//! The unencrypted backends, and the errors for an unavailable backend.
 
 use std::{net::UdpSocket, process::Command, time::Instant};
 
@@ -9,12 +9,12 @@ use crate::support::{
     LIMIT, MARKER, Pinger, address, eventually, form_with, inside, pid, probe, status, wait_mesh,
 };
 
-/// What a backend is like that is not WireGuard.
+/// The expected properties of an unencrypted backend.
 struct Plain {
     name: &'static str,
-    /// Largest packet between containers on links of 1500 bytes.
+    /// The container MTU on 1500-byte links.
     mtu: u32,
-    /// What of another host's packets the switch sees: protocol and UDP port, if it is UDP.
+    /// The outer IP protocol seen on the switch, and the port if it is UDP.
     outer: (u8, Option<u16>),
 }
 
@@ -25,7 +25,7 @@ fn run(rig: &Rig, host: u32, line: &str) -> String {
     String::from_utf8_lossy(&output.stdout).into_owned()
 }
 
-/// Whether a packet of so many bytes that must not be cut gets from a container to an address.
+/// Returns whether a don't-fragment packet of this size gets from a container to an address.
 fn fits(rig: &Rig, host: u32, container: &str, to: &str, bytes: u32) -> bool {
     let mut ping = Command::new("nsenter");
     ping.arg(format!("--net=/proc/{}/ns/net", pid(rig, host, container)));
@@ -33,7 +33,7 @@ fn fits(rig: &Rig, host: u32, container: &str, to: &str, bytes: u32) -> bool {
     ping.arg((bytes - 28).to_string()).arg(to).output().unwrap().status.success()
 }
 
-/// Every container reaches every other one by name.
+/// Asserts that every container reaches every other one by name.
 fn all_by_name(rig: &Rig) {
     for from in 1..=3 {
         for to in (1..=3).filter(|to| *to != from) {
@@ -44,7 +44,7 @@ fn all_by_name(rig: &Rig) {
     }
 }
 
-/// Protocol and destination port of an IPv4 frame that has the marker in it.
+/// Returns the protocol and destination port of an IPv4 frame that contains the marker.
 fn outer(frame: &[u8]) -> Option<(u8, Option<u16>)> {
     let packet = frame.get(14..).filter(|_| frame[12..14] == [8, 0])?;
     let header = usize::from(packet.first()? & 0x0f) * 4;
@@ -59,7 +59,7 @@ fn check(backend: &Plain) {
     let name = backend.name;
     let mut cluster = form_with(&rig, &format!("[overlay]\nbackend = \"{name}\"\n"));
 
-    // It says what it is, and does what it says.
+    // The reported backend matches the traffic on the wire.
     let marked =
         |frame: &[u8]| frame.windows(MARKER.len()).any(|window| window == MARKER.as_bytes());
     let capture = rig.capture_if(marked).unwrap();
@@ -78,24 +78,24 @@ fn check(backend: &Plain) {
     let trace = cluster[1].ok(&["net", "trace", "cluster.shop-web-3.private"]).unwrap();
     assert!(trace.contains("not encrypted"), "{trace}");
 
-    // The largest packet that is promised arrives whole.
+    // A packet of the advertised MTU arrives unfragmented.
     let there = probe(&rig, 3);
     probe(&rig, 1);
     assert!(fits(&rig, 1, "probe", &there.to_string(), backend.mtu));
     assert!(!fits(&rig, 1, "probe", &there.to_string(), backend.mtu + 1));
 
-    // Somebody takes away what leads there.
+    // Another program deletes the routes, rules and interface.
     let pinger = Pinger::start(pid(&rig, 1, "probe"), there);
     pinger.back(Instant::now());
     run(&rig, 1, "ip route flush proto 153; nft delete table inet smr0; ip link del smr0 || true");
     let begun = Instant::now();
     eprintln!("{name}: made again after {:.2} s", pinger.back(begun).as_secs_f64());
 
-    // The kernel goes on without the node.
+    // The kernel keeps forwarding without the node.
     cluster.node(3).kill().unwrap();
     cluster.wait_ready_of(&[1, 2], &[1, 2]).unwrap();
     pinger.back(Instant::now());
-    // It comes back with another address.
+    // The host comes back with another address.
     run(&rig, 3, "ip addr del 10.77.0.3/24 dev eth0; ip addr add 10.77.0.33/24 dev eth0");
     pinger.silent();
     cluster[3].reconfigure(|it| it.replace("[\"10.77.0.3\"]", "[\"10.77.0.33\"]")).unwrap();
@@ -106,7 +106,7 @@ fn check(backend: &Plain) {
     let ping = format!("ping -c 1 -W 2 {}", address(&rig, 2, "shop-web-2"));
     eventually(&rig, 3, "probe", &ping);
 
-    // Nothing is left of it.
+    // A purge leaves nothing behind.
     cluster[1].ok(&["remove", "containers/shop/web", "--wait"]).unwrap();
     rig[3].docker().call("DELETE", "/containers/probe?force=1", None).unwrap();
     cluster.node(3).stop().unwrap();
@@ -139,7 +139,7 @@ fn start_with(cluster: &mut Cluster<'_>, backend: &str) {
     cluster.node(2).restart().unwrap();
 }
 
-/// Waits until node 2 says exactly one thing, and that begins so; returns it.
+/// Waits until node 2 reports exactly one problem, starting with `begin`, and returns it.
 fn wait_problem(cluster: &Cluster<'_>, begin: &str) -> String {
     wait(&format!("one problem that begins with `{begin}`"), LIMIT, || {
         let status = status(cluster, 2);
@@ -175,12 +175,12 @@ fn a_backend_that_cannot_be_had_is_explained_once() {
         let told = cluster[2].ok(&["net", "status"]).unwrap();
         assert!(told.contains("wireguard-kernel, carries no packets"), "{told}");
     }
-    // The other one, with the same key and the same subnet.
+    // Switch to the other backend, keeping the key and subnet.
     start_with(&mut cluster, "wireguard");
     wait_mesh(&cluster, 2);
     assert_eq!(status(&cluster, 2)["problems"], Value::Array(vec![]));
 
-    // What another program was in the way of is done when it is gone.
+    // Setup that another program blocked is retried once that program is gone.
     cluster.node(2).stop().unwrap();
     let taken = inside(rig[2].namespace(), || UdpSocket::bind("0.0.0.0:51820")).join().unwrap();
     cluster.node(2).restart().unwrap();

@@ -1,10 +1,10 @@
-//! A resolver of the host that knows one thing.
+//! A host resolver with a single rule.
 
 use std::process::{Child, Stdio};
 
 use smr_integration::Rig;
 
-/// Runs on host 1.
+/// A dnsmasq process on host 1.
 pub(crate) struct Dnsmasq(Child);
 
 impl Dnsmasq {

@@ -1,4 +1,5 @@
-//! A machine that is no node: it takes a subnet as flannel does, and runs the WireGuard of somebody else.
+//! A machine outside the cluster that leases a subnet as flannel does and runs a third-party
+//! WireGuard.
 
 use std::{
     fs,
@@ -13,7 +14,7 @@ use smr_integration::{Rig, wait};
 
 use crate::support::{LIMIT, Pinger, address, eventually, form};
 
-/// Its interface there; no node's.
+/// The peer's interface name, distinct from any node's.
 const INTERFACE: &str = "flannel-wg50";
 const SUBNET: &str = "10.10.77.0-24";
 
@@ -53,7 +54,7 @@ fn a_flannel_peer_with_another_wireguard_exchanges_pings_with_containers() {
     assert_eq!(config["Network"], "10.10.0.0/16");
     assert_eq!(config["Backend"]["Type"], "wireguard");
 
-    // Keys, and the lease: made if nobody has the subnet, with a lease that ends by itself.
+    // Generate keys and claim the subnet, if it is free, with an expiring lease.
     let key = rig[1].dir().join("flannel.key");
     let private = Command::new("wg").arg("genkey").output().unwrap().stdout;
     fs::write(&key, &private).unwrap();
@@ -73,7 +74,7 @@ fn a_flannel_peer_with_another_wireguard_exchanges_pings_with_containers() {
     let made = etcdctl(&["txn"], &txn);
     assert!(made.contains("SUCCESS"), "{made}");
 
-    // The WireGuard of Debian, with the peers that the leases name.
+    // Run Debian's WireGuard with the peers from the leases.
     let mut wireguard = Command::new("nsenter")
         .arg(format!("--net=/proc/{stranger}/ns/net"))
         .args(["--", "setpriv", "--pdeathsig", "KILL", "--"])
@@ -128,8 +129,8 @@ fn a_flannel_peer_with_another_wireguard_exchanges_pings_with_containers() {
     let status = cluster[2].ok(&["net", "peers"]).unwrap();
     assert!(status.contains(public) || status.contains("10.77.0.50"), "{status}");
 
-    // A node changes its key: the peer, which reads the key in use alone, is told by the lease as by any other
-    // change of it, and the former key is accepted until then.
+    // A node rotates its key. The peer reads only the current key and learns of it through an
+    // ordinary lease update; the previous key is accepted until then.
     let pinger = Pinger::start(stranger, address(&rig, 1, "shop-web-1"));
     pinger.back(Instant::now());
     let lease_of = |node: u32| {
@@ -167,7 +168,7 @@ fn a_flannel_peer_with_another_wireguard_exchanges_pings_with_containers() {
     pinger.back(Instant::now());
     drop(pinger);
 
-    // Its lease ends: it is a peer no longer.
+    // Once its lease is revoked, it is no longer a peer.
     let to = address(&rig, 1, "shop-web-1");
     let pinger = Pinger::start(stranger, to);
     pinger.back(Instant::now());

@@ -1,5 +1,5 @@
-//! What a container sees of its networks: it is on Docker's own bridge and on each it lists, and all of them work,
-//! whoever started it, and finds others by their short names.
+//! Networking from inside a container. It is attached to Docker's default bridge and to each listed
+//! network; all of them work however it was started, and short names resolve.
 
 use std::net::{Ipv4Addr, SocketAddr};
 
@@ -11,8 +11,8 @@ use crate::{
     support::{LIMIT, MARKER, address, eventually, status, wait_mesh},
 };
 
-/// A network whose name sorts before those of the engine and of smr: engines that let nobody choose give it the
-/// default route.
+/// A network whose name sorts before the engine's and smr's. Engines that offer no choice give it
+/// the default route.
 const FIRST: &str = "aaa";
 
 fn network(name: &str) -> String {
@@ -21,7 +21,7 @@ fn network(name: &str) -> String {
     )
 }
 
-/// A web server on each of the hosts 1 and 2, on these networks besides the engine's own.
+/// Returns a web server for each of hosts 1 and 2, on these networks and the default bridge.
 fn server(name: &str, networks: &[(&str, &str)], more: &str) -> String {
     let networks: Vec<String> =
         networks.iter().map(|(group, name)| format!("{{group: {group}, name: {name}}}")).collect();
@@ -41,7 +41,7 @@ fn deploy(cluster: &Cluster<'_>, name: &str, yaml: &str) {
     cluster.wait_running(name, &format!("shop-{name}-"), LIMIT, each).unwrap();
 }
 
-/// Address of a container on any of its networks.
+/// Returns a container's address on the given network.
 fn address_on(rig: &Rig, host: u32, container: &str, network: &str) -> Ipv4Addr {
     let inside = rig[host].docker().inspect(container).unwrap();
     let address = &inside["NetworkSettings"]["Networks"][network]["IPAddress"];
@@ -49,13 +49,13 @@ fn address_on(rig: &Rig, host: u32, container: &str, network: &str) -> Ipv4Addr 
     text.parse().unwrap_or_else(|_| panic!("{container} has no address on {network}"))
 }
 
-/// Gets the page of a server, from a container.
+/// Fetches a server's page from a container.
 fn get(rig: &Rig, host: u32, container: &str, from: &str) {
     let command = format!("printf 'GET / HTTP/1.0\\r\\n\\r\\n' | nc -w 2 {from} | grep plain-text");
     eventually(rig, host, container, &command);
 }
 
-/// Gets the page of a server, from a host.
+/// Fetches a server's page from a host.
 fn get_from_host(rig: &Rig, host: u32, url: &str) {
     wait(&format!("{url} from host {host}"), LIMIT, || match rig[host].curl(&[url]) {
         Ok(page) if page.contains(MARKER) => Ok(()),
@@ -65,21 +65,21 @@ fn get_from_host(rig: &Rig, host: u32, url: &str) {
     .unwrap();
 }
 
-/// Everything that the web servers on both hosts are reached by and reach.
+/// Checks all inbound and outbound paths of the web servers on both hosts.
 fn all_ways_work(rig: &Rig) {
     for (here, there) in [(1, 2), (2, 1)] {
         let container = format!("shop-web-{here}");
         let far = address(rig, there, &format!("shop-web-{there}"));
-        // To the other host and back, each with its own address.
+        // To the other host and back, with the source address preserved.
         get(rig, here, &container, &format!("{far} 80"));
         eventually(rig, here, &container, &format!("ping -c 1 -W 2 {far}"));
         let own = address(rig, here, &container);
         let command = format!("ip route get {far} | grep 'src {own}'");
         eventually(rig, here, &container, &command);
-        // To the world, which is the port that the other host publishes, and from there.
+        // To and from the outside, represented by the other host's published port.
         get(rig, here, &container, &format!("{} 8080", rig[there].address()));
         get_from_host(rig, there, &format!("http://{}:8080/", rig[here].address()));
-        // From containers of the same host that are on one of its networks only.
+        // From local containers that share only one of its networks.
         let bridge = address_on(rig, here, &container, "bridge");
         get(rig, here, "plain", &format!("{bridge} 80"));
     }
@@ -94,7 +94,7 @@ fn a_container_on_several_networks_has_all_of_them_whoever_starts_it() {
     let networks = [("internal", "cluster"), ("shop", FIRST)];
     let published = "  ports: [{container: \"80\", host: \"8080\"}]\n";
     deploy(&cluster, "web", &server("web", &networks, published));
-    // The same with a network that is isolated.
+    // Repeat with an isolated network.
     cluster[1].apply(&network("back").replace("driver: bridge", "driver: overlay")).unwrap();
     deploy(&cluster, "db", &server("db", &[("shop", "back"), ("shop", FIRST)], ""));
     for (here, there) in [(1, 2), (2, 1)] {
@@ -106,7 +106,8 @@ fn a_container_on_several_networks_has_all_of_them_whoever_starts_it() {
     }
     all_ways_work(&rig);
 
-    // Somebody else starts it again, freezes it, or takes its network away and gives it back.
+    // Another Docker client restarts or pauses the container, or disconnects and reconnects its
+    // network.
     let docker = rig[1].docker();
     let post = |path: &str, body: Option<&serde_json::Value>| {
         docker.call("POST", path, body).unwrap();
@@ -121,13 +122,14 @@ fn a_container_on_several_networks_has_all_of_them_whoever_starts_it() {
     post("/networks/cluster/connect", Some(&this));
     all_ways_work(&rig);
 
-    // smr starts it again, and so does its policy.
+    // smr restarts the container, on request and by its restart policy.
     cluster[1].ok(&["restart", "containers/shop/web"]).unwrap();
     all_ways_work(&rig);
     docker.kill("shop-web-1").unwrap();
     all_ways_work(&rig);
 
-    // One that is not on the engine's own network, as an earlier version made it, goes on as it is.
+    // A container that is not on the default bridge, as earlier versions created them, is left as
+    // it is.
     let id = |name: &str| docker.inspect(name).unwrap()["Id"].clone();
     let before = id("shop-web-1");
     post("/networks/bridge/disconnect", Some(&this));
@@ -149,7 +151,7 @@ fn a_name_alone_finds_the_replicas_of_the_same_group() {
     if !Lab::possible(&["dnsmasq"]) {
         return;
     }
-    // The node's own upstream is sure that there is no `corp.example`; another one knows better.
+    // The node's upstream returns NXDOMAIN for `corp.example`; another resolver knows the domain.
     let _upstream = Dnsmasq::start(&rig, 5353, "--local=/corp.example/");
     let _other = Dnsmasq::start(&rig, 53, "--address=/corp.example/192.0.2.99");
     let cluster = Cluster::form(&rig, "[dns]\nupstreams = [\"10.77.0.1:5353\"]\n").unwrap();
@@ -161,7 +163,7 @@ fn a_name_alone_finds_the_replicas_of_the_same_group() {
     deploy(&cluster, "plain", &server("plain", &[], own));
     for host in [1, 2] {
         let container = |name: &str| format!("shop-{name}-{host}");
-        // The libraries' own way: by search domains, with all resolvers a container has.
+        // Resolve as libc does, with search domains and all of the container's resolvers.
         let find = |from: &str, name: &str, expected: &[Ipv4Addr]| {
             let command = format!("ping -c 1 -W 2 {name}");
             let text = eventually(&rig, host, &container(from), &command);
@@ -169,7 +171,7 @@ fn a_name_alone_finds_the_replicas_of_the_same_group() {
             assert!(is_one, "{name} in {from} on host {host}: {text}");
         };
         let all = [1, 2].map(|host| address(&rig, host, &format!("shop-web-{host}")));
-        // Other networks end with the host.
+        // Other networks are local to the host.
         let plain = address_on(&rig, host, &container("plain"), "bridge");
         let inner = address_on(&rig, host, &container("inner"), "inner");
         find("web", "web", &all);
@@ -179,12 +181,13 @@ fn a_name_alone_finds_the_replicas_of_the_same_group() {
         find("plain", "plain.shop", &[plain]);
         find("inner", "inner", &[inner]);
         find("inner", "plain", &[plain]);
-        // Names of others are asked of the resolvers that the definition lists.
+        // External names go to the resolvers listed in the definition.
         for from in ["plain", "inner"] {
             let command = "ping -c 1 -W 1 db.corp.example | grep 192.0.2.99";
             eventually(&rig, host, &container(from), command);
         }
-        // What the definition says comes after the node's own, where programs read it themselves ...
+        // The definition's DNS settings follow the node's, both where programs read them directly
+        // ...
         let text = eventually(&rig, host, &container("plain"), "cat /etc/resolv.conf");
         let servers: Vec<&str> =
             text.lines().filter_map(|line| line.strip_prefix("nameserver ")).collect();

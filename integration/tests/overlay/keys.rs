@@ -1,5 +1,5 @@
-//! Nodes change their WireGuard keys: by themselves and when they are asked, all at once, and killed in between. A
-//! connection between containers goes on through all of it.
+//! WireGuard key rotation: automatic, on request, on all nodes at once, and interrupted by kills. A
+//! connection between containers survives all of it.
 
 use std::{
     collections::BTreeMap,
@@ -22,10 +22,10 @@ use smr_integration::{Cluster, Rig, allowed, wait};
 use crate::support::{LIMIT, Pinger, form, inside, pid, probe, status};
 
 const PORT: u16 = 9100;
-/// Longest pause of a connection while no node is killed.
+/// The longest allowed stall of a connection while no node is killed.
 const UNNOTICED: Duration = Duration::from_millis(500);
 
-/// Numbered lines from one container to another, one every 5 ms, without end. None may be missing.
+/// A continuous stream of numbered lines between two containers, one every 5 ms. None may be lost.
 struct Lines {
     arrivals: mpsc::Receiver<Instant>,
     last: Instant,
@@ -64,7 +64,7 @@ impl Lines {
         Self { arrivals, last, stop, threads: vec![source, sink] }
     }
 
-    /// The longest pause up to now; waits until what was sent now has arrived.
+    /// Waits until everything sent so far has arrived, and returns the longest stall.
     fn pause(&mut self) -> Duration {
         let (mut longest, now) = (Duration::ZERO, Instant::now());
         wait("lines", LIMIT, || {
@@ -85,12 +85,12 @@ impl Lines {
     }
 }
 
-/// The keys of all nodes, as they tell them.
+/// Returns the public keys that the nodes report.
 fn keys(cluster: &Cluster<'_>) -> BTreeMap<u32, String> {
     (1..=3).map(|host| (host, key(cluster, host))).collect()
 }
 
-/// The key of a node, which it tells as soon as it has its subnet.
+/// Returns a node's public key, which it reports once it has a subnet.
 fn key(cluster: &Cluster<'_>, host: u32) -> String {
     wait(&format!("host {host} to have a key"), LIMIT, || {
         let status = status(cluster, host);
@@ -100,13 +100,14 @@ fn key(cluster: &Cluster<'_>, host: u32) -> String {
     .unwrap()
 }
 
-/// Waits until the node has another key than this one and is done with it, on its disk too. Returns the key.
+/// Waits until the node has completed and persisted a rotation away from `former`. Returns the new
+/// key.
 fn wait_changed(cluster: &Cluster<'_>, host: u32, former: &str) -> String {
     let key = wait(&format!("host {host} to have another key"), 2 * LIMIT, || {
         let text = cluster[host].ok(&["net", "status", "--output", "json"]);
         let text = text.map_err(|error| format!("{error:#}"))?;
         let status: Value = serde_json::from_str(&text).unwrap();
-        // Both are told from its first step after a start on.
+        // Both fields are reported from the node's first step after a start.
         let is_done = status["keyMade"].is_string() && status["keyChange"].is_null();
         let key = status["publicKey"].as_str().unwrap_or(former);
         if key != former && is_done { Ok(key.to_owned()) } else { Err(status.to_string()) }
@@ -125,7 +126,7 @@ fn signal(pid: u32, name: &str) {
 fn keys_change_below_an_open_stream() {
     let Some(rig) = Rig::require(3) else { return };
     let mut cluster = form(&rig);
-    // Containers that nobody moves when a node is away for a while.
+    // Use unmanaged containers, which are not rescheduled while a node is down.
     let ends = [1, 2, 3].map(|host| probe(&rig, host));
     let process = |host| pid(&rig, host, "probe");
     let mut lines = Lines::start(process(1), process(2), ends[1]);
@@ -148,7 +149,7 @@ fn keys_change_below_an_open_stream() {
     let text = cluster[1].ok(&["net", "status"]).unwrap();
     assert!(text.contains(" old, the next one in "), "{text}");
 
-    // Killed at all sorts of moments, the one that changes its key and one that has to hear of it.
+    // Kill either the rotating node or one of its peers at various moments.
     for (round, delay) in [0, 5, 15, 40, 100, 300, 1000, 2100].into_iter().enumerate() {
         let former = key(&cluster, 2);
         cluster[1].ok(&["net", "rotate-key", "n2"]).unwrap();
@@ -160,7 +161,7 @@ fn keys_change_below_an_open_stream() {
         eprintln!("n{killed} killed {delay} ms after: longest pause {:?}", lines.pause());
     }
 
-    // One that is alive and does not answer is waited for; one that is down is not.
+    // A rotation waits for a peer that is alive but unresponsive, but not for one that is down.
     let former = key(&cluster, 2);
     let third = cluster.node(3).pid();
     signal(third, "STOP");
@@ -171,7 +172,7 @@ fn keys_change_below_an_open_stream() {
     pinger.back(Instant::now());
     lines.pause();
 
-    // By itself, when it is old enough.
+    // A key is rotated automatically once it is old enough.
     let former = key(&cluster, 3);
     cluster.node(3).stop().unwrap();
     let file = File::options().append(true).open(cluster[3].data_dir().join("overlay.key"));

@@ -1,6 +1,6 @@
-//! Hosts that lose their power, their cable or their address, and are reached again.
+//! Recovery of connectivity after a host loses its power, link or address.
 //!
-//! All that is measured is printed. What is promised is three seconds from the moment the link is there again.
+//! All measurements are printed. The target is three seconds from the moment the link is back.
 
 use std::time::{Duration, Instant};
 
@@ -17,13 +17,13 @@ fn check(what: &str, took: Duration) {
     assert!(took <= allowed(PROMISED), "{what}: {took:?}");
 }
 
-/// The same for what nobody waits for on a busy machine: told, and held against only where times are taken at their word.
+/// Prints a recovery time, and enforces the target only with `SMR_TIMES=strict`.
 fn note(what: &str, took: Duration) {
     eprintln!("{what}: back after {:.2} s", took.as_secs_f64());
     assert!(allowed(PROMISED) > PROMISED || took <= PROMISED, "{what}: {took:?}");
 }
 
-/// Waits until the node says that it hears nothing of the other one.
+/// Waits until the node reports that the other one is silent.
 fn wait_silent(cluster: &Cluster<'_>, host: u32, other: u32) {
     let name = format!("n{other}");
     wait(&format!("host {host} to hear nothing of host {other}"), LIMIT, || {
@@ -82,7 +82,7 @@ fn a_partition_is_over_as_soon_as_the_cable_is_back() {
     for pinger in &pingers {
         pinger.back(Instant::now());
     }
-    // Short: nobody is down yet. Long: everybody knows.
+    // A short outage ends before the node is marked down; a long one does not.
     for long in [false, true] {
         rig.cut(3).unwrap();
         for (host, pinger) in (1..).zip(&pingers) {
@@ -132,7 +132,8 @@ fn two_hosts_without_a_way_between_them_use_the_third() {
     pinger.back(Instant::now());
 }
 
-/// The same link, cut between the leader and another: nobody is down, nothing is moved, everybody can write.
+/// Cuts the link between the leader and one node. No node is marked down, no replica moves, and all
+/// nodes can write.
 #[test]
 fn a_host_that_the_leader_does_not_reach_is_no_worse_off() {
     let Some(rig) = Rig::require(3) else { return };
@@ -162,14 +163,14 @@ fn a_host_that_the_leader_does_not_reach_is_no_worse_off() {
         let trace = cluster[from].ok(&["net", "trace", &format!("n{to}")]).unwrap();
         assert!(trace.contains(&format!("`n{relay}` passes it on")), "{trace}");
     }
-    // Who reaches everybody leads from now on.
+    // Leadership moves to the node that reaches all others.
     wait("the relay to lead", LIMIT, || {
         let leads = cluster.leader(far).map_err(|error| format!("{error:#}"))?;
         if leads == relay { Ok(()) } else { Err(format!("n{leads} leads")) }
     })
     .unwrap();
     eprintln!("the node that reaches all leads after {:.2} s", cut.elapsed().as_secs_f64());
-    // What is done on either side of the cut link is known on the other.
+    // Changes on either side of the cut link reach the other side.
     cluster[far].apply(&web("1, 2, 3", "second")).unwrap();
     let is_second = |node: u32| {
         let own = format!("shop-web-{node}");
@@ -197,7 +198,7 @@ fn a_host_that_the_leader_does_not_reach_is_no_worse_off() {
         })
         .unwrap();
     }
-    // Those before them are about to go.
+    // Wait for the replaced containers to stop.
     cluster
         .wait_running("each where it was", "shop-web-", LIMIT, |running| *running == before)
         .unwrap();
@@ -233,7 +234,7 @@ fn a_host_is_reached_at_its_new_address() {
     for pinger in &pingers {
         pinger.back(Instant::now());
     }
-    // While the node is up: nothing is told to it.
+    // Change the address while the node is running, without notifying it.
     ip(&rig, 3, "addr del 10.77.0.3/24 dev eth0");
     for pinger in &pingers {
         pinger.silent();
@@ -243,7 +244,7 @@ fn a_host_is_reached_at_its_new_address() {
     for (host, pinger) in (1..).zip(&pingers) {
         check(&format!("new address while up, seen by host {host}"), pinger.back(moved));
     }
-    // While it is down.
+    // Change the address while the node is down.
     cluster.node(3).kill().unwrap();
     ip(&rig, 3, "addr del 10.77.0.33/24 dev eth0");
     for pinger in &pingers {

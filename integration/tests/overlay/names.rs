@@ -1,4 +1,4 @@
-//! Names without the domain and without search domains, as programs with a resolver of their own ask for them.
+//! Short names queried without search domains, as programs with their own resolver do.
 
 use std::net::{Ipv4Addr, SocketAddr};
 
@@ -10,14 +10,14 @@ use crate::{
     support::{LIMIT, inside, pid, wait_mesh},
 };
 
-/// What the host's resolver says about every name.
+/// The address that the host's resolver returns for every name.
 const UPSTREAM: Ipv4Addr = Ipv4Addr::new(192, 0, 2, 99);
-/// The engine's resolver inside of containers.
+/// The engine's embedded resolver inside containers.
 const ENGINE: &str = "127.0.0.11:53";
-/// The address of smr's resolver for containers that are on the engine's own network only.
+/// The address of smr's resolver for containers that are only on the default bridge.
 const BRIDGE: &str = "172.17.0.1:53";
 
-/// A container on host 1 that is on these networks besides `bridge`.
+/// Returns a container for host 1 that is on these networks and `bridge`.
 fn sleeper(group: &str, name: &str, networks: &str, more: &str) -> String {
     format!(
         "prefix: simplecontainer.io/v1\nkind: containers\nmeta: {{group: {group}, name: {name}}}\nspec:\n  \
@@ -80,17 +80,17 @@ fn a_name_without_search_domains_depends_on_the_group_that_asks() {
     check("blog-db-1", ENGINE, "app", blog);
     check("blog-db-1", ENGINE, "app.shop", shop);
     check("blog-app-1", ENGINE, "mail.example.com", db);
-    // The only one there is, by both names.
+    // A unique service resolves by both of its names.
     check("shop-job-1", ENGINE, "db", db);
     check("shop-job-1", ENGINE, "postgres.blog", db);
     check("shop-job-1", ENGINE, "mail.example.com", UPSTREAM);
-    // In the network of another container its names count.
+    // A container that shares another's network stack resolves that container's names.
     check("wiki-beside-1", ENGINE, "app", shop);
-    // On the engine's own network programs ask smr's resolver themselves. There are two of `app`.
+    // On the default bridge, programs query smr's resolver directly. The name `app` is ambiguous.
     check("wiki-plain-1", BRIDGE, "db", address("blog-db-1", "bridge"));
     check("wiki-plain-1", BRIDGE, "app.blog", address("blog-app-1", "bridge"));
     check("wiki-plain-1", BRIDGE, "app", UPSTREAM);
-    // No container of ours, on the same network.
+    // An unmanaged container on the same network gets only upstream answers.
     check("stranger", BRIDGE, "db", UPSTREAM);
     check("stranger", BRIDGE, "app.blog", UPSTREAM);
 }

@@ -1,4 +1,4 @@
-//! A host behind a router that translates addresses.
+//! A host behind NAT.
 
 use std::{fs, time::Instant};
 
@@ -12,7 +12,7 @@ use crate::{
 #[test]
 fn containers_behind_nat_are_reached() {
     let Some(mut rig) = Rig::require(3) else { return };
-    // Nodes are members by an address that others reach; the overlay is not forwarded.
+    // Forward the API and peer ports, which members need, but not the overlay port.
     rig.put_behind_nat(3, &[1443, 9212]).unwrap();
     let mut cluster = Cluster::prepare(&rig, "").unwrap();
     let config = cluster[3].dir().join("smr.toml");
@@ -39,7 +39,7 @@ fn containers_behind_nat_are_reached() {
     whole(&rig, 3, 1);
     whole(&rig, 1, 3);
 
-    // The router forgets; the host behind it does not know.
+    // The router loses its mappings without the host noticing.
     let there = address(&rig, 3, "shop-web-3");
     let pinger = Pinger::start(pid(&rig, 1, "shop-web-1"), there);
     pinger.back(Instant::now());

@@ -1,4 +1,5 @@
-//! Networks with driver `overlay`: isolated from each other and from all else, on every host that needs them.
+//! Networks with the `overlay` driver: isolated from each other and from everything else, and
+//! present on every host that needs them.
 
 use std::{collections::BTreeMap, net::SocketAddr, thread};
 
@@ -17,7 +18,7 @@ fn network(name: &str, spec: &str) -> String {
     )
 }
 
-/// One web server on each of the hosts, on the network, that says its name.
+/// Returns a web server for each of the hosts on this network, serving its own name.
 fn web(name: &str, hosts: &str, network: &str) -> String {
     let replicas = hosts.split(',').count();
     format!(
@@ -36,7 +37,7 @@ fn wait_each(cluster: &Cluster<'_>, name: &str, count: usize) -> BTreeMap<String
     cluster.wait_running(name, &prefix, LIMIT, each).unwrap().into_iter().collect()
 }
 
-/// Address of a container on its only network.
+/// Returns a container's address on its only network.
 fn address(rig: &Rig, host: u32, container: &str) -> String {
     let found = rig[host].docker().inspect(container).unwrap();
     let networks = found["NetworkSettings"]["Networks"].as_object().unwrap();
@@ -44,7 +45,7 @@ fn address(rig: &Rig, host: u32, container: &str) -> String {
     networks.values().next().unwrap()["IPAddress"].as_str().unwrap().to_owned()
 }
 
-/// Subnets of a network, by host.
+/// Returns the subnets of a network by host.
 fn subnets(cluster: &Cluster<'_>, network: &str) -> BTreeMap<String, String> {
     let status = status(cluster, 1);
     let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
@@ -62,7 +63,7 @@ fn engine_network(rig: &Rig, host: u32, name: &str) -> Option<Value> {
     rig[host].docker().call("GET", &format!("/networks/{name}"), None).ok()
 }
 
-/// Waits until nothing of a network is left: leases, bridges, rules, networks of engines.
+/// Waits until a network's leases, bridges, rules and engine networks are all gone.
 fn wait_gone(rig: &Rig, cluster: &Cluster<'_>, name: &str, hosts: &[u32]) {
     wait(&format!("nothing to be left of `{name}`"), LIMIT, || {
         let leases = subnets(cluster, name);
@@ -81,7 +82,7 @@ fn wait_gone(rig: &Rig, cluster: &Cluster<'_>, name: &str, hosts: &[u32]) {
     .unwrap();
 }
 
-/// Every container with its host, network and address.
+/// A container with its host, network and address.
 struct Inhabitant {
     host: u32,
     name: String,
@@ -89,7 +90,7 @@ struct Inhabitant {
     address: String,
 }
 
-/// Those of these objects, each with the number of its containers and their network.
+/// Returns the containers of these objects, each given with its container count and network.
 fn inhabitants(
     rig: &Rig,
     cluster: &Cluster<'_>,
@@ -107,7 +108,7 @@ fn inhabitants(
     all
 }
 
-/// Each asks each: those of one network are answered, others are not.
+/// Asserts that each pair of containers can connect only if they share a network.
 fn check_reach(rig: &Rig, all: &[Inhabitant]) {
     thread::scope(|scope| {
         for from in all {
@@ -130,7 +131,7 @@ fn check_reach(rig: &Rig, all: &[Inhabitant]) {
     });
 }
 
-/// Addresses of a name, as a container's own node tells them.
+/// Resolves a name through the container's own node.
 fn resolve(rig: &Rig, host: u32, container: &str, server: &str, name: &str) -> Vec<String> {
     let server: SocketAddr = format!("{server}:53").parse().unwrap();
     let asked = name.to_owned();
@@ -141,7 +142,7 @@ fn resolve(rig: &Rig, host: u32, container: &str, server: &str, name: &str) -> V
     found
 }
 
-/// The host's own address on a network.
+/// Returns the host's address on a network.
 fn gateway(rig: &Rig, host: u32, network: &str) -> String {
     let found = engine_network(rig, host, network).unwrap();
     let subnet = found["IPAM"]["Config"][0]["Subnet"].as_str().unwrap();
@@ -174,7 +175,7 @@ fn check_names(rig: &Rig, all: &[Inhabitant]) {
     }
 }
 
-/// Who is on two networks reaches both on all hosts, and is reached on both.
+/// Asserts that a container on two networks reaches both on all hosts, and is reachable on both.
 fn check_member_of_two(rig: &Rig, all: &[Inhabitant]) {
     let get = |name: &str| format!("timeout 3 wget -qO- http://{name}/");
     for to in all.iter().filter(|to| matches!(to.network, "back" | "cluster")) {
@@ -211,7 +212,7 @@ fn networks_of_their_own_span_hosts_and_are_isolated() {
 
     check_member_of_two(&rig, &all);
 
-    // Only who needs it has a subnet of it, of the pool if there is one.
+    // Only hosts that need the network get a subnet, from its pool if it has one.
     let back = subnets(&cluster, "back");
     assert_eq!(back.keys().collect::<Vec<_>>(), ["n1", "n2"]);
     let front = subnets(&cluster, "front");
@@ -225,14 +226,14 @@ fn networks_of_their_own_span_hosts_and_are_isolated() {
     let told = cluster[1].ok(&["net", "status"]).unwrap();
     assert!(told.contains("smr0-back") && told.contains(&back["n1"]), "{told}");
 
-    // The way out, and the size of packets, are those of `cluster`.
+    // Outbound connectivity and the MTU are the same as on `cluster`.
     let (host, name) =
         all.iter().find(|it| it.network == "back").map(|it| (it.host, &it.name)).unwrap();
     eventually(&rig, host, name, "ping -c1 -W2 10.77.0.3");
     let mtu = eventually(&rig, host, name, "cat /sys/class/net/eth0/mtu");
     assert_eq!(mtu.trim(), status(&cluster, host)["mtu"].to_string());
 
-    // A node that comes back has what it had.
+    // A restarted node keeps its networks.
     let id = |host: u32, name: &str| engine_network(&rig, host, name).unwrap()["Id"].clone();
     let before = [id(2, "back"), id(2, "front")];
     cluster.node(2).kill().unwrap();
@@ -247,7 +248,7 @@ fn networks_of_their_own_span_hosts_and_are_isolated() {
     assert_eq!(subnets(&cluster, "back"), back);
     assert_eq!(subnets(&cluster, "front"), front);
 
-    // What is used stays; what is not leaves nothing.
+    // A network in use cannot be removed; an unused one leaves nothing behind.
     let refused = cluster[1].smrctl(&["remove", "network/shop/back"]).unwrap();
     assert!(refused.code != 0 && refused.stderr.contains("is used by"), "{refused:?}");
     cluster[1].ok(&["remove", "containers/shop/back", "containers/shop/both", "--wait"]).unwrap();
@@ -255,7 +256,7 @@ fn networks_of_their_own_span_hosts_and_are_isolated() {
     wait_gone(&rig, &cluster, "back", &[1, 2, 3]);
     assert_eq!(subnets(&cluster, "front"), front, "the other network is as it was");
 
-    // A host that is purged keeps nothing of a network that is still there for others.
+    // A purged host keeps nothing of a network that still exists for others.
     cluster[1].ok(&["remove", "containers/shop/front", "--wait"]).unwrap();
     cluster.node(3).stop().unwrap();
     assert!(engine_network(&rig, 3, "front").is_some());
@@ -266,7 +267,7 @@ fn networks_of_their_own_span_hosts_and_are_isolated() {
     assert!(engine_network(&rig, 2, "front").is_some());
 }
 
-/// The same where packets between hosts are not encrypted, and take other ways.
+/// Checks isolation with an unencrypted backend, whose packets take other paths.
 fn check_plain(backend: &str) {
     let Some(rig) = Rig::require(2) else { return };
     let cluster = Cluster::form(&rig, &format!("[overlay]\nbackend = \"{backend}\"\n")).unwrap();
@@ -321,7 +322,7 @@ fn networks_that_cannot_be_are_explained() {
         assert!(told.contains(why), "{spec}: {told}");
     }
 
-    // A pool for one node, and two that need it: the second is told why.
+    // The pool fits one node but two need it: the second reports the reason.
     let file = web("tiny", "1, 2", "{group: shop, name: tiny}");
     let file = cluster[1].file("tiny.yaml", &file).unwrap();
     cluster[1].ok(&["apply", &file]).unwrap();

@@ -1,20 +1,20 @@
-//! A resolver of the smallest kind: asks for the IPv4 addresses of a name.
+//! A minimal DNS client for A queries.
 
 use std::{
     net::{Ipv4Addr, SocketAddr, UdpSocket},
     time::Duration,
 };
 
-/// What a server said.
+/// A DNS response.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Answer {
-    /// 0 is success, 3 is no such name.
+    /// The response code: 0 is NOERROR, 3 is NXDOMAIN.
     pub(crate) code: u8,
-    /// In the order of the answer.
+    /// The addresses in response order.
     pub(crate) addresses: Vec<Ipv4Addr>,
 }
 
-/// Asks once; `None` when nothing comes within a second.
+/// Sends one query. Returns `None` if no response arrives within a second.
 pub(crate) fn ask(server: SocketAddr, name: &str, id: u16) -> Option<Answer> {
     let socket = UdpSocket::bind("0.0.0.0:0").unwrap();
     socket.set_read_timeout(Some(Duration::from_secs(1))).unwrap();

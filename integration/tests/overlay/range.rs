@@ -1,4 +1,5 @@
-//! The network gets another range: refused with all reasons while somebody uses it, done cleanly when nobody does.
+//! Changing the network's address range: rejected with all reasons while it is in use, and applied
+//! cleanly otherwise.
 
 use serde_json::Value;
 use smr_integration::{Cluster, Rig, wait};
@@ -23,7 +24,7 @@ fn wait_range(cluster: &Cluster<'_>, range: &str, begin: &str) {
     }
 }
 
-/// The subnet of the engine's network.
+/// Returns the subnet of the engine's `cluster` network.
 fn docker_subnet(rig: &Rig, host: u32) -> String {
     let network = rig[host].docker().call("GET", "/networks/cluster", None).unwrap_or(Value::Null);
     network["IPAM"]["Config"][0]["Subnet"].as_str().unwrap_or_default().to_owned()
@@ -45,7 +46,7 @@ fn the_range_changes_when_nobody_uses_it_and_not_before() {
     };
     let all = |found: &[(String, u32)]| found.len() == 3;
 
-    // Containers have addresses of it.
+    // Rejected: containers have addresses in the current range.
     cluster[1].apply(&web("1, 2, 3", "first")).unwrap();
     cluster.wait_running("one web server on each host", "shop-web-", LIMIT, all).unwrap();
     let refused = set(&cluster, &["--yes"]);
@@ -60,7 +61,7 @@ fn the_range_changes_when_nobody_uses_it_and_not_before() {
     })
     .unwrap();
 
-    // A host has addresses of the other one.
+    // Rejected: a host has an address in the new range.
     ip(&rig, 3, "link add elsewhere type bridge");
     ip(&rig, 3, "link set elsewhere up");
     ip(&rig, 3, "addr add 10.20.8.1/24 dev elsewhere");
@@ -70,7 +71,7 @@ fn the_range_changes_when_nobody_uses_it_and_not_before() {
     assert!(refused.stderr.contains(text), "{refused:?}");
     ip(&rig, 3, "link del elsewhere");
 
-    // Nothing is in the way: said, asked, done.
+    // With no conflicts: dry run, confirmation, change.
     let said = set(&cluster, &["--dry-run"]);
     assert_eq!(said.code, 0, "{said:?}");
     assert!(said.stdout.contains("nodes that get another subnet: n1, n2, n3"), "{said:?}");
@@ -94,7 +95,7 @@ fn the_range_changes_when_nobody_uses_it_and_not_before() {
     let events = cluster[1].ok(&["events", "--past"]).unwrap();
     assert!(events.contains("network_changed"), "{events}");
 
-    // Containers reach each other on it.
+    // Containers reach each other in the new range.
     cluster[1].apply(&web("1, 2, 3", "second")).unwrap();
     cluster.wait_running("one web server on each host", "shop-web-", LIMIT, all).unwrap();
     for (from, to) in [(1, 2), (2, 3), (3, 1)] {
@@ -106,7 +107,7 @@ fn the_range_changes_when_nobody_uses_it_and_not_before() {
         eventually(&rig, from, &container, &format!("wget -q -O - http://{name}/"));
     }
 
-    // It is remembered; a node that is told something else says so.
+    // The range is persisted, and a node configured with a different one reports the mismatch.
     cluster.node(2).restart().unwrap();
     wait_range(&cluster, "10.20.0.0/16", "10.20.");
     let change = |text: &str| format!("{text}\n[overlay]\ncidr = \"10.10.0.0/16\"\n");

@@ -1,4 +1,4 @@
-//! The names of a group that is changed again and again: never an address that is on its way out.
+//! DNS during repeated rollouts never returns the address of a container that is stopping.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -19,14 +19,14 @@ use crate::{
 };
 
 const NAME: &str = "cluster.shop.web.private";
-/// Pause between two questions.
+/// The interval between queries.
 const PAUSE: Duration = Duration::from_millis(5);
 
 fn now() -> i64 {
     i64::try_from(SystemTime::UNIX_EPOCH.elapsed().unwrap().as_nanos()).unwrap()
 }
 
-/// A question and what came of it.
+/// A query and its result.
 struct Asked {
     host: u32,
     sent: i64,
@@ -34,7 +34,7 @@ struct Asked {
     answer: Option<Answer>,
 }
 
-/// Asks the resolver of a node, from a container of that host, until told to end.
+/// Queries a node's resolver from a container on that host until `stop` is set.
 fn asking(
     server: SocketAddr,
     rig: &Rig,
@@ -57,18 +57,19 @@ fn asking(
     })
 }
 
-/// When a container had its address: from its start until it was told to stop, or ended.
+/// The period in which a container held its address: from its start until it was signaled or
+/// exited.
 #[derive(Debug)]
 struct Life {
     container: String,
     id: String,
     address: Ipv4Addr,
     from: i64,
-    /// First sign of its end, and what that was.
+    /// The time and action of the first `kill` or `die` event.
     end: Option<(i64, String)>,
 }
 
-/// Follows the containers of one engine until told to end and nothing more happens to them.
+/// Records the container lifetimes of one engine until `stop` is set and no more events arrive.
 fn following(docker: &Docker, host: u32, stop: &Arc<AtomicBool>) -> JoinHandle<Vec<Life>> {
     let mut events = Events::subscribe(docker, &["start", "kill", "die"]).unwrap();
     let (docker_of_first, docker, ended) = (docker.clone(), docker.clone(), Arc::clone(stop));
@@ -102,7 +103,7 @@ fn following(docker: &Docker, host: u32, stop: &Arc<AtomicBool>) -> JoinHandle<V
                 continue;
             }
             let of = |life: &&mut Life| life.id == event.id;
-            // A container that had its end has no second one.
+            // Keep only the first end event of a container.
             if let Some(life) = lives.iter_mut().rev().find(of).filter(|life| life.end.is_none()) {
                 life.end = Some((event.nanos, event.action.clone()));
             }
@@ -125,7 +126,7 @@ fn no_answer_is_stale_or_empty_while_a_group_is_changed() {
         let status = status(&cluster, host);
         let bridge = status["gateway"].as_str().unwrap();
         let server: SocketAddr = format!("{bridge}:53").parse().unwrap();
-        // All three are told of before the first change, to containers and to the host itself.
+        // Before the first change, all three addresses resolve from containers and from the host.
         let all_told = move || {
             wait("three addresses", LIMIT, || {
                 let answer = ask(server, NAME, 1);
@@ -144,7 +145,8 @@ fn no_answer_is_stale_or_empty_while_a_group_is_changed() {
         cluster[1].apply(&web("1, 2, 3", &format!("round-{round}"))).unwrap();
     }
     eprintln!("{rollouts} rollouts took {:.1} s", begun.elapsed().as_secs_f64());
-    // Replaced containers end after their successors are ready, the last ones after the command.
+    // Replaced containers stop after their successors are ready, so the last ones outlive the
+    // command.
     let one_each = |found: &[(String, u32)]| found.len() == 3;
     cluster.wait_running("one web server on each host", "shop-web-", LIMIT, one_each).unwrap();
     stop.store(true, Ordering::Relaxed);
@@ -176,7 +178,8 @@ fn judge(lives: &[Life], asked: &[Asked], rollouts: usize) {
         }
         for address in answer.addresses.iter().collect::<BTreeSet<_>>() {
             let all = by_address.get(address).map(Vec::as_slice).unwrap_or_default();
-            // The last one that had begun when the answer came: was its end known when the question was sent?
+            // Find the address's latest owner at response time, and check whether it had ended
+            // before the query was sent.
             let owner = all.iter().filter(|life| life.from <= it.came).max_by_key(|life| life.from);
             match owner {
                 None => failures.push(format!("host {}: {address} is nobody's", it.host)),

@@ -1,4 +1,4 @@
-//! What the overlay leaves on a host, and what it leaves alone.
+//! The overlay cleans up its own host state and leaves foreign state alone.
 
 use std::process::Output;
 
@@ -6,7 +6,7 @@ use smr_integration::{Cluster, Rig, wait};
 
 use crate::support::{LIMIT, MARKER, address, eventually, form, status, wait_mesh, web};
 
-/// Rules of somebody else.
+/// Firewall rules of another program.
 const FOREIGN: &str = "table inet strangers {
   chain input {
     type filter hook input priority 10; policy accept;
@@ -23,7 +23,7 @@ fn run(rig: &Rig, program: &str, arguments: &[&str]) -> String {
     printed
 }
 
-/// What the host's network is made of, as stock programs tell it.
+/// A snapshot of the host's network state, from stock tools.
 #[derive(Debug, PartialEq)]
 struct Host {
     links: Vec<String>,
@@ -41,7 +41,7 @@ impl Host {
         let lines = |text: String| text.lines().map(str::to_owned).collect::<Vec<_>>();
         let links = lines(run(rig, "ip", &["-o", "link"]));
         let names = links.iter().filter_map(|line| line.split(": ").nth(1).map(str::to_owned));
-        // Counters differ from look to look, and so do comments with the time.
+        // Strip counters and timestamp comments, which vary between snapshots.
         let saved = |text: String| {
             let mut kept = lines(text);
             kept.retain(|line| !line.starts_with('#'));
@@ -51,7 +51,7 @@ impl Host {
             };
             kept.iter().map(without).collect::<Vec<_>>()
         };
-        // That a bridge has no port yet is noticed by the kernel up to a second later. No setting of anybody's.
+        // Ignore `linkdown`: it is not a setting, and the kernel updates it up to a second late.
         let routes = run(rig, "ip", &["-4", "route", "show", "table", "all"]);
         let routes = lines(routes.replace(" linkdown", ""));
         Self {
@@ -84,7 +84,8 @@ fn a_purged_host_is_as_before_and_the_rules_of_others_are_theirs() {
     std::fs::write(&foreign, FOREIGN).unwrap();
     run(&rig, "nft", &["-f", &foreign.to_string_lossy()]);
     run(&rig, "iptables", &["-I", "DOCKER-USER", "-s", "192.0.2.98", "-j", "DROP"]);
-    // From version 28 on, Docker makes the table `raw` for its first container, and leaves it.
+    // Since version 28, Docker creates the `raw` table for its first container and never removes
+    // it.
     let first = rig[1].docker().run("first", "busybox:latest", &["sleep", "3600"]).unwrap();
     rig[1].docker().remove(&first).unwrap();
     let before = Host::look(&rig);
@@ -100,13 +101,13 @@ fn a_purged_host_is_as_before_and_the_rules_of_others_are_theirs() {
     let table = run(&rig, "nft", &["list", "table", "inet", "strangers"]);
     assert!(table.contains("ip saddr 192.0.2.99 drop"), "{table}");
 
-    // Tables are listed in the order in which they were made.
+    // Sort, because tables are listed in creation order.
     let rules = |host: &Host| {
         let mut lines = host.nft.clone();
         lines.sort();
         lines
     };
-    // Somebody flushes everything that is ours.
+    // Another program flushes all of smr's rules and routes.
     run(&rig, "nft", &["delete", "table", "inet", "smr0"]);
     run(&rig, "ip", &["route", "flush", "proto", "153"]);
     wait("rules and routes to be made again", LIMIT, || {
@@ -146,7 +147,7 @@ fn containers_reach_each_other_after_the_engine_was_restarted() {
     }
 }
 
-/// Closed for what comes from other hosts by UDP, whoever asked for it.
+/// A firewall that drops all UDP from other hosts, including replies.
 const CLOSED: &str = "table inet closed {
   chain from-outside {
     type filter hook input priority 0; policy drop;
@@ -176,7 +177,7 @@ fn a_closed_port_is_told_with_what_opens_it() {
         command.map(str::to_owned).ok_or_else(|| format!("{all:?}"))
     })
     .unwrap();
-    // Its exit code says that something is wrong, which is what is asked for.
+    // Ignore the exit code: it signals the problem that the test expects.
     let trace = |from: u32, to: u32| {
         cluster[from].smrctl(&["net", "trace", &format!("n{to}")]).unwrap().stdout
     };

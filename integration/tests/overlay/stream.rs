@@ -1,4 +1,4 @@
-//! A connection between containers while the node below it is restarted.
+//! A connection between containers survives restarts of their nodes.
 
 use std::{
     io::{BufRead as _, BufReader, Write as _},
@@ -49,7 +49,7 @@ fn an_open_stream_survives_restarts_of_either_node() {
     });
     let mut last = arrivals.recv_timeout(LIMIT).unwrap();
     let mut worst = Duration::ZERO;
-    // Both ends, in an orderly way and by a kill.
+    // Restart both ends, gracefully and by killing.
     for (host, kill) in [(1, false), (2, false), (1, true), (2, true), (3, false)] {
         let before = arrivals.try_iter().last().unwrap_or(last);
         last = before;

@@ -1,4 +1,4 @@
-//! What the tests have in common: a cluster with its network, containers on it, threads inside them, pings.
+//! Shared helpers: a cluster with its network, containers, threads in their namespaces, and pings.
 
 use std::{
     collections::BTreeSet,
@@ -21,15 +21,15 @@ use serde_json::{Value, json};
 use smr_integration::{Cluster, Rig, wait};
 
 pub(crate) const LIMIT: Duration = Duration::from_mins(1);
-/// What must never be seen on the link.
+/// A marker that must never appear in plain text on the wire.
 pub(crate) const MARKER: &str = "~plain-text-that-nobody-may-read~";
 
-/// A number from the environment.
+/// Reads a number from an environment variable, with a default.
 pub(crate) fn number(variable: &str, otherwise: usize) -> usize {
     std::env::var(variable).ok().and_then(|text| text.parse().ok()).unwrap_or(otherwise)
 }
 
-/// One web server on each of the hosts; `say` is what a rollout changes.
+/// Returns a web server for each of the hosts. Changing `say` triggers a rollout.
 pub(crate) fn web(hosts: &str, say: &str) -> String {
     let replicas = hosts.split(',').count();
     format!(
@@ -43,13 +43,13 @@ pub(crate) fn web(hosts: &str, say: &str) -> String {
     )
 }
 
-/// The network as a node tells it.
+/// Returns a node's network status.
 pub(crate) fn status(cluster: &Cluster<'_>, host: u32) -> Value {
     let text = cluster[host].ok(&["net", "status", "--output", "json"]).unwrap();
     serde_json::from_str(&text).unwrap()
 }
 
-/// Waits until each of the nodes knows so many subnets and carries packets.
+/// Waits until each node knows the subnets of all `hosts` hosts and carries packets.
 pub(crate) fn wait_mesh(cluster: &Cluster<'_>, hosts: u32) {
     for host in 1..=hosts {
         wait(&format!("host {host} to know all subnets"), LIMIT, || {
@@ -69,7 +69,7 @@ pub(crate) fn form(rig: &Rig) -> Cluster<'_> {
     form_with(rig, "")
 }
 
-/// The same with these lines in every `smr.toml`.
+/// Like `form`, with `extra` appended to every `smr.toml`.
 pub(crate) fn form_with<'rig>(rig: &'rig Rig, extra: &str) -> Cluster<'rig> {
     let cluster = Cluster::form(rig, extra).unwrap();
     let hosts = rig.hosts().len();
@@ -81,7 +81,7 @@ pub(crate) fn form_with<'rig>(rig: &'rig Rig, extra: &str) -> Cluster<'rig> {
     cluster
 }
 
-/// Runs a command in a container and waits until it succeeds; returns what it printed.
+/// Retries a command in a container until it succeeds, and returns its output.
 pub(crate) fn eventually(rig: &Rig, host: u32, container: &str, command: &str) -> String {
     wait(&format!("`{command}` in {container}"), LIMIT, || {
         let ran = rig[host].docker().exec(container, &["sh", "-c", command]);
@@ -91,21 +91,21 @@ pub(crate) fn eventually(rig: &Rig, host: u32, container: &str, command: &str) -
     .unwrap_or_else(|error| panic!("{error:#}"))
 }
 
-/// Address of a container on the network `cluster`.
+/// Returns a container's address on the `cluster` network.
 pub(crate) fn address(rig: &Rig, host: u32, container: &str) -> Ipv4Addr {
     let inside = rig[host].docker().inspect(container).unwrap();
     let address = &inside["NetworkSettings"]["Networks"]["cluster"]["IPAddress"];
     address.as_str().unwrap().parse().unwrap()
 }
 
-/// First process of a container.
+/// Returns the PID of a container's main process.
 pub(crate) fn pid(rig: &Rig, host: u32, container: &str) -> u32 {
     let inside = rig[host].docker().inspect(container).unwrap();
     u32::try_from(inside["State"]["Pid"].as_u64().unwrap()).unwrap()
 }
 
-/// A container that smr has nothing to do with, on its network, that the engine starts again when it starts.
-/// Returns its address, which it keeps.
+/// Starts an unmanaged container on the `cluster` network that restarts with the engine. Returns
+/// its fixed address.
 pub(crate) fn probe(rig: &Rig, host: u32) -> Ipv4Addr {
     let docker = rig[host].docker();
     let network = docker.call("GET", "/networks/cluster", None).unwrap();
@@ -124,7 +124,7 @@ pub(crate) fn probe(rig: &Rig, host: u32) -> Ipv4Addr {
     own
 }
 
-/// Runs something in a thread of its own in the network of a process.
+/// Runs `work` on a new thread in the network namespace of a process.
 pub(crate) fn inside<T: Send + 'static>(
     process: u32,
     work: impl FnOnce() -> T + Send + 'static,
@@ -136,16 +136,16 @@ pub(crate) fn inside<T: Send + 'static>(
     })
 }
 
-/// Asks for an echo every 10 ms, without end.
+/// A background pinger that sends an echo request every 10 ms.
 pub(crate) struct Pinger {
-    /// When each echo that came back was asked for, and when it came.
+    /// The send and receive times of each answered request.
     echoes: Arc<Mutex<Vec<(Instant, Instant)>>>,
     stop: Arc<AtomicBool>,
     thread: Option<JoinHandle<()>>,
 }
 
 impl Pinger {
-    /// From the network of a process to an address.
+    /// Starts pinging an address from the network namespace of a process.
     pub(crate) fn start(process: u32, to: Ipv4Addr) -> Self {
         let echoes = Arc::new(Mutex::new(Vec::new()));
         let stop = Arc::new(AtomicBool::new(false));
@@ -177,7 +177,8 @@ impl Pinger {
         Self { echoes, stop, thread }
     }
 
-    /// Waits for the echo of something sent after this moment; how long after it that came.
+    /// Waits for the reply to a request sent after `since`, and returns the time from `since` to
+    /// that reply.
     pub(crate) fn back(&self, since: Instant) -> Duration {
         wait("an echo", LIMIT, || {
             let echoes = self.echoes.lock().unwrap();
@@ -187,8 +188,8 @@ impl Pinger {
         .unwrap()
     }
 
-    /// Waits for an echo after the first silence of half a second since this moment; how long after that moment it came.
-    /// Nothing when there is no such silence: the echoes go on.
+    /// Waits for the reply that ends the first 500 ms gap after `since`, and returns the time from
+    /// `since` to it. Returns zero if there is no such gap.
     pub(crate) fn back_after(&self, since: Instant) -> Duration {
         const SILENCE: Duration = Duration::from_millis(500);
         wait("an echo after a silence", LIMIT, || {
@@ -202,7 +203,7 @@ impl Pinger {
         .unwrap()
     }
 
-    /// The longest time without an echo since this moment.
+    /// Returns the longest gap between replies after `since`.
     pub(crate) fn longest(&self, since: Instant) -> Duration {
         self.back(Instant::now());
         let echoes = self.echoes.lock().unwrap();
@@ -211,7 +212,7 @@ impl Pinger {
         came.map(|came| came - std::mem::replace(&mut last, came)).max().unwrap_or_default()
     }
 
-    /// Waits until nothing has come back for a second.
+    /// Waits until no reply has arrived for a second.
     pub(crate) fn silent(&self) {
         wait("silence", LIMIT, || {
             let echoes = self.echoes.lock().unwrap();
@@ -232,7 +233,7 @@ impl Drop for Pinger {
     }
 }
 
-/// The request of this number.
+/// Builds an echo request with this sequence number.
 fn echo(number: u16) -> Vec<u8> {
     let mut packet = vec![8, 0, 0, 0, 0x73, 0x6d];
     packet.extend(number.to_be_bytes());
@@ -248,7 +249,7 @@ fn echo(number: u16) -> Vec<u8> {
     packet
 }
 
-/// The number of one of our echoes, in an IPv4 packet from there.
+/// Returns the sequence number if `packet` is a reply from `from` to one of our requests.
 fn echoed(packet: &[u8], from: Ipv4Addr) -> Option<u16> {
     let header = usize::from(packet.first()? & 0x0f) * 4;
     let told = packet.get(header..header + 8)?;

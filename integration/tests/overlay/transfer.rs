@@ -1,4 +1,4 @@
-//! Much at once, whole, and unread by others.
+//! Bulk transfers arrive intact and are encrypted on the wire.
 
 use std::{
     collections::BTreeMap,
@@ -14,12 +14,12 @@ use crate::{
     support::{MARKER, address, eventually, form, number, pid},
 };
 
-/// Bytes of a datagram that carry data.
+/// Payload bytes per datagram.
 const CHUNK: usize = 1200;
-/// Datagrams on their way.
+/// Maximum number of datagrams in flight.
 const WINDOW: usize = 128;
 
-/// Bytes that compress badly and repeat nowhere, with the marker every 16 KiB.
+/// Generates incompressible, non-repeating data with the marker every 16 KiB.
 fn data(bytes: usize) -> Vec<u8> {
     let mut state = 0x9e37_79b9_7f4a_7c15_u64;
     let mut made = Vec::with_capacity(bytes + 8);
@@ -43,8 +43,8 @@ fn sum(data: &[u8]) -> u64 {
     })
 }
 
-/// Whether a frame on the link is what nobody should see there: what is not of WireGuard, of the nodes' own
-/// connections or of the link itself, and whatever has the marker in it.
+/// Returns whether a frame must not be on the wire: it contains the marker, or is not WireGuard,
+/// node-to-node or link-level traffic.
 fn suspicious(frame: &[u8]) -> bool {
     let Some(ip) = frame.get(14..).filter(|_| frame.get(12..14) == Some(&[0x08, 0x00])) else {
         return has_marker(frame);
@@ -77,7 +77,8 @@ fn has_marker(frame: &[u8]) -> bool {
     false
 }
 
-/// Fetches from a web server on another host; compares sums; returns the rate in MB/s.
+/// Downloads from a web server on another host, verifies the checksum, and returns the rate in
+/// MB/s.
 fn by_tcp(rig: &Rig, by: u32, name: &str, file: &str, bytes: usize, wanted: &str) -> f64 {
     let begun = Instant::now();
     let limit = number("SMR_TRANSFER_SECONDS", 300);
@@ -88,8 +89,8 @@ fn by_tcp(rig: &Rig, by: u32, name: &str, file: &str, bytes: usize, wanted: &str
     bytes as f64 / 1e6 / took
 }
 
-/// Sends all to `to` from the network of process `from` and has it received in that of process `at`: each
-/// datagram is acknowledged, and sent again when it is not.
+/// Sends `bytes` over UDP from the network namespace of process `from` to `to` in that of process
+/// `at`, with acknowledgements and retransmission.
 fn by_udp(from: u32, at: u32, to: Ipv4Addr, bytes: Vec<u8>) -> (Vec<u8>, usize, Duration) {
     const PORT: u16 = 7100;
     let (total, chunks) = (bytes.len(), bytes.len().div_ceil(CHUNK));
@@ -102,7 +103,7 @@ fn by_udp(from: u32, at: u32, to: Ipv4Addr, bytes: Vec<u8>) -> (Vec<u8>, usize, 
         let mut have = vec![false; chunks];
         let mut missing = chunks;
         let mut buffer = [0; 2048];
-        // The last acknowledgements may be lost: until the sender says that it has all of them.
+        // Final acknowledgements may be lost, so continue until the sender signals completion.
         loop {
             let (length, back) = socket.recv_from(&mut buffer).unwrap();
             let index = u32::from_be_bytes(buffer[..4].try_into().unwrap()) as usize;
@@ -156,7 +157,7 @@ fn by_udp(from: u32, at: u32, to: Ipv4Addr, bytes: Vec<u8>) -> (Vec<u8>, usize, 
         }
         let took = begun.elapsed();
         for _ in 0..50 {
-            // One is enough: nobody listens any more then.
+            // Send it only once: the receiver stops listening afterwards.
             let _ = socket.send(&u32::MAX.to_be_bytes());
         }
         (again, took)
@@ -165,7 +166,8 @@ fn by_udp(from: u32, at: u32, to: Ipv4Addr, bytes: Vec<u8>) -> (Vec<u8>, usize, 
     (receiver.join().unwrap(), again, took)
 }
 
-/// Much from the web server of one host to the container of another, with its sum.
+/// Downloads a large file from one host's web server to another host's container, and verifies its
+/// checksum.
 pub(crate) fn whole(rig: &Rig, from: u32, by: u32) {
     let megabytes = number("SMR_TRANSFER_MB", 50);
     let root = format!("/proc/{}/root/www", pid(rig, from, &format!("shop-web-{from}")));
@@ -210,7 +212,7 @@ fn a_big_transfer_arrives_whole_and_only_wireguard_is_on_the_link() {
     let asked = move || [name, "cluster.shop.web.private"].map(|name| ask(resolver, name, 7));
     let [one, all] = crate::support::inside(inside, asked).join().unwrap();
     assert_eq!(one.unwrap().addresses, [to], "the engine's own resolver asks ours");
-    // A program that asks for all would take the one beside it.
+    // Use each address explicitly: given the shared name, a client would pick the local replica.
     let all: Vec<String> = all.unwrap().addresses.iter().map(Ipv4Addr::to_string).collect();
     assert_eq!(all.len(), 3, "{all:?}");
     let from_all = |what: &str| {

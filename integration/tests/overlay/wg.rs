@@ -1,4 +1,4 @@
-//! Stock `wg` as the witness of what the overlay of a whole node does.
+//! Inspection of a node's overlay with the stock `wg` tool.
 
 use std::{
     fs,
@@ -10,8 +10,8 @@ use smr_integration::{Cluster, Rig, smr_binary, wait};
 
 use crate::support::{LIMIT, MARKER, eventually, status, wait_mesh, web};
 
-/// Gives the node, from its next start on, a `/var/run/wireguard` of its own, as it has on a machine of its own: the hosts of
-/// a rig share their files.
+/// Gives the node a private `/var/run/wireguard` from its next start on, since the hosts of a rig
+/// share a file system.
 fn own_sockets(cluster: &Cluster<'_>, host: u32) {
     let folder = cluster[host].dir().join("bin");
     let real = folder.join("real");
@@ -28,7 +28,7 @@ fn own_sockets(cluster: &Cluster<'_>, host: u32) {
     fs::set_permissions(program, fs::Permissions::from_mode(0o755)).unwrap();
 }
 
-/// What `wg` prints on a host.
+/// Runs `wg` on a host and returns its output.
 fn wg(rig: &Rig, cluster: &Cluster<'_>, host: u32, arguments: &[&str]) -> Result<String, String> {
     let mounts = format!("--mount=/proc/{}/ns/mnt", cluster[host].pid());
     let mut command = rig[host].command("nsenter");
@@ -80,13 +80,13 @@ fn stock_wg_lists_the_peers_of_a_node() {
             assert!(received.parse::<u64>().unwrap() > 0 && sent.parse::<u64>().unwrap() > 0);
             assert_eq!(keepalive, "25");
         }
-        // As people see it.
+        // Check the human-readable output.
         let shown = wg(&rig, &cluster, host as u32, &["show"]).unwrap();
         for part in ["interface: smr0", "latest handshake: ", "transfer: ", "allowed ips: 10.10."] {
             assert!(shown.contains(part), "{shown}");
         }
         assert!(!shown.contains("PrivateKey"), "{shown}");
-        // It is not for changing anything.
+        // The socket is read-only.
         let change = ["set", "smr0", "peer", lines[1][0], "remove"];
         assert!(wg(&rig, &cluster, host as u32, &change).is_err());
     }

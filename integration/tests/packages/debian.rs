@@ -1,4 +1,4 @@
-//! The package for Debian.
+//! The Debian package.
 
 use std::{fs, path::Path, process::Command};
 
@@ -6,7 +6,7 @@ use smr_integration::smr_binary;
 
 use super::{output, xtask};
 
-/// Writes the package into a folder; returns its file.
+/// Builds the package in a directory and returns its path.
 fn write(folder: &Path, version: &str) -> String {
     let out = folder.to_string_lossy();
     xtask(&["deb", "--version", version, "--out", &out]);

@@ -7,7 +7,7 @@ use smr_integration::{Lab, wait};
 
 use super::{output, xtask};
 
-/// Writes an image into a folder; returns its file.
+/// Builds the image in a directory and returns its path.
 fn write(folder: &Path) -> String {
     let file = folder.join("smr.tar").to_string_lossy().into_owned();
     xtask(&["image", "--out", &file]);
@@ -54,7 +54,8 @@ fn an_engine_loads_it_and_runs_a_node_that_becomes_healthy() {
     let binds = [format!("{socket}:/var/run/docker.sock"), "smr:/var/lib/smr".to_owned()];
     let body = json!({
         "Image": "smr:dev",
-        // The rest is the image's; engines before 25 wait for a whole interval before they ask at all.
+        // The other settings come from the image. Engines before 25 wait a full interval before the
+        // first check.
         "Healthcheck": {"Interval": 1_000_000_000},
         "HostConfig": {"NetworkMode": "host", "Binds": binds, "CapAdd": ["NET_ADMIN"]},
     });

@@ -1,4 +1,4 @@
-//! The folder of a release.
+//! The release directory.
 
 use std::{fs, process::Command};
 

@@ -1,4 +1,4 @@
-//! What a node answers, and what of an earlier answer is not in it any more.
+//! Comparison of a node's responses with those of an earlier release.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -7,10 +7,10 @@ use std::{
 
 use serde_json::Value;
 
-/// Answers by question.
+/// Responses by query.
 pub(crate) type Answers = BTreeMap<String, Value>;
 
-/// Something that was told and is not told any more.
+/// A value that an earlier response had and the current one lacks.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Lack {
     question: String,
@@ -26,15 +26,15 @@ impl fmt::Display for Lack {
     }
 }
 
-/// Values of earlier answers that are others now, or are not there. More fields, and more things in a list of
-/// things, are no difference.
+/// Returns the earlier values that changed or disappeared. Additional fields and list items are
+/// allowed.
 pub(crate) fn different(before: &Answers, now: &Answers) -> Vec<Lack> {
     let mut lacks = Vec::new();
     for (question, was) in before {
         let mut found = Vec::new();
         let is = now.get(question).unwrap_or(&Value::Null);
         contained(was, is, String::new(), &mut found);
-        // How far the keyspace is at the moment.
+        // Ignore the current keyspace revision.
         found.retain(|(place, ..)| place != ".revision");
         lacks.extend(found.into_iter().map(|(place, was, is)| Lack {
             question: question.clone(),
@@ -65,7 +65,7 @@ fn contained<'a>(was: &'a Value, is: &'a Value, at: String, found: &mut Vec<Diff
                     inner.is_empty()
                 };
                 if !in_place.into_iter().chain(is).any(is_there) {
-                    // What stands in its place tells most about what is different.
+                    // The item at the same index gives the most useful diff.
                     let now = in_place.unwrap_or(&Value::Null);
                     contained(value, now, format!("{at}[{index}]"), found);
                 }
@@ -76,14 +76,14 @@ fn contained<'a>(was: &'a Value, is: &'a Value, at: String, found: &mut Vec<Diff
     }
 }
 
-/// What is told in answers, and where: `.items[].name a text`. Nothing is said of what is null.
+/// The paths and types in each response, such as `.items[].name a text`. Nulls are omitted.
 pub(crate) type Shapes = BTreeMap<String, BTreeSet<String>>;
 
 pub(crate) fn shapes(answers: &Answers) -> Shapes {
     answers.iter().map(|(question, answer)| (question.clone(), shape(answer))).collect()
 }
 
-/// What was told before and is not told any more, or is of another type.
+/// Returns the earlier paths that disappeared or changed type.
 pub(crate) fn absent(before: &Shapes, now: &Shapes) -> Vec<Lack> {
     let mut lacks = Vec::new();
     for (question, was) in before {

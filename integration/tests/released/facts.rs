@@ -1,7 +1,7 @@
-//! What the generated reference pages say, as lines that can be compared.
+//! Extraction of comparable lines from the generated reference pages.
 //!
-//! A line that begins with `!` is something that has to be given: more of these is what breaks people. Of all
-//! others fewer is.
+//! A line that starts with `!` is a required input: adding one breaks users. For all other lines,
+//! removing one does.
 
 use std::collections::BTreeSet;
 
@@ -10,10 +10,10 @@ use serde_json::Value;
 /// Lines about one interface.
 pub(crate) type Facts = BTreeSet<String>;
 
-/// Mark of what has to be given.
+/// The prefix of a required input.
 pub(crate) const NEEDED: char = '!';
 
-/// Commands, their other names, their flags and the words these take, out of `docs/cli.md`.
+/// Extracts commands, aliases, flags and flag values from `docs/cli.md`.
 pub(crate) fn commands(page: &str) -> Facts {
     let mut facts = Facts::new();
     let mut command = "";
@@ -37,13 +37,13 @@ pub(crate) fn commands(page: &str) -> Facts {
                 facts.extend(choices.map(|choice| format!("{command} {flag} {choice}")));
             }
         } else if command == "Command line" {
-            // Variables, before the first command.
+            // Environment variables are listed before the first command.
             let is_variable =
                 |name: &&str| name.chars().all(|c| c.is_ascii_uppercase() || c == '_');
             facts.extend(quoted(line).filter(is_variable).map(|name| format!("${name}")));
         }
     }
-    // By its other name a command takes the same.
+    // An alias accepts the same flags as its command.
     for (command, other) in others {
         let of_command = |fact: &String| {
             let rest = fact.strip_prefix(command)?;
@@ -59,7 +59,7 @@ fn quoted(text: &str) -> impl Iterator<Item = &str> {
     text.split('`').skip(1).step_by(2)
 }
 
-/// Keys with the words they take, out of `docs/smr-toml.md`.
+/// Extracts keys and their allowed values from `docs/smr-toml.md`.
 pub(crate) fn settings(page: &str) -> Facts {
     let mut facts = Facts::new();
     let mut key = "";
@@ -74,8 +74,8 @@ pub(crate) fn settings(page: &str) -> Facts {
     facts
 }
 
-/// Routes, what they take and what they answer, out of `docs/openapi.json`. Names of types are not told: nobody
-/// sees them on the wire.
+/// Extracts routes, requests and responses from `docs/openapi.json`. Type names are omitted, since
+/// they do not appear on the wire.
 pub(crate) fn routes(page: &str) -> Facts {
     let api: Value = serde_json::from_str(page).unwrap();
     let mut facts = Facts::new();
@@ -112,16 +112,16 @@ pub(crate) fn routes(page: &str) -> Facts {
     facts
 }
 
-/// Goes through a schema.
+/// A schema walker.
 struct Walk<'a> {
     api: &'a Value,
     facts: &'a mut Facts,
-    /// Whether it is of what clients send.
+    /// Whether the schema describes a request.
     takes: bool,
 }
 
 impl<'a> Walk<'a> {
-    /// `inside` are the types around it; one that holds itself is told once.
+    /// Walks one schema. `inside` lists the enclosing types, so a recursive type is visited once.
     fn value(&mut self, schema: &'a Value, at: &str, inside: &mut Vec<&'a str>) {
         if let Some(name) = schema["$ref"].as_str() {
             if !inside.contains(&name) {

@@ -1,5 +1,5 @@
-//! Today's program on files of a released one: a node without an engine, on ports that are free, in a folder of its
-//! own. It needs neither root nor a lab.
+//! The current binary running on a release's files: a node without an engine, on free ports, in a
+//! temporary directory. It needs neither root nor a lab.
 
 use std::{
     fs,
@@ -15,25 +15,25 @@ use tempfile::TempDir;
 
 use crate::answers::Answers;
 
-/// Long beside anything that is waited for here.
+/// A timeout that is long compared with anything waited for here.
 pub(crate) const LIMIT: Duration = Duration::from_secs(30);
 
 /// The release whose files are opened.
 const RELEASE: &str = "170e024";
 
-/// A file of the release.
+/// Returns the path of a release fixture.
 pub(crate) fn file(name: &str) -> PathBuf {
     root().join("integration/tests/released").join(RELEASE).join(name)
 }
 
-/// The checkout: the tests may have been built in another one.
+/// Returns the root of the checkout, which may differ from the one that the tests were built in.
 pub(crate) fn root() -> PathBuf {
     let package = std::env::var_os("CARGO_MANIFEST_DIR")
         .map_or_else(|| PathBuf::from(env!("CARGO_MANIFEST_DIR")), PathBuf::from);
     package.parent().unwrap().to_owned()
 }
 
-/// The time in which programs live, in the words of the library that gives it to them.
+/// A fake time for processes, in libfaketime's format.
 #[derive(Clone, Copy)]
 pub(crate) struct Clock {
     time: &'static str,
@@ -41,12 +41,13 @@ pub(crate) struct Clock {
 }
 
 impl Clock {
-    /// The day after the release: nothing of it has ended.
+    /// The day after the release, when nothing has expired.
     pub(crate) const RELEASE: &str = "@2026-12-21 12:00:00";
     /// Ten years later.
     pub(crate) const LATE: &str = "@2036-12-21 12:00:00";
 
-    /// A clock that says so; `None`, where nothing is required, on a machine without the library.
+    /// Creates a clock at `time`. If libfaketime is missing, returns `None`, or panics with
+    /// `SMR_LAB=required`.
     pub(crate) fn at(time: &'static str) -> Option<Self> {
         match clock_library() {
             Ok(library) => Some(Self { time, library }),
@@ -61,7 +62,7 @@ impl Clock {
     }
 }
 
-/// A folder with the program under its names, a configuration and data.
+/// A directory with the binary's symlinks, a configuration and data.
 pub(crate) struct Opened {
     dir: TempDir,
     clock: Clock,
@@ -94,19 +95,19 @@ impl Opened {
         Self { dir, clock, child: None }
     }
 
-    /// Unpacks an archive of the release into the folder.
+    /// Unpacks a release archive into the directory.
     pub(crate) fn unpack(&self, archive: &str) {
         let mut tar = Command::new("tar");
         tar.arg("-xzf").arg(file(archive)).arg("-C").arg(self.dir.path());
         assert!(tar.status().unwrap().success(), "{tar:?}");
     }
 
-    /// Whether it is long after the release.
+    /// Returns whether the clock is long after the release.
     pub(crate) fn is_late(&self) -> bool {
         self.clock.time == Clock::LATE
     }
 
-    /// Removes a folder of it.
+    /// Removes a subdirectory.
     pub(crate) fn remove(&self, folder: &str) {
         fs::remove_dir_all(self.dir.path().join(folder)).unwrap();
     }
@@ -124,7 +125,7 @@ impl Opened {
         outcome.unwrap();
     }
 
-    /// The program under one of its names, with this folder's home and time.
+    /// Builds a command for one of the binary's names, with this directory's home and clock.
     fn program(&self, name: &str) -> Command {
         let mut command = Command::new(self.dir.path().join("bin").join(name));
         command
@@ -142,7 +143,7 @@ impl Opened {
         command
     }
 
-    /// Runs a command line of `smrctl`; `OBJECTS` in it is the file with the release's objects.
+    /// Runs a `smrctl` command line, replacing `OBJECTS` with the release's objects file.
     pub(crate) fn smrctl(&self, line: &str) -> Output {
         self.output("smrctl", line)
     }
@@ -156,7 +157,7 @@ impl Opened {
         self.program(name).args(words).output().unwrap()
     }
 
-    /// Runs a command line and wants success; returns what it printed.
+    /// Runs a command line that must succeed, and returns its stdout.
     pub(crate) fn run(&self, name: &str, line: &str) -> String {
         let output = self.output(name, line);
         assert!(output.status.success(), "{name} {line}: {output:?}\n{}", self.log());
@@ -167,8 +168,8 @@ impl Opened {
         self.run("smrctl", line)
     }
 
-    /// The JSON that command lines print; several values on as many lines are a list. Some of them also say by
-    /// their exit code that there is no engine.
+    /// Returns the JSON output of command lines; one value per line becomes a list. Some commands
+    /// exit nonzero because there is no engine.
     pub(crate) fn answers<'a>(&self, lines: impl Iterator<Item = &'a str>) -> Answers {
         let answer = |line: &str| {
             let output = self.smrctl(line);
@@ -182,7 +183,7 @@ impl Opened {
         lines.map(|line| (line.to_owned(), answer(line))).collect()
     }
 
-    /// Where the node's control API answers.
+    /// Returns the address of the node's control API.
     pub(crate) fn api(&self) -> String {
         let contexts = self.ok("context ls --output json");
         let contexts: Value = serde_json::from_str(&contexts).unwrap();

@@ -1,4 +1,4 @@
-//! What people wrote against a release goes on: nothing that its reference pages list is gone.
+//! Scripts written against a release keep working: nothing in its reference pages may disappear.
 
 use std::{
     collections::BTreeSet,
@@ -13,7 +13,7 @@ use crate::{
     opened::{Opened, file, root},
 };
 
-/// Compares the pages of `docs`, which other tests keep true, with those of the release.
+/// Compares the pages in `docs`, which other tests keep current, with those of the release.
 pub(crate) fn references(docs: &Path) {
     let page = |name: &str| fs::read_to_string(root().join(docs).join(name)).unwrap();
     let mut gone = broken("commands.txt", &commands(&page("cli.md")));
@@ -22,7 +22,7 @@ pub(crate) fn references(docs: &Path) {
     assert!(gone.is_empty(), "what people wrote for the release would fail:\n{}", gone.join("\n"));
 }
 
-/// Compares the metrics that a node without an engine has.
+/// Compares the metrics of a node without an engine with those of the release.
 pub(crate) fn metrics(node: &Opened) {
     let log = node.log();
     let line = log.lines().find(|line| line.contains("metrics and health are served")).unwrap();
@@ -38,7 +38,7 @@ pub(crate) fn metrics(node: &Opened) {
     assert!(gone.is_empty(), "dashboards and alerts would be empty:\n{}", gone.join("\n"));
 }
 
-/// What of the release does not hold any more.
+/// Returns the breaking changes since the release.
 fn broken(name: &str, now: &Facts) -> Vec<String> {
     let path = file(name);
     if !path.exists() {
@@ -51,7 +51,7 @@ fn broken(name: &str, now: &Facts) -> Vec<String> {
     }
     let text = fs::read_to_string(&path).unwrap();
     let before: Facts = text.lines().map(str::to_owned).collect();
-    // What is new may ask for whatever it needs.
+    // New routes may have any required inputs.
     let is_known = |needed: &&String| {
         let route = needed.trim_start_matches(NEEDED).split([' ']).take(2).collect::<Vec<_>>();
         before.contains(&route.join(" "))

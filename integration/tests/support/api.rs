@@ -1,4 +1,4 @@
-//! The control API from inside a lab, without a process for each request.
+//! Access to the control API from inside a lab, without a process per request.
 
 use std::thread;
 
@@ -6,7 +6,8 @@ use smr_client::{Client as Api, Options};
 use smr_integration::Client;
 use smr_pki::ContextStore;
 
-/// Runs `work` with the control API of the node a client belongs to, on a thread in the lab's network.
+/// Runs `work` with the control API of the client's node, on a thread in the lab's network
+/// namespace.
 pub(crate) fn within<T: Send>(client: &Client, work: impl AsyncFnOnce(Api) -> T + Send) -> T {
     let run = || {
         client.enter().unwrap();
@@ -17,7 +18,7 @@ pub(crate) fn within<T: Send>(client: &Client, work: impl AsyncFnOnce(Api) -> T 
     thread::scope(|scope| scope.spawn(run).join().unwrap())
 }
 
-/// The control API of the node with the context that is active there.
+/// Connects to the node's control API with its active context.
 pub(crate) fn connect(client: &Client) -> Api {
     let contexts = ContextStore::open(client.dir().join("home/.smrctl/contexts"));
     Api::new(&contexts.current().unwrap(), Options::default()).unwrap()

@@ -1,4 +1,4 @@
-//! Services of Compose files have a virtual address without asking, unless a member is older.
+//! Compose services get a virtual address by default, unless a member runs an older version.
 
 use smr_integration::{Cluster, Lab, Node, Rig, released_binary, wait};
 

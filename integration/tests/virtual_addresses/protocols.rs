@@ -17,7 +17,7 @@ use super::{LIMIT, address, enter_network, firewall::Opened, process};
 const PORT: u16 = 7000;
 const TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Containers that lend their network to the test's sockets.
+/// Returns idle containers whose network namespaces host the test's sockets.
 fn idle(name: &str, nodes: &[u32], endpoint: &str) -> String {
     format!(
         "kind: containers\nmeta: {{group: shop, name: {name}}}\nspec:\n  image: busybox\n  tag: latest\n  replicas: {}\n  \
@@ -27,7 +27,8 @@ fn idle(name: &str, nodes: &[u32], endpoint: &str) -> String {
     )
 }
 
-/// Enables ufw in the network of a host, with a copy of its configuration, so that this machine's stays as it is.
+/// Enables ufw in a host's network namespace, using a copy of the configuration so that the
+/// machine's own is untouched.
 fn enable_ufw(rig: &Rig, host: u32) {
     let script = "set -e; cp -a /etc/ufw \"$0/ufw\"; mount --bind \"$0/ufw\" /etc/ufw
         sed 's/^IPV6=.*/IPV6=no/' /etc/default/ufw >\"$0/ufw.default\"; mount --bind \"$0/ufw.default\" /etc/default/ufw
@@ -79,12 +80,12 @@ fn ask(protocol: &str, address: Ipv4Addr) -> io::Result<String> {
     Ok(String::from_utf8_lossy(&answer[..length]).into_owned())
 }
 
-/// Reaches all three replicas with each protocol. Returns the addresses that they saw.
+/// Reaches all three replicas with each protocol, and returns the source addresses that they saw.
 fn reach(who: &str, process: &str, address: Ipv4Addr) -> BTreeSet<String> {
     in_network(process, || {
         let mut seen = BTreeSet::new();
         for protocol in ["TCP", "UDP"] {
-            // Rules and tunnels of other nodes may be a moment behind the apply.
+            // Rules and tunnels on other nodes may lag behind the apply.
             let answers = wait(&format!("{protocol} from {who}"), LIMIT, || {
                 let answers: io::Result<Vec<String>> =
                     (0..6).map(|_| ask(protocol, address)).collect();
@@ -103,7 +104,7 @@ fn reach(who: &str, process: &str, address: Ipv4Addr) -> BTreeSet<String> {
     })
 }
 
-/// Neighbouring hosts have different versions of Docker, so all three take part.
+/// Adjacent hosts run different Docker versions, so all three are covered.
 #[test]
 fn every_protocol_reaches_a_service_from_everywhere_behind_firewalls() {
     let Some(rig) = Rig::require(3) else { return };

@@ -1,4 +1,4 @@
-//! What the tests of machines with systemd have in common: the product on them, and a workload.
+//! Shared helpers for tests on systemd machines: the installed product and a workload.
 
 use std::{
     env, fs,
@@ -12,10 +12,10 @@ use smr_integration::{
     vm::{Contents, stripped},
 };
 
-/// How long something may take on an emulated machine while others use the processor as well.
+/// The timeout for an emulated machine on a busy host.
 pub(crate) const LIMIT: Duration = Duration::from_mins(5);
 
-/// A web server that notes each of its starts in a volume, and shows them.
+/// A web server that records each of its starts in a volume and serves that record.
 pub(crate) const WORKLOAD: &str = "prefix: simplecontainer.io/v1
 kind: volume
 meta: {group: shop, name: starts}
@@ -34,7 +34,7 @@ spec:
   networks: [{group: internal, name: cluster}]
 ";
 
-/// The program, its unit and this `smr.toml`, as people put them in place by hand.
+/// Returns the binary, its unit and this `smr.toml`, as in a manual installation.
 pub(crate) fn by_hand(dir: &Path, settings: &str) -> Contents {
     let program = dir.join("smr-stripped");
     stripped(&smr_binary().unwrap(), &program).unwrap();
@@ -49,7 +49,7 @@ pub(crate) fn by_hand(dir: &Path, settings: &str) -> Contents {
     }
 }
 
-/// As [`by_hand`], and the node starts with the machine.
+/// Like [`by_hand`], with the unit enabled at boot.
 pub(crate) fn enabled(dir: &Path, settings: &str) -> Contents {
     let mut contents = by_hand(dir, settings);
     let link = "etc/systemd/system/multi-user.target.wants/smr.service".to_owned();
@@ -57,7 +57,7 @@ pub(crate) fn enabled(dir: &Path, settings: &str) -> Contents {
     contents
 }
 
-/// Makes a Debian package of a program; returns its file.
+/// Builds a Debian package of a binary and returns its path.
 pub(crate) fn package(dir: &Path, program: &Path, version: &str) -> PathBuf {
     let xtask = env::var_os("SMR_XTASK").map(PathBuf::from);
     let xtask = xtask.unwrap_or_else(|| smr_binary().unwrap().with_file_name("xtask"));
