@@ -6,14 +6,14 @@ use anyhow::{Result, bail};
 
 use crate::run::{output, say, timed};
 
-/// A program and the package it is in.
+/// A program and the package that provides it.
 pub(crate) type Tool = (&'static str, &'static str);
 
-/// What building today's program and that of the last release needs.
+/// Tools for building the current binary and that of the last release.
 pub(crate) const BUILD: &[Tool] =
     &[("cc", "build-essential"), ("strip", "binutils"), ("git", "git")];
 
-/// What images and an engine need.
+/// Tools for building images and running an engine.
 pub(crate) const ENGINE: &[Tool] = &[
     ("dockerd", "docker.io"),
     ("docker", "docker-cli"),
@@ -23,16 +23,16 @@ pub(crate) const ENGINE: &[Tool] = &[
     ("setsid", "util-linux"),
 ];
 
-/// What an engine of another version needs besides.
+/// Additional tools for running other engine versions.
 pub(crate) const OTHER_ENGINES: &[Tool] = &[("patchelf", "patchelf")];
 
-/// What packages are made with.
+/// Tools for building packages.
 pub(crate) const PACKAGES: &[Tool] = &[("dpkg-deb", "dpkg"), ("strip", "binutils")];
 
-/// What releases need besides.
+/// Additional tools for releases.
 pub(crate) const RELEASES: &[Tool] = &[("libdeflate-gzip", "libdeflate-tools")];
 
-/// What the tests need besides.
+/// Additional tools for the tests.
 pub(crate) const TESTS: &[Tool] = &[
     ("ip", "iproute2"),
     ("nsenter", "util-linux"),
@@ -71,7 +71,7 @@ pub(crate) const TESTS: &[Tool] = &[
     ("tsc", "node-typescript"),
 ];
 
-/// Installs what is not there. Says what it installs; without root, says what to run.
+/// Installs missing tools and prints their packages. Without root, fails with the command to run.
 pub(crate) fn ensure(tools: &[&[Tool]]) -> Result<()> {
     let packages = missing(tools);
     if packages.is_empty() {
@@ -87,7 +87,7 @@ pub(crate) fn ensure(tools: &[&[Tool]]) -> Result<()> {
         );
     }
     install(packages)?;
-    // A package of another release makes way for one that it does not go with.
+    // Installing may have removed a conflicting package from another release, so check again.
     let displaced = missing(tools);
     if !displaced.is_empty() {
         install(displaced)?;
@@ -100,7 +100,7 @@ pub(crate) fn ensure(tools: &[&[Tool]]) -> Result<()> {
     Ok(())
 }
 
-/// The packages of programs that are not there.
+/// Returns the packages of the missing programs.
 fn missing(tools: &[&[Tool]]) -> Vec<&'static str> {
     let all = tools.iter().flat_map(|list| list.iter());
     let mut packages: Vec<_> =
@@ -130,13 +130,13 @@ fn install(mut packages: Vec<&str>) -> Result<()> {
     })
 }
 
-/// Whether this process may do anything.
+/// Returns whether this process runs as root.
 pub(crate) fn is_root() -> bool {
     use std::os::unix::fs::MetadataExt;
     std::fs::metadata("/proc/self").is_ok_and(|own| own.uid() == 0)
 }
 
-/// Whether a program can be found. Administration programs count even where PATH lacks them.
+/// Returns whether a program is on `PATH` or in `/usr/sbin` or `/sbin`.
 pub(crate) fn on_path(program: &str) -> bool {
     let path = std::env::var("PATH").unwrap_or_default();
     path.split(':').chain(["/usr/sbin", "/sbin"]).any(|dir| Path::new(dir).join(program).exists())

@@ -1,4 +1,5 @@
-//! `cargo xtask bench NAME`: our figure and the peer's, from the same run on the same machine.
+//! `cargo xtask bench NAME`: measures smr and a comparable product in the same run on the same
+//! machine.
 
 mod api;
 mod dashboard;
@@ -30,14 +31,15 @@ use crate::{
     run::{cargo, run, timed},
 };
 
-/// Programs that only the benches of the store call.
+/// Tools that only the store benchmarks need.
 const STORE: &[apt::Tool] = &[("etcd", "etcd-server"), ("strace", "strace")];
 
-/// All benches, as they are called.
+/// The names of all benchmarks.
 const NAMES: &str = "deploy, restart, api, idle, store, raft, schedule, failover, spread, idle-cluster, \
                      overlay, vip, dns, gitops and dashboard";
 
-/// Runs one bench. `rest` goes to those of the store; `failover --alone` leaves the peer out.
+/// Runs one benchmark. `rest` holds its arguments; `failover --alone` skips the comparison with
+/// Swarm.
 pub(crate) fn bench(name: &str, rest: &[&str]) -> Result<()> {
     match name {
         "store" => of_store("bench-store", rest),
@@ -67,13 +69,13 @@ fn of_store(program: &str, rest: &[&str]) -> Result<()> {
         .args(rest))
 }
 
-/// Hosts with an engine each, and the binary built for speed.
+/// Builds the optimized binary and starts several hosts with one engine each.
 fn rig() -> Result<Rig> {
     prepare()?;
     Rig::start(hosts::HOSTS).context("cannot start a rig")
 }
 
-/// An engine of its own, and the binary built for speed.
+/// Builds the optimized binary and starts a lab with its own engine.
 fn lab() -> Result<Lab> {
     prepare()?;
     Lab::start().context("cannot start a lab")
@@ -92,13 +94,12 @@ fn prepare() -> Result<()> {
     Ok(())
 }
 
-/// Makes a node of the binary built for speed.
+/// Starts a node from the binary under test.
 fn node<'lab>(lab: &'lab Lab, extra: &str) -> Result<smr_integration::Node<'lab>> {
     smr_integration::Node::start_binary(lab, &binary()?, extra)
 }
 
-/// The binary under measurement: `SMR_BIN`, for example the one that is shipped, or the one built
-/// for speed.
+/// Returns the binary under test: `SMR_BIN`, for example a release binary, or the `staging` build.
 fn binary() -> Result<PathBuf> {
     match env::var_os("SMR_BIN") {
         Some(path) => Ok(path.into()),

@@ -6,9 +6,10 @@ use anyhow::{Context as _, Result};
 
 use crate::run::output;
 
-/// In hexadecimal. The program of the system is many times faster than anything in a development build.
+/// Returns a file's SHA-256 in hex. Uses `sha256sum`, which is many times faster than a debug
+/// build.
 pub(crate) fn sha256(file: &Path) -> Result<String> {
-    // From standard input, because a name with a backslash would be answered in another form.
+    // Read from stdin, because a backslash in the file name changes the output format.
     let said = output(Command::new("sh").args(["-c", "exec sha256sum <\"$0\""]).arg(file))?;
     let sum = said.split_whitespace().next().context("`sha256sum` answers nothing")?;
     Ok(sum.to_owned())

@@ -1,4 +1,4 @@
-//! How small archives are made: as `gzip` has them, without name and time, so that the same content gives the same bytes.
+//! Reproducible gzip compression, without a file name or timestamp.
 
 use std::{
     fs,
@@ -10,17 +10,18 @@ use anyhow::{Context as _, Result, ensure};
 
 use crate::{apt, program::Program};
 
-/// How much time goes into it.
+/// The compression level.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Compression {
-    /// Seconds, for tests.
+    /// Takes only seconds; for tests.
     Fast,
-    /// For releases.
+    /// The smallest output; for releases.
     Best,
 }
 
 impl Compression {
-    /// A static program is one to be released; a development build has libraries, and three times the size.
+    /// Chooses `Best` for a static binary, which is a release. A development build is dynamically
+    /// linked and three times as large.
     pub(crate) fn of(program: &Program) -> Result<Self> {
         if !program.is_static() {
             return Ok(Self::Fast);
@@ -30,11 +31,11 @@ impl Compression {
     }
 }
 
-/// Compresses a file into another beside it, with `.gz` behind its name.
+/// Compresses a file to a sibling with the suffix `.gz`.
 pub(crate) fn gzip(file: &Path, compression: Compression) -> Result<PathBuf> {
     let (program, level) = match compression {
         Compression::Fast => ("gzip", "-1"),
-        // The same form, 4 % smaller.
+        // The same format, but 4% smaller.
         Compression::Best => ("libdeflate-gzip", "-12"),
     };
     let mut name = file.as_os_str().to_owned();

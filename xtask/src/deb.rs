@@ -1,4 +1,4 @@
-//! `cargo xtask deb`: a package for Debian and what is made of it.
+//! `cargo xtask deb`: builds a package for Debian and its derivatives.
 
 mod contents;
 mod control;
@@ -22,7 +22,7 @@ use crate::{
     run::{output, say, timed},
 };
 
-/// Writes the package; `--out` names its folder.
+/// Builds the package. `--out` sets the output directory.
 pub(crate) fn deb(words: &[&str]) -> Result<()> {
     let [program, version, out] = options::parse(words, ["--program", "--version", "--out"])?;
     apt::ensure(&[apt::PACKAGES])?;
@@ -36,7 +36,7 @@ pub(crate) fn deb(words: &[&str]) -> Result<()> {
     write(&program, &version, compression, &folder).map(drop)
 }
 
-/// Writes the package into a folder; returns its file.
+/// Writes the package into a directory and returns its path.
 pub(crate) fn write(
     program: &Program,
     version: &str,
@@ -50,7 +50,8 @@ pub(crate) fn write(
         fs::create_dir_all(folder).with_context(|| format!("create `{}`", folder.display()))?;
         let time = source_time()?;
         let staging = tempfile::tempdir()?;
-        // Its own mode is private, and would become that of `/`.
+        // Use a subdirectory, because the temporary directory's private mode would become that of
+        // `/`.
         let tree = staging.path().join("smr");
         fs::create_dir(&tree)?;
         contents::tree(program, &version, time)?.write_to(&tree)?;

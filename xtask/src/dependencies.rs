@@ -1,4 +1,4 @@
-//! The packages that the program is made of, as cargo resolves them.
+//! The packages compiled into the binary, as resolved by cargo.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -10,7 +10,7 @@ use serde_json::Value;
 
 use crate::run::{cargo, output};
 
-/// A package that is compiled into the program.
+/// A package that is compiled into the binary.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Package {
     /// Its name.
@@ -19,29 +19,29 @@ pub(crate) struct Package {
     pub(crate) version: String,
     /// Its licence, as an SPDX expression.
     pub(crate) licence: String,
-    /// Where its source is kept.
+    /// Its repository URL.
     pub(crate) repository: Option<String>,
-    /// Whether it is one of this workspace.
+    /// Whether it is a member of this workspace.
     pub(crate) is_own: bool,
-    /// Its unpacked source.
+    /// The directory with its unpacked source.
     pub(crate) folder: PathBuf,
-    /// Packages it is made of, by [`Package::url`].
+    /// Its direct dependencies, by [`Package::url`].
     pub(crate) needs: BTreeSet<String>,
 }
 
 impl Package {
-    /// The package URL.
+    /// Returns the package URL (purl).
     pub(crate) fn url(&self) -> String {
         url(&self.name, &self.version)
     }
 }
 
 fn url(name: &str, version: &str) -> String {
-    // `+` of build metadata has a meaning in URLs.
+    // The `+` of build metadata must be escaped in URLs.
     format!("pkg:cargo/{name}@{}", version.replace('+', "%2B"))
 }
 
-/// All packages that `smr` is made of, itself first, the others sorted. Cargo downloads those that no build has needed.
+/// Returns `smr` followed by all its dependencies, sorted. Cargo downloads any that are not cached.
 pub(crate) fn of_smr() -> Result<Vec<Package>> {
     let triple = format!("{}-unknown-linux-gnu", std::env::consts::ARCH);
     let text = output(cargo().args([
@@ -56,7 +56,7 @@ pub(crate) fn of_smr() -> Result<Vec<Package>> {
     resolve(&metadata, "smr")
 }
 
-/// What `root` reaches by dependencies that are neither for its tests nor for build scripts.
+/// Returns `root` and its transitive dependencies, excluding dev and build dependencies.
 fn resolve(metadata: &Value, root: &str) -> Result<Vec<Package>> {
     let list = |value: &Value| value.as_array().cloned().unwrap_or_default();
     let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
@@ -88,7 +88,7 @@ fn resolve(metadata: &Value, root: &str) -> Result<Vec<Package>> {
             Package {
                 name: text(&package["name"]),
                 version: text(&package["version"]),
-                // The form before SPDX expressions.
+                // Convert the legacy `/` syntax to SPDX.
                 licence: text(&package["license"]).replace(" / ", " OR ").replace('/', " OR "),
                 repository: package["repository"].as_str().map(str::to_owned),
                 is_own: package["source"] == Value::Null,

@@ -1,4 +1,4 @@
-//! `cargo xtask dist`: everything of a release in one folder.
+//! `cargo xtask dist`: builds all release artifacts into one directory.
 
 use std::{
     fs,
@@ -20,10 +20,11 @@ use crate::{
     tree::Tree,
 };
 
-/// Name of the file with the sums of all others, as `sha256sum --check` reads it.
+/// Name of the checksum file, in the format of `sha256sum --check`.
 const SUMS: &str = "SHA256SUMS";
 
-/// Writes program, image, package, SBOM, licences and sums. What was in the folder before is removed.
+/// Writes the binary archive, image, package, SBOM, licences and checksums, replacing the
+/// directory's contents.
 pub(crate) fn dist(words: &[&str]) -> Result<()> {
     let [program, out] = options::parse(words, ["--program", "--out"])?;
     apt::ensure(&[apt::PACKAGES])?;
@@ -56,7 +57,7 @@ pub(crate) fn dist(words: &[&str]) -> Result<()> {
     Ok(())
 }
 
-/// Makes the folder, or empties it if it is one that this command has filled.
+/// Creates the directory, or empties it if it holds an earlier release.
 fn clear(folder: &Path) -> Result<()> {
     let is_empty = fs::read_dir(folder).is_ok_and(|mut entries| entries.next().is_none());
     if folder.exists() && !is_empty {
@@ -70,7 +71,7 @@ fn clear(folder: &Path) -> Result<()> {
     fs::create_dir_all(folder).with_context(|| format!("create `{}`", folder.display()))
 }
 
-/// The program with what belongs to it, for machines without packages.
+/// Writes a tarball of the binary and its support files, for installation without a package.
 fn archive(
     program: &Program,
     name: &str,
@@ -100,7 +101,7 @@ fn archive(
     Ok(fs::remove_file(&tar)?)
 }
 
-/// A line for each file of the folder.
+/// Returns one checksum line per file in the directory.
 fn sums(folder: &Path) -> Result<String> {
     let mut names = Vec::new();
     for entry in fs::read_dir(folder)? {

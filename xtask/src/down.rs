@@ -24,7 +24,7 @@ pub(crate) fn down(purge: bool) -> Result<()> {
         Some(pid) => {
             if purge {
                 for example in ["examples/hello", "examples/shop"] {
-                    // What was never applied cannot be removed.
+                    // Ignore errors: the example may never have been applied.
                     let _ = output(up::smrctl().args(["remove", example]));
                 }
             }
@@ -49,14 +49,14 @@ pub(crate) fn down(purge: bool) -> Result<()> {
     Ok(())
 }
 
-/// Whatever of the examples is left, told by smr's label and the name.
+/// Removes leftover example containers, identified by smr's label and their names.
 fn remove_example_containers() {
     let Ok(socket) = host::socket() else { return };
     let docker = Docker::new(&socket);
     let Ok(containers) = docker.containers(&json!({"label": ["managed=smr"]})) else { return };
     for container in containers {
         if ["hello-", "shop-"].iter().any(|prefix| container.name.starts_with(prefix)) {
-            // Being removed by the engine at this moment is as good.
+            // Ignore errors: the engine may be removing it already.
             let _ = docker.remove(&container.id);
         }
     }
@@ -65,7 +65,7 @@ fn remove_example_containers() {
     }
 }
 
-/// A dockerd that was killed leaves mounts below its data.
+/// Unmounts the mounts that a killed dockerd leaves in its data directory.
 fn unmount() {
     let mounts = fs::read_to_string("/proc/self/mounts").unwrap_or_default();
     let inside = format!("{}/", dev().display());

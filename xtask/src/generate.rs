@@ -1,7 +1,8 @@
-//! `cargo xtask generate`: writes generated files anew.
+//! `cargo xtask generate`: regenerates the generated files.
 //!
-//! Each generated file belongs to a test that compares it with what the types say, so a stale file fails the
-//! ordinary tests. Here the same file is written, by that test or by the binary itself.
+//! Each generated file has a test that compares it with the output derived from the types, so a
+//! stale file fails the ordinary tests. This command rewrites the file through that test or through
+//! the binary.
 
 use std::path::Path;
 
@@ -12,7 +13,7 @@ use crate::{
     run::{cargo, run, timed},
 };
 
-/// What writes a generated file.
+/// The way a generated file is written.
 pub(crate) enum Writer {
     /// The test itself, under `SMR_REGENERATE=1`.
     Test,
@@ -20,21 +21,21 @@ pub(crate) enum Writer {
     Smr(&'static [&'static str]),
 }
 
-/// One generated file or folder.
+/// A generated file or directory.
 pub(crate) struct Generated {
-    /// What it is, for people.
+    /// Human-readable description.
     pub(crate) what: &'static str,
-    /// The file or folder that is committed.
+    /// The committed file or directory.
     pub(crate) file: &'static str,
-    /// Package with the test that compares.
+    /// The package that contains the comparison test.
     pub(crate) package: &'static str,
     /// Name of the test function.
     pub(crate) test: &'static str,
-    /// How it is written.
+    /// The generator.
     pub(crate) writer: Writer,
 }
 
-/// Everything generated. To add one: write the test, add a line here.
+/// All generated files. To add one, write its test and add an entry here.
 pub(crate) const GENERATED: &[Generated] = &[
     Generated {
         what: "reference of smr.toml",
@@ -57,7 +58,7 @@ pub(crate) const GENERATED: &[Generated] = &[
         test: "the_committed_api_description_is_up_to_date",
         writer: Writer::Test,
     },
-    // After the API description, which it is made of.
+    // Must follow the API description, from which it is generated.
     Generated {
         what: "types for the pages of the dashboard",
         file: "crates/dashboard/types/api.d.ts",
@@ -93,7 +94,7 @@ pub(crate) fn generate() -> Result<()> {
     Ok(())
 }
 
-/// Entries whose file or test is not there.
+/// Reports the entries whose file or test is missing.
 pub(crate) fn problems() -> Vec<String> {
     let mut problems = Vec::new();
     for Generated { what, file, package, test, .. } in GENERATED {

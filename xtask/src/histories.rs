@@ -1,4 +1,5 @@
-//! `cargo xtask histories`: whether data stay where they are, whatever happens to nodes and definitions.
+//! `cargo xtask histories`: checks that replicas stay with their data through random node and
+//! definition changes.
 
 use anyhow::Result;
 
@@ -8,7 +9,7 @@ use crate::{
     sim,
 };
 
-/// Histories on real hosts, unless `SMR_HISTORIES` says otherwise.
+/// Number of histories run on real hosts, unless `SMR_HISTORIES` overrides it.
 const COUNT: &str = "200";
 
 pub(crate) fn histories() -> Result<()> {

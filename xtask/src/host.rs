@@ -1,4 +1,4 @@
-//! The Docker engine of this machine, and our own when none answers.
+//! Finds this machine's Docker engine, or starts one if none responds.
 
 use std::{
     fs,
@@ -12,10 +12,10 @@ use smr_integration::{Docker, DockerVersion, process, wait};
 
 use crate::{apt, paths::dev, run::say};
 
-/// Where Docker listens unless it is told otherwise.
+/// Docker's default socket.
 const DEFAULT_SOCKET: &str = "/var/run/docker.sock";
 
-/// The socket that `DOCKER_HOST` names, or the usual one.
+/// Returns the socket from `DOCKER_HOST`, or the default one.
 pub(crate) fn socket() -> Result<PathBuf> {
     match std::env::var("DOCKER_HOST") {
         Ok(host) if !host.is_empty() => host
@@ -26,8 +26,8 @@ pub(crate) fn socket() -> Result<PathBuf> {
     }
 }
 
-/// The engine of this machine; starts one when none answers, and remembers that it did. With a version, it has to be one
-/// that was started here with that version.
+/// Returns this machine's engine, starting and recording one if none responds. If `version` is set,
+/// a running engine must have been started here with that version.
 pub(crate) fn engine(version: Option<DockerVersion>) -> Result<Docker> {
     let docker = Docker::new(&socket()?);
     let name = version.map_or_else(String::new, |version| version.to_string());
@@ -53,7 +53,7 @@ pub(crate) fn engine(version: Option<DockerVersion>) -> Result<Docker> {
     let dir = dev().join("docker");
     fs::create_dir_all(&dir)?;
     fs::write(started, &name)?;
-    // An older engine does not open what a newer one stored.
+    // An older engine cannot read a newer one's data.
     let data = if name.is_empty() { "data".to_owned() } else { format!("data-{name}") };
     fs::write(dir.join("daemon.json"), "{}")?;
     let log = dir.join("dockerd.log");
@@ -83,15 +83,15 @@ pub(crate) fn engine(version: Option<DockerVersion>) -> Result<Docker> {
     Ok(docker)
 }
 
-/// Stops the engine that [`engine`] started; returns whether there was one.
+/// Stops the engine that [`engine`] started and returns whether there was one.
 pub(crate) fn stop_engine() -> Result<bool> {
     let Some(pid) = recorded(&pid_file(), "dockerd") else { return Ok(false) };
     process::stop(pid, Duration::from_secs(30))?;
     Ok(true)
 }
 
-/// Pid in a file, if that process still runs and its command line contains `word`: a stale number may
-/// by now belong to another process.
+/// Returns the PID in a file if that process is running and its command line contains `word`. A
+/// stale PID may have been reused.
 pub(crate) fn recorded(file: &Path, word: &str) -> Option<u32> {
     let pid: u32 = fs::read_to_string(file).ok()?.trim().parse().ok()?;
     let command = fs::read(format!("/proc/{pid}/cmdline")).ok()?;

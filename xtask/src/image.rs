@@ -1,4 +1,4 @@
-//! `cargo xtask image`: a container image with the program and nothing that it does not need.
+//! `cargo xtask image`: builds a minimal container image with the binary.
 
 mod archive;
 mod config;
@@ -23,13 +23,13 @@ use crate::{
     sbom,
 };
 
-/// Largest archive of a release, in MB.
+/// Size limit of a release archive, in MB.
 const LIMIT_MB: f64 = 17.0;
 
-/// Name of the image that is being worked on; it has its version as a second one.
+/// The development tag. The image is also tagged with its version.
 const NAME: &str = "smr:dev";
 
-/// Writes the archive. Without `--out` it is loaded into the engine of this machine, too.
+/// Writes the image archive. Without `--out`, also loads it into the local engine.
 pub(crate) fn image(words: &[&str]) -> Result<()> {
     let [program, out] = options::parse(words, ["--program", "--out"])?;
     let program = release_build::program(program)?;
@@ -42,7 +42,7 @@ pub(crate) fn image(words: &[&str]) -> Result<()> {
     if out.is_none() { load(&file) } else { Ok(()) }
 }
 
-/// Writes the archive of an image, and its SBOM beside it.
+/// Writes an image archive and its SBOM.
 pub(crate) fn write(program: &Program, compression: Compression, file: &Path) -> Result<()> {
     let folder = match file.parent() {
         Some(folder) if folder != Path::new("") => folder,
@@ -66,7 +66,7 @@ pub(crate) fn write(program: &Program, compression: Compression, file: &Path) ->
     Ok(())
 }
 
-/// Loads the archive and runs the program in the image.
+/// Loads the archive and runs the binary in it as a smoke test.
 fn load(file: &Path) -> Result<()> {
     apt::ensure(&[apt::ENGINE])?;
     let docker = host::engine(None)?;

@@ -1,4 +1,4 @@
-//! The licence texts that have to be passed on with the program.
+//! The licence texts that must be distributed with the binary.
 
 use std::{collections::BTreeMap, fmt::Write as _, fs, path::Path};
 
@@ -6,30 +6,30 @@ use anyhow::{Context as _, Result, bail};
 
 use crate::{dependencies::Package, paths::root};
 
-/// Name of the file with [`third_party`].
+/// Name of the file that holds the output of [`third_party`].
 pub(crate) const THIRD_PARTY: &str = "THIRD-PARTY-LICENSES.txt";
 
-/// Texts of packages that are published without one: `NAME.txt`.
+/// Directory of licence texts (`NAME.txt`) for packages that are published without one.
 const ADDED: &str = "packaging/licences";
 
-/// What begins the name of a file with a licence, in capitals.
+/// Uppercase name prefixes of licence files.
 const TEXTS: &[&str] = &["LICENSE", "LICENCE", "COPYING", "COPYRIGHT", "UNLICENSE"];
 
-/// The C library, which is in the static program: whose it is, and its licence.
+/// The copyright and licence files of the statically linked C library.
 const C_LIBRARY: &[&str] =
     &["/usr/share/doc/libc6/copyright", "/usr/share/common-licenses/LGPL-2.1"];
 
-/// Our own licence, with which many packages can be had.
+/// smr's own licence, which many dependencies also offer.
 const OWN: &str = "Apache-2.0";
 
-/// Libraries in C that packages bring with them: package, title, file with the licence.
+/// C libraries bundled in packages, as package, title and licence file.
 const INSIDE: [(&str, &str, &str); 1] = [(
     "libgit2-sys",
     "libgit2 (GPL-2.0-only, with permission to link it into any program)",
     "libgit2/COPYING",
 )];
 
-/// Everything that the packages of others want to be said, each text once.
+/// Returns all third-party licence texts and notices, without duplicates.
 pub(crate) fn third_party(packages: &[Package]) -> Result<String> {
     let mut shared = String::new();
     let mut texts: BTreeMap<String, Vec<String>> = BTreeMap::new();
@@ -82,12 +82,13 @@ fn write_text(all: &mut String, title: &str, text: &str) {
     let _ = write!(all, "\n{line}\n{title}\n{line}\n\n{}\n", text.trim_matches('\n'));
 }
 
-/// Whether an SPDX expression offers a licence for the whole package.
+/// Returns whether an SPDX expression offers `licence` for the whole package.
 fn can_be_had_with(expression: &str, licence: &str) -> bool {
     !expression.contains(" AND ") && expression.split(" OR ").any(|offer| offer.trim() == licence)
 }
 
-/// Files of a folder whose name begins with one of `begin`, sorted, with the line ends of Unix.
+/// Reads a directory's files whose names start with one of `begin`, sorted and with Unix line
+/// endings.
 fn texts_in(folder: &Path, begin: &[&str]) -> Result<Vec<String>> {
     let mut found = Vec::new();
     let entries = fs::read_dir(folder).with_context(|| format!("read `{}`", folder.display()))?;

@@ -1,8 +1,8 @@
-//! Options of commands: `--name VALUE`.
+//! Parsing of `--name VALUE` options.
 
 use anyhow::{Result, bail};
 
-/// The values of `names` in that order; `None` for those that were not given.
+/// Returns the values of `names` in order, with `None` for absent ones.
 pub(crate) fn parse<const N: usize>(
     words: &[&str],
     names: [&str; N],

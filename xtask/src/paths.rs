@@ -1,4 +1,4 @@
-//! Where things are.
+//! Workspace paths and metadata.
 
 use std::{
     path::{Path, PathBuf},
@@ -9,20 +9,20 @@ use anyhow::{Context, Result};
 
 use crate::run::{cargo, output};
 
-/// The checkout.
+/// Returns the root of the checkout.
 pub(crate) fn root() -> PathBuf {
     let own = std::env::var_os("CARGO_MANIFEST_DIR")
         .map_or_else(|| PathBuf::from(env!("CARGO_MANIFEST_DIR")), PathBuf::from);
     own.parent().map(Path::to_path_buf).unwrap_or(own)
 }
 
-/// The version of the program: that of the workspace, unless `SMR_BUILD_VERSION` names another.
+/// Returns the workspace version, unless `SMR_BUILD_VERSION` overrides it.
 pub(crate) fn version() -> String {
     let own = std::env::var("SMR_BUILD_VERSION").ok().filter(|version| !version.is_empty());
     own.unwrap_or_else(|| env!("CARGO_PKG_VERSION").to_owned())
 }
 
-/// Seconds since 1970 that packed files are from: `SOURCE_DATE_EPOCH`, else the time of the commit.
+/// Returns the Unix timestamp for packaged files: `SOURCE_DATE_EPOCH`, or the commit time.
 pub(crate) fn source_time() -> Result<u64> {
     let text = match std::env::var("SOURCE_DATE_EPOCH") {
         Ok(given) if !given.is_empty() => given,
@@ -32,18 +32,18 @@ pub(crate) fn source_time() -> Result<u64> {
     text.trim().parse().with_context(|| format!("`{}` are no seconds since 1970", text.trim()))
 }
 
-/// Folder of the development node; ignored by git.
+/// Returns the development node's directory, which git ignores.
 pub(crate) fn dev() -> PathBuf {
     root().join(".smr-dev")
 }
 
-/// What cargo knows about the workspace, without dependencies.
+/// Returns cargo's metadata for the workspace, without dependencies.
 pub(crate) fn metadata() -> Result<serde_json::Value> {
     let text = output(cargo().args(["metadata", "--format-version", "1", "--no-deps"]))?;
     serde_json::from_str(&text).context("output of `cargo metadata`")
 }
 
-/// Folder that cargo builds into.
+/// Returns cargo's target directory.
 pub(crate) fn target() -> Result<PathBuf> {
     let metadata = metadata()?;
     metadata["target_directory"].as_str().map(PathBuf::from).context("no target_directory")

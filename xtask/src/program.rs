@@ -1,4 +1,4 @@
-//! The program that goes into a package: for which machine it is, how much of it is needed, what it needs itself.
+//! The binary to package: its architecture, a stripped copy, and its shared libraries.
 
 use std::{
     fs,
@@ -13,33 +13,33 @@ use tempfile::TempDir;
 
 use crate::run::output;
 
-/// What the program is called by; the first is its own name.
+/// The names that the binary responds to. The first is its file name.
 pub(crate) const NAMES: [&str; 3] = ["smr", "smrctl", "smrmgr"];
 
-/// Those names under which it completes what is typed.
+/// The names that have shell completions.
 pub(crate) const COMPLETED: [&str; 2] = ["smr", "smrctl"];
 
-/// A program without its symbols.
+/// A stripped binary.
 #[derive(Debug)]
 pub(crate) struct Program {
     /// The file.
     pub(crate) file: PathBuf,
-    /// The machine it is for.
+    /// Its target architecture.
     pub(crate) machine: &'static Machine,
-    /// Shared libraries it is started with, and their loader. None if it is static.
+    /// Its shared libraries and their loader. Empty if it is static.
     pub(crate) libraries: Vec<PathBuf>,
     _folder: TempDir,
 }
 
-/// A kind of machine, by the names that others have for it.
+/// An architecture with its names in other formats.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Machine {
     architecture: Architecture,
-    /// In images.
+    /// The OCI architecture name.
     pub(crate) oci: &'static str,
-    /// The variant of that, in images.
+    /// The OCI variant.
     pub(crate) variant: Option<&'static str>,
-    /// In packages of Debian.
+    /// The Debian architecture name.
     pub(crate) debian: &'static str,
 }
 
@@ -63,7 +63,7 @@ const MACHINES: &[Machine] = &[
 ];
 
 impl Program {
-    /// Takes a copy without symbols, if there is a `strip` that knows the machine.
+    /// Copies a binary, stripping it if `strip` supports its architecture.
     pub(crate) fn read(file: &Path) -> Result<Self> {
         let bytes = fs::read(file).with_context(|| format!("read `{}`", file.display()))?;
         let (machine, is_dynamic) =
@@ -78,20 +78,21 @@ impl Program {
         Ok(Self { file: stripped, machine, libraries, _folder: folder })
     }
 
-    /// Runs it under one of its names as root would, on no cluster; returns what it prints.
+    /// Runs the binary under one of its names, with root's `HOME` and an otherwise empty
+    /// environment, and returns its output.
     pub(crate) fn run(&self, name: &str, arguments: &[&str]) -> Result<String> {
         let mut command = Command::new(&self.file);
         command.arg0(name).args(arguments).env_clear().env("HOME", "/root");
         output(&mut command)
     }
 
-    /// Whether it runs without libraries.
+    /// Returns whether the binary is statically linked.
     pub(crate) fn is_static(&self) -> bool {
         self.libraries.is_empty()
     }
 }
 
-/// The machine a program is for, and whether it needs a loader.
+/// Returns a binary's architecture and whether it needs a dynamic loader.
 fn inspect(bytes: &[u8]) -> Result<(&'static Machine, bool)> {
     let file = object::File::parse(bytes).context("is no program for Linux")?;
     let architecture = file.architecture();
@@ -100,7 +101,7 @@ fn inspect(bytes: &[u8]) -> Result<(&'static Machine, bool)> {
     Ok((machine, file.section_by_name(".interp").is_some()))
 }
 
-/// The libraries of a program, and their loader, as this machine finds them.
+/// Returns a binary's shared libraries and loader as resolved on this machine.
 fn libraries(file: &Path) -> Result<Vec<PathBuf>> {
     let said = output(Command::new("ldd").arg(file)).with_context(|| {
         format!("`{}` needs libraries that are not on this machine", file.display())

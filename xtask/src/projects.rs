@@ -1,4 +1,5 @@
-//! `cargo xtask projects`: every project of `integration/compose` with Compose on one host and with smr on three.
+//! `cargo xtask projects`: runs every project in `integration/compose` with Compose on one host and
+//! with smr on three.
 
 use anyhow::Result;
 
@@ -9,7 +10,7 @@ use crate::{
 
 pub(crate) fn projects(names: &[&str]) -> Result<()> {
     apt::ensure(&[apt::ENGINE, apt::TESTS])?;
-    // All targets, or dependencies would be built again with the features of the program alone.
+    // Build all targets, or dependencies would be rebuilt with only the binary's features.
     run(cargo().args(["build", "--quiet", "--workspace", "--all-targets"]))?;
     let binary = crate::paths::target()?.join("debug/smr");
     let mut tests = cargo();

@@ -1,4 +1,4 @@
-//! The program as it is released: static, and small.
+//! Builds the release binary, statically linked and optimized for size.
 
 use std::{fs, path::Path, process::Command};
 
@@ -11,20 +11,20 @@ use crate::{
     run::{cargo, output, run, say, timed},
 };
 
-/// Largest program, in MB.
+/// Size limit of the binary, in MB.
 const LIMIT_MB: f64 = 38.0;
 
-/// The C library becomes part of the program.
+/// The flag that links the C library statically.
 const STATIC: &str = "-C target-feature=+crt-static";
 
-/// What the linker is told to make it small.
+/// Returns the linker arguments that reduce the binary's size.
 fn link_arguments() -> Vec<String> {
     let order = paths::root().join("packaging/sections.ld");
     let arguments = [
-        // Addresses that depend on where the program is loaded take a bit each, not 24 bytes.
+        // Packs relative relocations into one bit each instead of 24 bytes.
         "-Wl,-z,pack-relative-relocs".to_owned(),
-        // Functions whose code is the same are there once. Nothing may tell functions apart by their addresses, and Rust does
-        // not promise that it can.
+        // Folds identical functions. No code may rely on distinct function addresses, which Rust
+        // does not guarantee anyway.
         "-Wl,--icf=all".to_owned(),
         "-T".to_owned(),
         order.display().to_string(),
@@ -32,7 +32,7 @@ fn link_arguments() -> Vec<String> {
     arguments.into_iter().flat_map(|it| ["-C".to_owned(), format!("link-arg={it}")]).collect()
 }
 
-/// The program that was given, else the one to be released, which is built now.
+/// Returns the given binary, or builds the release binary.
 pub(crate) fn program(given: Option<String>) -> Result<Program> {
     match given {
         Some(file) => Program::read(Path::new(&file)),
@@ -81,7 +81,7 @@ fn build() -> Result<Program> {
 mod tests {
     use super::*;
 
-    /// Tests build no release; so much of it is tried with a smaller program.
+    /// Tests do not build a release, so this checks the linker flags on a small program.
     #[test]
     fn the_linker_makes_a_static_program_that_runs() {
         let folder = tempfile::tempdir().unwrap();

@@ -1,7 +1,7 @@
-//! `cargo xtask released`: the program of the last release, out of the repository's history.
+//! `cargo xtask released`: builds the last release's binary from the repository's history.
 //!
-//! It is built once and kept in the cache. What it has in common with today's program, which is nearly all it is made
-//! of, is built for both: in the same folder, with the same features.
+//! It is built once and cached. It shares nearly all dependencies with the current binary, so both
+//! are built in the same directory with the same features.
 
 use std::{
     fs,
@@ -17,10 +17,11 @@ use crate::{
     run::{cargo, output, run, say, timed},
 };
 
-/// The version in the manifest of the release. Cargo would take its packages for today's if they had the same.
+/// The version line in the release's manifest. It is replaced, because cargo would confuse packages
+/// that have the current version.
 const VERSION: &str = "\nversion = \"0.1.0\"\n";
 
-/// Builds the released program in `target`, unless it is there.
+/// Builds the released binary in `target` unless it is cached.
 pub(crate) fn ensure(target: Option<&Path>) -> Result<()> {
     let place = released_place();
     if place.exists() || std::env::var_os("SMR_BIN_RELEASED").is_some() {
@@ -35,11 +36,11 @@ pub(crate) fn ensure(target: Option<&Path>) -> Result<()> {
         build(&source, &target)?;
         let unfinished = folder.join("smr.part");
         let built = target.join("debug/smr");
-        // Symbols are most of it, and nobody debugs it.
+        // Symbols make up most of its size and are not needed.
         if run(Command::new("strip").arg("-o").arg(&unfinished).arg(&built)).is_err() {
             fs::copy(&built, &unfinished)?;
         }
-        // Not to be taken for today's, should that one not be built.
+        // Remove it, so that it is not mistaken for the current binary if that fails to build.
         fs::remove_file(&built)?;
         fs::rename(&unfinished, &place)?;
         fs::remove_dir_all(&source)?;
@@ -53,7 +54,7 @@ fn git() -> Command {
     git
 }
 
-/// Makes sure that the commit is here; a clone may have been made without its history.
+/// Fetches the release commit if a shallow clone lacks it.
 fn fetch() -> Result<()> {
     let commit = format!("{RELEASE}^{{commit}}");
     let is_here = || output(git().args(["cat-file", "-e", &commit])).is_ok();
@@ -88,7 +89,8 @@ fn unpack(source: &Path) -> Result<()> {
 }
 
 fn build(source: &Path, target: &Path) -> Result<()> {
-    // Features of dependencies are those of everything in a workspace, tests included, if an example is asked for.
+    // Building an example unifies dependency features across the workspace, including those of
+    // tests.
     let what = ["build", "--quiet", "--workspace", "--bin", "smr", "--example", "smr-next"];
     let mut command = cargo();
     command

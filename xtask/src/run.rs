@@ -1,4 +1,4 @@
-//! Running programs and saying what happens.
+//! Running subprocesses and printing progress.
 
 use std::{
     ffi::OsStr,
@@ -23,7 +23,7 @@ pub(crate) fn run(command: &mut Command) -> Result<()> {
     Ok(())
 }
 
-/// Runs a program quietly; an error holds what it printed.
+/// Runs a program and returns its stdout. On failure, the error includes its stderr.
 pub(crate) fn output(command: &mut Command) -> Result<String> {
     let text = describe(command);
     let Output { status, stdout, stderr } =
@@ -34,20 +34,20 @@ pub(crate) fn output(command: &mut Command) -> Result<String> {
     Ok(String::from_utf8_lossy(&stdout).into_owned())
 }
 
-/// Says what starts, does it, and says how long it took.
+/// Announces a step, runs it and prints its duration.
 pub(crate) fn timed<T>(what: &str, work: impl FnOnce() -> Result<T>) -> Result<T> {
     say(what);
     let start = Instant::now();
     let value = work()?;
-    // With the name, because steps may run at the same time.
+    // Repeat the name, because steps may run concurrently.
     let name = what.split(',').next().unwrap_or(what);
     println!("    {:.1} s: {name}", start.elapsed().as_secs_f64());
     Ok(value)
 }
 
-/// The cargo that runs this program. It does not hear what that one said of this package: the build script of `ring`
-/// listens to such variables, and everything with TLS would be built anew whenever a command of `xtask` follows one of
-/// cargo itself, and in every checkout.
+/// Returns a command for the cargo that launched xtask, without xtask's package variables. The
+/// build script of `ring` tracks them, so everything that uses TLS would be rebuilt in every
+/// checkout and whenever xtask and plain cargo alternate.
 pub(crate) fn cargo() -> Command {
     let mut command = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
     command.current_dir(crate::paths::root());
@@ -61,7 +61,7 @@ pub(crate) fn cargo() -> Command {
     command
 }
 
-/// Program and arguments on one line.
+/// Formats a command and its arguments on one line.
 pub(crate) fn describe(command: &Command) -> String {
     let program = command.get_program();
     let name = std::path::Path::new(program).file_name().unwrap_or(program);

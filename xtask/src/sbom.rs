@@ -1,4 +1,4 @@
-//! The list of what the program is made of, in the form of CycloneDX.
+//! The binary's software bill of materials, in CycloneDX format.
 
 use std::process::Command;
 
@@ -10,7 +10,7 @@ use crate::{dependencies::Package, run::output};
 /// Name of the file.
 pub(crate) const FILE: &str = "smr.cdx.json";
 
-/// The document. It has neither time nor serial number, so the same packages give the same text.
+/// Returns the SBOM. It has no timestamp or serial number, so it is reproducible.
 pub(crate) fn document(packages: &[Package], version: &str) -> Result<String> {
     let (smr, others) = packages.split_first().context("no packages")?;
     let mut program = component(smr);
@@ -49,7 +49,7 @@ fn component(package: &Package) -> Value {
     component
 }
 
-/// The C library of this machine, which a static program contains.
+/// Returns the component for this machine's C library, which a static binary contains.
 fn c_library() -> Result<Value> {
     let said = output(Command::new("getconf").arg("GNU_LIBC_VERSION"))?;
     let version = said.trim().trim_start_matches("glibc ");

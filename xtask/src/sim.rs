@@ -1,4 +1,4 @@
-//! `cargo xtask sim`: simulates whole clusters, optimised, with the arguments given.
+//! `cargo xtask sim`: runs an optimized build of the cluster simulator with the given arguments.
 
 use anyhow::Result;
 

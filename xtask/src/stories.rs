@@ -1,4 +1,5 @@
-//! `cargo xtask stories`: what people do with the dashboard, in a real browser over real nodes.
+//! `cargo xtask stories`: runs user scenarios for the dashboard in a real browser against real
+//! nodes.
 
 use std::fs;
 
@@ -12,7 +13,7 @@ use crate::{
 
 pub(crate) fn stories(names: &[&str]) -> Result<()> {
     apt::ensure(&[apt::ENGINE, apt::TESTS])?;
-    // All targets, or dependencies would be built again with the features of the program alone.
+    // Build all targets, or dependencies would be rebuilt with only the binary's features.
     run(cargo().args(["build", "--quiet", "--workspace", "--all-targets"]))?;
     let mut tests = cargo();
     tests.args(["test", "--workspace", "--test", "dashboard_stories", "--"]).args(names);

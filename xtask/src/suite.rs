@@ -1,4 +1,4 @@
-//! `cargo xtask test`: everything that has to hold, on a fresh clone and in CI.
+//! `cargo xtask test`: runs all checks, on a fresh clone and in CI.
 
 use std::{
     env, fs,
@@ -22,14 +22,14 @@ use crate::{
     run::{cargo, describe, output, say, timed},
 };
 
-/// Tests that passed and failed; a step that is no test counts as one when it fails.
+/// Counts of passed and failed tests. A failed non-test step counts as one failure.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
 struct Count {
     passed: u64,
     failed: u64,
 }
 
-/// What has been run so far.
+/// The results so far.
 #[derive(Debug, Default)]
 struct Suite {
     count: Count,
@@ -37,7 +37,7 @@ struct Suite {
 }
 
 impl Suite {
-    /// Runs one step; the next one runs whatever comes of it.
+    /// Runs one step and records its result. A failure does not stop later steps.
     fn step(&mut self, what: &str, mut command: Command) {
         match timed(what, || run_counting(&mut command)) {
             Ok(seen) => {
@@ -56,7 +56,7 @@ impl Suite {
         self.failures.push(format!("{what}: {error:#}"));
     }
 
-    /// Ends with the line that CI reads.
+    /// Prints the failures and the summary line that CI parses.
     fn end(self) -> Result<()> {
         for failure in &self.failures {
             say(failure);
@@ -67,11 +67,11 @@ impl Suite {
     }
 }
 
-/// Runs all steps, also after a failure.
+/// Runs all steps, even after a failure.
 pub(crate) fn test() -> Result<()> {
     let mut suite = Suite::default();
     match apt::ensure(&[apt::BUILD]) {
-        // Downloads mostly wait for the mirror and the disk, so they run beside the compiler.
+        // Downloads mostly wait for the mirror and the disk, so they run alongside the compiler.
         Ok(()) => thread::scope(|scope| run_all(&mut suite, scope.spawn(prepare))),
         Err(error) => suite.fail("packages", &error),
     }
@@ -90,9 +90,11 @@ fn run_all(suite: &mut Suite, preparing: ScopedJoinHandle<'_, Result<()>>) {
             command.env("CARGO_TARGET_DIR", target);
         }
         if in_ci() {
-            // Every run sees another change: parts of crates are not worth keeping, and fill the disk.
+            // Every run builds a different change, so incremental artifacts would only fill the
+            // disk.
             command.env("CARGO_INCREMENTAL", "0");
-            // Panics name file and line without it, and nearly 200 programs are linked and written in half the size.
+            // Panics show file and line without debug info, and omitting it halves the size of
+            // nearly 200 binaries.
             command.env("CARGO_PROFILE_DEV_DEBUG", "0");
         }
         command
@@ -100,13 +102,14 @@ fn run_all(suite: &mut Suite, preparing: ScopedJoinHandle<'_, Result<()>>) {
     suite.step("format", make(&["fmt", "--all", "--check"]));
     let clippy = ["clippy", "--workspace", "--all-targets", "--quiet", "--", "-D", "warnings"];
     suite.step("clippy", make(&clippy));
-    // Before today's program, which is put where this one was.
+    // Build this before the current binary, which has the same output path.
     if apt::is_root()
         && let Err(error) = released::ensure(target.as_deref())
     {
         suite.fail("the program of the last release", &error);
     }
-    // With all targets, so that the binary is built with the same features as the tests, once.
+    // Build all targets, so that the binary is built only once, with the same features as the
+    // tests.
     suite.step("build", make(&["build", "--workspace", "--all-targets", "--quiet"]));
     if let Err(error) = preparing.join().unwrap_or_else(|panic| resume_unwind(panic)) {
         return suite.fail("packages and images for the tests", &error);
@@ -124,7 +127,7 @@ fn run_all(suite: &mut Suite, preparing: ScopedJoinHandle<'_, Result<()>>) {
         Err(error) => suite.fail("programs without their symbols", &error),
     }
     if in_ci() && env::var_os("SMR_KILLS").is_none() {
-        // The full hundred is for a developer's patience; CI looks at every change.
+        // CI runs on every change, so it does 25 kills instead of the full 100.
         tests.env("SMR_KILLS", "25");
     }
     let lab = lab().unwrap_or_else(|error| {
@@ -132,13 +135,14 @@ fn run_all(suite: &mut Suite, preparing: ScopedJoinHandle<'_, Result<()>>) {
         None
     });
     if let Some(lab) = &lab {
-        // Inside the lab, so that tests reach containers of its engine by address.
+        // Run inside the lab, so that tests can reach its engine's containers by address.
         tests = lab.wrap(&tests);
         tests.env("SMR_LAB", "required").env("SMR_TEST_DOCKER", lab.docker().socket());
     }
     suite.step("tests (unit, property, conformance, command line, real engine)", tests);
     if lab.is_some() {
-        // Those had this machine's own version. Binaries called `suite` are several, but only one has these tests.
+        // The tests above used this machine's Docker version. Several test binaries are named
+        // `suite`, but only one has these tests.
         let cases = ["test", "--workspace", "--test", "suite", "--quiet", "--", "on_docker"];
         for version in [DockerVersion::V26, DockerVersion::V28Containerd] {
             match Lab::start_on(version) {
@@ -155,14 +159,14 @@ fn run_all(suite: &mut Suite, preparing: ScopedJoinHandle<'_, Result<()>>) {
     suite.step("documentation tests", make(&["test", "--workspace", "--doc", "--quiet"]));
 }
 
-/// Tests at a time. Those with an engine wait for a part of their time, which leaves room for one more than there are
-/// processors.
+/// Returns the test concurrency: one more than the CPU count, because engine tests spend part of
+/// their time waiting.
 fn lanes() -> usize {
     thread::available_parallelism().map_or(1, usize::from) + 1
 }
 
-/// Copies of the programs under test without their symbols, which are half of them: many a test hashes them, packs
-/// them, or sends them to other nodes. Returns that of `smr`; the others are where they are beside it.
+/// Makes stripped, half-size copies of the binaries under test, because many tests hash, pack or
+/// transfer them. Returns the path of `smr`; the others keep their relative locations.
 fn stripped(built: &Path) -> Result<PathBuf> {
     let dir = built.join("stripped");
     let _ = fs::remove_dir_all(&dir);
@@ -176,7 +180,7 @@ fn stripped(built: &Path) -> Result<PathBuf> {
     Ok(dir.join("smr"))
 }
 
-/// An engine for the tests.
+/// Starts an engine for the tests if running as root.
 fn lab() -> Result<Option<Lab>> {
     if !apt::is_root() {
         say("not root: tests that need a real engine skip themselves");
@@ -185,7 +189,7 @@ fn lab() -> Result<Option<Lab>> {
     timed("starting a Docker engine for the tests", Lab::start).map(Some)
 }
 
-/// Installs packages, and puts images, engines and kernels into the cache: inside a lab there is no network.
+/// Installs packages and caches images, engines and kernels, because a lab has no network access.
 fn prepare() -> Result<()> {
     apt::ensure(&[apt::ENGINE, apt::OTHER_ENGINES, apt::TESTS])?;
     if !apt::is_root() {
@@ -194,7 +198,7 @@ fn prepare() -> Result<()> {
     for recipe in images::RECIPES {
         images::prepare(recipe.name, &say)?;
     }
-    // At the same time: each waits for the mirror most of its time.
+    // Download concurrently, since each mostly waits for the mirror.
     thread::scope(|scope| {
         for version in DockerVersion::ALL {
             scope.spawn(move || {
@@ -204,7 +208,7 @@ fn prepare() -> Result<()> {
             });
         }
     });
-    // The tests that need them say so.
+    // Only warn: the tests that need these report their absence.
     for version in compose::Version::ALL {
         if let Err(error) = version.program() {
             say(&format!("warning: no Docker Compose to compare with: {error:#}"));
@@ -221,7 +225,8 @@ fn prepare() -> Result<()> {
     Ok(())
 }
 
-/// Where to build: as told; in CI, where checkouts come and go, in the user's cache.
+/// Returns the configured build directory. In CI, where checkouts are temporary, it defaults to the
+/// user's cache.
 fn target_dir() -> Option<PathBuf> {
     let given = ["SMR_TARGET_DIR", "CARGO_TARGET_DIR"]
         .iter()
@@ -242,8 +247,8 @@ fn has_nextest() -> bool {
     output(cargo().args(["nextest", "--version"])).is_ok()
 }
 
-/// Runs a command, shows its output and counts the tests it reports. An error when it fails without
-/// having reported a failed test.
+/// Runs a command, shows its output and counts the tests it reports. Returns an error if it fails
+/// without reporting a failed test.
 fn run_counting(command: &mut Command) -> Result<Count> {
     let text = describe(command);
     let mut child = command
@@ -281,13 +286,13 @@ fn forward(stream: impl Read, print: impl Fn(&str)) -> Count {
     count
 }
 
-/// The totals in a line that ends a run of nextest or of a libtest binary.
+/// Parses the totals from the summary line of nextest or a libtest binary.
 fn summary(line: &str) -> Option<Count> {
     let is_nextest = line.contains("Summary [") && line.contains(" run: ");
     let numbers = if is_nextest {
         line.split_once(" run: ")?.1
     } else {
-        // Indented, it is what nextest shows of one test that failed, or of its first try.
+        // Ignore indented lines, which are nextest's output for a single failed test or attempt.
         line.strip_prefix("test result: ")?.split_once(". ")?.1
     };
     let mut count = Count::default();

@@ -1,4 +1,5 @@
-//! `cargo xtask tidy`: the rules of ARCHITECTURE.md that the compiler does not know. Also a test.
+//! `cargo xtask tidy`: checks the rules in ARCHITECTURE.md that the compiler cannot. It also runs
+//! as a test.
 
 mod arrows;
 mod documents;
@@ -17,7 +18,7 @@ use anyhow::{Result, bail};
 
 use crate::{generate, paths, run::say};
 
-/// Checks everything and reports every problem, not the first.
+/// Runs all checks and reports every problem.
 pub(crate) fn tidy() -> Result<()> {
     let problems = problems()?;
     for problem in &problems {
@@ -41,12 +42,12 @@ fn problems() -> Result<Vec<String>> {
     Ok(problems)
 }
 
-/// All Rust sources below a folder, sorted; build output is left out.
+/// Returns all Rust sources under a directory, sorted and excluding build output.
 pub(crate) fn rust_files(folder: &Path) -> Vec<PathBuf> {
     files(folder, "rs")
 }
 
-/// All files with an extension below a folder, sorted.
+/// Returns all files with an extension under a directory, sorted.
 fn files(folder: &Path, extension: &str) -> Vec<PathBuf> {
     let mut found = Vec::new();
     let mut folders = vec![folder.to_path_buf()];
@@ -67,7 +68,7 @@ fn files(folder: &Path, extension: &str) -> Vec<PathBuf> {
     found
 }
 
-/// A path as people write it: from the top of the checkout.
+/// Formats a path relative to the root of the checkout.
 fn shown(root: &Path, path: &Path) -> String {
     path.strip_prefix(root).unwrap_or(path).display().to_string()
 }

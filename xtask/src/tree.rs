@@ -1,4 +1,4 @@
-//! Files of a package, in a folder or an archive: the same bytes whoever writes them, and when.
+//! A package's file tree, written reproducibly to a directory or an archive.
 
 use std::{
     collections::BTreeMap,
@@ -11,7 +11,7 @@ use std::{
 use anyhow::{Context as _, Result};
 use tar::{Builder, EntryType, Header};
 
-/// Files by their paths, which begin without a slash.
+/// Files by relative path.
 #[derive(Debug, Default)]
 pub(crate) struct Tree(BTreeMap<String, (u32, Entry)>);
 
@@ -34,7 +34,7 @@ impl Tree {
         self.add(path, mode, Entry::CopyOf(from.to_owned()));
     }
 
-    /// Adds copies of all files in a folder.
+    /// Adds copies of all files in a directory.
     pub(crate) fn copy_folder(&mut self, path: &str, from: &Path) -> Result<()> {
         for entry in fs::read_dir(from).with_context(|| name("read", from))? {
             let entry = entry?;
@@ -44,12 +44,12 @@ impl Tree {
         Ok(())
     }
 
-    /// Adds a link.
+    /// Adds a symlink.
     pub(crate) fn link(&mut self, path: &str, to: &str) {
         self.add(path, 0o777, Entry::LinkTo(to.to_owned()));
     }
 
-    /// Adds a folder; those that files are in come by themselves, with mode 0755.
+    /// Adds a directory. Parent directories are added automatically with mode 0755.
     pub(crate) fn folder(&mut self, path: &str, mode: u32) {
         self.add(path, mode, Entry::Folder);
     }
@@ -61,7 +61,7 @@ impl Tree {
         self.0.insert(path.to_owned(), (mode, entry));
     }
 
-    /// Writes an archive in which everything is sorted, root's, and of one time, in seconds since 1970.
+    /// Writes a tar archive with sorted entries, all owned by root and dated `time` (Unix seconds).
     pub(crate) fn write_tar<W: Write>(&self, time: u64, archive: W) -> Result<W> {
         let mut archive = Builder::new(archive);
         for (path, (mode, entry)) in &self.0 {
@@ -94,7 +94,7 @@ impl Tree {
         Ok(archive.into_inner()?)
     }
 
-    /// Writes everything below a folder.
+    /// Writes the tree into a directory.
     pub(crate) fn write_to(&self, folder: &Path) -> Result<()> {
         for (path, (mode, entry)) in &self.0 {
             let to = folder.join(path);

@@ -1,4 +1,4 @@
-//! `cargo xtask up`: from a checkout to a node with a running container.
+//! `cargo xtask up`: builds the checkout and starts a node with a running container.
 
 use std::{
     fs,
@@ -27,17 +27,17 @@ use crate::{
 /// The replica of examples/hello.
 const REPLICA: &str = "containers/hello/hello-web-1";
 
-/// Programs that one binary answers to.
+/// The names that the binary responds to.
 const NAMES: &[&str] = &["smr", "smrctl", "smrmgr"];
 
-/// How long a node may take to be ready; it takes well under a second.
+/// Timeout for node startup, which normally takes well under a second.
 const START: Duration = Duration::from_secs(30);
 
-/// How long the published port of a ready container may take to answer.
+/// Timeout for a ready container's published port to respond.
 const PAGE: Duration = Duration::from_secs(5);
 
-/// Starts whatever is not there yet. `--images` names a further example whose images are wanted, `--engine` the version
-/// of Docker.
+/// Starts everything that is not running yet. `--images` names another example whose images to
+/// install, and `--engine` selects the Docker version.
 pub(crate) fn up(words: &[&str]) -> Result<()> {
     let [set, version] = options::parse(words, ["--images", "--engine"])?;
     let version = version.map(|name| DockerVersion::named(&name)).transpose()?;
@@ -58,7 +58,7 @@ pub(crate) fn up(words: &[&str]) -> Result<()> {
     } else {
         say("the node was running already; nothing to change");
     }
-    // After a restart of the engine a replica may have been ready before and not be now.
+    // After an engine restart, the replica's ready status may be stale.
     let table = wait("the replica to run", START, || {
         let table = output(smrctl().arg("ps")).map_err(|error| format!("{error:#}"))?;
         let runs = |line: &str| line.contains(REPLICA) && line.matches("running").count() == 2;
@@ -92,7 +92,7 @@ Node log: {}",
     );
 }
 
-/// Images of the examples, by name of the example.
+/// Returns the images that an example needs.
 fn image_names(set: &str) -> Result<&'static [&'static str]> {
     match set {
         "hello" => Ok(&["busybox"]),
@@ -101,7 +101,8 @@ fn image_names(set: &str) -> Result<&'static [&'static str]> {
     }
 }
 
-/// Builds and imports what is missing. New images do not concern a running node.
+/// Builds and imports missing images. Always returns `false`, because new images need no node
+/// restart.
 fn install_images(docker: &Docker, set: Option<&str>) -> Result<bool> {
     for set in iter::once("hello").chain(set) {
         for name in image_names(set)? {
@@ -113,7 +114,7 @@ fn install_images(docker: &Docker, set: Option<&str>) -> Result<bool> {
     Ok(false)
 }
 
-/// Builds the binary and links its names; returns whether it is another one than before.
+/// Builds the binary and links its names. Returns whether the binary changed.
 fn build() -> Result<bool> {
     timed(
         "building smr (dev profile: quickest to build; `cargo xtask image` makes the release)",
@@ -132,7 +133,7 @@ fn build() -> Result<bool> {
     replace_if_other(&dev().join("binary"), &identity(&binary)?)
 }
 
-/// Tells one build of a file from another.
+/// Returns a fingerprint that distinguishes builds of a file.
 fn identity(file: &Path) -> Result<String> {
     use std::os::unix::fs::MetadataExt;
     let meta = fs::metadata(file).with_context(|| format!("`{}`", file.display()))?;
@@ -149,7 +150,7 @@ fn write_config(docker: &Docker) -> Result<bool> {
     replace_if_other(&config_file(), &text)
 }
 
-/// Writes a file unless it has that text already; returns whether it did.
+/// Writes a file if its content differs, and returns whether it did.
 fn replace_if_other(file: &Path, text: &str) -> Result<bool> {
     if fs::read_to_string(file).is_ok_and(|old| old == text) {
         return Ok(false);
@@ -158,7 +159,8 @@ fn replace_if_other(file: &Path, text: &str) -> Result<bool> {
     Ok(true)
 }
 
-/// Starts the node, or starts it again when its binary or configuration changed; returns whether it did.
+/// Starts the node, or restarts it if its binary or configuration changed. Returns whether it was
+/// started.
 fn start_node(changed: bool) -> Result<bool> {
     if let Some(pid) = running() {
         if !changed {
@@ -168,7 +170,7 @@ fn start_node(changed: bool) -> Result<bool> {
         process::stop(pid, START)?;
     }
     say("starting the node");
-    // A socket path may have 108 bytes, a checkout may be deeper.
+    // Socket paths are limited to 108 bytes, which a path in the checkout may exceed.
     let socket = std::env::temp_dir().join(format!("smr-dev-{}.sock", std::process::id()));
     let ready = ReadySocket::bind(&socket)?;
     let out = fs::File::options().create(true).append(true).open(log_file())?;
@@ -189,7 +191,7 @@ fn start_node(changed: bool) -> Result<bool> {
     Ok(true)
 }
 
-/// What the example's web server says.
+/// Fetches the example web server's page.
 fn greeting() -> Result<String> {
     let mut stream = TcpStream::connect(("127.0.0.1", 8080))?;
     stream.set_read_timeout(Some(Duration::from_secs(5)))?;
@@ -203,14 +205,14 @@ fn greeting() -> Result<String> {
     Ok(body.to_owned())
 }
 
-/// The client, with the contexts of the person who runs this.
+/// Returns an `smrctl` command that uses the current user's contexts.
 pub(crate) fn smrctl() -> Command {
     let mut command = Command::new(dev().join("bin/smrctl"));
     command.current_dir(root());
     command
 }
 
-/// Pid of the development node, if it runs.
+/// Returns the development node's PID if it is running.
 pub(crate) fn running() -> Option<u32> {
     host::recorded(&pid_file(), &config_file().to_string_lossy())
 }

@@ -1,4 +1,5 @@
-//! `cargo xtask vm-test`: the tests of `integration/tests/vm_*.rs`, those too that `cargo xtask test` has no time for.
+//! `cargo xtask vm-test`: runs `integration/tests/vm_*.rs`, including the tests too slow for `cargo
+//! xtask test`.
 
 use anyhow::Result;
 use smr_integration::{
@@ -12,7 +13,7 @@ use crate::{
     run::{cargo, run, say, timed},
 };
 
-/// Runs them one after the other; `words` go to the tests, which take them for parts of their names.
+/// Runs the tests sequentially. `words` are passed on as name filters.
 pub(crate) fn vm_test(words: &[&str]) -> Result<()> {
     apt::ensure(&[apt::ENGINE, apt::PACKAGES, apt::TESTS])?;
     for recipe in images::RECIPES {

@@ -1,4 +1,5 @@
-//! Reads and writes with 10,000 stored objects; `smrctl ps` beside `docker ps` with as many rows.
+//! Benchmarks reads and writes with 10,000 stored objects, and compares `smrctl ps` with `docker
+//! ps` at the same row count.
 
 use std::time::{Duration, Instant};
 
@@ -12,13 +13,13 @@ use super::{
     stats::{median, ms, percentile, ratio, table, verdict},
 };
 
-/// Stored objects.
+/// Number of stored objects.
 const OBJECTS: usize = 10_000;
 
-/// Rows in the tables compared.
+/// Number of rows in the compared tables.
 const ROWS: usize = 1_000;
 
-/// Processes of each kind.
+/// Number of runs of each command.
 const CALLS: usize = 50;
 
 pub(super) fn api(lab: &Lab) -> Result<()> {
@@ -44,7 +45,7 @@ pub(super) fn api(lab: &Lab) -> Result<()> {
     line("request: list all", requests.sample(50, all, None)?);
     line("request: list all, names", requests.sample(50, &format!("{all}&names=true"), None)?);
 
-    // Whole processes: start, handshake, request, output.
+    // Time whole processes: startup, handshake, request and output.
     let file = node.file("one.yaml", &one)?;
     let object = format!("configuration/bench/c{middle}");
     for (what, arguments) in [
@@ -66,7 +67,7 @@ fn configuration(number: usize) -> String {
     )
 }
 
-/// Stores all objects; returns how long it took.
+/// Stores all objects and returns how long it took.
 fn load_objects(node: &Node) -> Result<Duration> {
     let documents: Vec<String> = (0..OBJECTS).map(configuration).collect();
     let path = node.file("objects.yaml", &documents.join("---\n"))?;
@@ -75,7 +76,8 @@ fn load_objects(node: &Node) -> Result<Duration> {
     Ok(start.elapsed())
 }
 
-/// Replicas that wait for ever make rows without containers; created containers make rows in Docker.
+/// Compares the two `ps` commands. smr's rows are replicas that wait forever, and Docker's are
+/// containers that were never started.
 fn compare_ps(lab: &Lab, node: &Node) -> Result<()> {
     let yaml = format!(
         "prefix: simplecontainer.io/v1\nkind: containers\nmeta: {{group: bench, name: rows}}\nspec:\n  \

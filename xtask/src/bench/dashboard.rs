@@ -1,4 +1,5 @@
-//! The dashboard in a browser, over a cluster of 200 nodes and 1,000 replicas that is only played.
+//! Benchmarks the dashboard in a browser against a simulated cluster of 200 nodes and 1,000
+//! replicas.
 
 mod opening;
 mod relay;
@@ -15,7 +16,7 @@ use crate::{
     run::{cargo, run, timed},
 };
 
-/// What a browser in a lab needs.
+/// Tools for running a browser in a lab.
 const BROWSER: &[apt::Tool] = &[
     ("ip", "iproute2"),
     ("curl", "curl"),
@@ -24,19 +25,20 @@ const BROWSER: &[apt::Tool] = &[
     ("chromedriver", "chromium-driver"),
 ];
 
-/// Pages on which changes are drawn.
+/// The pages that are measured while changes are rendered.
 const PAGES: &[&str] = &["", "/workloads", "/nodes", "/containers/shop/web"];
 
-/// How long a page is watched, and how long after it has opened.
+/// How long a page is measured, and how long it settles after opening.
 const WATCHED: Duration = Duration::from_secs(20);
 const SETTLED: Duration = Duration::from_secs(2);
 
-/// Types into the search of a page; answers with the milliseconds until the result is drawn.
+/// A script that types into a page's search field and returns the milliseconds until the result is
+/// rendered.
 const FILTER: &str = "new Promise((done) => { const find = document.querySelector('[data-find]'); find.value = 'web'; \
                       const start = performance.now(); find.dispatchEvent(new Event('input', { bubbles: true })); \
                       requestAnimationFrame(() => setTimeout(() => done(performance.now() - start))); })";
 
-/// The played cluster behind a dashboard.
+/// Starts a dashboard on the simulated cluster.
 fn play(lab: &Lab, program: &Path, changes: &str) -> Result<Dashboard> {
     Dashboard::run(lab.command(program).args(["200", "1000", changes]))
 }
@@ -49,7 +51,7 @@ pub(super) fn dashboard() -> Result<()> {
     })?;
     let program = target()?.join("staging/examples/played");
     let lab = Lab::start().context("cannot start a lab")?;
-    // Its folder is all that is wanted of the node, which never runs.
+    // Only the node's directory is needed; the node never runs.
     let place = Node::prepare(&lab, &program, "")?;
     let browser = Browser::start(&place)?;
     println!("\n200 nodes, 1,000 replicas\n");
@@ -64,11 +66,11 @@ pub(super) fn dashboard() -> Result<()> {
     println!();
     relay::measure(&lab, &program, &browser)?;
     println!();
-    // Last, for what it notes is work for every page from then on.
+    // Run this last, because its instrumentation slows down every later page.
     opening::measure(&lab, &program, &browser)
 }
 
-/// Watches pages while so many replicas change.
+/// Measures pages while `changes` replicas change per second.
 fn watch(browser: &Browser, link: &str, changes: &str, rows: &mut Vec<Vec<String>>) -> Result<()> {
     let origin = link.split('#').next().unwrap_or_default();
     for page in PAGES {

@@ -1,4 +1,5 @@
-//! 50 replicas from `apply` to all running, beside a plain parallel client of the Docker API.
+//! Benchmarks 50 replicas from `apply` until all run, compared with a plain parallel Docker API
+//! client.
 
 use std::time::{Duration, Instant};
 
@@ -13,12 +14,12 @@ use super::{
 /// Containers per round.
 const COUNT: usize = 50;
 
-/// Rounds of each kind, taken in turn.
+/// Number of alternating rounds of each kind.
 const ROUNDS: usize = 3;
 
 const LIMIT: Duration = Duration::from_mins(5);
 
-/// Wall time, engine's processor time, our processor time.
+/// The wall time, engine CPU time and smr CPU time of one round.
 struct Round {
     wall: Duration,
     engine: Duration,
@@ -82,12 +83,12 @@ fn smr_round(lab: &Lab, node: &Node) -> Result<Round> {
     Ok(Round { wall, engine, own })
 }
 
-/// The node's processor time and that of the clients that have ended.
+/// Returns the CPU time of the node and of exited clients.
 fn own_cpu(node: &Node) -> Result<Duration> {
     Ok(cpu::of_process(node.pid())? + cpu::of_ended_children()?)
 }
 
-/// Containers that only sleep, and go at once when told to.
+/// Returns a definition of containers that sleep and stop immediately.
 pub(super) fn definition(name: &str, replicas: usize) -> String {
     format!(
         "prefix: simplecontainer.io/v1\nkind: containers\nmeta: {{group: bench, name: {name}}}\n\
@@ -96,7 +97,7 @@ pub(super) fn definition(name: &str, replicas: usize) -> String {
     )
 }
 
-/// Removes an object made by [`definition`] and waits until its containers are gone.
+/// Removes an object created from [`definition`] and waits until its containers are gone.
 pub(super) fn remove(node: &Node, name: &str) -> Result<()> {
     node.ok(&["remove", &format!("containers/bench/{name}")])?;
     let prefix = format!("bench-{name}-");

@@ -1,4 +1,5 @@
-//! The DNS server beside dnsmasq and unbound: cluster names, and forwarded names that are kept.
+//! Benchmarks the DNS server against dnsmasq and unbound, for cluster names and cached forwarded
+//! names.
 
 use std::{
     fs::{self, File},
@@ -18,7 +19,7 @@ use crate::{
     run::{cargo, output, run, timed},
 };
 
-/// Programs that only this bench calls.
+/// Tools that only this benchmark needs.
 const TOOLS: &[apt::Tool] = &[
     ("dnsperf", "dnsperf"),
     ("dnsmasq", "dnsmasq-base"),
@@ -26,16 +27,16 @@ const TOOLS: &[apt::Tool] = &[
     ("dig", "bind9-dnsutils"),
 ];
 
-/// Names asked for.
+/// Number of distinct names queried.
 const NAMES: usize = 1000;
 
-/// Seconds of one measurement.
+/// Duration of one measurement in seconds.
 const SECONDS: &str = "5";
 
-/// Measurements of each server; they take turns, because the machine is not alone.
+/// Number of measurements per server. Servers alternate, because other load on the machine varies.
 const ROUNDS: usize = 5;
 
-/// What was promised, as a share of the faster peer's rate.
+/// The targets, as a fraction of the faster competitor's query rate.
 const LIMITS: [(&str, f64); 2] = [("cluster names", 1.0), ("cached forwards", 0.7)];
 
 const PATIENCE: Duration = Duration::from_secs(20);
@@ -53,7 +54,7 @@ struct Sample {
     rate: f64,
     lost: u64,
     latency: Duration,
-    /// Processor time per query.
+    /// CPU time per query.
     cost: Duration,
 }
 
@@ -120,7 +121,7 @@ fn measure(folder: &Path) -> Result<()> {
     Ok(())
 }
 
-/// Ours first, then the peers.
+/// Measures all servers and returns their results, smr first.
 fn one(
     folder: &Path,
     records: &[(String, String)],
@@ -128,7 +129,7 @@ fn one(
     forwards: bool,
 ) -> Result<Vec<(&'static str, Sample)>> {
     let mut servers = Vec::new();
-    // Not measured: knows the names that the others forward.
+    // The upstream server for forwarded names. It is not measured.
     let origin = forwards.then(|| dnsmasq(folder, "origin", records, None)).transpose()?;
     let upstream = origin.as_ref().map(|it| it.port);
     let known = if forwards { &[] } else { records };
@@ -142,7 +143,7 @@ fn one(
     for round in 0..=ROUNDS {
         for (server, samples) in servers.iter().zip(&mut samples) {
             let sample = server.load(questions)?;
-            // The first fills the caches.
+            // The first round only warms the caches.
             if round > 0 {
                 samples.push(sample);
             }
@@ -261,7 +262,7 @@ impl Server {
 
 impl Drop for Server {
     fn drop(&mut self) {
-        // It may have ended by itself; there is nobody to tell.
+        // Ignore errors: it may have exited already.
         let _ = self.process.kill();
         let _ = self.process.wait();
     }
@@ -275,7 +276,7 @@ fn lines(records: &[(String, String)], line: impl Fn(&str, &str) -> String) -> S
     records.iter().map(|(name, address)| line(name, address) + "\n").collect()
 }
 
-/// A port that is free now.
+/// Returns a currently free port.
 fn free_port() -> Result<u16> {
     Ok(UdpSocket::bind("127.0.0.1:0")?.local_addr()?.port())
 }

@@ -1,4 +1,4 @@
-//! Hosts that vanish and replicas that die: how long until all is as it was, beside Swarm mode.
+//! Benchmarks recovery from lost hosts and killed replicas, compared with Swarm mode.
 
 use std::{
     sync::mpsc,
@@ -15,33 +15,33 @@ use super::{
     swarm::{self, Swarm},
 };
 
-/// Replicas, in equal shares on the hosts.
+/// Number of replicas, spread evenly over the hosts.
 const REPLICAS: usize = 6;
 
-/// Times of each fault.
+/// Number of repetitions of each fault.
 const ROUNDS: usize = 3;
 
-/// Longest a peer is watched; Swarm mode without its leader may never come back.
+/// Recovery timeout. Swarm mode may never recover from losing its leader.
 const PATIENCE: Duration = Duration::from_secs(90);
 
-/// Most seconds until writes are accepted and replicas run elsewhere.
+/// Limit in seconds until writes are accepted and replicas run elsewhere.
 const FAILOVER: f64 = 8.0;
 
-/// Most seconds until a killed replica runs again, above what Docker itself takes.
+/// Limit in seconds until a killed replica runs again, on top of Docker's own time.
 const RESTART: f64 = 0.3;
 
-/// What one product achieved, one sample per round. A thing that did not happen counts [`PATIENCE`].
+/// One product's results, with one sample per round. A timeout counts as [`PATIENCE`].
 #[derive(Default)]
 struct Times {
-    /// A host without the leader cut: until its replicas run elsewhere.
+    /// Time from partitioning a non-leader until its replicas run elsewhere.
     worker: Vec<Duration>,
-    /// The leader's host cut: until a write was accepted through each of the others.
+    /// Time from partitioning the leader until every other host has accepted a write.
     writes: Vec<Duration>,
-    /// The same: until its replicas run elsewhere.
+    /// Time from partitioning the leader until its replicas run elsewhere.
     leader: Vec<Duration>,
-    /// A replica killed: until it runs again.
+    /// Time from killing a replica until it runs again.
     killed: Vec<Duration>,
-    /// Docker's own create and start at that time.
+    /// Docker's own create and start time in the same round.
     plain: Vec<Duration>,
 }
 
@@ -145,7 +145,8 @@ fn swarm_mode(rig: &Rig) -> Result<Times> {
     let mut times = Times::default();
     for round in 0..ROUNDS {
         say_load();
-        // A swarm whose leader was cut is not always one again.
+        // Form a new swarm each round, because it does not always recover from a partitioned
+        // leader.
         let swarm = Swarm::form(rig)?;
         for cut_leader in [false, true] {
             let leader = swarm.leader(1)?;
@@ -188,7 +189,7 @@ fn swarm_mode(rig: &Rig) -> Result<Times> {
         swarm.dissolve()?;
         for host in rig.hosts() {
             for (_, name) in containers(rig, &[host.number()], "")? {
-                // Gone in the meantime is as good.
+                // Ignore errors: it may be gone already.
                 let _ = host.docker().remove(&name);
             }
         }
@@ -196,7 +197,7 @@ fn swarm_mode(rig: &Rig) -> Result<Times> {
     Ok(times)
 }
 
-/// Kills one replica, beside what Docker takes for a container on the same host.
+/// Times the restart of a killed replica, and a plain Docker run on the same host.
 fn kill(rig: &Rig, host: u32, name: &str, prefix: &str, times: &mut Times) -> Result<()> {
     let docker = rig[host].docker();
     let start = Instant::now();
@@ -218,7 +219,7 @@ fn kill(rig: &Rig, host: u32, name: &str, prefix: &str, times: &mut Times) -> Re
     })
 }
 
-/// Writes through each of the targets again and again until one write is accepted there; says when.
+/// Retries a write through each target until it is accepted, and sends the time of each success.
 fn first_writes<T: Send + 'static>(
     targets: Vec<T>,
     write: impl Fn(&T, String) -> Result<()> + Clone + Send + 'static,
@@ -243,7 +244,7 @@ fn first_writes<T: Send + 'static>(
     receiver
 }
 
-/// Time until writes were accepted by all targets.
+/// Returns the time until all targets accepted a write.
 fn all_written(writes: &mpsc::Receiver<Instant>, count: usize, start: Instant) -> Duration {
     let mut last = Duration::ZERO;
     for _ in 0..count {

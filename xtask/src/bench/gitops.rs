@@ -1,4 +1,5 @@
-//! A repository of 2,000 definitions: its first sync, polls without changes beside `git ls-remote`, one changed file.
+//! Benchmarks a repository of 2,000 definitions: the first sync, polls without changes compared
+//! with `git ls-remote`, and one changed file.
 
 use std::time::{Duration, Instant};
 
@@ -10,16 +11,16 @@ use super::{
     stats::{median, ms, table, verdict},
 };
 
-/// Definitions in the repository, each in a file of its own; every fifth is of containers.
+/// Number of definitions, one per file. Every fifth is a `containers` object.
 const DEFINITIONS: usize = 2_000;
-/// Polls without changes that are waited for.
+/// Number of polls without changes to measure.
 const POLLS: f64 = 10.0;
-/// Commits that change one file.
+/// Number of commits that change one file.
 const CHANGES: usize = 10;
 const LIMIT: Duration = Duration::from_mins(1);
 const METRICS: &str = "127.0.0.1:9443";
 
-/// How often something was done, and the seconds it took altogether.
+/// The count and total duration of an operation.
 #[derive(Debug, Clone, Copy, Default)]
 struct Total {
     count: f64,
@@ -27,7 +28,7 @@ struct Total {
 }
 
 impl Total {
-    /// Mean in milliseconds since an earlier look.
+    /// Returns the mean duration in milliseconds since an earlier reading.
     fn since(self, before: Self) -> f64 {
         (self.seconds - before.seconds) * 1e3 / (self.count - before.count).max(1.0)
     }
@@ -56,7 +57,7 @@ pub(super) fn gitops(lab: &Lab) -> Result<()> {
     wait("the first sync", LIMIT, || synced(&node, "first"))?;
     let first = start.elapsed();
 
-    // The list of references is the least that anybody who polls has to ask for.
+    // Listing the refs is the minimum cost of any poll.
     let listed = median(&times(lab, &["ls-remote", &address, "main"])?);
     let before = Totals::read(lab)?;
     let after = wait("polls", LIMIT, || {
@@ -66,7 +67,7 @@ pub(super) fn gitops(lab: &Lab) -> Result<()> {
     })?;
     let poll = after.reconcile.since(before.reconcile);
 
-    // From now on it is asked when somebody says so. The first time does not count.
+    // From now on, fetch only on an explicit refresh. The first change is a warm-up.
     node.ok(&["apply", &node.file("gitops.yaml", &object("1h"))?])?;
     let changes = (0..=CHANGES).map(|number| change(lab, &node, &repository, number));
     let changes = changes.skip(1).collect::<Result<Vec<_>>>()?;
@@ -99,7 +100,7 @@ fn file(number: usize) -> String {
 fn definition(number: usize, text: &str) -> String {
     let meta = format!("meta: {{group: g{}, name: n{number}}}", number % 20);
     match number % 5 {
-        // None runs: what is measured ends where they are stored.
+        // Use zero replicas, because the measurement ends once the objects are stored.
         0 => format!(
             "kind: containers\n{meta}\nspec:\n  image: busybox\n  tag: latest\n  replicas: 0\n  \
              envs: ['SAY={text}']\n  args: [sleep, '3600']\n"
@@ -110,7 +111,7 @@ fn definition(number: usize, text: &str) -> String {
     }
 }
 
-/// Whether the commit with this subject is what is stored.
+/// Succeeds if the commit with this subject was the last one synced.
 fn synced(node: &Node, subject: &str) -> Result<(), String> {
     let text = node
         .ok(&["gitops", "history", "gitops/bench/all", "--output", "json"])
@@ -124,7 +125,7 @@ fn synced(node: &Node, subject: &str) -> Result<(), String> {
     Err(node.ok(&["gitops", "--output", "wide"]).unwrap_or_default())
 }
 
-/// Pushes one changed file; gives back what its round took beyond the fetch.
+/// Pushes one changed file and returns the sync time, excluding the fetch.
 fn change(lab: &Lab, node: &Node, repository: &GitRepository, number: usize) -> Result<Duration> {
     let text = format!("change{number}");
     let before = Totals::read(lab)?;
@@ -144,7 +145,7 @@ fn change(lab: &Lab, node: &Node, repository: &GitRepository, number: usize) -> 
     Ok(Duration::from_secs_f64((rounds - fetches).max(0.0)))
 }
 
-/// What the node has counted.
+/// The node's GitOps metrics.
 struct Totals {
     fetch: Total,
     reconcile: Total,
@@ -165,7 +166,7 @@ impl Totals {
     }
 }
 
-/// Times of ten calls of `git`.
+/// Times ten runs of `git`.
 fn times(lab: &Lab, arguments: &[&str]) -> Result<Vec<Duration>> {
     (0..10)
         .map(|_| {

@@ -1,4 +1,4 @@
-//! What the benches on several hosts share: the cluster, when containers start, load of the machine.
+//! Helpers for multi-host benchmarks: cluster setup, container start times and machine load.
 
 use std::{
     collections::BTreeSet,
@@ -12,13 +12,13 @@ use anyhow::{Context, Result, bail};
 use serde_json::{Value, json};
 use smr_integration::{Cluster, Rig, events::Events, wait};
 
-/// Longest any single thing may take.
+/// Timeout of any single step.
 pub(super) const LIMIT: Duration = Duration::from_mins(5);
 
-/// Hosts of a rig.
+/// Number of hosts in a rig.
 pub(super) const HOSTS: u32 = 3;
 
-/// A cluster on all hosts, each with a vote.
+/// Forms a cluster on all hosts and waits until every node is a voter.
 pub(super) fn formed<'rig>(rig: &'rig Rig, extra: &str) -> Result<Cluster<'rig>> {
     let cluster = Cluster::form_binary(rig, &super::binary()?, extra)?;
     wait("all nodes to vote", LIMIT, || {
@@ -31,17 +31,17 @@ pub(super) fn formed<'rig>(rig: &'rig Rig, extra: &str) -> Result<Cluster<'rig>>
     Ok(cluster)
 }
 
-/// All hosts but one.
+/// Returns all hosts except `host`.
 pub(super) fn others(rig: &Rig, host: u32) -> Vec<u32> {
     rig.hosts().iter().map(|it| it.number()).filter(|it| *it != host).collect()
 }
 
-/// Replicas that only sleep, in equal shares on all nodes.
+/// Returns a definition of sleeping replicas, spread evenly over all nodes.
 pub(super) fn definition(name: &str, replicas: usize) -> String {
     format!("{}  spread: {{spread: uniform}}\n", super::deploy::definition(name, replicas))
 }
 
-/// Names of the containers on these hosts that begin so, running or not, with the host.
+/// Returns the host and name of every container on these hosts with this prefix, running or not.
 pub(super) fn containers(rig: &Rig, hosts: &[u32], prefix: &str) -> Result<Vec<(u32, String)>> {
     let mut found = Vec::new();
     for host in hosts {
@@ -61,7 +61,7 @@ pub(super) fn wait_gone(rig: &Rig, hosts: &[u32], prefix: &str) -> Result<()> {
     })
 }
 
-/// Containers that start on some hosts, from the moment this is made, at the moment their engines say so.
+/// A stream of timestamped container start events from some hosts, beginning at its creation.
 pub(super) struct Starts(Receiver<(Instant, String)>);
 
 impl Starts {
@@ -70,7 +70,8 @@ impl Starts {
         for host in hosts {
             let mut events = Events::subscribe(rig[*host].docker(), &["start"])?;
             let sender = sender.clone();
-            // It ends with the engine, or with the first start that nobody waits for any more.
+            // The thread exits with the engine, or on the first event after the receiver is
+            // dropped.
             thread::spawn(move || {
                 while let Ok(event) = events.next(Instant::now() + 10 * LIMIT, |_| true) {
                     if sender.send((Instant::now(), event.container)).is_err() {
@@ -82,8 +83,8 @@ impl Starts {
         Ok(Self(receiver))
     }
 
-    /// When the last of so many differently named containers with this prefix started; `None` when
-    /// `limit` has passed first.
+    /// Waits for `count` distinct containers with this prefix to start and returns the last start
+    /// time, or `None` after `limit`.
     pub(super) fn wait(
         &self,
         prefix: &str,
@@ -110,14 +111,14 @@ impl Starts {
         Ok(Some(last))
     }
 
-    /// As [`wait`](Self::wait), but they must start.
+    /// Like [`wait`](Self::wait), but a timeout is an error.
     pub(super) fn all(&self, prefix: &str, count: usize) -> Result<Instant> {
         self.wait(prefix, count, LIMIT)?
             .with_context(|| format!("{count} `{prefix}*` did not start"))
     }
 }
 
-/// Prints how busy the machine is, without which figures mean little.
+/// Prints the machine's load, which is needed to interpret the results.
 pub(super) fn say_load() {
     let load = fs::read_to_string("/proc/loadavg").unwrap_or_default();
     println!("load of the machine: {}", load.trim());

@@ -1,4 +1,4 @@
-//! A node with nothing to do: memory, processor time, and how fast it starts on existing state.
+//! Benchmarks an idle node: memory, CPU time, and startup time with existing state.
 
 use std::{
     fs,
@@ -14,13 +14,13 @@ use super::{
     stats::{median, ms, s, table, verdict},
 };
 
-/// Replicas that run while the node is restarted and measured.
+/// Number of replicas running during the measurements.
 const REPLICAS: usize = 10;
 
-/// Starts measured.
+/// Number of starts measured.
 const STARTS: usize = 5;
 
-/// How long the idle node is watched.
+/// How long the idle node is measured.
 const WATCH: Duration = Duration::from_secs(10);
 
 const LIMIT: Duration = Duration::from_mins(1);
@@ -44,7 +44,7 @@ pub(super) fn idle(lab: &Lab) -> Result<()> {
     anyhow::ensure!(before == after, "a restart of the node changed containers");
 
     let used = cpu::of_process(node.pid())?;
-    // An idle engine is silent: the stream of events is the clock.
+    // An idle engine sends no events, so waiting for one serves as the timer.
     let silent = events.next(Instant::now() + WATCH, |_| true).is_err();
     let used = cpu::of_process(node.pid())?.saturating_sub(used);
     let memory = cpu::resident_bytes(node.pid())? as f64 / f64::from(1 << 20);

@@ -1,4 +1,4 @@
-//! A cluster with nothing to do: memory and processor time of each node.
+//! Benchmarks the memory and CPU time of each node in an idle cluster.
 
 use std::time::{Duration, Instant};
 
@@ -10,23 +10,23 @@ use super::{
     stats::{s, table, verdict},
 };
 
-/// All stored objects.
+/// Total number of stored objects.
 const OBJECTS: usize = 1_000;
 
-/// Those of them that are replicas, and how many each has.
+/// Number of `containers` objects among them, and replicas per object.
 const WORKLOADS: usize = 10;
 const REPLICAS: usize = 30;
 
-/// Silence before the nodes are watched.
+/// Settling time before the measurement.
 const CALM: Duration = Duration::from_secs(15);
 
-/// How long the idle nodes are watched.
+/// How long the idle nodes are measured.
 const WATCH: Duration = Duration::from_secs(30);
 
-/// Most memory of a node, MB.
+/// Memory limit per node, in MB.
 const MEMORY: f64 = 80.0;
 
-/// Most processor time of a node, per cent of a core.
+/// CPU limit per node, in percent of a core.
 const CPU: f64 = 1.0;
 
 pub(super) fn idle_cluster(rig: &Rig) -> Result<()> {
@@ -50,7 +50,7 @@ pub(super) fn idle_cluster(rig: &Rig) -> Result<()> {
     let found = containers(rig, &hosts, "bench-idle")?;
     ensure!(found.len() == WORKLOADS * REPLICAS, "{} containers", found.len());
 
-    // Idle engines are silent: their streams of events are the clock.
+    // Idle engines send no events, so waiting for one serves as the timer.
     let mut events = Events::subscribe(rig[1].docker(), &["start", "die", "create", "destroy"])?;
     let calm = events.next(Instant::now() + CALM, |_| true).is_err();
     say_load();
@@ -86,7 +86,7 @@ pub(super) fn idle_cluster(rig: &Rig) -> Result<()> {
     Ok(())
 }
 
-/// Resident memory of each node in MB.
+/// Returns the resident memory of each node in MB.
 fn figures(cluster: &smr_integration::Cluster) -> Result<Vec<f64>> {
     cluster.nodes().iter().map(|node| Ok(cpu::resident_bytes(node.pid())? as f64 / 1e6)).collect()
 }

@@ -1,4 +1,4 @@
-//! The overlay's device beside wireguard-go and the plain link, on the same cable.
+//! Benchmarks the overlay device against wireguard-go and the plain link, over the same link.
 
 use anyhow::{Result, bail};
 
@@ -7,7 +7,7 @@ use crate::{
     run::{cargo, output, run, timed},
 };
 
-/// Programs that only this bench calls.
+/// Tools that only this benchmark needs.
 const TOOLS: &[apt::Tool] = &[
     ("ip", "iproute2"),
     ("nsenter", "util-linux"),
@@ -17,7 +17,7 @@ const TOOLS: &[apt::Tool] = &[
     ("wireguard-go", "wireguard-go"),
 ];
 
-/// `rest` is how many seconds each measurement takes and how many rounds there are.
+/// Runs the benchmark. `rest` holds the seconds per measurement and the number of rounds.
 pub(super) fn overlay(rest: &[&str]) -> Result<()> {
     apt::ensure(&[TOOLS])?;
     if !apt::is_root() {

@@ -1,4 +1,4 @@
-//! A plain client of the Docker API: what engines do when nobody decides or waits for anything.
+//! A plain Docker API client, the baseline without any orchestration.
 
 use std::{
     sync::atomic::{AtomicUsize, Ordering},
@@ -9,10 +9,10 @@ use anyhow::{Context, Result, anyhow};
 use serde_json::json;
 use smr_integration::{Docker, docker, http::Connection};
 
-/// Parallel calls per engine. The engine is the bound from 4 on.
+/// Concurrent calls per engine. From 4 on, the engine is the bottleneck.
 pub(super) const PARALLEL: usize = 8;
 
-/// Makes and starts so many containers that only sleep; gives back their ids.
+/// Creates and starts `count` sleeping containers and returns their ids.
 pub(super) fn start(docker: &Docker, count: usize) -> Result<Vec<String>> {
     in_parallel(docker, count, |connection, _| {
         let body = json!({"Image": "busybox:latest", "Cmd": ["sleep", "3600"]});
@@ -23,7 +23,7 @@ pub(super) fn start(docker: &Docker, count: usize) -> Result<Vec<String>> {
     })
 }
 
-/// Removes what [`start`] made.
+/// Removes the containers that [`start`] created.
 pub(super) fn remove(docker: &Docker, ids: &[String]) -> Result<()> {
     in_parallel(docker, ids.len(), |connection, index| {
         let path = format!("/containers/{}?force=1&v=1", ids[index]);
@@ -32,7 +32,7 @@ pub(super) fn remove(docker: &Docker, ids: &[String]) -> Result<()> {
     .map(drop)
 }
 
-/// Calls `work` so many times, on kept-alive connections.
+/// Calls `work` `count` times in parallel, on keep-alive connections.
 fn in_parallel<T: Send>(
     docker: &Docker,
     count: usize,

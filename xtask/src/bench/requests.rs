@@ -1,4 +1,4 @@
-//! Requests to the control API by an ordinary client on one kept-alive connection.
+//! Times control API requests from an ordinary client on one keep-alive connection.
 
 use std::{fs, time::Duration};
 
@@ -14,7 +14,7 @@ pub(super) struct Requests<'a> {
 }
 
 impl<'a> Requests<'a> {
-    /// Takes key and certificates out of the context that the node made.
+    /// Reads the key and certificates from the context that the node created.
     pub(super) fn new(lab: &'a Lab, node: &'a Node<'a>) -> Result<Self> {
         let folder = node.dir().join("home/.smrctl/contexts");
         let pem = fs::read_dir(&folder)
@@ -27,14 +27,14 @@ impl<'a> Requests<'a> {
         Ok(Self { lab, node, bundle })
     }
 
-    /// Times of `count` equal requests, without the handshake. `body` is posted if given.
+    /// Times `count` identical requests, excluding the handshake. Sends `body` as a POST if given.
     pub(super) fn sample(
         &self,
         count: usize,
         path: &str,
         body: Option<&str>,
     ) -> Result<Vec<Duration>> {
-        // The first request pays for the handshake and is dropped.
+        // The first request includes the handshake and is discarded.
         let one = format!("url = \"https://localhost:1443{path}\"\noutput = \"/dev/null\"\n");
         let script = self.node.file("requests.curl", &one.repeat(count + 1))?;
         let mut arguments = vec![
@@ -69,7 +69,7 @@ impl<'a> Requests<'a> {
     }
 }
 
-/// The first text in a document that holds certificates.
+/// Returns the first string in a document that contains certificates.
 fn find_pem(value: &Value) -> Option<String> {
     match value {
         Value::String(text) => text.contains("BEGIN CERTIFICATE").then(|| text.clone()),

@@ -1,4 +1,4 @@
-//! A container killed to running again, beside the time Docker itself takes to create and start it.
+//! Benchmarks the restart of a killed container, compared with Docker's own create and start time.
 
 use std::time::{Duration, Instant};
 
@@ -11,7 +11,7 @@ use super::{
     stats::{median, ms, percentile, table, verdict},
 };
 
-/// Containers killed, each once, so that no back-off comes in.
+/// Number of containers. Each is killed only once, to avoid backoff.
 const COUNT: usize = 10;
 
 const LIMIT: Duration = Duration::from_mins(1);

@@ -1,15 +1,15 @@
-//! The scheduler alone: 100,000 replicas on 1,000 nodes, against its bounds.
+//! Benchmarks the scheduler alone with 100,000 replicas on 1,000 nodes and checks its limits.
 
 use anyhow::{Context, Result};
 
 use super::stats::{table, verdict};
 use crate::run::{cargo, output, timed};
 
-/// Most milliseconds for everything from nothing.
+/// Limit in milliseconds for scheduling everything from scratch.
 const FROM_NOTHING: f64 = 1_000.0;
-/// Most milliseconds after the loss of a node.
+/// Limit in milliseconds for rescheduling after a node loss.
 const ONE_LOST: f64 = 20.0;
-/// Most memory, MiB.
+/// Memory limit in MiB.
 const MEMORY: f64 = 200.0;
 
 pub(super) fn schedule() -> Result<()> {
@@ -33,7 +33,7 @@ pub(super) fn schedule() -> Result<()> {
     Ok(())
 }
 
-/// The number in a text between two others.
+/// Parses the number between two substrings.
 fn between(text: &str, before: &str, after: &str) -> Result<f64> {
     let rest = text.split_once(before).map(|(_, rest)| rest);
     let number = rest.and_then(|rest| rest.split_once(after)).map(|(number, _)| number);

@@ -1,4 +1,4 @@
-//! Many replicas over three hosts, from the command to all running, and how long a person waits.
+//! Benchmarks many replicas on three hosts: the time until all run, and until the command returns.
 
 use std::{
     thread,
@@ -15,16 +15,17 @@ use super::{
     swarm::Swarm,
 };
 
-/// Replicas of a round; with the smaller number the wait of a person weighs more than the engines.
+/// Replica counts to measure. With the smaller one, the command's own waiting outweighs the
+/// engines' time.
 const COUNTS: [usize; 2] = [150, 50];
 
-/// Rounds of each kind, taken in turn.
+/// Number of alternating rounds of each kind.
 const ROUNDS: usize = 3;
 
 struct Round {
-    /// Until the last container started.
+    /// Time until the last container started.
     running: Duration,
-    /// Until the command came back.
+    /// Time until the command returned.
     waited: Duration,
 }
 
@@ -87,7 +88,7 @@ fn compare(rig: &Rig, cluster: &Cluster, swarm: &Swarm, count: usize) -> Result<
         println!("{what}, each round: Swarm {}; smr {}", all(&peer, figure), all(&ours, figure));
     }
     println!("processor time of the three nodes in a round: {}", s(median(&own)));
-    // Nobody can start them sooner, and whoever waits for them cannot wait less.
+    // This is the lower bound for any orchestrator.
     let alone = median(&alone);
     println!(
         "the engines alone, {} parallel calls to each: {}; `apply --wait` takes {:.2} times that",
@@ -128,7 +129,7 @@ fn smr_round(rig: &Rig, cluster: &Cluster, count: usize) -> Result<Round> {
     Ok(Round { running, waited })
 }
 
-/// Until the engines have started as many containers, when a plain client calls each of them.
+/// Returns the time that plain clients need to start `count` containers across the engines.
 fn engines_alone(rig: &Rig, count: usize) -> Result<Duration> {
     let hosts = rig.hosts();
     let start = Instant::now();

@@ -1,8 +1,8 @@
-//! Medians, percentiles and one kind of table.
+//! Statistics and table output for benchmarks.
 
 use std::time::Duration;
 
-/// Value below which a share of the sorted samples lies; nearest rank.
+/// Returns the nearest-rank percentile. `share` is between 0 and 1.
 pub(super) fn percentile(samples: &[Duration], share: f64) -> Duration {
     let mut sorted = samples.to_vec();
     sorted.sort_unstable();
@@ -14,22 +14,22 @@ pub(super) fn median(samples: &[Duration]) -> Duration {
     percentile(samples, 0.5)
 }
 
-/// One duration divided by another; infinite when the other is zero.
+/// Returns `ours / peer`, which is infinite if `peer` is zero.
 pub(super) fn ratio(ours: Duration, peer: Duration) -> f64 {
     ours.as_secs_f64() / peer.as_secs_f64()
 }
 
-/// Milliseconds with one decimal.
+/// Formats milliseconds with one decimal.
 pub(super) fn ms(duration: Duration) -> String {
     format!("{:.1} ms", duration.as_secs_f64() * 1e3)
 }
 
-/// Seconds with two decimals.
+/// Formats seconds with two decimals.
 pub(super) fn s(duration: Duration) -> String {
     format!("{:.2} s", duration.as_secs_f64())
 }
 
-/// Whether a figure keeps what was promised.
+/// Formats a value with its limit and whether it meets that limit.
 pub(super) fn verdict(value: f64, limit: f64) -> String {
     let word = if value <= limit { "kept" } else { "MISSED" };
     format!("{value:.2} (limit {limit:.2}: {word})")

@@ -1,4 +1,4 @@
-//! Docker's Swarm mode on the hosts of a rig: the peer of the benches on several hosts.
+//! Docker Swarm mode on a rig's hosts, the comparison for multi-host benchmarks.
 
 use std::{process::Command, time::Duration};
 
@@ -8,7 +8,7 @@ use smr_integration::{Docker, Rig, wait};
 
 use super::hosts::{LIMIT, wait_gone};
 
-/// A swarm of managers, one on each host, as all nodes of ours have a vote.
+/// A swarm with a manager on every host, matching an smr cluster in which every node votes.
 pub(super) struct Swarm<'rig> {
     rig: &'rig Rig,
 }
@@ -34,7 +34,7 @@ impl<'rig> Swarm<'rig> {
         Ok(swarm)
     }
 
-    /// Ends it on every host, whatever state it is in.
+    /// Forces every host to leave the swarm, regardless of its state.
     pub(super) fn dissolve(self) -> Result<()> {
         for host in self.rig.hosts() {
             wait("the swarm to be left", LIMIT, || {
@@ -48,7 +48,7 @@ impl<'rig> Swarm<'rig> {
         Ok(())
     }
 
-    /// Waits until every node is ready and every manager reachable, as `by` says.
+    /// Waits until host `by` reports every node as ready and every manager as reachable.
     pub(super) fn wait_whole(&self, by: u32) -> Result<()> {
         wait("the swarm to be whole", LIMIT, || {
             let nodes = self.nodes(by).map_err(|error| format!("{error:#}"))?;
@@ -60,7 +60,7 @@ impl<'rig> Swarm<'rig> {
         })
     }
 
-    /// The host that leads, as `by` says.
+    /// Returns the leader according to host `by`.
     pub(super) fn leader(&self, by: u32) -> Result<u32> {
         let nodes = self.nodes(by)?;
         let leads = nodes.iter().find(|node| node["ManagerStatus"]["Leader"] == true);
@@ -70,7 +70,7 @@ impl<'rig> Swarm<'rig> {
         Ok(host.context("the leader is one of the hosts")?.number())
     }
 
-    /// `docker service create` of replicas that only sleep; by itself it waits until the service is stable.
+    /// Runs `docker service create` for sleeping replicas, which waits until the service is stable.
     pub(super) fn create(&self, by: u32, name: &str, replicas: usize, more: &[&str]) -> Result<()> {
         let mut command: Command = self.rig[by].docker_cli();
         command
@@ -101,7 +101,7 @@ impl<'rig> Swarm<'rig> {
     }
 }
 
-/// Writes something to the swarm: a service without replicas.
+/// Performs a write on the swarm by creating a service without replicas.
 pub(super) fn write(docker: &Docker, name: &str) -> Result<()> {
     let body = json!({
         "Name": name,

@@ -1,4 +1,5 @@
-//! Virtual addresses of services beside the replicas' own, and a change of the rules among many services.
+//! Benchmarks virtual service addresses against direct replica addresses, and rule updates with
+//! many services.
 
 use anyhow::{Result, bail};
 
@@ -7,10 +8,10 @@ use crate::{
     run::{cargo, run},
 };
 
-/// Programs that this bench calls.
+/// Tools that this benchmark needs.
 const TOOLS: &[apt::Tool] = &[("ip", "iproute2"), ("unshare", "util-linux"), ("iperf3", "iperf3")];
 
-/// `rest` is how many seconds each measurement takes and how many rounds there are.
+/// Runs the benchmark. `rest` holds the seconds per measurement and the number of rounds.
 pub(super) fn vip(rest: &[&str]) -> Result<()> {
     apt::ensure(&[TOOLS])?;
     if !apt::is_root() {

@@ -16,7 +16,7 @@ use crate::{
 const MAN: &str = "usr/share/man/man1";
 const DOC: &str = "usr/share/doc/smr";
 
-/// Everything, not yet compressed.
+/// Returns all files of the package, uncompressed.
 pub(super) fn tree(program: &Program, version: &str, time: u64) -> Result<Tree> {
     let mut tree = Tree::default();
     let read = |path: &str| {
@@ -48,7 +48,7 @@ pub(super) fn tree(program: &Program, version: &str, time: u64) -> Result<Tree> 
     Ok(tree)
 }
 
-/// Compresses what Debian wants to be compressed, as far as it can be.
+/// Compresses the files that Debian policy requires to be compressed, at the maximum level.
 pub(super) fn compress(tree: &Path) -> Result<()> {
     let pages = fs::read_dir(tree.join(MAN))?.collect::<std::io::Result<Vec<_>>>()?;
     let mut gzip = Command::new("gzip");

@@ -1,4 +1,4 @@
-//! What the package says about itself, and its scripts.
+//! The package's control files and maintainer scripts.
 
 use std::{fs, path::Path, process::Command};
 
@@ -8,12 +8,12 @@ use crate::{paths::root, program::Program, run::output, tree::Tree};
 
 const MAINTAINER: &str = "smr maintainers <smr@users.noreply.github.com>";
 
-/// A version as Debian writes it: `~` before what is older than the release, no `-`.
+/// Converts a version to Debian's format, with `~` before a pre-release and no `-`.
 pub(super) fn version(version: &str) -> String {
     version.replacen('-', "~", 1).replace('-', ".")
 }
 
-/// The folder `DEBIAN` for the files below `installed`.
+/// Builds the `DEBIAN` directory for the files under `installed`.
 pub(super) fn tree(program: &Program, version: &str, installed: &Path) -> Result<Tree> {
     let mut tree = Tree::default();
     let size = output(Command::new("du").args(["-sk", "--apparent-size"]).arg(installed))?;
@@ -40,7 +40,7 @@ fn control(program: &Program, version: &str, size: &str) -> Result<String> {
         let c_library = said.trim().trim_start_matches("glibc ");
         format!("Depends: libc6 (>= {c_library}), libgcc-s1\n")
     };
-    // Not `Depends`: an engine may have come another way, and the node waits for one.
+    // The engine is only recommended: it may be installed another way, and the node waits for it.
     Ok(format!(
         "Package: smr\n\
          Version: {version}\n\
@@ -63,7 +63,7 @@ fn control(program: &Program, version: &str, size: &str) -> Result<String> {
     ))
 }
 
-/// The changelog of the package, which follows the releases.
+/// Returns the package's changelog, which points to the release notes.
 pub(super) fn changelog(version: &str, time: u64) -> Result<String> {
     let date =
         output(Command::new("date").args(["--utc", "--rfc-email", "-d", &format!("@{time}")]))?;

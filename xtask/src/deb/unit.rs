@@ -1,14 +1,15 @@
-//! The unit of systemd, with the program where the package has it.
+//! The systemd unit, adapted to the package's binary path.
 
 use anyhow::{Result, ensure};
 
-/// Folder of the program in the unit as it is for an installation by hand.
+/// The binary's directory in the unit for manual installations.
 const BY_HAND: &str = "/usr/local/bin";
 
-/// Folder of the program in the package. It has nothing else in it, because the unit lets the node write there.
+/// The binary's directory in the package. It contains nothing else, because the unit gives the node
+/// write access to it.
 pub(super) const PACKAGED: &str = "/usr/lib/smr";
 
-/// The unit of the package.
+/// Returns the unit for the package.
 pub(super) fn packaged(unit: &str) -> Result<String> {
     for key in ["ExecStart=", "ReadWritePaths="] {
         let is_there = |line: &str| line.starts_with(key) && line.contains(BY_HAND);
@@ -17,7 +18,7 @@ pub(super) fn packaged(unit: &str) -> Result<String> {
             "`packaging/smr.service` has no line `{key}` with `{BY_HAND}`, where the package would put `{PACKAGED}`"
         );
     }
-    // What stands before is about installing it by hand.
+    // Drop the header, which describes manual installation.
     let begin = unit.find("[Unit]").unwrap_or_default();
     Ok(unit[begin..].replace(BY_HAND, PACKAGED))
 }

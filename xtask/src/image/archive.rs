@@ -1,4 +1,5 @@
-//! One file that is both: what `docker load` reads (`manifest.json`) and a layout of OCI (`index.json`).
+//! An image archive that is valid both for `docker load` (`manifest.json`) and as an OCI layout
+//! (`index.json`).
 
 use std::{
     fs,
@@ -15,7 +16,7 @@ use crate::{
     tree::Tree,
 };
 
-/// What everything is addressed by.
+/// A content-addressed file.
 struct Blob {
     sum: String,
     size: u64,
@@ -40,8 +41,8 @@ impl Blob {
     }
 }
 
-/// Writes an image of one layer. `config` makes its configuration out of the layer's SHA-256 before compression.
-/// The file is complete or not there.
+/// Atomically writes a single-layer image. `config` builds its configuration from the SHA-256 of
+/// the uncompressed layer.
 pub(super) fn write(
     layer: &Tree,
     compression: Compression,
@@ -94,7 +95,7 @@ pub(super) fn write(
     written.with_context(|| format!("write `{}`", to.display()))
 }
 
-/// The manifest with the names that containerd and other tools look for.
+/// Returns the manifest's descriptor with the name annotations that containerd and other tools use.
 fn named(manifest: &Blob, name: &str) -> Value {
     let mut descriptor = manifest.descriptor("manifest.v1+json");
     let tag = name.rsplit(':').next().unwrap_or(name);

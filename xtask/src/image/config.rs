@@ -1,21 +1,23 @@
-//! What an engine is told about the image.
+//! The image configuration.
 
 use serde_json::{Value, json};
 
 use crate::program::Machine;
 
-/// Ports that others may want to reach: control API, other nodes, packets of containers. etcd clients are not asked
-/// for a certificate, so `docker run -P` does not open their port.
+/// Exposed ports: the control API, peer traffic and the overlay. The etcd port needs no client
+/// certificate, so it is omitted and `docker run -P` does not publish it.
 const PORTS: &[&str] = &["1443/tcp", "9212/tcp", "51820/udp"];
 
 const SECOND: u64 = 1_000_000_000;
 
-/// No time: the same program gives the same image.
+/// A fixed creation time, for reproducible images.
 const CREATED: &str = "1970-01-01T00:00:00Z";
 
-/// The configuration of an image with one layer, whose SHA-256 before compression is `layer`.
+/// Returns the configuration of a single-layer image. `layer` is the SHA-256 of the uncompressed
+/// layer.
 ///
-/// There is no `VOLUME`: each container without a volume of its own would leave one without a name behind.
+/// It declares no `VOLUME`, because every container without an explicit volume would leave an
+/// anonymous one behind.
 pub(super) fn config(machine: &Machine, version: &str, layer: &str) -> Value {
     let repository = env!("CARGO_PKG_REPOSITORY");
     let mut config = json!({
@@ -33,7 +35,7 @@ pub(super) fn config(machine: &Machine, version: &str, layer: &str) -> Value {
                 "Interval": 30 * SECOND,
                 "Timeout": 10 * SECOND,
                 "StartPeriod": 60 * SECOND,
-                // Engines before 25 do not know it.
+                // Engines before version 25 do not support this.
                 "StartInterval": 2 * SECOND,
                 "Retries": 3,
             },
@@ -56,7 +58,7 @@ pub(super) fn config(machine: &Machine, version: &str, layer: &str) -> Value {
     config
 }
 
-/// A version as a tag, which may not have all the characters of one.
+/// Converts a version to a tag by replacing the characters that tags do not allow.
 pub(super) fn tag(version: &str) -> String {
     let is_allowed = |c: char| c.is_ascii_alphanumeric() || "_.-".contains(c);
     version.chars().map(|c| if is_allowed(c) { c } else { '-' }).collect()

@@ -7,7 +7,7 @@ use crate::{
     tree::Tree,
 };
 
-/// The program under its names, the folders it expects, and the licences.
+/// Returns the binary with its aliases, the directories it expects, and the licences.
 pub(super) fn tree(program: &Program, third_party: &str) -> Tree {
     let mut tree = Tree::default();
     tree.copy("smr", 0o755, &program.file);
@@ -16,11 +16,11 @@ pub(super) fn tree(program: &Program, third_party: &str) -> Tree {
     }
     tree.folder("etc/smr", 0o755);
     tree.folder("tmp", 0o1777);
-    // A new volume that is mounted there takes over the mode.
+    // A new volume mounted here inherits this mode.
     tree.folder("var/lib/smr", 0o700);
     tree.copy("LICENSE", 0o644, &root().join("LICENSE"));
     tree.text(licences::THIRD_PARTY, 0o644, third_party);
-    // Only a development build has any.
+    // Only a development build has shared libraries.
     for library in &program.libraries {
         tree.copy(library.to_string_lossy().trim_start_matches('/'), 0o755, library);
     }

@@ -1,8 +1,8 @@
-//! Which crate may depend on which, and on what from outside.
+//! Rules for dependencies between crates and on external libraries.
 
 use serde_json::Value;
 
-/// A crate of ours: its level, and the crates of the same level it may use.
+/// A workspace crate with its level and the crates on the same level that it may use.
 struct Crate {
     name: &'static str,
     level: u8,
@@ -13,7 +13,8 @@ const fn on(level: u8, name: &'static str, beside: &'static [&'static str]) -> C
     Crate { name, level, beside }
 }
 
-/// ARCHITECTURE.md, "Crates". Arrows go to lower levels, and inside a level only where listed.
+/// The crate table from ARCHITECTURE.md. A crate may depend on lower levels, and on its own level
+/// only as listed.
 const CRATES: &[Crate] = &[
     on(0, "smr-model", &[]),
     on(0, "smr-wire", &["smr-model"]),
@@ -94,7 +95,7 @@ const CRATES: &[Crate] = &[
 /// Packages that are not part of the product; nothing in the product may use them.
 const BESIDE: &[&str] = &["xtask", "smr-integration", "smr-bench", "smr-testkit", "smr-sim"];
 
-/// Libraries that only some crates may see, so that they can be exchanged in one place.
+/// Libraries restricted to certain crates, so that they can be replaced in one place.
 const RESERVED: &[(&str, &[&str])] = &[
     ("openraft", &["smr-store"]),
     ("sled", &["smr-store"]),
@@ -110,7 +111,7 @@ const RESERVED: &[(&str, &[&str])] = &[
     ("anyhow", &["smr-node", "smr-network", "smr-data-dir", "smr-upgrade", "smr"]),
 ];
 
-/// What levels 0 and 1 may not have: runtimes, sockets, disks, randomness.
+/// Libraries forbidden on levels 0 and 1: runtimes, networking, disk access and randomness.
 const IMPURE: &[&str] = &[
     "tokio",
     "tokio-util",
@@ -139,7 +140,7 @@ const IMPURE: &[&str] = &[
     "crossterm",
 ];
 
-/// Arrows that point the wrong way. Only direct dependencies of the product count, not those of tests.
+/// Reports forbidden dependencies. Only direct, normal dependencies of product crates count.
 pub(super) fn problems(metadata: &Value) -> Vec<String> {
     let mut problems = Vec::new();
     for package in metadata["packages"].as_array().into_iter().flatten() {

@@ -1,10 +1,10 @@
-//! What the documents promise exists: invariants name tests, links lead somewhere.
+//! Checks that the tests, files and links named in the documents exist.
 
 use std::{fs, path::Path};
 
 use super::{files, shown};
 
-/// Longest ARCHITECTURE.md.
+/// Maximum number of lines in ARCHITECTURE.md.
 const LINES: usize = 300;
 
 pub(super) fn problems(root: &Path) -> Vec<String> {
@@ -25,7 +25,8 @@ pub(super) fn problems(root: &Path) -> Vec<String> {
     problems
 }
 
-/// Length; and each numbered item of the section "Invariants" names tests as `path/to/file.rs::test`.
+/// Checks the document's length, and that each item under "Invariants" names existing tests as
+/// `path/to/file.rs::test`.
 fn architecture(root: &Path, text: &str) -> Vec<String> {
     let mut problems = Vec::new();
     let lines = text.lines().count();
@@ -56,7 +57,7 @@ fn architecture(root: &Path, text: &str) -> Vec<String> {
     problems
 }
 
-/// Numbered items below the heading, each with its continuation lines.
+/// Returns the numbered items under the "Invariants" heading, with their continuation lines.
 fn invariants(text: &str) -> Vec<(String, String)> {
     let mut items: Vec<(String, String)> = Vec::new();
     let section = text
@@ -77,7 +78,7 @@ fn invariants(text: &str) -> Vec<(String, String)> {
     items
 }
 
-/// Every `path.rs::name` between backticks.
+/// Returns every `path.rs::name` in backticks.
 fn references(item: &str) -> Vec<(String, String)> {
     item.split('`')
         .filter_map(|part| part.split_once(".rs::"))
@@ -88,14 +89,14 @@ fn references(item: &str) -> Vec<(String, String)> {
         .collect()
 }
 
-/// A text without what is between backticks: code has brackets too.
+/// Strips code spans and blocks, whose brackets would look like links.
 fn prose(text: &str) -> String {
     let without_blocks: String = text.split("```").step_by(2).collect();
     let in_line = |line: &str| line.split('`').step_by(2).collect::<String>();
     without_blocks.lines().map(|line| in_line(line) + "\n").collect()
 }
 
-/// Sources between backticks, by their path from the top, that are not there.
+/// Reports root-relative source paths in backticks that do not exist.
 fn lost_sources(name: &str, root: &Path, text: &str) -> Vec<String> {
     let is_source = |part: &&str| {
         let is_ours = ["crates/", "integration/", "xtask/"].iter().any(|top| part.starts_with(top));
@@ -108,7 +109,7 @@ fn lost_sources(name: &str, root: &Path, text: &str) -> Vec<String> {
         .collect()
 }
 
-/// Relative links whose file is not there.
+/// Reports relative links whose target does not exist.
 fn broken_links(name: &str, folder: &Path, text: &str) -> Vec<String> {
     prose(text)
         .split("](")

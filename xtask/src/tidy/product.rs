@@ -1,4 +1,4 @@
-//! The source of the product without comments, texts and tests.
+//! The product's source code without comments, literals and tests.
 
 use std::{
     collections::BTreeSet,
@@ -8,7 +8,7 @@ use std::{
 
 use super::{rust_files, scrub};
 
-/// Every file below a folder that is not a test's, with its code.
+/// Returns every non-test file under a directory with its scrubbed code.
 pub(super) fn code(folder: &Path) -> Vec<(PathBuf, String)> {
     let sources: Vec<(PathBuf, String)> = rust_files(folder)
         .into_iter()
@@ -27,7 +27,7 @@ pub(super) fn code(folder: &Path) -> Vec<(PathBuf, String)> {
         .collect()
 }
 
-/// Files (without extension) that `#[cfg(test)] mod name;` lines of a source bring in.
+/// Returns the paths, without extension, of a source's `#[cfg(test)] mod name;` modules.
 fn test_modules(path: &Path, code: &str) -> Vec<PathBuf> {
     let stem = path.file_stem().unwrap_or_default();
     let parent = path.parent().unwrap_or(Path::new(""));

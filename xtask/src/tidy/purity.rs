@@ -1,10 +1,10 @@
-//! Levels 0 and 1 do no I/O, never wait and never read a clock: invariant 1.
+//! Checks invariant 1: levels 0 and 1 do no I/O, never wait and never read a clock.
 
 use std::path::Path;
 
 use super::{product, scrub, shown};
 
-/// Crates of levels 0 and 1, by folder.
+/// Directories of the level 0 and 1 crates that are checked.
 const PURE: &[&str] = &[
     "model",
     "wire",
@@ -19,7 +19,7 @@ const PURE: &[&str] = &[
     "placement",
 ];
 
-/// Words that betray an effect, and which effect.
+/// Patterns that indicate a side effect, each with its description.
 const WORDS: &[(&str, &str)] = &[
     ("async ", "waits"),
     (".await", "waits"),
@@ -43,10 +43,10 @@ const WORDS: &[(&str, &str)] = &[
     ("thread::sleep", "waits"),
 ];
 
-/// The one file that may read one file: the host's configuration.
+/// The only source that may read a file, namely the host's configuration.
 const READS_ONE_FILE: &str = "crates/config/src/config.rs";
 
-/// Lines of product code in pure crates that have an effect.
+/// Reports side effects in the product code of pure crates.
 pub(super) fn problems(root: &Path) -> Vec<String> {
     PURE.iter()
         .flat_map(|name| crate_problems(root, &root.join("crates").join(name).join("src")))

@@ -1,6 +1,7 @@
-//! Rust source without comments, texts and test modules, so that words can be looked for.
+//! Strips comments, literals and test modules from Rust source, so that it can be searched for
+//! patterns.
 
-/// Replaces comments and the insides of literals by nothing, keeping line breaks.
+/// Removes comments and literals, keeping line breaks.
 pub(super) fn code_only(source: &str) -> String {
     let mut out = String::with_capacity(source.len());
     let bytes: Vec<char> = source.chars().collect();
@@ -19,14 +20,14 @@ pub(super) fn code_only(source: &str) -> String {
                 continue;
             }
         };
-        // Line breaks stay, so that line numbers and `lines()` stay true.
+        // Keep line breaks, so that line numbers stay correct.
         out.extend(bytes[at..end].iter().filter(|c| **c == '\n'));
         at = end;
     }
     out
 }
 
-/// Takes `#[cfg(test)] mod name { ... }` out of scrubbed source.
+/// Removes `#[cfg(test)] mod name { ... }` from scrubbed source.
 pub(super) fn without_test_modules(code: &str) -> String {
     let mut out = String::new();
     let mut rest = code;
@@ -100,7 +101,7 @@ fn text(rest: &[char]) -> usize {
     rest.len()
 }
 
-/// `r"..."`, `r#"..."#`; a raw identifier such as `r#type` has no quote and is one letter long here.
+/// Returns the length of `r"..."` or `r#"..."#`, or 1 for a raw identifier such as `r#type`.
 fn raw_text(rest: &[char]) -> usize {
     let hashes = rest[1..].iter().take_while(|c| **c == '#').count();
     if rest.get(1 + hashes) != Some(&'"') {
@@ -113,7 +114,7 @@ fn raw_text(rest: &[char]) -> usize {
     (hashes + 2 + length_until(body, closes) + 1 + hashes).min(rest.len())
 }
 
-/// A character literal, or just the quote of a lifetime.
+/// Returns the length of a character literal, or 1 for the quote of a lifetime.
 fn character(rest: &[char]) -> usize {
     match rest {
         ['\'', '\\', ..] => {

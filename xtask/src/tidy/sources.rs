@@ -1,22 +1,24 @@
-//! Every source file: not too long, begins by saying what it is; tests wait for events.
+//! Checks that source files are not too long and start with a module comment, and that tests do not
+//! sleep.
 
 use std::{fs, path::Path};
 
 use super::{rust_files, scrub, shown};
 
-/// Longest file; aim at 80 to 300 lines.
+/// Maximum number of lines per file. Aim for 80 to 300.
 const LINES: usize = 700;
 
-/// Most lines that a crate of the product has in `src`; it has one job, and is built again for every change in it.
+/// Maximum number of lines in a product crate's `src`. A crate should have one job, and every
+/// change rebuilds all of it.
 const CRATE_LINES: usize = 13_000;
 
-/// Longer files, with the reason. Empty is best.
+/// Files exempt from the line limit, with the reason. Keep this empty if possible.
 const LONG: &[(&str, &str)] = &[];
 
-/// Pauses that hide a race instead of waiting for what is awaited.
+/// Sleep calls, which hide races in tests that should wait for an event.
 const SLEEPS: &[&str] = &["thread::sleep", "time::sleep", "park_timeout"];
 
-/// Test files in which a pause is what is meant, with the reason.
+/// Test files that sleep on purpose, with the reason.
 const PAUSES: &[(&str, &str)] = &[
     ("crates/server/tests/cluster.rs", "the moment at which a certificate ends"),
     ("crates/store/tests/cluster/support.rs", "the delay of a simulated network"),
@@ -65,7 +67,7 @@ fn file_problems(name: &str, source: &str) -> Vec<String> {
     if !source.trim_start().starts_with("//!") {
         problems.push(format!("{name}: does not begin with `//!` and what the file is for"));
     }
-    // Cargo would take `tests/support.rs` for a test of its own.
+    // Tests may use `mod.rs`, because cargo would treat `tests/support.rs` as a test target.
     if name.ends_with("/mod.rs") && !name.contains("/tests/") {
         problems.push(format!("{name}: write `foo.rs` beside `foo/`"));
     }

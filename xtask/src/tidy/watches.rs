@@ -1,20 +1,21 @@
-//! Following the keyspace is written once: `smr_control::Reflector`.
+//! Checks that code watches the keyspace only through `smr_control::Reflector`.
 
 use std::path::Path;
 
 use super::{product, shown};
 
-/// Who may watch the store itself: the reflector, and fronts that pass on every single change.
+/// Files that may watch the store directly: the reflector, and API frontends that forward every
+/// change.
 const WATCHERS: &[&str] = &[
     "crates/control/src/reflector.rs",
     "crates/control/src/stream.rs",
     "crates/etcd/src/watch/watcher.rs",
 ];
 
-/// How a watch of the store is written.
+/// Patterns that indicate a direct watch.
 const WORDS: &[&str] = &["store.watch(", "store().watch("];
 
-/// Product code that watches the store on its own.
+/// Reports product code that watches the store directly.
 pub(super) fn problems(root: &Path) -> Vec<String> {
     product::code(&root.join("crates"))
         .iter()

@@ -1,4 +1,4 @@
-//! How long the first page takes to open, on this machine and on a phone.
+//! Benchmarks the load time of the first page, on this machine and on an emulated phone.
 
 use std::path::Path;
 
@@ -11,7 +11,8 @@ use super::{
     play,
 };
 
-/// Runs ahead of the page: notes when everything of the cluster is drawn, and what the page was sent.
+/// A script injected before the page. It records when the whole cluster is rendered and how much
+/// data was streamed.
 const NOTES: &str = "(() => {
   const Own = WebSocket;
   window.sent = 0;
@@ -30,27 +31,27 @@ const NOTES: &str = "(() => {
   watcher.observe(document, { childList: true, subtree: true, characterData: true });
 })()";
 
-/// What [`NOTES`] and the browser have noted: milliseconds to the first paint and to the complete page, compressed
-/// kilobytes of code, elements, characters that the stream brought.
+/// A script that collects the results of [`NOTES`] and the browser: milliseconds to first paint and
+/// to the complete page, compressed kilobytes of code, element count, and characters streamed.
 const NOTED: &str = "[performance.getEntriesByName('first-contentful-paint')[0]?.startTime ?? 0, window.complete, \
                      [...performance.getEntriesByType('navigation'), ...performance.getEntriesByType('resource')] \
                      .filter((it) => it.entryType === 'navigation' || it.name.includes('/-/assets/')) \
                      .reduce((sum, it) => sum + it.encodedBodySize, 0) / 1000, \
                      document.querySelectorAll('*').length, window.sent]";
 
-/// What no page is quicker than: one word.
+/// A one-word page, used as the baseline.
 const WORD: &str = "data:text/html,<h1>smr</h1>";
 const PAINTED: &str = "performance.getEntriesByName('first-contentful-paint')[0]?.startTime ?? 0";
 
-/// How often the first page is opened on each device, each time with a dashboard that has just begun.
+/// Number of page loads per device, each with a freshly started dashboard.
 const ROUNDS: usize = 9;
 
-/// What a page is opened on, and the limits of its first figures.
+/// An emulated device and the limits for the first three measurements.
 struct Device {
     name: &'static str,
-    /// Milliseconds until something that is asked for begins to come.
+    /// Network latency in milliseconds.
     away: u32,
-    /// How many times slower its processor is.
+    /// CPU slowdown factor.
     slower: u32,
     size: (u32, u32),
     limits: [f64; 3],
@@ -73,7 +74,7 @@ const DEVICES: [Device; 2] = [
     },
 ];
 
-/// The figures of an opening, in their order.
+/// The names of a page load's measurements, in order.
 const FIGURES: [&str; 10] = [
     "first paint, ms",
     "complete overview, ms",
@@ -87,7 +88,7 @@ const FIGURES: [&str; 10] = [
     "first paint of a page with one word, ms",
 ];
 
-/// Opens the first page again and again on each device, and tells how long it took and how much work it was.
+/// Loads the first page repeatedly on each device and prints its timings and cost.
 pub(super) fn measure(lab: &Lab, program: &Path, browser: &Browser) -> Result<()> {
     browser.on_every_page(NOTES)?;
     for device in &DEVICES {
@@ -115,7 +116,7 @@ pub(super) fn measure(lab: &Lab, program: &Path, browser: &Browser) -> Result<()
     Ok(())
 }
 
-/// Opens it once; answers with [`FIGURES`].
+/// Loads the page once and returns the [`FIGURES`].
 fn open(lab: &Lab, program: &Path, browser: &Browser) -> Result<Vec<f64>> {
     let played = play(lab, program, "0")?;
     browser.open(WORD)?;

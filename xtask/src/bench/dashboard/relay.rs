@@ -1,4 +1,5 @@
-//! What stands between the cluster and its pages: its memory, and how soon a page shows what was stored.
+//! Benchmarks the relay between the cluster and its pages: its memory, and the latency from a
+//! change to its display.
 
 use std::{path::Path, time::Duration};
 
@@ -11,14 +12,15 @@ use super::{
     SETTLED, play,
 };
 
-/// How many pages are opened beside the first one.
+/// Number of additional pages opened.
 const PAGES: u32 = 10;
 
-/// How long changes of one workload are watched: it has 8 of 1,000 replicas, and 100 change in a second.
+/// How long one workload's changes are observed. It has 8 of 1,000 replicas, and 100 replicas
+/// change per second.
 const WATCHED: Duration = Duration::from_mins(1);
 
-/// Notes how long ago each change was made that is drawn from now on. A row has the time since when its replica is as it
-/// is, which the played cluster sets when it makes the change.
+/// A script that records the latency of each rendered change. A row carries its replica's last
+/// transition time, which the simulated cluster sets when it makes the change.
 const NOTE_CHANGES: &str = "(() => {
   window.late = [];
   const watcher = new MutationObserver((changes) => {
