@@ -1,4 +1,4 @@
-//! What can be typed, as data. No behaviour.
+//! Command-line argument definitions. Data only, no behaviour.
 #![allow(missing_docs, reason = "what is documented here is shown as help")]
 
 mod agent;
@@ -46,7 +46,7 @@ pub use volume::*;
 
 use crate::complete;
 
-/// Client of simplecontainer clusters
+/// Command-line client for simplecontainer clusters
 #[derive(Debug, Parser)]
 #[command(
     name = "smrctl",
@@ -66,15 +66,16 @@ pub struct Smrctl {
 pub enum SmrctlCommand {
     #[command(flatten)]
     Client(ClientCommand),
-    /// Stop a replica, or all replicas of an object, until they are started; no apply undoes it
+    /// Stop one replica or all replicas of an object; they stay stopped until `start`, even across
+    /// applies
     Stop(ReplicaStopArgs),
-    /// Start what `stop` has stopped
+    /// Start replicas that were stopped with `stop`
     Start(ReplicaStartArgs),
-    /// Give all nodes another version of the program, one after the other
+    /// Upgrade all nodes to a new binary, one at a time
     Upgrade(ClusterUpgradeArgs),
 }
 
-/// A node of a container cluster, and its command line
+/// Run and manage a node of a container cluster
 #[derive(Debug, Parser)]
 #[command(
     name = "smr",
@@ -90,7 +91,7 @@ pub struct Smr {
     pub command: SmrCommand,
 }
 
-/// Start and stop the node of this machine
+/// Start and stop the node on this machine
 #[derive(Debug, Parser)]
 #[command(name = "smrmgr", version, arg_required_else_help = true)]
 pub struct Smrmgr {
@@ -109,7 +110,7 @@ pub enum SmrCommand {
     Client(ClientCommand),
 }
 
-/// Flags of every command.
+/// Flags accepted by every command.
 #[derive(Debug, Args)]
 #[command(next_help_heading = "Global options")]
 pub struct Global {
@@ -117,13 +118,13 @@ pub struct Global {
     #[arg(long, global = true, value_name = "NAME", env = "SMR_CONTEXT", hide_env = true,
           add = ArgValueCompleter::new(complete::contexts))]
     pub context: Option<String>,
-    /// Directory with `.smrctl` instead of the home directory
+    /// Directory that contains `.smrctl`; defaults to the home directory
     #[arg(long, global = true, value_name = "DIR", env = "SMR_HOME", hide_env = true)]
     pub home: Option<PathBuf>,
-    /// Group of KIND/NAME (`default` when not given); lists show only it
+    /// Group for KIND/NAME (`default` if omitted); also limits lists to this group
     #[arg(short, long, alias = "g", global = true, value_name = "GROUP")]
     pub group: Option<String>,
-    /// Read the copy of the node that is asked, which may be behind; works without quorum
+    /// Read from the contacted node's local copy, which may be stale; works without quorum
     #[arg(long, global = true)]
     pub stale: bool,
     /// When to use colours
@@ -135,12 +136,12 @@ pub struct Global {
         hide_default_value = true
     )]
     pub color: clap::ColorChoice,
-    /// Accepted for scripts written for other versions
+    /// Accepted for compatibility with scripts for other versions
     #[arg(long, global = true, value_name = "LEVEL", env = "LOG_LEVEL", hide = true)]
     pub log: Option<String>,
 }
 
-/// Shape of output.
+/// Output format.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, ValueEnum)]
 pub enum Output {
     /// A table
@@ -157,15 +158,15 @@ pub enum Output {
     Name,
 }
 
-/// `--output`.
+/// The `--output` flag.
 #[derive(Debug, Clone, Copy, Default, Args)]
 pub struct OutputArg {
-    /// Shape of the output
+    /// Output format
     #[arg(short, long, alias = "o", value_enum, default_value_t, value_name = "FORMAT")]
     pub output: Output,
 }
 
-/// A resource as typed: `KIND/GROUP/NAME` and the other short forms.
+/// A resource argument: `KIND/GROUP/NAME` or one of its other forms.
 #[derive(Debug, Clone, Args)]
 pub struct ResourceArg {
     /// Resource: KIND/GROUP/NAME, KIND/NAME or PREFIX/VERSION/kind/KIND/GROUP/NAME
@@ -173,16 +174,16 @@ pub struct ResourceArg {
     pub resource: ObjectRef,
 }
 
-/// A replica as typed: `containers/GROUP/GENERATED-NAME`, or less where that is enough.
+/// A replica argument: `containers/GROUP/GENERATED-NAME`, or an unambiguous shorter form.
 #[derive(Debug, Clone, Args)]
 pub struct ReplicaArg {
-    /// Replica: containers/GROUP/NAME-INDEX as `ps` shows it, or its last part only
+    /// Replica: containers/GROUP/NAME-INDEX as shown by `ps`, or just the last part
     #[arg(value_name = "REPLICA", value_parser = replica,
           add = ArgValueCompleter::new(complete::replicas))]
     pub replica: ObjectRef,
 }
 
-/// A resource, or `NAME` and `GROUP/NAME` without a kind.
+/// Parses a resource reference. `NAME` and `GROUP/NAME` default to the kind `containers`.
 fn replica(text: &str) -> Result<ObjectRef, KeyError> {
     let unknown = match text.parse() {
         Err(KeyError::Kind(unknown)) if unknown.suggestion.is_none() => unknown,

@@ -1,4 +1,4 @@
-//! Completion: scripts for shells, and candidates from the cluster while typing.
+//! Shell completion: registration scripts, and candidates fetched from the cluster.
 
 use std::{ffi::OsStr, time::Duration};
 
@@ -20,17 +20,17 @@ use crate::{
     settings::{Settings, home},
 };
 
-/// The variable by which shells ask for candidates.
+/// The environment variable that shells set to request candidates.
 pub const VARIABLE: &str = "COMPLETE";
 
-/// The script for bash. That of the library puts names of files into the line as they are, and the shell
-/// runs what is in them.
+/// The bash script. The library's own script inserts file names unquoted, so the shell would
+/// execute commands embedded in them.
 const BASH: &str = include_str!("complete/bash.sh");
 
-/// Nobody waits longer for candidates.
+/// Timeout for fetching candidates.
 const PATIENCE: Duration = Duration::from_secs(2);
 
-/// Prints the script that makes a shell ask this program.
+/// Prints the script that registers this binary as the shell's completer.
 pub fn script(settings: &Settings, shell: Shell) -> Outcome {
     let name = settings.persona.name();
     let completer: &dyn EnvCompleter = match shell {
@@ -50,17 +50,17 @@ pub fn script(settings: &Settings, shell: Shell) -> Outcome {
     Ok(DONE)
 }
 
-/// Names of contexts.
+/// Completes context names.
 pub fn contexts(current: &OsStr) -> Vec<CompletionCandidate> {
     starting(current, store().list().unwrap_or_default())
 }
 
-/// Kinds.
+/// Completes kinds.
 pub fn kinds(current: &OsStr) -> Vec<CompletionCandidate> {
     starting(current, Kind::ALL.iter().map(|kind| kind.as_str().to_owned()))
 }
 
-/// Objects: kinds until there is a slash, then what the cluster has.
+/// Completes kinds up to the first slash, then the cluster's objects of that kind.
 pub fn resources(current: &OsStr) -> Vec<CompletionCandidate> {
     let typed = current.to_string_lossy();
     let Some((kind, _)) = typed.split_once('/') else {
@@ -72,7 +72,7 @@ pub fn resources(current: &OsStr) -> Vec<CompletionCandidate> {
     starting(current, items.into_iter().map(|object| object.key.short()))
 }
 
-/// Replicas by their generated names.
+/// Completes generated replica names.
 pub fn replicas(current: &OsStr) -> Vec<CompletionCandidate> {
     let query = ReplicaQuery::default();
     let replicas = ask(|client| async move { client.replicas(&query).await });
@@ -80,7 +80,7 @@ pub fn replicas(current: &OsStr) -> Vec<CompletionCandidate> {
     starting(current, items.into_iter().map(|replica| replica.key.to_string()))
 }
 
-/// Kinds, and objects of kinds with replicas.
+/// Completes the argument of `explain`: a kind, or an object once there is a slash.
 pub fn explained(current: &OsStr) -> Vec<CompletionCandidate> {
     match current.to_string_lossy().contains('/') {
         true => resources(current),
@@ -88,14 +88,14 @@ pub fn explained(current: &OsStr) -> Vec<CompletionCandidate> {
     }
 }
 
-/// Nodes by their names.
+/// Completes node names.
 pub fn nodes(current: &OsStr) -> Vec<CompletionCandidate> {
     let nodes = ask(|client| async move { client.nodes().await });
     let items = nodes.map(|list| list.items).unwrap_or_default();
     starting(current, items.into_iter().map(|node| node.status.name))
 }
 
-/// Paths and objects.
+/// Completes paths and objects.
 pub fn sources(current: &OsStr) -> Vec<CompletionCandidate> {
     let mut candidates = PathCompleter::any().complete(current);
     candidates.extend(resources(current));
@@ -114,7 +114,7 @@ fn store() -> ContextStore {
     ContextStore::open(home.join(".smrctl").join("contexts"))
 }
 
-/// Asks the active context's cluster; silence is no candidates.
+/// Queries the cluster of the active context. Returns `None` on any failure or timeout.
 fn ask<T, F>(question: impl FnOnce(Client) -> F) -> Option<T>
 where
     F: Future<Output = Result<T, smr_client::Error>>,

@@ -1,4 +1,4 @@
-//! What a command can fail with, and how that is told.
+//! Command errors and how they are reported.
 
 mod hint;
 mod words;
@@ -10,146 +10,146 @@ use smr_wire::{ApiError, Code, ErrorDetail};
 pub use self::words::count;
 use self::words::{after_colon, config_message, left, listed, mistakes};
 
-/// Exit codes, an interface for scripts.
+/// Exit codes. Scripts depend on these.
 pub mod exit {
-    /// Done.
+    /// Success.
     pub const DONE: u8 = 0;
-    /// The request could not be met.
+    /// The request failed or was rejected.
     pub const REFUSED: u8 = 1;
-    /// Wrong usage.
+    /// Invalid usage.
     pub const USAGE: u8 = 2;
-    /// The cluster cannot be reached.
+    /// The cluster is unreachable.
     pub const UNREACHABLE: u8 = 3;
-    /// A mistake in this program.
+    /// An internal error.
     pub const BUG: u8 = 70;
 }
 
-/// Why a command did not do what was asked.
+/// The error of a failed command.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
-    /// The cluster refused or cannot be reached.
+    /// The cluster rejected the request or is unreachable.
     #[error(transparent)]
     Client(#[from] smr_client::Error),
-    /// Something about contexts.
+    /// A context error.
     #[error(transparent)]
     Context(#[from] smr_pki::ContextError),
-    /// Something about certificates.
+    /// A certificate error.
     #[error(transparent)]
     Pki(#[from] smr_pki::PkiError),
-    /// Mistakes in the configuration.
+    /// Errors in the configuration.
     #[error("{}", config_message(.0))]
     Config(Box<smr_config::ConfigErrors>),
-    /// The arguments do not make sense together.
+    /// The arguments are invalid or conflict.
     #[error("{message}")]
     Usage {
-        /// What is wrong with them.
+        /// The problem with the arguments.
         message: String,
-        /// What to type.
+        /// The correct usage.
         hint: String,
     },
-    /// The seed's words for a missing object.
+    /// The object does not exist. The wording matches the original simplecontainer.
     #[error("resource not found: `{resource}`")]
     ResourceNotFound {
-        /// What was asked for.
+        /// The requested resource.
         resource: String,
-        /// What to do.
+        /// A suggested next step.
         hint: Option<String>,
     },
-    /// An object where one of its replicas has to be named.
+    /// An object was named where a single replica is required.
     #[error("`{resource}` has {} replicas: {}", replicas.len(), listed(replicas))]
     SeveralReplicas {
-        /// What was asked for.
+        /// The requested resource.
         resource: String,
-        /// The replicas it may mean.
+        /// The candidate replicas.
         replicas: Vec<String>,
     },
-    /// The node's lock file belongs to another user, and the node does not answer.
+    /// The node's lock file belongs to another user, and the node does not respond.
     #[error("whether a node runs cannot be told: permission denied to read `{}`", path.display())]
     StatusDenied {
         /// The lock file.
         path: PathBuf,
     },
-    /// A source that is no file, directory or URL.
+    /// A source is not a file, directory or URL.
     #[error("path does not exist: `{source_name}`")]
     NoSuchSource {
-        /// What was given.
+        /// The source as given.
         source_name: String,
     },
-    /// A pack without one of its parts.
+    /// A pack lacks a required file or directory.
     #[error("`{}` is missing; `{}` is not a pack", missing.display(), dir.display())]
     NotAPack {
         /// The directory.
         dir: PathBuf,
-        /// What is missing.
+        /// The missing path.
         missing: PathBuf,
     },
-    /// A source without any document.
+    /// A source contains no documents.
     #[error("`{source_name}` holds no definition")]
     NoDefinitions {
-        /// What was given.
+        /// The source as given.
         source_name: String,
     },
-    /// Variables of a pack that are wrong.
+    /// Invalid pack variables.
     #[error("{} in the variables of the pack", count(issues.len(), "mistake"))]
     Variables {
-        /// The mistakes, one line each.
+        /// The errors, one line each.
         issues: Vec<String>,
     },
-    /// More than any node takes.
+    /// The input is larger than any node accepts.
     #[error("`{what}` is larger than 1 GiB: this is no definition")]
     TooLarge {
         /// The file.
         what: String,
     },
-    /// A template that cannot be rendered.
+    /// A template failed to render.
     #[error("cannot render `{file}`")]
     Template {
         /// The file.
         file: String,
-        /// Why.
+        /// The cause.
         source: Box<smr_template::Error>,
     },
-    /// Definitions that are wrong, found without asking the cluster.
+    /// Invalid definitions, detected without contacting the cluster.
     #[error("{} in the definitions", count(issues.len(), "mistake"))]
     Definitions {
-        /// The mistakes, one line each.
+        /// The errors, one line each.
         issues: Vec<String>,
     },
-    /// A file that cannot be read.
+    /// A file could not be read.
     #[error("cannot read `{}`", path.display())]
     Read {
         /// The file.
         path: PathBuf,
-        /// Why.
+        /// The cause.
         source: io::Error,
     },
-    /// A file that cannot be written.
+    /// A file could not be written.
     #[error("cannot write `{}`", path.display())]
     Write {
         /// The file.
         path: PathBuf,
-        /// Why.
+        /// The cause.
         source: io::Error,
     },
-    /// A file that is in the way.
+    /// The destination file already exists.
     #[error("`{}` exists", path.display())]
     Exists {
         /// The file.
         path: PathBuf,
     },
-    /// Standard input, output or terminal.
+    /// An I/O error on standard input, standard output or the terminal.
     #[error("cannot use {what}")]
     Terminal {
-        /// Which of them.
+        /// The name of the stream.
         what: &'static str,
-        /// Why.
+        /// The cause.
         source: io::Error,
     },
-    /// The reader of our output has gone: nothing to say, and nobody to say it to.
+    /// The reader closed standard output. The command exits silently.
     #[error("nobody reads the output")]
     BrokenPipe,
-    /// `edit` without a change.
+    /// `edit` ended without a change.
     #[error("nothing changed")]
     NothingChanged,
     /// The editor could not be run or failed.
@@ -157,103 +157,103 @@ pub enum Error {
     Editor {
         /// The command.
         editor: String,
-        /// Why.
+        /// The cause.
         source: io::Error,
     },
-    /// What was typed in the editor was not accepted; it is kept.
+    /// The edited definition was rejected. It is kept in a file.
     #[error("the changed definition was not accepted; it is kept in `{}`", path.display())]
     Edited {
-        /// Where it is kept.
+        /// The file with the edited definition.
         path: PathBuf,
-        /// Why.
+        /// The cause.
         source: Box<Error>,
     },
-    /// `edit` made another object of the definition.
+    /// `edit` changed the identity of the object.
     #[error("the definition of `{was}` became that of `{is}`")]
     IdentityChanged {
-        /// What it was.
+        /// The original identity.
         was: String,
-        /// What it is now.
+        /// The new identity.
         is: String,
     },
-    /// Waiting ended before what was waited for happened.
+    /// A wait timed out.
     #[error("not {what} within {seconds} s")]
     WaitTimeout {
-        /// What was waited for.
+        /// The awaited condition.
         what: String,
-        /// How long.
+        /// The timeout.
         seconds: u64,
-        /// What is still missing, one line each.
+        /// The unmet conditions, one line each.
         missing: Vec<String>,
     },
-    /// Nodes are behind with a new authority.
+    /// Nodes did not complete a CA rotation step in time.
     #[error("not {what} within {seconds} s")]
     AuthorityWaits {
-        /// What was waited for.
+        /// The awaited condition.
         what: String,
-        /// How long.
+        /// The timeout.
         seconds: u64,
         /// Names of the nodes.
         nodes: Vec<String>,
     },
-    /// Replicas that will not become ready by waiting.
+    /// Replicas failed, so further waiting would not help.
     #[error("{} failed", count(failed.len(), "replica"))]
     ReplicasFailed {
         /// Replica, state and reason, one line each.
         failed: Vec<String>,
     },
-    /// Replicas whose node is down, so that their containers may still run.
+    /// Replicas are on a node that is down, so their containers may still be running.
     #[error("{} could not be stopped", count(replicas.len(), "replica"))]
     NotStopped {
         /// Replica, state and reason, one line each.
         replicas: Vec<String>,
     },
-    /// Networks or volumes that nodes do not make.
+    /// Nodes failed to create networks or volumes.
     #[error("{} cannot be made", if failed.len() == 1 { "a network or volume" } else { "networks or volumes" })]
     NotMade {
         /// Object, node and reason, one line each.
         failed: Vec<String>,
     },
-    /// Nobody leads the cluster.
+    /// The cluster has no leader.
     #[error("no node leads just now")]
     NoLeader,
-    /// A rollout that does not go on by itself.
+    /// A rollout will not continue without intervention.
     #[error("the rollout of `{key}` is {state}{}", after_colon(message))]
     RolloutStopped {
         /// The object.
         key: String,
-        /// What it does instead.
+        /// The state of the rollout.
         state: String,
-        /// Why.
+        /// The reason.
         message: String,
         /// Whether it can be resumed.
         is_paused: bool,
     },
-    /// A repository that does not become what is stored.
+    /// A repository failed to sync.
     #[error("`{key}` is {state}{}", after_colon(message))]
     GitopsStopped {
         /// The object.
         key: String,
-        /// Where it stands.
+        /// The sync state.
         state: &'static str,
-        /// Why.
+        /// The reason.
         message: String,
     },
-    /// Users that would be locked out.
+    /// Users still have certificates from the old CA and would be locked out.
     #[error("certificates of the old authority are in use by {}", listed(users))]
     OldUsers {
         /// Their names.
         users: Vec<String>,
     },
-    /// A file that cannot be run as smr.
+    /// A file is not an smr binary that runs on this machine.
     #[error("`{}` is not a version of smr that runs here: {why}", path.display())]
     NotAProgram {
         /// The file.
         path: PathBuf,
-        /// What it did.
+        /// The result of trying to run it.
         why: String,
     },
-    /// A node that does not work with another version.
+    /// The node did not become ready with the new version.
     #[error("the node did not work with {version}; {}", match works_again {
         true => "it runs the former program again",
         false => "it does not work with the former program either",
@@ -261,54 +261,54 @@ pub enum Error {
     NotUpgraded {
         /// The new version.
         version: String,
-        /// Whether the former one works.
+        /// Whether the node works again with the previous version.
         works_again: bool,
-        /// Why.
+        /// The cause.
         source: Box<Error>,
     },
-    /// Nodes that cannot be given another program.
+    /// Some nodes cannot be upgraded now.
     #[error("nothing was done: {} cannot be upgraded now", count(lines.len(), "node"))]
     UpgradeRefused {
         /// Node and reason, one line each.
         lines: Vec<String>,
     },
-    /// A node that was not upgraded, where the upgrade of all nodes ends.
+    /// The cluster upgrade stopped because one node failed to upgrade.
     #[error("the upgrade stopped at node `{node}`: {state}{}", left(done, rest))]
     UpgradeStopped {
         /// The node.
         node: String,
-        /// What became of it.
+        /// The state the node was left in.
         state: &'static str,
-        /// Nodes that run the new program.
+        /// Nodes that run the new binary.
         done: Vec<String>,
         /// Nodes that were not touched.
         rest: Vec<String>,
-        /// What was not as it should be, one line each.
+        /// The unmet conditions, one line each.
         missing: Vec<String>,
-        /// Why.
+        /// The cause.
         source: Option<Box<Error>>,
     },
-    /// A node that could not be drained before it was to be stopped.
+    /// The node could not be drained before stopping.
     #[error("the node was not drained and goes on running")]
     NotDrained {
-        /// Why.
+        /// The cause.
         source: Box<Error>,
     },
-    /// Nothing to join a cluster with.
+    /// Neither a context nor a token is available to join a cluster.
     #[error("to join a cluster this machine needs a context of it, or a join token")]
     NoWayIn,
-    /// A question was answered with no.
+    /// The user declined a confirmation prompt.
     #[error("action aborted by user")]
     Aborted,
-    /// The range of the network is in use.
+    /// The network range cannot be changed because it is in use.
     #[error("the network stays `{network}`")]
     NetworkStays {
         /// The range.
         network: String,
-        /// What is in the way, each with what to do about it.
+        /// The conflicts, each with a remedy.
         reasons: Vec<String>,
     },
-    /// A question that nobody is there to answer.
+    /// A context with this name exists, and the user cannot be asked to confirm replacing it.
     #[error("context with the same name exists: `{name}`")]
     ContextExists {
         /// The name.
@@ -320,7 +320,7 @@ pub enum Error {
         /// The data directory.
         dir: PathBuf,
     },
-    /// No cluster was begun in the data directory.
+    /// The data directory has no CA: no cluster was initialised in it.
     #[error("`{}` holds no authority that could issue a certificate", dir.display())]
     NoAuthority {
         /// The data directory.
@@ -332,7 +332,7 @@ pub enum Error {
         /// The data directory.
         dir: PathBuf,
     },
-    /// The lock file is not what a node writes.
+    /// The lock file does not contain the pid of a running node.
     #[error("`{}` does not hold the id of a running smr", path.display())]
     NotOurProcess {
         /// The lock file.
@@ -341,25 +341,25 @@ pub enum Error {
     /// A process could not be signalled or waited for.
     #[error("cannot stop process {pid}")]
     Signal {
-        /// Its id.
+        /// The process id.
         pid: i32,
-        /// Why.
+        /// The cause.
         source: io::Error,
     },
-    /// The node could not be run.
+    /// The node failed to start.
     #[error("the node did not start")]
     Start {
-        /// Why.
+        /// The cause.
         source: Box<dyn StdError + Send + Sync>,
     },
-    /// The node ended before it was ready.
+    /// The node exited before it was ready.
     #[error("the node ended before it was ready: {status}")]
     StartedAndEnded {
         /// The last lines of its log.
         lines: Vec<String>,
-        /// How it ended.
+        /// The exit status.
         status: String,
-        /// Its log.
+        /// The log file.
         log: PathBuf,
     },
     /// A backup could not be used.
@@ -367,91 +367,91 @@ pub enum Error {
     Backup {
         /// The file.
         path: PathBuf,
-        /// Why.
+        /// The cause.
         source: Box<dyn StdError + Send + Sync>,
     },
-    /// A passphrase that cannot be used.
+    /// The passphrase cannot be used.
     #[error("cannot use the passphrase")]
     Passphrase {
-        /// Why.
+        /// The cause.
         source: Box<dyn StdError + Send + Sync>,
     },
-    /// The node cannot go on alone.
+    /// Single-node recovery failed.
     #[error("the node of `{}` was not recovered", dir.display())]
     NotRecovered {
         /// The data directory.
         dir: PathBuf,
-        /// Why.
+        /// The cause.
         source: Box<dyn StdError + Send + Sync>,
     },
-    /// A backup is not restored beside the cluster that it would replace.
+    /// The restore was refused because the cluster it would replace still exists.
     #[error("nothing was changed in `{}`", dir.display())]
     NotRestored {
         /// The data directory.
         dir: PathBuf,
-        /// Why.
+        /// The cause.
         source: Box<dyn StdError + Send + Sync>,
     },
-    /// Some part of the node does not work.
+    /// A component of the node is unhealthy.
     #[error("the node does not work as it should")]
     Unhealthy,
-    /// A reference page that is not as it would be generated.
+    /// A generated reference page is out of date.
     #[error("`{}` is stale", path.display())]
     Stale {
         /// The file.
         path: PathBuf,
     },
-    /// The container engine of this machine.
+    /// An error from the local container engine.
     #[error(transparent)]
     Engine(#[from] smr_engine::Error),
-    /// Only the administrator may.
+    /// The operation requires root.
     #[error("{what} needs root")]
     NeedsRoot {
-        /// What was asked for.
+        /// The operation.
         what: &'static str,
     },
-    /// No image to run a node from, and this program cannot be one.
+    /// There is no image to run the node from, and none can be built from this binary.
     #[error("there is no image of smr on this machine to run the node from, such as `{name}`")]
     NoImage {
-        /// Under which name it is looked for.
+        /// The expected image name.
         name: String,
     },
-    /// A node's container did not get as far as to work.
+    /// The node's container exited before it was ready.
     #[error("the node's container ended with {code} before it was ready")]
     ContainerEnded {
         /// Exit code.
         code: i64,
-        /// Its last lines.
+        /// The last lines of its log.
         log: String,
     },
-    /// Systemd refused.
+    /// A `systemctl` command failed.
     #[error("`systemctl {arguments}` failed: {said}")]
     Systemctl {
-        /// What was asked.
+        /// The arguments of `systemctl`.
         arguments: String,
-        /// What it said.
+        /// Its error output.
         said: String,
     },
-    /// A node that other nodes count on.
+    /// The node is still a member of a multi-node cluster.
     #[error("the node `{name}` is a member of a cluster with {others} more; nothing was changed")]
     StillMember {
-        /// Its name.
+        /// The node name.
         name: String,
-        /// How many others there are.
+        /// The number of other members.
         others: usize,
     },
-    /// Something of a node is still there.
+    /// The node was not completely removed.
     #[error("the node was not taken off this machine")]
     NotUninstalled {
-        /// Why.
+        /// The cause.
         source: Box<dyn StdError + Send + Sync>,
     },
-    /// Output that cannot be serialised.
+    /// The output could not be serialised.
     #[error("cannot print the result as {format}")]
     Serialise {
         /// JSON or YAML.
         format: &'static str,
-        /// Why.
+        /// The cause.
         source: Box<dyn StdError + Send + Sync>,
     },
 }
@@ -476,12 +476,12 @@ impl From<smr_pack::Error> for Error {
 }
 
 impl Error {
-    /// Wrong usage with a hint.
+    /// Creates a usage error with a hint.
     pub fn usage(message: impl Into<String>, hint: impl Into<String>) -> Self {
         Self::Usage { message: message.into(), hint: hint.into() }
     }
 
-    /// The exit code that goes with it.
+    /// Returns the exit code for this error.
     pub fn exit_code(&self) -> u8 {
         match self {
             Self::Client(err) if err.is_unreachable() => exit::UNREACHABLE,
@@ -493,8 +493,8 @@ impl Error {
         }
     }
 
-    /// The first line: what failed. Of several mistakes in definitions only the number, as each
-    /// has a line of its own.
+    /// Returns the first line of the report. Several definition errors are only counted here,
+    /// because each gets its own line.
     fn headline(&self) -> String {
         let Self::Client(smr_client::Error::Api(err)) = self else { return self.to_string() };
         match mistakes(err).as_slice() {
@@ -504,7 +504,7 @@ impl Error {
         }
     }
 
-    /// Lines below the message: single mistakes, what is missing.
+    /// Returns the detail lines below the headline, such as individual errors or unmet conditions.
     fn lines(&self) -> Vec<String> {
         match self {
             Self::Client(smr_client::Error::Api(err)) => {
@@ -530,12 +530,12 @@ impl Error {
         }
     }
 
-    /// Whether the cluster says that there is no such thing.
+    /// Returns whether the cluster responded with "not found".
     pub fn is_not_found(&self) -> bool {
         matches!(self, Self::Client(err) if err.code() == Some(Code::NotFound))
     }
 
-    /// Message, causes, single mistakes and hint, as they go to standard error.
+    /// Formats the message, causes, details and hint for standard error.
     pub fn report(&self) -> String {
         let mut text = format!("error: {}\n", self.headline());
         let mut cause = self.source();
@@ -557,7 +557,7 @@ impl Error {
     }
 }
 
-/// Not as a source: its text is the message already.
+/// The errors are not kept as a `source`, because they already form the message.
 impl From<smr_config::ConfigErrors> for Error {
     fn from(errors: smr_config::ConfigErrors) -> Self {
         Self::Config(Box::new(errors))

@@ -1,7 +1,8 @@
-//! What the commands of `smr`, `smrctl` and `smrmgr` share: what can be typed ([`args`]), what follows from flags and
-//! environment ([`settings`]), what is printed ([`output`]), and what goes wrong ([`error`]).
+//! Code shared by `smr`, `smrctl` and `smrmgr`: argument definitions ([`args`]), settings from
+//! flags and the environment ([`settings`]), printing ([`output`]) and errors ([`error`]).
 //!
-//! Start reading at `args.rs`. What commands do is in `ctl`, for a cluster, and in `cli`, for the node of this machine.
+//! Start reading at `args.rs`. The commands are implemented in `ctl` (for a cluster) and `cli` (for
+//! the local node).
 #![allow(clippy::match_bool, reason = "two outcomes side by side read better than `if` and `else`")]
 
 pub mod args;

@@ -1,4 +1,4 @@
-//! How a command runs and ends.
+//! The result type of commands, and helpers to run them.
 
 use std::{future::Future, time::Duration};
 
@@ -7,13 +7,13 @@ use crate::{
     settings::Settings,
 };
 
-/// The exit code of a command that did something.
+/// The result of a command: an exit code or an error.
 pub type Outcome = Result<u8, Error>;
 
 /// Success.
 pub const DONE: u8 = exit::DONE;
 
-/// Runs a future on a runtime of one thread. Threads that wait for input are left behind.
+/// Runs a future on a single-threaded runtime. Does not wait for threads that are blocked on input.
 pub fn block<T>(future: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
@@ -24,10 +24,10 @@ pub fn block<T>(future: impl Future<Output = Result<T, Error>>) -> Result<T, Err
     result
 }
 
-/// Nobody is left without a word for longer than this.
+/// Delay before a progress note is printed.
 const QUIET: Duration = Duration::from_secs(1);
 
-/// Awaits, and says what is going on if that takes longer than a moment.
+/// Awaits `future`, and prints `what` as a progress note if it takes longer than a second.
 pub async fn patiently<T>(settings: &Settings, what: &str, future: impl Future<Output = T>) -> T {
     let mut future = std::pin::pin!(future);
     match tokio::time::timeout(QUIET, &mut future).await {

@@ -1,4 +1,4 @@
-//! Everything that is printed goes through here.
+//! Output formatting. All printing goes through this module.
 
 mod age;
 mod cluster_tables;
@@ -27,7 +27,7 @@ pub use tables::{
 
 use std::{collections::BTreeMap, fmt::Write as _, io::Write as _};
 
-/// `a=b,c=d`.
+/// Formats a map as `a=b,c=d`.
 pub fn pairs(map: &BTreeMap<String, String>) -> String {
     let mut text = String::new();
     for (key, value) in map {
@@ -37,7 +37,7 @@ pub fn pairs(map: &BTreeMap<String, String>) -> String {
     text
 }
 
-/// Says something on standard error, where there are no settings yet.
+/// Writes to standard error, for use before the settings exist.
 pub fn tell(text: &str) {
     let mut err = std::io::stderr().lock();
     let _ = err.write_all(text.as_bytes()).and_then(|()| err.flush());

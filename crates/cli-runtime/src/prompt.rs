@@ -1,4 +1,4 @@
-//! Questions on the terminal, also for what nobody else is to see.
+//! Terminal prompts, including hidden input for passwords.
 
 use std::{
     fs::{File, OpenOptions},
@@ -9,10 +9,10 @@ use rustix::termios::{LocalModes, OptionalActions, Termios, tcgetattr, tcsetattr
 
 use crate::{error::Error, output::Printer};
 
-/// The most that is read of what is meant to be short.
+/// Size limit for input that is expected to be short.
 const SHORT: u64 = 1 << 20;
 
-/// Asks on standard error whether to go on; anything but a yes is a no.
+/// Asks for confirmation on standard error. Any answer other than yes aborts.
 pub fn confirm(printer: Printer, question: &str) -> Result<(), Error> {
     printer.error_bytes(format!("{question} [y/n] ").as_bytes());
     let mut line = String::new();
@@ -24,7 +24,7 @@ pub fn confirm(printer: Printer, question: &str) -> Result<(), Error> {
     }
 }
 
-/// The text of standard input.
+/// Reads standard input as text.
 pub fn read_input() -> Result<String, Error> {
     let failed = |source| Error::Terminal { what: "standard input", source };
     let mut bytes = Vec::new();
@@ -33,12 +33,12 @@ pub fn read_input() -> Result<String, Error> {
         .map_err(|why| failed(io::Error::new(io::ErrorKind::InvalidData, why)))
 }
 
-/// The terminal of whoever runs this, wherever input and output go.
+/// Opens the controlling terminal, regardless of redirections.
 pub fn terminal() -> io::Result<File> {
     OpenOptions::new().read(true).write(true).open("/dev/tty")
 }
 
-/// Asks, and reads the answer; `is_hidden` keeps the terminal from showing it.
+/// Prompts and reads the answer. `is_hidden` disables echo.
 pub fn ask(
     terminal: &File,
     question: &str,
@@ -46,7 +46,8 @@ pub fn ask(
     read: impl FnOnce(&File) -> io::Result<String>,
 ) -> io::Result<String> {
     let mut writer = terminal;
-    // Before the question: what is typed as soon as that is seen must neither show nor get lost.
+    // Disable echo before prompting, so that input typed right after the prompt is neither shown
+    // nor flushed.
     let hidden = if is_hidden { Some(Hidden::new(terminal)?) } else { None };
     write!(writer, "{question}")?;
     let answer = read(terminal);
@@ -57,7 +58,7 @@ pub fn ask(
     answer
 }
 
-/// While it lives the terminal does not show what is typed.
+/// A guard that disables terminal echo until it is dropped.
 struct Hidden<'a> {
     terminal: &'a File,
     before: Termios,

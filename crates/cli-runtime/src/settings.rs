@@ -1,4 +1,4 @@
-//! From flags and environment to plain settings; commands see only these.
+//! Settings resolved from flags and the environment. Commands use only these.
 
 use std::{
     ffi::OsStr,
@@ -15,19 +15,19 @@ use smr_pki::{Context, ContextStore};
 
 use crate::{args::Global, error::Error, output::Printer};
 
-/// Under which name the program was started; decides commands and wording.
+/// The name the binary was invoked as, which selects the commands and their wording.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Persona {
-    /// `smr`, and every unknown name: the node, and all commands of the client.
+    /// `smr` or any unknown name: the node commands and all client commands.
     Smr,
     /// `smrctl`: the client.
     Smrctl,
-    /// `smrmgr`: starting and stopping in the way of the original's scripts.
+    /// `smrmgr`: starts and stops a node, compatible with the original simplecontainer scripts.
     Smrmgr,
 }
 
 impl Persona {
-    /// By the name in `argv[0]`.
+    /// Selects the persona from `argv[0]`.
     pub fn of(argv0: &OsStr) -> Self {
         match Path::new(argv0).file_name().and_then(OsStr::to_str) {
             Some("smrctl") => Self::Smrctl,
@@ -36,7 +36,7 @@ impl Persona {
         }
     }
 
-    /// The name.
+    /// Returns the command name.
     pub fn name(self) -> &'static str {
         match self {
             Self::Smr => "smr",
@@ -46,29 +46,29 @@ impl Persona {
     }
 }
 
-/// What every command needs to know.
+/// Settings shared by all commands.
 #[derive(Debug)]
 pub struct Settings {
-    /// Name the program was started under.
+    /// The name the binary was invoked as.
     pub persona: Persona,
     /// Home directory.
     pub home: PathBuf,
-    /// Contexts.
+    /// The context store.
     pub contexts: ContextStore,
     /// Context named by flag or environment.
     pub context: Option<String>,
-    /// Group of resources given without one.
+    /// Default group for resources given without one.
     pub group: String,
-    /// Group that was asked for: the only one in lists.
+    /// The explicitly requested group, to which lists are limited.
     pub only_group: Option<String>,
-    /// Whether reads are answered from the copy of the node that is asked.
+    /// Whether reads are served from the contacted node's local copy.
     pub stale: bool,
-    /// Where output goes.
+    /// The printer for all output.
     pub printer: Printer,
 }
 
 impl Settings {
-    /// From the flags and the environment.
+    /// Builds the settings from the global flags and the environment.
     pub fn new(persona: Persona, global: &Global) -> Self {
         let home = global.home.clone().unwrap_or_else(home);
         Self {
@@ -83,7 +83,7 @@ impl Settings {
         }
     }
 
-    /// The context to use.
+    /// Returns the selected context, or else the active one.
     pub fn context(&self) -> Result<Context, Error> {
         Ok(match &self.context {
             Some(name) => self.contexts.get(name)?,
@@ -91,19 +91,19 @@ impl Settings {
         })
     }
 
-    /// A client of the context's cluster.
+    /// Creates a client for the context's cluster.
     pub fn client(&self) -> Result<Client, Error> {
         Ok(Client::new(&self.context()?, Options::default())?.reading(self.stale))
     }
 
-    /// Says that what was printed may be old, if that was asked for.
+    /// With `--stale`, notes that the output may be out of date.
     pub fn note_stale(&self, client: &Client, revision: Option<u64>) {
         if self.stale {
             self.printer.note(stale_note(client.url(), revision, Timestamp::now()));
         }
     }
 
-    /// The same with other contexts.
+    /// Returns a copy that uses the context store in `dir`.
     pub fn with_contexts(&self, dir: &Path) -> Self {
         Self {
             persona: self.persona,
@@ -117,7 +117,7 @@ impl Settings {
         }
     }
 
-    /// What the configuration's defaults depend on.
+    /// Returns the host facts that configuration defaults depend on.
     pub fn host(&self) -> smr_config::Host {
         let hostname = fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
         let own = i32::try_from(std::process::id()).ok().and_then(smr_engine::container_of);
@@ -126,8 +126,8 @@ impl Settings {
     }
 }
 
-/// The name of the machine. A container without one of its own is called by its id, which is another one whenever it is
-/// made anew.
+/// Returns the host name. A container's default host name is its id, which changes whenever it is
+/// recreated, so `node-1` is used instead.
 fn host_name<'a>(hostname: &'a str, container: Option<&str>) -> &'a str {
     match container {
         Some(id) if !hostname.is_empty() && id.starts_with(hostname) => "node-1",
@@ -135,7 +135,7 @@ fn host_name<'a>(hostname: &'a str, container: Option<&str>) -> &'a str {
     }
 }
 
-/// What is said about an answer from a node's own copy.
+/// Formats the note for a response from a node's local copy.
 fn stale_note(url: &str, revision: Option<u64>, now: Timestamp) -> String {
     let revision = revision.map(|revision| format!(", revision {revision}")).unwrap_or_default();
     format!(
@@ -143,7 +143,7 @@ fn stale_note(url: &str, revision: Option<u64>, now: Timestamp) -> String {
     )
 }
 
-/// The home directory: `HOME`, or what `/etc/passwd` says (services have no `HOME`).
+/// Returns the home directory from `HOME`, or from `/etc/passwd` (services have no `HOME`).
 pub fn home() -> PathBuf {
     if let Some(home) = std::env::var_os("HOME").filter(|home| !home.is_empty()) {
         return home.into();
@@ -155,7 +155,7 @@ pub fn home() -> PathBuf {
     homes.next().and_then(|fields| fields.get(5).map(PathBuf::from)).unwrap_or_else(|| "/".into())
 }
 
-/// Whether colours are wanted on `stream`.
+/// Returns whether to use colours on a stream.
 pub fn colours(choice: clap::ColorChoice, is_terminal: bool) -> bool {
     match choice {
         clap::ColorChoice::Always => true,
@@ -168,12 +168,12 @@ pub fn colours(choice: clap::ColorChoice, is_terminal: bool) -> bool {
     }
 }
 
-/// Whether standard error is a terminal: progress may be redrawn.
+/// Returns whether standard error is a terminal, where progress can be redrawn.
 pub fn stderr_is_terminal() -> bool {
     std::io::stderr().is_terminal()
 }
 
-/// A duration as typed: `90s`, `5m`, `1h30m`, or seconds.
+/// A duration argument: `90s`, `5m`, `1h30m`, or a number of seconds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Seconds(pub Duration);
 
@@ -198,17 +198,17 @@ fn duration(text: &str) -> Option<Duration> {
     text.parse::<SignedDuration>().ok()?.try_into().ok()
 }
 
-/// A moment in the past as typed: an age (`10m`) or a time.
+/// A point in the past, given as an age (`10m`) or a timestamp.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Since {
-    /// So long ago.
+    /// A time relative to now.
     Ago(Duration),
-    /// At this time.
+    /// An absolute time.
     At(Timestamp),
 }
 
 impl Since {
-    /// Seconds since 1970.
+    /// Returns the Unix time in seconds.
     pub fn seconds(self, now: Timestamp) -> i64 {
         match self {
             Self::Ago(age) => now.as_second().saturating_sub(age.as_secs().cast_signed()),

@@ -1,4 +1,4 @@
-//! Arguments of `agent`: the node of this machine as a member of a cluster.
+//! Arguments of `agent`, which manages the local node's cluster membership.
 
 use std::path::PathBuf;
 
@@ -11,19 +11,19 @@ use crate::{complete, settings::Seconds};
 /// Commands of `agent`.
 #[derive(Debug, Subcommand)]
 pub enum AgentCommand {
-    /// Print the context of this machine's node encrypted, and the key, on one line
+    /// Print the local node's encrypted context and its key on one line
     Export(AgentExportArgs),
-    /// Add an exported context and make it the active one, for `smrmgr start -j`
+    /// Import an exported context and activate it, for use by `smrmgr start -j`
     Import(AgentImportArgs),
     /// Print the address of the cluster that `smrmgr start -j` would join
     Peer(LocalNodeArgs),
     /// Follow events, or wait for one; `cluster_started` and `drain_success` are of this node
     Events(AgentEventsArgs),
-    /// Move everything away from this machine's node
+    /// Drain the local node
     Drain(AgentDrainArgs),
-    /// Drain this machine's node, restart it, and let it work again
+    /// Drain the local node, restart it, and reactivate it
     Restart(AgentDrainArgs),
-    /// Run another version of the program; containers go on running
+    /// Upgrade the local node; containers keep running
     Upgrade(AgentUpgradeArgs),
 }
 
@@ -34,20 +34,20 @@ pub struct AgentEventsArgs {
     pub events: EventsArgs,
     #[command(flatten)]
     pub config: ConfigArg,
-    /// Directory of the node's data, when the configuration does not say it
+    /// Data directory of the node, if different from the configured one
     #[arg(long, value_name = "DIR")]
     pub data_dir: Option<String>,
 }
 
-/// Which node, and where its data is.
+/// Arguments that identify the local node and its data directory.
 #[derive(Debug, Args)]
 pub struct LocalNodeArgs {
-    /// Name of the node; what its data says when not given
+    /// Name of the node; read from its data directory by default
     #[arg(long, value_name = "NODE")]
     pub node: Option<String>,
     #[command(flatten)]
     pub config: ConfigArg,
-    /// Directory of the node's data, when the configuration does not say it
+    /// Data directory of the node, if different from the configured one
     #[arg(long, value_name = "DIR")]
     pub data_dir: Option<String>,
 }
@@ -55,7 +55,7 @@ pub struct LocalNodeArgs {
 /// Arguments of `agent export`.
 #[derive(Debug, Args)]
 pub struct AgentExportArgs {
-    /// Address others reach the node at, when it is not the context's own
+    /// External address of the node, if different from the one in the context
     #[arg(long, value_name = "HOST:PORT")]
     pub api: Option<String>,
     #[command(flatten)]
@@ -72,7 +72,7 @@ Examples:
 pub struct AgentImportArgs {
     #[command(flatten)]
     pub import: ImportArgs,
-    /// Accepted for scripts written for other versions
+    /// Accepted for compatibility with scripts for other versions
     #[arg(long, value_name = "NODE", hide = true)]
     pub node: Option<String>,
     #[command(flatten)]
@@ -84,10 +84,10 @@ pub struct AgentImportArgs {
 pub struct AgentDrainArgs {
     #[command(flatten)]
     pub local: LocalNodeArgs,
-    /// Wait until nothing of it runs there any more
+    /// Wait until the node is drained
     #[arg(long, short)]
     pub wait: bool,
-    /// Longest time to wait
+    /// Maximum time to wait
     #[arg(long, value_name = "DURATION", default_value = "6m")]
     pub timeout: Seconds,
 }
@@ -95,7 +95,7 @@ pub struct AgentDrainArgs {
 /// Arguments of `agent upgrade`.
 #[derive(Debug, Args)]
 pub struct AgentUpgradeArgs {
-    /// The new program; for a node in a container an image that is on this machine
+    /// New binary, or a local image if the node runs in a container
     #[arg(value_name = "FILE|IMAGE")]
     pub file: PathBuf,
     /// Tag of the image
@@ -103,7 +103,7 @@ pub struct AgentUpgradeArgs {
     pub tag: Option<String>,
     #[command(flatten)]
     pub local: LocalNodeArgs,
-    /// Longest time for the node to stop, and to work again
+    /// Maximum time for the node to stop, and to become ready again
     #[arg(long, value_name = "DURATION", default_value = "2m")]
     pub timeout: Seconds,
 }
@@ -123,19 +123,19 @@ voters answer. Otherwise the node goes back to the program it had, and nothing m
 nobody confirms, because this command was ended for example, goes back by itself. The former program is
 kept beside the new one as NAME.before. `smr upgrade FILE` does the node of this machine.")]
 pub struct ClusterUpgradeArgs {
-    /// The new program
+    /// New binary
     #[arg(value_name = "FILE", required_unless_present = "image")]
     pub file: Option<PathBuf>,
-    /// Only this node, by name or id; may be repeated
+    /// Upgrade only this node, by name or id; may be repeated
     #[arg(long = "node", value_name = "NODE", add = ArgValueCompleter::new(complete::nodes))]
     pub nodes: Vec<String>,
     /// Show what would be done, without doing it
     #[arg(long)]
     pub dry_run: bool,
-    /// Longest time for a node to work again
+    /// Maximum time for each node to become ready again
     #[arg(long, value_name = "DURATION", default_value = "2m")]
     pub timeout: Seconds,
-    /// An image; nodes do not take one, and this says what to do instead
+    /// Not supported: nodes cannot be upgraded from an image; prints what to do instead
     #[arg(long, value_name = "IMAGE", hide = true)]
     pub image: Option<String>,
     #[command(flatten)]
@@ -152,15 +152,15 @@ The program is tried, put in the place of the running one, and the node is resta
 on running. If the node does not work with it in time, the former program is put back. The former
 one is kept beside it as NAME.before.")]
 pub struct UpgradeArgs {
-    /// The new program
+    /// New binary
     #[arg(value_name = "FILE")]
     pub file: PathBuf,
     #[command(flatten)]
     pub config: ConfigArg,
-    /// Directory of the node's data, when the configuration does not say it
+    /// Data directory of the node, if different from the configured one
     #[arg(long, value_name = "DIR")]
     pub data_dir: Option<String>,
-    /// Longest time for the node to stop, and to work again
+    /// Maximum time for the node to stop, and to become ready again
     #[arg(long, value_name = "DURATION", default_value = "2m")]
     pub timeout: Seconds,
 }

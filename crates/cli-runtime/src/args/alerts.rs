@@ -1,4 +1,4 @@
-//! Arguments about alerts.
+//! Arguments of `alerts`.
 
 use clap::{Args, Subcommand};
 
@@ -17,6 +17,6 @@ pub struct AlertsArgs {
 /// Commands of `alerts`.
 #[derive(Debug, Subcommand)]
 pub enum AlertsCommand {
-    /// Send a test message to every receiver, and show what each answers
+    /// Send a test message to every receiver and show the responses
     Test(OutputArg),
 }

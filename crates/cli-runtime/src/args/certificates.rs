@@ -1,4 +1,4 @@
-//! Arguments about certificates.
+//! Arguments of `cert`.
 
 use clap::{Args, Subcommand, ValueEnum};
 
@@ -11,9 +11,9 @@ pub enum CertCommand {
     /// List issued certificates
     #[command(visible_alias = "list")]
     Ls(CertListArgs),
-    /// Refuse a certificate from now on, or all of a node or user
+    /// Revoke a certificate, or all certificates of a node or user
     Revoke(CertRevokeArgs),
-    /// Replace the cluster's authority
+    /// Rotate the cluster's certificate authority (CA)
     #[command(after_help = "\
 Examples:
   smrctl cert rotate-ca            # all steps, waiting between them
@@ -29,7 +29,7 @@ certificates before. `cancel` gives the new one up, as long as it has not signed
 /// Arguments of `cert ls`.
 #[derive(Debug, Args)]
 pub struct CertListArgs {
-    /// Only valid ones that end within this time; a week when none is given
+    /// List only valid certificates that expire within this time; one week if no value is given
     #[arg(long, value_name = "DURATION", num_args = 0..=1, default_missing_value = "7d",
           require_equals = true)]
     pub expiring: Option<Seconds>,
@@ -43,7 +43,7 @@ pub struct CertRevokeArgs {
     /// Serial number, or the name of a node or user
     #[arg(value_name = "SERIAL|NAME")]
     pub which: String,
-    /// Why, for people
+    /// Reason for the revocation, as free text
     #[arg(long, value_name = "TEXT", default_value = "", hide_default_value = true)]
     pub reason: String,
 }
@@ -51,30 +51,30 @@ pub struct CertRevokeArgs {
 /// Arguments of `cert rotate-ca`.
 #[derive(Debug, Args)]
 pub struct RotateArgs {
-    /// Step; all of them when not given
+    /// Step to run; all steps by default
     #[arg(value_enum, value_name = "STEP")]
     pub step: Option<RotateStep>,
-    /// Also while nodes that are down, or users, would be left behind
+    /// Proceed even if users or nodes that are down would be locked out
     #[arg(long)]
     pub force: bool,
-    /// Longest time to wait for the nodes between two steps
+    /// Maximum time to wait for the nodes between steps
     #[arg(long, value_name = "DURATION", default_value = "5m")]
     pub timeout: Seconds,
     #[command(flatten)]
     pub output: OutputArg,
 }
 
-/// Steps of replacing the authority.
+/// Steps of a CA rotation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum RotateStep {
-    /// Make a new authority that everybody trusts
+    /// Create a new CA and trust it alongside the old one
     Begin,
-    /// Let the new one sign
+    /// Start signing with the new CA
     Switch,
-    /// Trust the old one no more
+    /// Stop trusting the old CA
     Finish,
-    /// Show how far it is
+    /// Show the progress of the rotation
     Status,
-    /// Give up the new one
+    /// Discard the new CA
     Cancel,
 }

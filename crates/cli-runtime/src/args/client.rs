@@ -16,60 +16,60 @@ use crate::{complete, settings::Seconds};
 /// Commands that talk to a cluster.
 #[derive(Debug, Subcommand)]
 pub enum ClientCommand {
-    /// Create or change objects
+    /// Create or update objects
     Apply(ApplyArgs),
-    /// Delete objects, and their containers
+    /// Delete objects and their containers
     #[command(visible_alias = "delete")]
     Remove(RemoveArgs),
     /// Show what `apply` would change
     Diff(DiffArgs),
     /// Render a pack or file without applying it
     Template(TemplateArgs),
-    /// Write a Compose file as definitions
+    /// Convert a Compose file to definitions
     Convert(ConvertArgs),
-    /// Make packs, push, pull, sign and check them
+    /// Create, push, pull, sign and verify packs
     Pack(super::pack::PackArgs),
-    /// Show where replicas would go, without applying
+    /// Show where replicas would be placed, without applying
     Plan(PlanArgs),
-    /// Show, stop and take back changes on their way
+    /// Show, pause and undo rollouts
     #[command(subcommand)]
     Rollout(RolloutCommand),
-    /// Show Git repositories and how the cluster compares with them
+    /// Show Git repositories and their sync status
     Gitops(GitopsArgs),
-    /// As `gitops sync`
+    /// Same as `gitops sync`
     #[command(hide = true)]
     Sync(GitopsActionArgs),
-    /// As `gitops refresh`
+    /// Same as `gitops refresh`
     #[command(hide = true)]
     Refresh(GitopsActionArgs),
-    /// As `gitops commit`
+    /// Same as `gitops commit`
     #[command(hide = true)]
     Commit(GitopsCommitArgs),
     /// Show replicas and their states
     Ps(PsArgs),
-    /// Show replicas, their images, or restart one
+    /// Show replicas or their images, or restart one
     Containers(ContainersArgs),
     /// List the objects of a kind
     List(ListArgs),
     /// Show the definition of an object
     Get(GetArgs),
-    /// Show everything known about a replica or object
+    /// Show details of a replica or object
     #[command(visible_alias = "describe")]
     Inspect(InspectArgs),
-    /// Change an object in an editor
+    /// Edit an object in a text editor
     Edit(EditArgs),
-    /// Restart a replica at once, or all replicas of an object one after the other
+    /// Restart one replica immediately, or all replicas of an object one at a time
     Restart(RestartArgs),
     /// Change the number of replicas of an object
     Scale(super::ScaleArgs),
-    /// Show the log of a replica, or of all replicas of an object
+    /// Show the logs of a replica, or of all replicas of an object
     Logs(LogsArgs),
-    /// Show what the node did about a replica, step by step
+    /// Show the steps that the node took to reconcile a replica
     #[command(visible_alias = "debug")]
     Trace(TraceArgs),
     /// Run a command in a container
     Exec(ExecArgs),
-    /// Run one command in a new container beside an object, with its variables, volumes and networks
+    /// Run a one-off command in a new container with an object's variables, volumes and networks
     #[command(after_help = "\
 Examples:
   smrctl run shop/app -- ./manage.py migrate
@@ -77,15 +77,15 @@ Examples:
     Run(RunArgs),
     /// Follow events, or wait for one
     Events(EventsArgs),
-    /// Show and manage contexts: clusters and credentials
+    /// Show and manage contexts (clusters and credentials)
     Context(ContextArgs),
-    /// Show processors and memory that replicas or nodes use
+    /// Show CPU and memory usage of replicas or nodes
     #[command(after_help = "\
 Examples:
   smrctl top                        # replicas, the busiest first
   smrctl top nodes --sort memory")]
     Top(TopArgs),
-    /// Show what is wrong now, and who was told of it
+    /// Show active alerts and which receivers were notified
     #[command(after_help = "\
 Examples:
   smrctl alerts
@@ -93,49 +93,50 @@ Examples:
     Alerts(AlertsArgs),
     /// Show the images of replicas
     Images(OutputArg),
-    /// Send images to the cluster without a registry, and show where they are
+    /// Push images to the cluster without a registry, and show which nodes have them
     #[command(subcommand)]
     Image(ImageCommand),
-    /// Keep credentials of private registries for all nodes
+    /// Manage private registry credentials for all nodes
     #[command(subcommand)]
     Registry(RegistryCommand),
-    /// Show and change nodes
+    /// Show and manage nodes
     Node(NodeArgs),
-    /// List nodes, as `node ls` does
+    /// List nodes; same as `node ls`
     Nodes(NodesArgs),
-    /// Show members and settings of the cluster, hand over the lead
+    /// Show cluster members and settings, or transfer leadership
     #[command(subcommand)]
     Cluster(ClusterCommand),
-    /// Show the network between containers
+    /// Show and manage the container network
     #[command(subcommand, visible_alias = "network")]
     Net(NetCommand),
-    /// Show where the data of replicas are, or let them be forgotten
+    /// Show and manage the locations of replica volumes
     #[command(subcommand, visible_alias = "volumes")]
     Volume(VolumeCommand),
-    /// Let other machines join
+    /// Manage join tokens for new nodes
     #[command(subcommand)]
     Token(TokenCommand),
-    /// Show and revoke certificates, replace the authority
+    /// List and revoke certificates, or rotate the CA
     #[command(subcommand)]
     Cert(CertCommand),
-    /// Open live pages of the cluster in a browser
+    /// Open the live dashboard in a browser
     Dashboard(DashboardArgs),
-    /// Show whether the node and its parts work
+    /// Show the health of the node and its components
     Health(OutputArg),
-    /// Explain the fields of a kind, or where replicas are and why
+    /// Explain the fields of a kind, or the placement of replicas
     Explain(ExplainArgs),
     /// Print the JSON Schema of definitions, for editors
     Schema,
-    /// Show versions of client and node
+    /// Show the client and node versions
     Version(VersionArgs),
-    /// Print the completion script of a shell
+    /// Print a shell completion script
     Completion(CompletionArgs),
 }
 
-/// Where definitions come from.
+/// Sources of definitions.
 #[derive(Debug, Args)]
 pub struct SourceArgs {
-    /// File, directory, Compose file, pack, archive of one (.tar.gz, .zip), http(s) or oci URL, or `-` for standard input
+    /// File, directory, Compose file, pack, pack archive (.tar.gz, .zip), http(s) or oci URL, or
+    /// `-` for standard input
     #[arg(value_name = "SOURCE", required = true, value_hint = clap::ValueHint::AnyPath)]
     pub sources: Vec<String>,
     #[command(flatten)]
@@ -150,21 +151,21 @@ pub struct VariableArgs {
     /// Set a variable of a pack or Compose file
     #[arg(long, value_name = "KEY=VALUE")]
     pub set: Vec<String>,
-    /// Set a variable of a pack or Compose file to the text of a file
+    /// Set a variable of a pack or Compose file to the contents of a file
     #[arg(long, value_name = "KEY=FILE")]
     pub set_file: Vec<String>,
-    /// Run the services of a profile of a Compose file, too; `*` is all
+    /// Also run the services of this Compose profile; `*` enables all profiles
     #[arg(long, value_name = "NAME")]
     pub profile: Vec<String>,
-    /// Name of a Compose file's project, which becomes the group
+    /// Compose project name, used as the group
     #[arg(long, short, value_name = "NAME")]
     pub project_name: Option<String>,
 }
 
-/// `-f`, which other tools want before the name of a file.
+/// The `-f` flag, which other tools require before a file name.
 #[derive(Debug, Args)]
 pub struct FileFlag {
-    /// Accepted for the habits of other tools: sources are named without it
+    /// Accepted for compatibility with other tools; sources do not need it
     #[arg(short = 'f', long = "filename", hide = true, action = clap::ArgAction::Count)]
     pub filename: u8,
 }
@@ -174,13 +175,15 @@ pub struct FileFlag {
 pub struct ApplyArgs {
     #[command(flatten)]
     pub source: SourceArgs,
-    /// Check and compare only; change nothing
+    /// Validate and compare without changing anything
     #[arg(long)]
     pub dry_run: bool,
-    /// Move objects that say nothing about nodes to this node; they stay on the one they were applied at otherwise
+    /// Move objects without placement rules to this node; by default they stay on the node they
+    /// were applied at
     #[arg(long)]
     pub here: bool,
-    /// Remove services that were taken out of the Compose file since it was applied last; volumes stay
+    /// Remove services that were deleted from the Compose file since the last apply; volumes are
+    /// kept
     #[arg(long)]
     pub remove_orphans: bool,
     #[command(flatten)]
@@ -189,16 +192,17 @@ pub struct ApplyArgs {
     pub output: OutputArg,
 }
 
-/// Whether and how long a command waits for the replicas that it changes.
+/// Flags that control waiting for the replicas that a command changes.
 #[derive(Debug, Args)]
 pub struct WaitArgs {
     /// Wait until all replicas are ready
     #[arg(long, short)]
     pub wait: bool,
-    /// Longest time to wait
+    /// Maximum time to wait
     #[arg(long, value_name = "DURATION", default_value = "5m", requires = "wait")]
     pub timeout: Seconds,
-    /// With `--wait`: how long new containers without a readiness check must stay up; `update.monitor`, or 5s, when not given
+    /// With `--wait`: how long new containers without a readiness check must stay up; defaults to
+    /// `update.monitor`, or 5s
     #[arg(long, value_name = "DURATION", env = "SMR_MONITOR", hide_env = true)]
     pub monitor: Option<Seconds>,
 }
@@ -206,26 +210,27 @@ pub struct WaitArgs {
 /// Arguments of `remove`.
 #[derive(Debug, Args)]
 pub struct RemoveArgs {
-    /// Resource, file, directory, Compose file, pack, archive of one (.tar.gz, .zip), http(s) or oci URL, or `-`
+    /// Resource, file, directory, Compose file, pack, pack archive (.tar.gz, .zip), http(s) or oci
+    /// URL, or `-`
     #[arg(value_name = "SOURCE", required = true, add = ArgValueCompleter::new(complete::sources))]
     pub sources: Vec<String>,
     #[command(flatten)]
     pub variables: VariableArgs,
     #[command(flatten)]
     pub flag: FileFlag,
-    /// Of a `gitops` object: leave what came from its repository running, without an owner
+    /// For a `gitops` object: keep the objects from its repository running, without an owner
     #[arg(long)]
     pub keep: bool,
-    /// Do not ask before an application is removed with its `gitops` object
+    /// Do not ask for confirmation before removing a `gitops` object with its application
     #[arg(long, short = 'y')]
     pub yes: bool,
-    /// Remove the volumes of Compose files, too, with what is in them
+    /// Also remove the volumes of Compose files, including their data
     #[arg(long)]
     pub volumes: bool,
-    /// Wait until all their containers are gone
+    /// Wait until all their containers are removed
     #[arg(long, short)]
     pub wait: bool,
-    /// Longest time to wait
+    /// Maximum time to wait
     #[arg(long, value_name = "DURATION", default_value = "5m", requires = "wait")]
     pub timeout: Seconds,
 }
@@ -235,7 +240,7 @@ pub struct RemoveArgs {
 pub struct DiffArgs {
     #[command(flatten)]
     pub source: SourceArgs,
-    /// End with exit code 1 if anything would change
+    /// Exit with code 1 if anything would change
     #[arg(long)]
     pub exit_code: bool,
 }
@@ -268,12 +273,12 @@ pub struct PsArgs {
     pub view: ReplicaView,
 }
 
-/// How to show replicas.
+/// Display options for replicas.
 #[derive(Debug, Args)]
 pub struct ReplicaView {
     #[command(flatten)]
     pub output: OutputArg,
-    /// Show again whenever something changes
+    /// Refresh the output whenever something changes
     #[arg(long, short)]
     pub watch: bool,
 }
@@ -293,20 +298,20 @@ pub struct ContainersArgs {
 pub enum ContainersCommand {
     /// Show the images of replicas
     Images(OutputArg),
-    /// Restart a replica at once, or all replicas of an object one after the other
+    /// Restart one replica immediately, or all replicas of an object one at a time
     Restart(RestartArgs),
 }
 
 /// Arguments of `list`.
 #[derive(Debug, Args)]
 pub struct ListArgs {
-    /// Kind of object; all when not given
+    /// Kind of object; all kinds by default
     #[arg(value_name = "KIND", add = ArgValueCompleter::new(complete::kinds))]
     pub kind: Option<Kind>,
-    /// Only objects with these labels, such as `a=b,c!=d,e,!f`
+    /// Filter by labels, such as `a=b,c!=d,e,!f`
     #[arg(long, short = 'l', value_name = "SELECTOR")]
     pub selector: Option<String>,
-    /// Only objects of this prefix, such as `traefik.io/v1`
+    /// Filter by prefix, such as `traefik.io/v1`
     #[arg(long, value_name = "PREFIX")]
     pub prefix: Option<String>,
     #[command(flatten)]
@@ -321,7 +326,7 @@ pub struct GetArgs {
     /// Show confidential values (administrators only)
     #[arg(long)]
     pub reveal: bool,
-    /// Shape of the output
+    /// Output format
     #[arg(short, long, alias = "o", value_enum, default_value = "json", value_name = "FORMAT")]
     pub output: Data,
 }
@@ -329,26 +334,26 @@ pub struct GetArgs {
 /// Arguments of `inspect`.
 #[derive(Debug, Args)]
 pub struct InspectArgs {
-    /// Replica as `ps` shows it, or its last part only; or KIND/GROUP/NAME
+    /// Replica as shown by `ps` or just its last part, or KIND/GROUP/NAME
     #[arg(value_name = "RESOURCE", value_parser = super::replica,
           add = ArgValueCompleter::new(complete::resources))]
     pub resource: ObjectRef,
     /// Show confidential values (administrators only)
     #[arg(long)]
     pub reveal: bool,
-    /// Shape of the output
+    /// Output format
     #[arg(short, long, alias = "o", value_enum, default_value = "json", value_name = "FORMAT")]
     pub output: Data,
 }
 
-/// Shape of a single object.
+/// Output format for a single object.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum Data {
     /// JSON
     Json,
     /// YAML
     Yaml,
-    /// Its name
+    /// Name only
     Name,
 }
 
@@ -359,13 +364,13 @@ pub struct EditArgs {
     pub resource: ResourceArg,
 }
 
-/// Which container of a replica.
+/// Selector for one of a replica's containers.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, ValueEnum)]
 pub enum Part {
-    /// The container itself
+    /// The main container
     #[default]
     Main,
-    /// Its init container
+    /// The init container
     Init,
 }
 
@@ -374,7 +379,7 @@ pub enum Part {
 pub struct RestartArgs {
     #[command(flatten)]
     pub replica: ReplicaArg,
-    /// Only if the image of an object is another one at its registry by now, with that
+    /// Restart an object only if its registry has a different image for the tag, and use that image
     #[arg(long)]
     pub pull: bool,
     #[command(flatten)]
@@ -386,28 +391,28 @@ pub struct RestartArgs {
 pub struct LogsArgs {
     #[command(flatten)]
     pub replica: ReplicaArg,
-    /// What the container before the present one wrote, for example before it died
+    /// Show the logs of the previous container, for example after a crash
     #[arg(short, long, conflicts_with = "follow")]
     pub previous: bool,
-    /// Go on with what is written from now on
+    /// Follow new output
     #[arg(short, long, alias = "f")]
     pub follow: bool,
-    /// Only the last lines
+    /// Show only this many of the last lines
     #[arg(long, short = 'n', value_name = "LINES")]
     pub tail: Option<u64>,
-    /// Only what was written after: `10m`, or `2026-01-31T10:00:00Z`
+    /// Show only lines written after this time: `10m` ago, or `2026-01-31T10:00:00Z`
     #[arg(long, value_name = "TIME")]
     pub since: Option<crate::settings::Since>,
-    /// Only what was written up to: `10m` ago, or `2026-01-31T10:00:00Z`
+    /// Show only lines written up to this time: `10m` ago, or `2026-01-31T10:00:00Z`
     #[arg(long, value_name = "TIME")]
     pub until: Option<crate::settings::Since>,
-    /// Only lines in which this regular expression is found; `(?i)` before it ignores case
+    /// Show only lines that match this regular expression; prefix it with `(?i)` to ignore case
     #[arg(long, value_name = "PATTERN")]
     pub grep: Option<String>,
-    /// Begin lines with their time
+    /// Prefix each line with its timestamp
     #[arg(long, short)]
     pub timestamps: bool,
-    /// Which container
+    /// Container to show
     #[arg(long, value_enum, default_value_t, value_name = "CONTAINER")]
     pub container: Part,
 }
@@ -417,13 +422,13 @@ pub struct LogsArgs {
 pub struct TraceArgs {
     #[command(flatten)]
     pub replica: ReplicaArg,
-    /// Go on with what happens from now on
+    /// Follow new entries
     #[arg(short, long, alias = "f")]
     pub follow: bool,
-    /// Only the last lines
+    /// Show only this many of the last lines
     #[arg(long, short = 'n', value_name = "LINES")]
     pub tail: Option<u64>,
-    /// Which container
+    /// Container to show
     #[arg(long, value_enum, default_value_t, value_name = "CONTAINER")]
     pub container: Part,
 }
@@ -433,19 +438,19 @@ pub struct TraceArgs {
 pub struct ExecArgs {
     #[command(flatten)]
     pub replica: ReplicaArg,
-    /// Command in one text, split as a shell does
+    /// Command as a single string, split into words like in a shell
     #[arg(short, long = "command", alias = "c", value_name = "COMMAND", conflicts_with = "words")]
     pub command: Option<String>,
-    /// With input, and with a terminal if this is one
+    /// Attach standard input, and allocate a terminal when run from one
     #[arg(short = 'i', long = "it", visible_alias = "interactive")]
     pub interactive: bool,
-    /// With a terminal; `-it` gives input and a terminal
+    /// Allocate a terminal; `-it` also attaches standard input
     #[arg(short, long)]
     pub tty: bool,
     /// Run as this user
     #[arg(short, long, value_name = "USER", default_value = "", hide_default_value = true)]
     pub user: String,
-    /// Command and arguments; `/bin/sh` when not given (on a terminal as with `-it`)
+    /// Command and arguments; defaults to `/bin/sh` (which implies `-it` on a terminal)
     #[arg(trailing_var_arg = true, value_name = "COMMAND")]
     pub words: Vec<String>,
 }
@@ -453,7 +458,7 @@ pub struct ExecArgs {
 /// Arguments of `run`.
 #[derive(Debug, Args)]
 pub struct RunArgs {
-    /// Program that gets the command as its arguments, instead of the entry point; `""` for none
+    /// Override the entry point, which receives the command as arguments; `""` clears it
     #[arg(long, value_name = "PROGRAM")]
     pub entrypoint: Option<String>,
     #[command(flatten)]
@@ -463,36 +468,36 @@ pub struct RunArgs {
 /// Arguments of `events`.
 #[derive(Debug, Args)]
 pub struct EventsArgs {
-    /// Wait for an event of this type, or return at once if the state already holds
+    /// Wait for an event of this type; return immediately if that state is already reached
     #[arg(long, value_name = "TYPE")]
     pub wait: Option<String>,
-    /// Only events of this resource
+    /// Show only events of this resource
     #[arg(long, value_name = "RESOURCE", add = ArgValueCompleter::new(complete::replicas))]
     pub resource: Option<ObjectRef>,
-    /// Longest time to wait; no limit when not given
+    /// Maximum time to wait; unlimited by default
     #[arg(long, value_name = "DURATION", requires = "wait")]
     pub timeout: Option<Seconds>,
-    /// Begin with events at or after this revision
+    /// Start at this revision
     #[arg(long, value_name = "REVISION")]
     pub from: Option<u64>,
-    /// Show past events and end
+    /// Show past events and exit
     #[arg(long, visible_alias = "past", conflicts_with = "wait")]
     pub no_follow: bool,
-    /// Node that `cluster_started` and `drain_success` are waited for; the one that answers, and
-    /// any, when not given
+    /// Node to wait for; by default the contacted node for `cluster_started`, and any node for
+    /// `drain_success`
     #[arg(long, value_name = "NODE", add = ArgValueCompleter::new(complete::nodes))]
     pub node: Option<String>,
-    /// Shape of the output: lines of JSON after `event: ` (table), or lines of JSON
+    /// Output format: JSON lines prefixed with `event: ` (table), or plain JSON lines
     #[arg(short, long, alias = "o", value_enum, default_value = "table", value_name = "FORMAT")]
     pub output: EventOutput,
 }
 
-/// Shape of events.
+/// Output format for events.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum EventOutput {
-    /// `event: ` and JSON
+    /// JSON lines prefixed with `event: `
     Table,
-    /// Lines of JSON
+    /// JSON lines
     Json,
     /// Time, type, resource and message
     Wide,
@@ -516,7 +521,7 @@ Examples:
   smrctl explain containers/shop/web              # where its replicas are, and why
   smrctl explain containers/shop/shop-web-2       # one of them")]
 pub struct ExplainArgs {
-    /// Kind, and field below it: `containers.spec.ports`; or an object or replica
+    /// Kind with an optional field path (`containers.spec.ports`), or an object or replica
     #[arg(value_name = "KIND[.FIELD]|RESOURCE", add = ArgValueCompleter::new(complete::explained))]
     pub path: String,
     #[command(flatten)]
@@ -526,7 +531,7 @@ pub struct ExplainArgs {
 /// Arguments of `version`.
 #[derive(Debug, Args)]
 pub struct VersionArgs {
-    /// Only the version of this program
+    /// Show only the client version
     #[arg(long)]
     pub client: bool,
     #[command(flatten)]
@@ -541,7 +546,7 @@ pub struct CompletionArgs {
     pub shell: Shell,
 }
 
-/// Shells.
+/// Shells with completion support.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum Shell {
     /// bash
@@ -555,10 +560,10 @@ pub enum Shell {
 /// Arguments of `generate`.
 #[derive(Debug, Args)]
 pub struct GenerateArgs {
-    /// Directory the reference is written to
+    /// Directory to write the reference to
     #[arg(value_name = "DIR")]
     pub dir: PathBuf,
-    /// Write nothing; fail if a file is not as it would be written
+    /// Write nothing; fail if a file is out of date
     #[arg(long)]
     pub check: bool,
 }

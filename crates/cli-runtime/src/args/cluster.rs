@@ -1,4 +1,4 @@
-//! Arguments about the cluster: nodes, the lead, settings, join tokens.
+//! Arguments for nodes, leadership, cluster settings and join tokens.
 
 use clap::{Args, Subcommand, ValueEnum};
 use clap_complete::ArgValueCompleter;
@@ -7,7 +7,7 @@ use smr_model::NodeRole;
 use super::{Data, OutputArg};
 use crate::{complete, settings::Seconds};
 
-/// Arguments of `node`; without a command, nodes are listed.
+/// Arguments of `node`. Without a subcommand, it lists the nodes.
 #[derive(Debug, Args)]
 #[command(
     args_conflicts_with_subcommands = true,
@@ -31,24 +31,24 @@ pub enum NodesCommand {
     /// List nodes; the leader is marked
     #[command(visible_alias = "list")]
     Ls(OutputArg),
-    /// Show everything known about a node
+    /// Show details of a node
     #[command(visible_alias = "describe")]
     Inspect(NodeInspectArgs),
-    /// Let a node have a vote
+    /// Allow a node to be a voter
     Promote(NodeArg),
-    /// Take a node's vote; it keeps its copy and its containers
+    /// Make a node a non-voter; it keeps its copy of the state and its containers
     Demote(NodeArg),
-    /// Move everything away from a node, and place nothing new on it
+    /// Move all replicas off a node and schedule no new ones on it
     Drain(NodeDrainArgs),
-    /// Place nothing new on a node; what is there stays
+    /// Schedule no new replicas on a node; existing ones stay
     #[command(visible_alias = "pause")]
     Cordon(NodeArg),
-    /// Place on a node again, after `drain` or `cordon`
+    /// Make a node schedulable again after `drain` or `cordon`
     #[command(visible_alias = "activate")]
     Uncordon(NodeArg),
     /// Change the labels of a node
     Label(NodeLabelArgs),
-    /// Remove a node from the cluster for good
+    /// Remove a node from the cluster permanently
     #[command(visible_alias = "remove")]
     Rm(NodeRmArgs),
 }
@@ -66,7 +66,7 @@ pub struct NodeArg {
 pub struct NodeInspectArgs {
     #[command(flatten)]
     pub node: NodeArg,
-    /// Shape of the output
+    /// Output format
     #[arg(short, long, alias = "o", value_enum, default_value = "json", value_name = "FORMAT")]
     pub output: Data,
 }
@@ -76,13 +76,14 @@ pub struct NodeInspectArgs {
 pub struct NodeDrainArgs {
     #[command(flatten)]
     pub node: NodeArg,
-    /// Wait until nothing runs there any more but what no other node can run
+    /// Wait until only replicas that cannot run elsewhere remain on the node
     #[arg(long, short)]
     pub wait: bool,
-    /// Also stop what no other node can run, before the machine is powered off; it starts again with `node activate`
+    /// Also stop replicas that cannot run elsewhere, before powering off; `node activate` starts
+    /// them again
     #[arg(long)]
     pub stop: bool,
-    /// Longest time to wait
+    /// Maximum time to wait
     #[arg(long, value_name = "DURATION", default_value = "6m", requires = "wait")]
     pub timeout: Seconds,
 }
@@ -92,7 +93,7 @@ pub struct NodeDrainArgs {
 pub struct NodeLabelArgs {
     #[command(flatten)]
     pub node: NodeArg,
-    /// `KEY=VALUE` to set a label, `KEY-` to take one away
+    /// `KEY=VALUE` to set a label, `KEY-` to remove one
     #[arg(value_name = "KEY=VALUE|KEY-", required = true)]
     pub changes: Vec<String>,
 }
@@ -102,7 +103,7 @@ pub struct NodeLabelArgs {
 pub struct NodeRmArgs {
     #[command(flatten)]
     pub node: NodeArg,
-    /// Also a node that answers
+    /// Remove the node even if it is still responding
     #[arg(long, short)]
     pub force: bool,
 }
@@ -110,13 +111,13 @@ pub struct NodeRmArgs {
 /// Commands of `cluster`.
 #[derive(Debug, Subcommand)]
 pub enum ClusterCommand {
-    /// Show members, votes and the leader
+    /// Show members, voters and the leader
     Status(OutputArg),
-    /// Print the node that leads
+    /// Print the current leader
     Leader(OutputArg),
-    /// Hand the lead to another voter
+    /// Transfer leadership to another voter
     Transfer(TransferArgs),
-    /// Show or change settings of the whole cluster
+    /// Show or change cluster-wide settings
     #[command(after_help = "\
 Examples:
   smrctl cluster settings
@@ -131,7 +132,7 @@ down_after (1s to 10m, or default)")]
 /// Arguments of `cluster transfer`.
 #[derive(Debug, Args)]
 pub struct TransferArgs {
-    /// Name or id of a voter; the most up to date one when not given
+    /// Name or id of a voter; defaults to the most up-to-date one
     #[arg(value_name = "NODE", add = ArgValueCompleter::new(complete::nodes))]
     pub node: Option<String>,
 }
@@ -149,7 +150,7 @@ pub struct SettingsArgs {
 /// Commands of `token`.
 #[derive(Debug, Subcommand)]
 pub enum TokenCommand {
-    /// Make a token that lets other machines join
+    /// Create a token that lets other machines join
     #[command(after_help = "\
 Examples:
   smrctl token create                                       # one node, within an hour
@@ -163,7 +164,7 @@ argument.")]
     /// List tokens, without their secrets
     #[command(visible_alias = "list")]
     Ls(OutputArg),
-    /// Delete a token: it lets nobody in any more
+    /// Delete a token so that no more nodes can join with it
     #[command(visible_alias = "remove")]
     Rm(TokenRmArgs),
 }
@@ -171,24 +172,24 @@ argument.")]
 /// Arguments of `token create`.
 #[derive(Debug, Args)]
 pub struct TokenCreateArgs {
-    /// What nodes that join with it become
+    /// Role of the nodes that join with this token
     #[arg(long, value_enum, value_name = "ROLE", default_value = "voter")]
     pub role: RoleArg,
-    /// How many nodes may join with it
+    /// Number of nodes that may join with this token
     #[arg(long, value_name = "N", default_value_t = 1,
           value_parser = clap::value_parser!(u32).range(1..=1000))]
     pub uses: u32,
-    /// How long it is valid
+    /// How long the token is valid
     #[arg(long, value_name = "DURATION", default_value = "1h")]
     pub ttl: Seconds,
-    /// What it is for
+    /// Description of the token's purpose
     #[arg(long, value_name = "TEXT", default_value = "", hide_default_value = true)]
     pub description: String,
-    /// Where the other machine reaches the control API; may be repeated; the addresses of all
-    /// ready nodes when not given
+    /// Control API URL for the joining machine; may be repeated; defaults to the addresses of all
+    /// ready nodes
     #[arg(long = "endpoint", value_name = "URL")]
     pub endpoints: Vec<String>,
-    /// Print the token only
+    /// Print only the token
     #[arg(long, short)]
     pub quiet: bool,
     #[command(flatten)]
@@ -198,17 +199,17 @@ pub struct TokenCreateArgs {
 /// Arguments of `token rm`.
 #[derive(Debug, Args)]
 pub struct TokenRmArgs {
-    /// Id of the token, as `token ls` shows it
+    /// Id of the token, as shown by `token ls`
     #[arg(value_name = "ID")]
     pub id: String,
 }
 
-/// What a node may become.
+/// The role of a joining node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum RoleArg {
-    /// It may be given a vote
+    /// May become a voter
     Voter,
-    /// It never votes
+    /// Never votes
     Worker,
 }
 

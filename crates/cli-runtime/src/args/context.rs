@@ -13,7 +13,7 @@ pub struct ContextArgs {
     pub command: Option<ContextCommand>,
 }
 
-/// Commands of `context`; without one, the name of the active context is printed.
+/// Commands of `context`. Without a subcommand, it prints the name of the active context.
 #[derive(Debug, Subcommand)]
 pub enum ContextCommand {
     /// List contexts; the active one is marked
@@ -21,11 +21,11 @@ pub enum ContextCommand {
     List(OutputArg),
     /// Print the name of the active context
     Current,
-    /// Make a context the active one
+    /// Activate a context
     Switch(SwitchArgs),
-    /// Print a context encrypted, and the key, on one line
+    /// Print an encrypted context and its key on one line
     Export(ExportArgs),
-    /// Add an exported context and make it the active one
+    /// Import an exported context and activate it
     Import(ImportArgs),
     /// Remove a context
     #[command(visible_alias = "rm")]
@@ -43,7 +43,7 @@ pub struct ContextNameArg {
 /// Arguments of `context switch`.
 #[derive(Debug, Args)]
 pub struct SwitchArgs {
-    /// Name of the context; asked for when not given
+    /// Name of the context; prompted for if omitted
     #[arg(value_name = "NAME", add = ArgValueCompleter::new(complete::contexts))]
     pub name: Option<String>,
 }
@@ -51,11 +51,11 @@ pub struct SwitchArgs {
 /// Arguments of `context export`.
 #[derive(Debug, Args)]
 pub struct ExportArgs {
-    /// Name of the context; the active one when not given
+    /// Name of the context; defaults to the active one
     #[arg(value_name = "NAME", num_args = 0..=2,
           add = ArgValueCompleter::new(complete::contexts))]
     pub names: Vec<String>,
-    /// Address others reach the cluster at, when it is not the context's own
+    /// External address of the cluster, if different from the one in the context
     #[arg(long, value_name = "HOST:PORT")]
     pub api: Option<String>,
 }
@@ -63,17 +63,16 @@ pub struct ExportArgs {
 /// Arguments of `context import`.
 #[derive(Debug, Args)]
 pub struct ImportArgs {
-    /// Encrypted text and key, as `context export` printed them; what is missing is read from
-    /// standard input
+    /// Encrypted context and key from `context export`; missing parts are read from standard input
     #[arg(value_name = "TEXT KEY", num_args = 0..=2)]
     pub parts: Vec<String>,
-    /// Name of the context instead of the host of its address
+    /// Name for the context; defaults to the host of its address
     #[arg(long, value_name = "NAME")]
     pub name: Option<String>,
     /// Replace a context of the same name without asking
     #[arg(short, long = "yes", alias = "y")]
     pub yes: bool,
-    /// Do not try whether the cluster accepts it
+    /// Do not check that the cluster accepts the context
     #[arg(long)]
     pub offline: bool,
 }

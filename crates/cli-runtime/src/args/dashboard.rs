@@ -20,27 +20,27 @@ Examples:
 
 Links with `--at` need `dashboard.listen` in the `smr.toml` of that node.")]
 pub struct DashboardArgs {
-    /// Resource to begin with: KIND/GROUP/NAME
+    /// Resource to open first: KIND/GROUP/NAME
     #[arg(value_name = "RESOURCE", add = ArgValueCompleter::new(complete::resources))]
     pub resource: Option<ObjectRef>,
-    /// Port on 127.0.0.1, 0 for any; 1444 or the next free one when not given
+    /// Port on 127.0.0.1, or 0 for any; defaults to 1444 or the next free port
     #[arg(long, value_name = "PORT")]
     pub port: Option<u16>,
-    /// Let nobody change anything
+    /// Disallow changes through the dashboard
     #[arg(long)]
     pub read_only: bool,
-    /// Print the link and start no browser
+    /// Print the link without opening a browser
     #[arg(long)]
     pub no_browser: bool,
-    /// Make a link to the pages that this node serves, for another device: name of the node, or HOST:PORT where a
-    /// browser reaches it
+    /// Create a link for another device to the dashboard served by this node: a node name, or the
+    /// HOST:PORT that the browser connects to
     #[arg(long, value_name = "NODE[:PORT]", conflicts_with_all = ["port", "read_only", "no_browser"],
           add = ArgValueCompleter::new(complete::nodes))]
     pub at: Option<String>,
-    /// With --at: what that browser may do, and no more than you
+    /// With --at: role of the browser session, limited to your own role
     #[arg(long, value_enum, value_name = "ROLE", default_value = "viewer", requires = "at")]
     pub role: UserRole,
-    /// With --at: how long that browser stays signed in, 30d at most
+    /// With --at: how long the browser stays signed in, at most 30d
     #[arg(long = "for", value_name = "DURATION", default_value = "12h", requires = "at")]
     pub duration: Seconds,
 }

@@ -1,4 +1,4 @@
-//! Arguments about Git repositories.
+//! Arguments of `gitops`.
 
 use clap::{Args, Subcommand};
 
@@ -18,17 +18,17 @@ pub struct GitopsArgs {
 /// Commands of `gitops`.
 #[derive(Debug, Subcommand)]
 pub enum GitopsCommand {
-    /// Show repositories and their newest commits
+    /// Show repositories and their latest commits
     Repositories(OutputArg),
-    /// Show the objects of a repository, and which of them differ
+    /// Show the objects of a repository and which of them have drifted
     Definitions(GitopsViewArgs),
     /// Show what a sync would change, field by field
     Diff(GitopsViewArgs),
     /// Show which commits were applied, and what they changed
     History(GitopsViewArgs),
-    /// Look for a new commit, and apply what differs
+    /// Fetch the latest commit and apply the differences
     Sync(GitopsActionArgs),
-    /// Look for a new commit now
+    /// Check for a new commit now
     Refresh(GitopsActionArgs),
     /// Change a definition in the repository
     #[command(after_help = "\
@@ -51,10 +51,10 @@ pub struct GitopsViewArgs {
 pub struct GitopsActionArgs {
     #[command(flatten)]
     pub resource: ResourceArg,
-    /// Wait until it is done; after a sync until all replicas are ready
+    /// Wait for completion; after a sync, also until all replicas are ready
     #[arg(long, short)]
     pub wait: bool,
-    /// Longest time to wait
+    /// Maximum time to wait
     #[arg(long, value_name = "DURATION", default_value = "5m", requires = "wait")]
     pub timeout: Seconds,
 }
@@ -64,13 +64,13 @@ pub struct GitopsActionArgs {
 pub struct GitopsCommitArgs {
     #[command(flatten)]
     pub resource: ResourceArg,
-    /// Object whose definition is changed: KIND/GROUP/NAME
+    /// Object whose definition to change: KIND/GROUP/NAME
     #[arg(value_name = "OBJECT")]
     pub object: smr_model::ObjectRef,
-    /// What to change, as YAML: fields with their new values, `null` takes one out
+    /// YAML patch: fields with their new values; `null` removes a field
     #[arg(value_name = "PATCH")]
     pub patch: String,
-    /// Message of the commit
+    /// Commit message
     #[arg(long, short, value_name = "TEXT", default_value = "", hide_default_value = true)]
     pub message: String,
     #[command(flatten)]

@@ -1,4 +1,4 @@
-//! Arguments about images and registries.
+//! Arguments of `image` and `registry`.
 
 use std::path::PathBuf;
 
@@ -9,7 +9,7 @@ use super::OutputArg;
 /// Commands of `image`.
 #[derive(Debug, Subcommand)]
 pub enum ImageCommand {
-    /// Send images of this machine's Docker to the cluster, no registry needed
+    /// Push images from the local Docker to the cluster, without a registry
     #[command(after_help = "\
 The image goes to the node of the context; every other node that needs it copies it from there. Layers
 that are there already are not sent. Docker is the one that `docker` uses.
@@ -21,7 +21,7 @@ Examples:
     /// List the images of all nodes
     #[command(visible_alias = "list")]
     Ls(OutputArg),
-    /// Let tags that were pushed mean again what they mean at their registries
+    /// Resolve pushed tags through their registries again
     Forget(ImageNames),
 }
 
@@ -34,10 +34,10 @@ pub struct ImagePushArgs {
     pub output: OutputArg,
 }
 
-/// Images.
+/// A list of image names.
 #[derive(Debug, Args)]
 pub struct ImageNames {
-    /// Images, as `docker images` shows them
+    /// Images, as shown by `docker images`
     #[arg(value_name = "IMAGE", required = true)]
     pub images: Vec<String>,
 }
@@ -45,7 +45,7 @@ pub struct ImageNames {
 /// Commands of `registry`.
 #[derive(Debug, Subcommand)]
 pub enum RegistryCommand {
-    /// Keep name and password for a registry, sealed, for all nodes
+    /// Store credentials for a registry, encrypted, for all nodes to use
     #[command(after_help = "\
 Without a name, what Docker has for the registry (`config.json` or its credential helper) is taken. The
 password is never an argument: it is asked for, or read from standard input.
@@ -54,14 +54,14 @@ Examples:
   smrctl registry login registry.example.com
   smrctl registry login docker.io --username me --password-stdin < token")]
     Login(RegistryLoginArgs),
-    /// Forget name and password for a registry
+    /// Remove the credentials for a registry
     Logout(RegistryHost),
     /// List the registries that nodes have credentials for
     #[command(visible_alias = "list")]
     Ls(OutputArg),
 }
 
-/// Which registry.
+/// A registry host argument.
 #[derive(Debug, Args)]
 pub struct RegistryHost {
     /// Registry; Docker Hub is docker.io
@@ -74,19 +74,19 @@ pub struct RegistryHost {
 pub struct RegistryLoginArgs {
     #[command(flatten)]
     pub registry: RegistryHost,
-    /// Name of the user
+    /// User name
     #[arg(short, long, value_name = "NAME")]
     pub username: Option<String>,
-    /// Read the password from standard input instead of asking for it
+    /// Read the password from standard input instead of prompting
     #[arg(long, requires = "username")]
     pub password_stdin: bool,
-    /// Do not ask the registry whether they are right: only nodes reach it
+    /// Do not verify the credentials, for a registry that only the nodes can reach
     #[arg(long, conflicts_with_all = ["ca", "plain_http"])]
     pub no_check: bool,
-    /// Certificates to trust beside the public ones, in PEM form
+    /// Additional CA certificates to trust, in PEM format
     #[arg(long, value_name = "FILE")]
     pub ca: Option<PathBuf>,
-    /// Talk to the registry without encryption, which is only done on this machine otherwise
+    /// Connect to the registry without TLS; by default this is done only for a local registry
     #[arg(long, conflicts_with = "ca")]
     pub plain_http: bool,
 }

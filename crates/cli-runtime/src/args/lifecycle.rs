@@ -14,10 +14,10 @@ Examples:
 pub struct ReplicaStopArgs {
     #[command(flatten)]
     pub replica: ReplicaArg,
-    /// Return at once, not when the containers have exited
+    /// Do not wait for the containers to exit
     #[arg(long)]
     pub no_wait: bool,
-    /// Longest time to wait
+    /// Maximum time to wait
     #[arg(long, value_name = "DURATION", default_value = "5m", conflicts_with = "no_wait")]
     pub timeout: Seconds,
 }

@@ -1,4 +1,4 @@
-//! Commands of `smrmgr`, in their old and newer spellings.
+//! Commands of `smrmgr`, including their legacy spellings.
 
 use std::path::PathBuf;
 
@@ -10,31 +10,31 @@ use crate::settings::Seconds;
 /// Commands of `smrmgr`.
 #[derive(Debug, Subcommand)]
 pub enum ManagerCommand {
-    /// Start the node of this machine and wait until it is ready
+    /// Start the local node and wait until it is ready
     Start(ManagerStartArgs),
-    /// Move everything away from the node of this machine, and stop it
+    /// Drain the local node and stop it
     Stop(ManagerStopArgs),
-    /// Stop and start the node of this machine; its containers go on running
+    /// Restart the local node; its containers keep running
     Restart(ManagerStartArgs),
-    /// Wait until the node of this machine is ready
+    /// Wait until the local node is ready
     Wait(ManagerWaitArgs),
-    /// Print the active context encrypted, and the key, on one line
+    /// Print the encrypted active context and its key on one line
     Export(ManagerExportArgs),
-    /// Add an exported context and make it the active one
+    /// Import an exported context and activate it
     Import(AgentImportArgs),
-    /// Put this program where every user finds it; downloads nothing
+    /// Install this binary for all users; downloads nothing
     Install(InstallArgs),
-    /// Take the node, its containers and the program off this machine; volumes stay
+    /// Remove the node, its containers and the binary from this machine; volumes are kept
     Uninstall(UninstallArgs),
-    /// Run another version: a program, or an image for a node in a container
+    /// Upgrade to a new binary, or to a new image if the node runs in a container
     Upgrade(ManagerUpgradeArgs),
-    /// Make a systemd service of the node, which starts with the machine
+    /// Install a systemd service that starts the node at boot
     #[command(name = "service-install")]
     ServiceInstall(ServiceInstallArgs),
     /// Start the systemd service
     #[command(name = "service-start")]
     ServiceStart(ServiceArgs),
-    /// Stop the systemd service; containers go on running
+    /// Stop the systemd service; containers keep running
     #[command(name = "service-stop")]
     ServiceStop(ServiceArgs),
 }
@@ -42,10 +42,10 @@ pub enum ManagerCommand {
 /// Arguments of `smrmgr install`.
 #[derive(Debug, Args)]
 pub struct InstallArgs {
-    /// Where to put `smr`, `smrctl` and `smrmgr`
+    /// Installation directory for `smr`, `smrctl` and `smrmgr`
     #[arg(long, value_name = "DIR", default_value = "/usr/local/bin")]
     pub dir: PathBuf,
-    /// Accepted for scripts written for other versions
+    /// Accepted for compatibility with scripts for other versions
     #[arg(hide = true)]
     pub versions: Vec<String>,
 }
@@ -56,13 +56,14 @@ pub struct InstallArgs {
 A node of a cluster with others leaves that first: `smrmgr stop`, then `smrctl node rm NODE` on another node, \
 then `smrmgr uninstall --force`.")]
 pub struct UninstallArgs {
-    /// Delete the volumes, too, with all data in them
+    /// Also delete the volumes, including all their data
     #[arg(long)]
     pub volumes: bool,
-    /// Also a node that was a member of a cluster with others, which has removed it or is no more
+    /// Uninstall a member of a multi-node cluster; use it once the node was removed or the cluster
+    /// is gone
     #[arg(long)]
     pub force: bool,
-    /// Where the program was installed
+    /// Installation directory of the binary
     #[arg(long, value_name = "DIR", default_value = "/usr/local/bin")]
     pub dir: PathBuf,
     #[command(flatten)]
@@ -72,13 +73,13 @@ pub struct UninstallArgs {
 /// Arguments of `smrmgr upgrade`.
 #[derive(Debug, Args)]
 pub struct ManagerUpgradeArgs {
-    /// The new program; for a node in a container an image that is on this machine
+    /// New binary, or a local image if the node runs in a container
     #[arg(value_name = "FILE|IMAGE")]
     pub version: Option<String>,
-    /// Configuration; /etc/smr/smr.toml if that exists, else the defaults
+    /// Configuration file; /etc/smr/smr.toml if it exists, otherwise the defaults
     #[arg(long, value_name = "FILE", env = "SMR_CONFIG", hide_env = true)]
     pub config: Option<PathBuf>,
-    /// Longest time to wait until it works
+    /// Maximum time to wait until the node is ready
     #[arg(long, value_name = "DURATION", default_value = "2m")]
     pub timeout: Seconds,
 }
@@ -86,7 +87,7 @@ pub struct ManagerUpgradeArgs {
 /// Arguments of `smrmgr service-install`.
 #[derive(Debug, Args)]
 pub struct ServiceInstallArgs {
-    /// Where unit files of the administrator are
+    /// Directory for the systemd unit file
     #[arg(long, value_name = "DIR", default_value = "/etc/systemd/system")]
     pub dir: PathBuf,
 }
@@ -111,16 +112,16 @@ pub struct ManagerStartArgs {
     /// Name of the node
     #[arg(short, long, value_name = "NAME", env = "NODE_NAME", hide_env = true)]
     pub name: Option<String>,
-    /// DNS name the node is reached at
+    /// DNS name of the node
     #[arg(short, long, value_name = "DOMAIN", env = "DOMAIN", hide_env = true)]
     pub domain: Option<String>,
-    /// Address the node is reached at; any other text is the name of the node
+    /// IP address of the node; any other value is used as the node name
     #[arg(short, long, value_name = "IP|NAME", env = "IP_ADDRESS", hide_env = true)]
     pub address: Option<String>,
     /// Address the control API listens on
     #[arg(short, long, value_name = "IP:PORT")]
     pub endpoint: Option<String>,
-    /// Flags in one text: `--port.control 127.0.0.1:1443`
+    /// Flags as a single string: `--port.control 127.0.0.1:1443`
     #[arg(
         short,
         long,
@@ -130,17 +131,18 @@ pub struct ManagerStartArgs {
         hide_env = true
     )]
     pub client_args: Option<String>,
-    /// Join a cluster: the one at this address, at that of `-p`, or that of the active context
+    /// Join the cluster at this address; without a value, the one given by `-p` or the active
+    /// context
     #[arg(short, long, value_name = "HOST:PORT", num_args = 0..=1, default_missing_value = "",
           env = "JOIN_CLUSTER", hide_env = true)]
     pub join: Option<String>,
-    /// Control API of the cluster to join; a number is the port for other nodes
+    /// Control API of the cluster to join; a plain number sets the peer port instead
     #[arg(short, long, value_name = "URL", env = "PEER_ADDRESS", hide_env = true)]
     pub peer: Option<String>,
-    /// File with a join token; or the variable SMR_JOIN_TOKEN
+    /// File with a join token; alternatively, set SMR_JOIN_TOKEN
     #[arg(long, value_name = "FILE")]
     pub token_file: Option<PathBuf>,
-    /// More flags in one text, in old scripts
+    /// Additional flags as a single string, for old scripts
     #[arg(
         short = 'x',
         long = "extra",
@@ -149,31 +151,31 @@ pub struct ManagerStartArgs {
         hide = true
     )]
     pub extra: Option<String>,
-    /// Run the node as a process of this machine, also when an image of smr is there
+    /// Run the node as a host process even if an smr image is available
     #[arg(long)]
     pub host: bool,
-    /// Run the node in a container of this image; one that is not on this machine is not needed
+    /// Run the node in a container from this image; ignored if the image is not available locally
     #[arg(short, long, value_name = "IMAGE", conflicts_with = "host")]
     pub image: Option<String>,
     /// Tag of the image
     #[arg(short, long, value_name = "TAG", hide = true)]
     pub tag: Option<String>,
-    /// Write the configuration only, for the systemd service
+    /// Only write the configuration, for use by the systemd service
     #[arg(short, long)]
     pub service: bool,
-    /// Accepted for scripts written for other versions
+    /// Accepted for compatibility with scripts for other versions
     #[arg(short, long, value_name = "MODE", hide = true)]
     pub mode: Option<String>,
-    /// Configuration; /etc/smr/smr.toml if that exists, else the defaults
+    /// Configuration file; /etc/smr/smr.toml if it exists, otherwise the defaults
     #[arg(long, value_name = "FILE", env = "SMR_CONFIG", hide_env = true)]
     pub config: Option<PathBuf>,
-    /// Any key of the configuration, such as `data.dir=/srv/smr`
+    /// Set any configuration key, such as `data.dir=/srv/smr`
     #[arg(long, value_name = "KEY=VALUE")]
     pub option: Vec<String>,
-    /// Longest time to wait until it is ready
+    /// Maximum time to wait until the node is ready
     #[arg(long, value_name = "DURATION", default_value = "1m")]
     pub timeout: Seconds,
-    /// Accepted for scripts written for other versions
+    /// Accepted for compatibility with scripts for other versions
     #[arg(short, long = "yes", hide = true)]
     pub yes: bool,
 }
@@ -183,10 +185,10 @@ pub struct ManagerStartArgs {
 pub struct ManagerStopArgs {
     #[command(flatten)]
     pub stop: StopArgs,
-    /// At once: what runs on it goes on running there, without it
+    /// Stop immediately without draining; containers keep running unmanaged
     #[arg(long)]
     pub now: bool,
-    /// Longest time to wait until everything is elsewhere
+    /// Maximum time to wait for the drain
     #[arg(long, value_name = "DURATION", default_value = "6m", conflicts_with = "now")]
     pub drain_timeout: Seconds,
 }
@@ -194,7 +196,7 @@ pub struct ManagerStopArgs {
 /// Arguments of `smrmgr wait`.
 #[derive(Debug, Args)]
 pub struct ManagerWaitArgs {
-    /// Longest time to wait until it is ready
+    /// Maximum time to wait until the node is ready
     #[arg(long, value_name = "DURATION", default_value = "1m")]
     pub timeout: Seconds,
 }
@@ -202,7 +204,7 @@ pub struct ManagerWaitArgs {
 /// Arguments of `smrmgr export`.
 #[derive(Debug, Args)]
 pub struct ManagerExportArgs {
-    /// Address others reach the cluster at, when it is not the context's own
+    /// External address of the cluster, if different from the one in the context
     #[arg(value_name = "URL")]
     pub api: Option<String>,
 }

@@ -1,4 +1,4 @@
-//! Arguments about the network between containers.
+//! Arguments of `net`.
 
 use clap::{Args, Subcommand};
 
@@ -7,11 +7,11 @@ use super::OutputArg;
 /// Commands of `net`.
 #[derive(Debug, Subcommand)]
 pub enum NetCommand {
-    /// Show subnets, addresses and what is missing, as the asked node has it
+    /// Show subnets, addresses and problems, as seen by the contacted node
     Status(OutputArg),
-    /// Show the nodes it exchanges packets with: endpoints, handshakes, bytes, loss
+    /// Show the node's peers: endpoints, handshakes, bytes and packet loss
     Peers(OutputArg),
-    /// Give nodes other WireGuard keys, without breaking a connection
+    /// Rotate the WireGuard keys of nodes without breaking connections
     #[command(
         name = "rotate-key",
         after_help = "\
@@ -24,7 +24,7 @@ Examples:
   smrctl net rotate-key --all"
     )]
     RotateKey(NetRotateKeyArgs),
-    /// Give the network of the cluster another range
+    /// Change the address range of the cluster network
     #[command(after_help = "\
 It asks every node what is in the way there: routes, addresses, its configuration. Nothing is changed while
 containers have addresses of the range that is given up. The nodes take subnets of the new one at once.
@@ -33,7 +33,7 @@ Examples:
   smrctl net set --cidr 10.20.0.0/16 --dry-run
   smrctl net set --cidr 10.20.0.0/16 --subnet-len 25")]
     Set(NetSetArgs),
-    /// Show the way of a packet from that node to a name, a node or an address
+    /// Trace the path of a packet from the contacted node to a name, node or address
     #[command(after_help = "\
 Examples:
   smrctl net trace cluster.shop-web-1.private
@@ -45,10 +45,10 @@ Examples:
 /// Arguments of `net rotate-key`.
 #[derive(Debug, Args)]
 pub struct NetRotateKeyArgs {
-    /// Names or ids of nodes; the asked one if there are none
+    /// Names or ids of nodes; defaults to the contacted node
     #[arg(value_name = "NODE")]
     pub nodes: Vec<String>,
-    /// Every node that has a key
+    /// Rotate on every node that has a key
     #[arg(long, conflicts_with = "nodes")]
     pub all: bool,
 }
@@ -56,16 +56,16 @@ pub struct NetRotateKeyArgs {
 /// Arguments of `net set`.
 #[derive(Debug, Args)]
 pub struct NetSetArgs {
-    /// The range the subnets of nodes are cut from
+    /// Address range from which node subnets are allocated
     #[arg(long, value_name = "RANGE", value_parser = range)]
     pub cidr: String,
-    /// Prefix length of the subnet of a node; as before if it is not given
+    /// Prefix length of each node's subnet; unchanged by default
     #[arg(long, value_name = "LENGTH", value_parser = clap::value_parser!(u8).range(16..=29))]
     pub subnet_len: Option<u8>,
-    /// Say what would happen, and change nothing
+    /// Show what would happen, without changing anything
     #[arg(long)]
     pub dry_run: bool,
-    /// Do not ask
+    /// Do not ask for confirmation
     #[arg(long, short = 'y', conflicts_with = "dry_run")]
     pub yes: bool,
 }

@@ -1,4 +1,4 @@
-//! Commands that concern the node of this machine.
+//! Commands for the local node.
 
 use std::path::PathBuf;
 
@@ -8,55 +8,55 @@ use smr_model::ObjectRef;
 use super::{AgentCommand, GenerateArgs, OutputArg, RoleArg, UpgradeArgs, UserCommand};
 use crate::settings::Seconds;
 
-/// Commands that concern the node of this machine.
+/// Commands for the local node.
 #[derive(Debug, Subcommand)]
 pub enum NodeCommand {
     /// Run a node until it is stopped
     Start(StartArgs),
-    /// Stop the node of this machine; its containers go on running
+    /// Stop the local node; its containers keep running
     Stop(NodeStopArgs),
-    /// Show whether the node of this machine works
+    /// Show the status of the local node
     Status(StatusArgs),
-    /// The node of this machine as a member of its cluster
+    /// Manage the local node as a cluster member
     #[command(subcommand)]
     Agent(AgentCommand),
-    /// Run another version of the program; containers go on running
+    /// Upgrade the local node; containers keep running
     Upgrade(UpgradeArgs),
-    /// Write, check and show the configuration
+    /// Create, check and show the configuration
     #[command(subcommand)]
     Config(ConfigCommand),
     /// Issue certificates to users
     #[command(subcommand)]
     User(UserCommand),
-    /// Make, check and restore backups
+    /// Create, verify and restore backups
     #[command(subcommand)]
     Backup(BackupCommand),
-    /// Go on with this node alone when the others are lost for good
+    /// Recover the cluster from this node alone after the others are permanently lost
     Recover(RecoverArgs),
-    /// Write man pages and the command reference
+    /// Generate man pages and the command reference
     #[command(hide = true)]
     Generate(GenerateArgs),
 }
 
-/// Where the configuration is.
+/// The `--config` flag.
 #[derive(Debug, Args)]
 pub struct ConfigArg {
-    /// Configuration; /etc/smr/smr.toml if that exists, else the defaults
+    /// Configuration file; /etc/smr/smr.toml if it exists, otherwise the defaults
     #[arg(long, value_name = "FILE", env = "SMR_CONFIG", hide_env = true)]
     pub config: Option<PathBuf>,
 }
 
-/// Keys of the configuration that have flags.
+/// Flags that override configuration keys.
 #[derive(Debug, Default, Args)]
 #[command(next_help_heading = "Instead of what the configuration says")]
 pub struct OverrideArgs {
     /// Name of the node
     #[arg(long, value_name = "NAME")]
     pub name: Option<String>,
-    /// DNS name the node is reached at; may be repeated
+    /// DNS name of the node; may be repeated
     #[arg(long = "domain", value_name = "DOMAIN")]
     pub domains: Vec<String>,
-    /// Address the node is reached at; may be repeated
+    /// IP address of the node; may be repeated
     #[arg(long = "ip", value_name = "IP")]
     pub ips: Vec<String>,
     /// Address the control API listens on; may be repeated
@@ -65,28 +65,28 @@ pub struct OverrideArgs {
     /// Control API of a member of the cluster to join; may be repeated
     #[arg(long, value_name = "URL")]
     pub join: Vec<String>,
-    /// File with a join token, `-` for standard input; or the variable SMR_JOIN_TOKEN
+    /// File with a join token, or `-` for standard input; alternatively, set SMR_JOIN_TOKEN
     #[arg(long, value_name = "FILE")]
     pub token_file: Option<PathBuf>,
-    /// What to be when joining
+    /// Role to join with
     #[arg(long, value_enum, value_name = "ROLE")]
     pub role: Option<RoleArg>,
-    /// Address other nodes are answered at; may be repeated
+    /// Address to listen on for other nodes; may be repeated
     #[arg(long, value_name = "IP:PORT")]
     pub cluster_listen: Vec<String>,
-    /// Where other nodes reach this one
+    /// Address advertised to other nodes
     #[arg(long, value_name = "HOST:PORT")]
     pub cluster_address: Option<String>,
-    /// Directory of the node's data
+    /// Data directory of the node
     #[arg(long, value_name = "DIR")]
     pub data_dir: Option<String>,
-    /// Docker's socket
+    /// Docker socket
     #[arg(long, value_name = "unix://PATH")]
     pub docker: Option<String>,
-    /// Directory of definitions that is kept applied
+    /// Directory of definitions to apply and keep in sync
     #[arg(long, value_name = "DIR")]
     pub manifests: Option<String>,
-    /// Any other key, such as `telemetry.log_level=debug`
+    /// Set any other key, such as `telemetry.log_level=debug`
     #[arg(long, value_name = "KEY=VALUE")]
     pub option: Vec<String>,
 }
@@ -100,14 +100,14 @@ Examples:
   smr start --token-file join-token --domain node-2.example.com --listen 0.0.0.0:1443 \\
     --cluster-listen 0.0.0.0:9212              # `smrctl token create` makes the token")]
 pub struct StartArgs {
-    /// Start this stopped object or replica instead, as `smrctl start` does
+    /// Start this stopped object or replica instead of a node, like `smrctl start`
     #[arg(value_name = "REPLICA", value_parser = super::replica, conflicts_with = "OverrideArgs")]
     pub replica: Option<ObjectRef>,
     #[command(flatten)]
     pub config: ConfigArg,
     #[command(flatten)]
     pub overrides: OverrideArgs,
-    /// In a session of its own, for those that start a node and leave
+    /// Run in a new session, for callers that start a node and then exit
     #[arg(long, hide = true)]
     pub detached: bool,
 }
@@ -117,10 +117,10 @@ pub struct StartArgs {
 pub struct StopArgs {
     #[command(flatten)]
     pub config: ConfigArg,
-    /// Directory of the node's data, when the configuration does not say it
+    /// Data directory of the node, if different from the configured one
     #[arg(long, value_name = "DIR")]
     pub data_dir: Option<String>,
-    /// Longest time to wait for its end
+    /// Maximum time to wait for the node to exit
     #[arg(long, value_name = "DURATION", default_value = "1m")]
     pub timeout: Seconds,
 }
@@ -128,13 +128,13 @@ pub struct StopArgs {
 /// Arguments of `stop`.
 #[derive(Debug, Args)]
 pub struct NodeStopArgs {
-    /// Stop this object or replica instead, as `smrctl stop` does
+    /// Stop this object or replica instead of the node, like `smrctl stop`
     #[arg(value_name = "REPLICA", value_parser = super::replica, conflicts_with_all = ["purge", "data_dir"])]
     pub replica: Option<ObjectRef>,
     #[command(flatten)]
     pub stop: StopArgs,
-    /// Also take routes, firewall rules and links of the overlay off this machine, and the network
-    /// `cluster` off the engine; works for a node that does not run, too
+    /// Also remove the overlay's routes, firewall rules and links, and the Docker network
+    /// `cluster`; works on a stopped node too
     #[arg(long)]
     pub purge: bool,
 }
@@ -144,7 +144,7 @@ pub struct NodeStopArgs {
 pub struct StatusArgs {
     #[command(flatten)]
     pub config: ConfigArg,
-    /// Directory of the node's data, when the configuration does not say it
+    /// Data directory of the node, if different from the configured one
     #[arg(long, value_name = "DIR")]
     pub data_dir: Option<String>,
     #[command(flatten)]
@@ -154,11 +154,11 @@ pub struct StatusArgs {
 /// Commands of `config`.
 #[derive(Debug, Subcommand)]
 pub enum ConfigCommand {
-    /// Write a configuration with every key explained
+    /// Write a configuration file that documents every key
     Init(ConfigInitArgs),
-    /// Report every mistake in a configuration
+    /// Report all errors in a configuration file
     Check(ConfigFileArgs),
-    /// Show the configuration in effect
+    /// Show the effective configuration
     Show(ConfigShowArgs),
     /// Print the JSON Schema of the configuration, for editors
     Schema,
@@ -175,13 +175,13 @@ pub struct ConfigInitArgs {
     pub force: bool,
 }
 
-/// A configuration by name.
+/// Arguments that name a configuration file.
 #[derive(Debug, Args)]
 pub struct ConfigFileArgs {
-    /// File to check; /etc/smr/smr.toml when none is named
+    /// File to check; defaults to /etc/smr/smr.toml
     #[arg(value_name = "FILE")]
     pub file: Option<PathBuf>,
-    /// The same, as other commands take it
+    /// File to check, given as a flag like in other commands
     #[arg(long, value_name = "FILE", env = "SMR_CONFIG", hide_env = true)]
     pub config: Option<PathBuf>,
 }
@@ -191,7 +191,7 @@ pub struct ConfigFileArgs {
 pub struct ConfigShowArgs {
     #[command(flatten)]
     pub config: ConfigArg,
-    /// Every key, those that are not set too
+    /// Show all keys, including those that are not set
     #[arg(long)]
     pub defaults: bool,
 }
@@ -201,16 +201,17 @@ pub struct ConfigShowArgs {
 pub enum BackupCommand {
     /// Write a backup of the running cluster's state to a file
     Create(BackupCreateArgs),
-    /// Make a stopped node's state that of a backup
+    /// Restore a stopped node from a backup
     Restore(BackupRestoreArgs),
-    /// Check a backup and show what it holds
+    /// Verify a backup and show its contents
     Verify(BackupVerifyArgs),
 }
 
-/// Where the passphrase of a backup is: never in an argument, which others can see.
+/// The source of a backup's passphrase. It is never an argument, which other users could see.
 #[derive(Debug, Args)]
 pub struct PassphraseArg {
-    /// File with the passphrase in its first line, `-` for standard input; asked for on a terminal
+    /// File with the passphrase on its first line, or `-` for standard input; prompted for on a
+    /// terminal
     #[arg(long, value_name = "FILE", env = "SMR_BACKUP_PASSPHRASE_FILE", hide_env = true)]
     pub passphrase_file: Option<PathBuf>,
 }
@@ -218,14 +219,14 @@ pub struct PassphraseArg {
 /// Arguments of `backup verify`.
 #[derive(Debug, Args)]
 pub struct BackupVerifyArgs {
-    /// The backup
+    /// Backup file
     #[arg(value_name = "FILE")]
     pub file: PathBuf,
     #[command(flatten)]
     pub passphrase: PassphraseArg,
     #[command(flatten)]
     pub config: ConfigArg,
-    /// Directory of a node's data, whose data key proves the backup when there is no passphrase
+    /// Data directory of a node, whose data key authenticates a backup that has no passphrase
     #[arg(long, value_name = "DIR")]
     pub data_dir: Option<String>,
 }
@@ -241,7 +242,7 @@ pub struct BackupCreateArgs {
     pub file: PathBuf,
     #[command(flatten)]
     pub passphrase: PassphraseArg,
-    /// Do not ask for a passphrase, and leave the data key out
+    /// Do not prompt for a passphrase, and omit the data key
     #[arg(long, conflicts_with = "passphrase_file")]
     pub no_passphrase: bool,
     /// Replace the file if it exists
@@ -255,23 +256,23 @@ pub struct BackupCreateArgs {
 The node is the only member of the cluster afterwards: all others that the backup knows are removed
 when it starts, and join again with empty data directories. What was there before is kept beside it.")]
 pub struct BackupRestoreArgs {
-    /// The backup
+    /// Backup file
     #[arg(value_name = "FILE")]
     pub file: PathBuf,
     #[command(flatten)]
     pub passphrase: PassphraseArg,
-    /// Name of the node from now on
+    /// New name of the node
     #[arg(long, value_name = "NAME")]
     pub name: Option<String>,
-    /// Take a file of the first format, which does not show whether somebody changed it
+    /// Accept a backup in the first format, which cannot be checked for tampering
     #[arg(long)]
     pub unproved: bool,
     #[command(flatten)]
     pub config: ConfigArg,
-    /// Directory of the node's data, when the configuration does not say it
+    /// Data directory of the node, if different from the configured one
     #[arg(long, value_name = "DIR")]
     pub data_dir: Option<String>,
-    /// Replace state that is there
+    /// Overwrite existing state
     #[arg(long)]
     pub force: bool,
 }
@@ -282,21 +283,21 @@ pub struct BackupRestoreArgs {
 Shows what this node and every member that answers have, says what can be lost, and asks. Without
 `--yes` and a terminal it only shows.")]
 pub struct RecoverArgs {
-    /// Make the stopped node of this machine the only member of its cluster
+    /// Make the stopped local node the only member of its cluster
     #[arg(long, required = true)]
     pub survivor: bool,
     #[command(flatten)]
     pub config: ConfigArg,
-    /// Directory of the node's data, when the configuration does not say it
+    /// Data directory of the node, if different from the configured one
     #[arg(long, value_name = "DIR")]
     pub data_dir: Option<String>,
-    /// Control API of a member that is not where it was; may be repeated
+    /// Control API of a member whose address has changed; may be repeated
     #[arg(long = "ask", value_name = "URL")]
     pub ask: Vec<String>,
-    /// Do not ask
+    /// Do not ask for confirmation
     #[arg(short, long)]
     pub yes: bool,
-    /// Although others could go on, or have more
+    /// Recover even if other members could continue or have newer data
     #[arg(long)]
     pub force: bool,
 }

@@ -23,17 +23,17 @@ Examples:
   smrctl pack pull simplecontainer/dashboard:0.0.1    # into ./simplecontainer/dashboard
   smrctl apply simplecontainer/dashboard --set user=me")]
 pub enum PackCommand {
-    /// Make a pack to begin with
+    /// Create a starter pack
     Init(InitArgs),
-    /// Keep name and password for a registry, after asking it whether they are right
+    /// Verify and store credentials for a registry on this machine
     Login(LoginArgs),
-    /// Forget name and password for a registry
+    /// Remove the stored credentials for a registry
     Logout(HostArgs),
-    /// Push a pack to a registry; its version is that in Pack.yaml
+    /// Push a pack to a registry, with the version from Pack.yaml
     Push(PushArgs),
     /// Pull a pack from a registry into the directory of the same name
     Pull(PullArgs),
-    /// Check that a pack is as the owner of a key signed it
+    /// Verify a pack's signature against trusted public keys
     Verify(VerifyArgs),
     /// Show the manifest, annotations and files of a pack in a registry
     Inspect(InspectArgs),
@@ -42,16 +42,16 @@ pub enum PackCommand {
     List(ListArgs),
 }
 
-/// Which registry, and how it is talked to.
+/// Registry connection options.
 #[derive(Debug, Args)]
 pub struct RegistryArgs {
-    /// Registry of names without a host
+    /// Registry for names without a host
     #[arg(long, value_name = "HOST[:PORT]", default_value = DEFAULT_REGISTRY)]
     pub registry: String,
-    /// Certificates to trust beside the public ones, in PEM form
+    /// Additional CA certificates to trust, in PEM format
     #[arg(long, value_name = "FILE")]
     pub ca: Option<PathBuf>,
-    /// Talk to the registry without encryption, which is only done on this machine otherwise
+    /// Connect to the registry without TLS; by default this is done only for a local registry
     #[arg(long, conflicts_with = "ca")]
     pub plain_http: bool,
 }
@@ -59,7 +59,7 @@ pub struct RegistryArgs {
 /// Arguments of `pack init`.
 #[derive(Debug, Args)]
 pub struct InitArgs {
-    /// Name of the pack, and of its directory
+    /// Name of the pack and its directory
     #[arg(value_name = "NAME")]
     pub name: PathBuf,
 }
@@ -70,16 +70,16 @@ pub struct LoginArgs {
     /// Registry
     #[arg(value_name = "HOST[:PORT]", default_value = DEFAULT_REGISTRY)]
     pub host: String,
-    /// Name of the user; asked for when not given
+    /// User name; prompted for if omitted
     #[arg(short, long, value_name = "NAME")]
     pub username: Option<String>,
-    /// Read the password from standard input instead of asking for it
+    /// Read the password from standard input instead of prompting
     #[arg(long, requires = "username")]
     pub password_stdin: bool,
-    /// Certificates to trust beside the public ones, in PEM form
+    /// Additional CA certificates to trust, in PEM format
     #[arg(long, value_name = "FILE")]
     pub ca: Option<PathBuf>,
-    /// Talk to the registry without encryption, which is only done on this machine otherwise
+    /// Connect to the registry without TLS; by default this is done only for a local registry
     #[arg(long, conflicts_with = "ca")]
     pub plain_http: bool,
 }
@@ -95,16 +95,16 @@ pub struct HostArgs {
 /// Arguments of `pack push`.
 #[derive(Debug, Args)]
 pub struct PushArgs {
-    /// Where to push to: GROUP/NAME, or HOST/GROUP/NAME; the pack is in the directory NAME
+    /// Destination: GROUP/NAME or HOST/GROUP/NAME; the pack is read from the directory NAME
     #[arg(value_name = "REPOSITORY")]
     pub repository: String,
-    /// Sign it with this private key (ECDSA, P-256, in PEM form)
+    /// Sign the pack with this private key (ECDSA P-256, in PEM format)
     #[arg(long, value_name = "KEY")]
     pub sign: Option<PathBuf>,
-    /// Who signs; nothing proves that
+    /// Name of the signer; not verified
     #[arg(long, value_name = "NAME", requires = "sign")]
     pub author: Option<String>,
-    /// Address for mail of who signs
+    /// Email address of the signer
     #[arg(long, value_name = "ADDRESS", requires = "sign")]
     pub email: Option<String>,
     #[command(flatten)]
@@ -114,7 +114,7 @@ pub struct PushArgs {
 /// Arguments of `pack pull`.
 #[derive(Debug, Args)]
 pub struct PullArgs {
-    /// What to pull: GROUP/NAME:VERSION, HOST/GROUP/NAME:VERSION, or NAME@sha256:DIGEST
+    /// Pack to pull: GROUP/NAME:VERSION, HOST/GROUP/NAME:VERSION or NAME@sha256:DIGEST
     #[arg(value_name = "REFERENCE")]
     pub reference: String,
     #[command(flatten)]
@@ -124,10 +124,10 @@ pub struct PullArgs {
 /// Arguments of `pack verify`.
 #[derive(Debug, Args)]
 pub struct VerifyArgs {
-    /// What to check: GROUP/NAME:VERSION, or HOST/GROUP/NAME:VERSION
+    /// Pack to verify: GROUP/NAME:VERSION or HOST/GROUP/NAME:VERSION
     #[arg(value_name = "REFERENCE")]
     pub reference: String,
-    /// Public key that is trusted, in PEM form; may be given again
+    /// Trusted public key, in PEM format; may be repeated
     #[arg(long = "key", value_name = "PUB", required = true)]
     pub keys: Vec<PathBuf>,
     #[command(flatten)]
@@ -139,12 +139,12 @@ pub struct VerifyArgs {
 /// Arguments of `pack inspect`.
 #[derive(Debug, Args)]
 pub struct InspectArgs {
-    /// What to show: GROUP/NAME:VERSION, or HOST/GROUP/NAME:VERSION
+    /// Pack to show: GROUP/NAME:VERSION or HOST/GROUP/NAME:VERSION
     #[arg(value_name = "REFERENCE")]
     pub reference: String,
     #[command(flatten)]
     pub registry: RegistryArgs,
-    /// Shape of the output
+    /// Output format
     #[arg(short, long, alias = "o", value_enum, default_value = "json", value_name = "FORMAT")]
     pub output: Data,
 }
@@ -152,7 +152,7 @@ pub struct InspectArgs {
 /// Arguments of `pack ls`.
 #[derive(Debug, Args)]
 pub struct ListArgs {
-    /// Whose versions: GROUP/NAME, or HOST/GROUP/NAME
+    /// Repository to list: GROUP/NAME or HOST/GROUP/NAME
     #[arg(value_name = "REPOSITORY")]
     pub repository: String,
     #[command(flatten)]

@@ -1,4 +1,4 @@
-//! Arguments about changes on their way, and about placement.
+//! Arguments of `rollout` and `plan`.
 
 use clap::{Args, Subcommand};
 
@@ -8,21 +8,21 @@ use crate::settings::Seconds;
 /// Commands of `rollout`.
 #[derive(Debug, Subcommand)]
 pub enum RolloutCommand {
-    /// Show how far a change is
+    /// Show the progress of a rollout
     #[command(after_help = "\
 Examples:
   smrctl rollout status containers/shop/web
   smrctl rollout status containers/shop/web --wait     # ends with 1 if it stops or goes back")]
     Status(RolloutStatusArgs),
-    /// List former definitions
+    /// List previous definitions
     History(RolloutViewArgs),
-    /// Change no further replica
+    /// Pause a rollout; no further replicas are updated
     Pause(ResourceArg),
-    /// Go on after `pause`, or after failures
+    /// Resume a rollout after `pause` or after failures
     Resume(ResourceArg),
-    /// The canary replicas are good: change all
+    /// Approve the canary replicas and update the rest
     Promote(ResourceArg),
-    /// Go back to a former definition
+    /// Roll back to a previous definition
     #[command(after_help = "\
 Examples:
   smrctl rollout history containers/shop/web
@@ -35,10 +35,10 @@ Examples:
 pub struct RolloutStatusArgs {
     #[command(flatten)]
     pub resource: ResourceArg,
-    /// Wait for its end
+    /// Wait for the rollout to finish
     #[arg(long, short)]
     pub wait: bool,
-    /// Longest time to wait
+    /// Maximum time to wait
     #[arg(long, value_name = "DURATION", default_value = "10m", requires = "wait")]
     pub timeout: Seconds,
     #[command(flatten)]
@@ -59,7 +59,7 @@ pub struct RolloutViewArgs {
 pub struct RolloutUndoArgs {
     #[command(flatten)]
     pub resource: ResourceArg,
-    /// Generation to go back to, as `rollout history` shows it; the one before when not given
+    /// Generation to roll back to, as shown by `rollout history`; defaults to the previous one
     #[arg(long, value_name = "GENERATION")]
     pub to: Option<u64>,
     #[command(flatten)]

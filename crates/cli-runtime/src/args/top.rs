@@ -1,4 +1,4 @@
-//! Arguments about what is used.
+//! Arguments of `top`.
 
 use clap::{Args, ValueEnum};
 
@@ -7,17 +7,17 @@ use super::OutputArg;
 /// Arguments of `top`.
 #[derive(Debug, Args)]
 pub struct TopArgs {
-    /// Whose use
+    /// Show the usage of replicas or of nodes
     #[arg(value_name = "WHAT", default_value = "replicas")]
     pub what: TopKind,
-    /// What the list is sorted by, the most first
+    /// Column to sort by, highest first
     #[arg(long, value_name = "BY", default_value = "cpu")]
     pub sort: TopSort,
     #[command(flatten)]
     pub output: OutputArg,
 }
 
-/// Whose use is shown.
+/// The subject of a usage listing.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum TopKind {
     /// Containers of replicas
@@ -28,10 +28,10 @@ pub enum TopKind {
     Nodes,
 }
 
-/// What a list is sorted by.
+/// The sort key of a usage listing.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum TopSort {
-    /// Processors
+    /// CPU
     Cpu,
     /// Memory
     Memory,

@@ -8,7 +8,7 @@ use super::ConfigArg;
 /// Commands of `user`.
 #[derive(Debug, Subcommand)]
 pub enum UserCommand {
-    /// Issue a certificate to a user and print it as a context to import
+    /// Issue a user certificate and print it as an importable context
     #[command(after_help = "\
 Examples:
   smr user create bob --role viewer --api node-1.example.com:1443 | ssh bob smrctl context import
@@ -23,19 +23,19 @@ refused everywhere a moment after `smrctl cert revoke NAME`.")]
 /// Arguments of `user create`.
 #[derive(Debug, Args)]
 pub struct UserCreateArgs {
-    /// Name in the certificate; events and logs of the node show it
+    /// Name in the certificate, shown in events and node logs
     #[arg(value_name = "NAME")]
     pub name: String,
-    /// What the user may do
+    /// Role of the user
     #[arg(long, value_enum, value_name = "ROLE")]
     pub role: UserRole,
-    /// Address the user reaches the node at; what the configuration says when not given
+    /// Address at which the user reaches the node; taken from the configuration by default
     #[arg(long, value_name = "HOST:PORT")]
     pub api: Option<String>,
-    /// Days the certificate is valid; what the configuration says when not given
+    /// Validity of the certificate in days; taken from the configuration by default
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=36500))]
     pub days: Option<u32>,
-    /// Keep it here as a context of that name instead of printing it
+    /// Save a local context named after the user instead of printing it
     #[arg(long)]
     pub save: bool,
     /// Replace a context of the same name
@@ -43,19 +43,19 @@ pub struct UserCreateArgs {
     pub yes: bool,
     #[command(flatten)]
     pub config: ConfigArg,
-    /// Directory of the node's data, when the configuration does not say it
+    /// Data directory of the node, if different from the configured one
     #[arg(long, value_name = "DIR")]
     pub data_dir: Option<String>,
 }
 
-/// Roles of users.
+/// User roles.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum UserRole {
-    /// Reads, without secret values
+    /// Read-only access, without secret values
     Viewer,
-    /// Reads, and changes workloads
+    /// Read access, and may change workloads
     Operator,
-    /// Everything
+    /// Full access
     Admin,
 }
 

@@ -1,4 +1,4 @@
-//! Arguments about volumes with data of replicas.
+//! Arguments of `volume`.
 
 use clap::{Args, Subcommand};
 
@@ -7,10 +7,10 @@ use super::{OutputArg, ReplicaArg};
 /// Commands of `volume`.
 #[derive(Debug, Subcommand)]
 pub enum VolumeCommand {
-    /// List volumes with data of replicas, and the nodes that have them
+    /// List the volumes that hold replica data, and their nodes
     #[command(visible_alias = "list")]
     Ls(OutputArg),
-    /// Say which node has the data of a volume
+    /// Declare which node holds the data of a volume
     #[command(after_help = "\
 Replicas that wait for the volume run there. So do those whose data were on a node that was removed:
 a machine that joins again has a new id, and its volumes are still on it.
@@ -19,7 +19,7 @@ Examples:
   smrctl volume place shop_data node-3      # several nodes have a volume of that name
   smrctl volume place /srv/data node-3      # a directory of the host")]
     Place(VolumePlaceArgs),
-    /// Let a replica start elsewhere, without its data
+    /// Allow a replica to start on another node, without its data
     #[command(after_help = "\
 The volumes stay where they are; only the cluster forgets them. Use it when the node or the disk
 with the data is gone for good, or the data are not needed.
@@ -33,7 +33,7 @@ Examples:
 /// Arguments of `volume place`.
 #[derive(Debug, Args)]
 pub struct VolumePlaceArgs {
-    /// Name of the volume on the engine, or path on the host
+    /// Docker volume name or host path
     #[arg(value_name = "VOLUME")]
     pub volume: String,
     /// Name or id of the node that has the data
@@ -48,7 +48,7 @@ pub struct VolumePlaceArgs {
 pub struct VolumeForgetArgs {
     #[command(flatten)]
     pub replica: ReplicaArg,
-    /// Only this one: its name, its path on the host, or its path in the container
+    /// Forget only this volume, given by name, host path or container path
     #[arg(long, value_name = "VOLUME")]
     pub volume: Option<String>,
     #[command(flatten)]

@@ -1,16 +1,16 @@
 _smr_complete_NAME() {
-    # What was typed may have backslashes, which are the shell's and no part of a name.
+    # Backslashes in the typed word are shell escapes, not part of the name.
     local words=("${COMP_WORDS[@]}") typed="${2//\\/}" space=true candidate
     words[COMP_CWORD]="$typed"
     compopt +o nospace 2>/dev/null && space=false
     COMPREPLY=()
-    # Read, not expanded: a name may hold blanks, `*` and `$( )`.
+    # Use read to avoid expansion: a name may contain spaces, `*` and `$( )`.
     IFS=$'\v' read -r -d '' -a COMPREPLY < <(
         _CLAP_IFS=$'\v' _CLAP_COMPLETE_INDEX="$COMP_CWORD" _CLAP_COMPLETE_COMP_TYPE="$COMP_TYPE" \
             _CLAP_COMPLETE_SPACE="$space" COMPLETE=bash PROGRAM -- "${words[@]}"
     )
     for candidate in "${COMPREPLY[@]}"; do
-        # The shell quotes what it takes for names of files.
+        # The shell only quotes candidates that it treats as file names.
         if [[ $candidate == *[^[:alnum:]_./:=@%+,-]* ]]; then
             compopt -o filenames 2>/dev/null
             break

@@ -1,11 +1,11 @@
-//! What to try next, for each failure that has an answer to that.
+//! Hints that suggest a next step after an error.
 
 use std::error::Error as StdError;
 
 use super::Error;
 
 impl Error {
-    /// What to try next.
+    /// Returns a suggested next step, if there is one.
     pub fn hint(&self) -> Option<String> {
         let hint = match self {
             Self::Client(err) => return err.hint(),
@@ -127,7 +127,7 @@ impl Error {
     }
 }
 
-/// What to do about a node that did not start, if whatever kept it from starting knows that.
+/// Searches the cause chain of a failed node start for a hint.
 fn start_hint(source: &(dyn StdError + 'static)) -> Option<String> {
     let mut next = Some(source);
     while let Some(err) = next {
@@ -137,7 +137,7 @@ fn start_hint(source: &(dyn StdError + 'static)) -> Option<String> {
         if let Some(err) = err.downcast_ref::<smr_pki::PkiError>() {
             return err.hint();
         }
-        // What a client would do about its context is not what a node can do.
+        // Only the server's hint: client hints concern contexts, which do not apply to a node.
         if let Some(smr_client::Error::Api(err)) = err.downcast_ref() {
             return err.hint.clone();
         }
@@ -146,5 +146,5 @@ fn start_hint(source: &(dyn StdError + 'static)) -> Option<String> {
     None
 }
 
-/// In the line of a replica that has no place.
+/// Marks the detail line of an unscheduled replica.
 const PENDING: &str = ": pending";

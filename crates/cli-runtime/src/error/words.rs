@@ -1,20 +1,20 @@
-//! Parts of messages.
+//! Formatting helpers for error messages.
 
 use std::fmt::Write as _;
 
 use smr_wire::{ApiError, Code, ErrorDetail};
 
-/// `1 mistake`, `3 mistakes`.
+/// Formats a count with its noun: `1 node`, `3 nodes`.
 pub fn count(number: usize, noun: &str) -> String {
     if number == 1 { format!("1 {noun}") } else { format!("{number} {noun}s") }
 }
 
-/// `: message`, if there is one.
+/// Returns `: message`, or an empty string if the message is empty.
 pub(super) fn after_colon(message: &str) -> String {
     if message.is_empty() { String::new() } else { format!(": {message}") }
 }
 
-/// What became of the other nodes.
+/// Lists the upgraded and the untouched nodes.
 pub(super) fn left(done: &[String], rest: &[String]) -> String {
     let part = |names: &[String], what: &str| match names {
         [] => String::new(),
@@ -23,7 +23,7 @@ pub(super) fn left(done: &[String], rest: &[String]) -> String {
     part(done, "upgraded") + &part(rest, "not touched")
 }
 
-/// The first of them, and how many more there are.
+/// Joins the first ten names and counts the rest.
 pub(super) fn listed(names: &[String]) -> String {
     const SHOWN: usize = 10;
     let mut text = names.iter().take(SHOWN).cloned().collect::<Vec<_>>().join(", ");
@@ -40,7 +40,7 @@ pub(super) fn config_message(errors: &smr_config::ConfigErrors) -> String {
     }
 }
 
-/// The mistakes in definitions that a refusal is about.
+/// Returns the definition errors among the details of an API error.
 pub(super) fn mistakes(err: &ApiError) -> Vec<&ErrorDetail> {
     let invalid = err.code == Code::Invalid;
     err.details.iter().filter(|detail| invalid && detail.is_mistake()).collect()

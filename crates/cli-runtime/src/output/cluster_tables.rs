@@ -1,4 +1,4 @@
-//! The tables about the cluster, as functions of data and time.
+//! Cluster tables, built as pure functions of the data and the current time.
 
 use jiff::Timestamp;
 use smr_model::{Availability, Health};
@@ -12,7 +12,7 @@ use super::{Paint, Table, age, tables::or_dash};
 
 type Cell = (String, Paint);
 
-/// `node ls`.
+/// Builds the table of `node ls`.
 pub fn node_table(nodes: &[NodeView], wide: bool, now: Timestamp) -> Table {
     let mut header = vec![
         "NODE",
@@ -66,7 +66,7 @@ pub fn node_table(nodes: &[NodeView], wide: bool, now: Timestamp) -> Table {
     table
 }
 
-/// `cluster status`.
+/// Builds the table of `cluster status`.
 pub fn member_table(members: &[MemberInfo], now: Timestamp) -> Table {
     let mut table =
         Table::new(["NODE", "ID", "ROLE", "MAY VOTE", "HEALTH", "LAG", "PEER", "API", "JOINED"]);
@@ -92,7 +92,7 @@ pub fn member_table(members: &[MemberInfo], now: Timestamp) -> Table {
     table
 }
 
-/// `token ls`.
+/// Builds the table of `token ls`.
 pub fn token_table(tokens: &[TokenInfo], now: Timestamp) -> Table {
     let mut table =
         Table::new(["ID", "STATE", "ROLE", "USED", "ENDS IN", "CREATED BY", "DESCRIPTION"]);
@@ -111,7 +111,7 @@ pub fn token_table(tokens: &[TokenInfo], now: Timestamp) -> Table {
     table
 }
 
-/// `volume ls`.
+/// Builds the table of `volume ls`.
 pub fn volume_table(volumes: &[VolumeView], now: Timestamp) -> Table {
     let mut table = Table::new(["GROUP", "REPLICA", "NODE", "TYPE", "VOLUME", "MOUNTED AT", "AGE"]);
     for volume in volumes {
@@ -128,7 +128,7 @@ pub fn volume_table(volumes: &[VolumeView], now: Timestamp) -> Table {
     table
 }
 
-/// `cert ls`.
+/// Builds the table of `cert ls`.
 pub fn certificate_table(certificates: &[CertificateInfo], now: Timestamp) -> Table {
     let mut table = Table::new(["SERIAL", "NAME", "ROLE", "NODE", "STATE", "ENDS IN", "REASON"]);
     for certificate in certificates {
@@ -151,7 +151,7 @@ pub fn certificate_table(certificates: &[CertificateInfo], now: Timestamp) -> Ta
     table
 }
 
-/// The node a certificate is of, or lies on.
+/// Formats the node that a certificate was issued to or is stored on.
 fn of_node(certificate: &CertificateInfo) -> String {
     match (certificate.node, certificate.local) {
         (Some(id), _) => id.to_string(),
@@ -160,7 +160,7 @@ fn of_node(certificate: &CertificateInfo) -> String {
     }
 }
 
-/// `rollout status`.
+/// Builds the table of `rollout status`.
 pub fn rollout_table(view: &RolloutView) -> Table {
     let mut table = Table::new(["REPLICA", "NODE", "GENERATION", "SMR STATE", "READY"]);
     for replica in &view.replicas {
@@ -181,7 +181,7 @@ pub fn rollout_table(view: &RolloutView) -> Table {
     table
 }
 
-/// `rollout history`.
+/// Builds the table of `rollout history`.
 pub fn history_table(entries: &[HistoryEntry], now: Timestamp) -> Table {
     let mut table = Table::new(["GENERATION", "AGE", "BY", "CHANGED"]);
     for entry in entries {
@@ -196,13 +196,13 @@ pub fn history_table(entries: &[HistoryEntry], now: Timestamp) -> Table {
     table
 }
 
-/// What it has in consensus; the leader is marked.
+/// Formats the Raft role, marking the leader with `*`.
 fn role(raft: Option<RaftRole>, leader: bool) -> String {
     let role = raft.map_or("-", RaftRole::as_str);
     if leader { format!("{role} *") } else { role.to_owned() }
 }
 
-/// With what the engine says only where there is room.
+/// Formats a node's health. Only wide output includes the engine's message.
 fn health(view: &NodeView, wide: bool, now: Timestamp) -> Cell {
     let node = &view.status;
     match &view.health {
@@ -225,7 +225,7 @@ fn availability(availability: Availability) -> Cell {
     (availability.as_str().to_owned(), paint)
 }
 
-/// Where its control API is reached.
+/// Returns the address of a node's control API.
 fn address(view: &NodeView) -> String {
     match view.member.as_ref().map(|member| member.api.trim_start_matches("https://")) {
         Some(api) if !api.is_empty() => api.to_owned(),
@@ -233,7 +233,7 @@ fn address(view: &NodeView) -> String {
     }
 }
 
-/// Thousandths of a processor as a number of them: `1.5`.
+/// Formats millicores as a number of CPUs: `1.5`.
 fn cpus(millis: u64) -> String {
     let text = format!("{}.{:03}", millis / 1000, millis % 1000);
     text.trim_end_matches('0').trim_end_matches('.').to_owned()
@@ -247,7 +247,7 @@ fn yes(is: bool) -> String {
     if is { "yes" } else { "no" }.to_owned()
 }
 
-/// How long until then; `-` when it is over.
+/// Formats the time until `then`, or `-` if it has passed.
 fn until(then: Timestamp, now: Timestamp) -> String {
     if then <= now { "-".to_owned() } else { age(now, then) }
 }

@@ -1,12 +1,13 @@
-//! `state` of a `gitops` object as `get` shows it, in the words that this block has always had.
+//! The `state` block that `get` shows for a `gitops` object. Its field names are kept for
+//! compatibility.
 
 use serde_json::{Value, json};
 use smr_wire::{GitopsObjectState, GitopsView};
 
-/// What stands for no time: the block always has one.
+/// Placeholder for "never", because the block always contains a time.
 const NEVER: &str = "0001-01-01T00:00:00Z";
 
-/// How the repository and the cluster compare.
+/// Builds the `state` block, which compares the repository with the cluster.
 pub fn gitops_state(view: &GitopsView) -> Value {
     let status = &view.status;
     let has = |state| status.objects.iter().any(|object| object.state == state);

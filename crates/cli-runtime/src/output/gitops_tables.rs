@@ -1,4 +1,4 @@
-//! The tables about Git repositories, as functions of data and time.
+//! GitOps tables, built as pure functions of the data and the current time.
 
 use jiff::Timestamp;
 use smr_wire::{GitCommit, GitopsObjectState, GitopsState, GitopsSync, GitopsView};
@@ -17,13 +17,13 @@ pub(super) fn short(commit: Option<&GitCommit>, none: &str) -> String {
     commit.map_or_else(|| none.to_owned(), |commit| commit.short().to_owned())
 }
 
-/// The revision that is followed.
+/// Returns the tracked revision.
 pub(super) fn revision(view: &GitopsView) -> String {
     let followed = if view.revision.is_empty() { &view.status.branch } else { &view.revision };
     or_dash(followed.clone())
 }
 
-/// `gitops`, `ps gitops`.
+/// Builds the table of `gitops` and `ps gitops`.
 pub fn gitops_table(list: &[GitopsView], wide: bool, now: Timestamp) -> Table {
     let mut header = vec!["RESOURCE", "REVISION", "SYNCED", "AUTO SYNC", "STATUS"];
     if wide {
@@ -54,7 +54,7 @@ pub fn gitops_table(list: &[GitopsView], wide: bool, now: Timestamp) -> Table {
     table
 }
 
-/// `gitops repositories`.
+/// Builds the table of `gitops repositories`.
 pub fn repositories_table(list: &[GitopsView]) -> Table {
     let mut table = Table::new(["RESOURCE", "REPOSITORY", "COMMIT", "REVISION"]);
     for view in list {
@@ -68,7 +68,7 @@ pub fn repositories_table(list: &[GitopsView]) -> Table {
     table
 }
 
-/// `gitops definitions`.
+/// Builds the table of `gitops definitions`.
 pub fn definitions_table(view: &GitopsView, wide: bool, now: Timestamp) -> Table {
     let mut header = vec!["RESOURCE", "DEFINITIONS", "DRIFTED", "LAST SYNC"];
     if wide {
@@ -100,7 +100,7 @@ pub fn definitions_table(view: &GitopsView, wide: bool, now: Timestamp) -> Table
     table
 }
 
-/// `gitops history`.
+/// Builds the table of `gitops history`.
 pub fn syncs_table(syncs: &[GitopsSync], now: Timestamp) -> Table {
     let mut table = Table::new(["COMMIT", "AGE", "BY", "CREATED", "CHANGED", "REMOVED", "SUBJECT"]);
     for sync in syncs {

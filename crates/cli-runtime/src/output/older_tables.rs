@@ -1,4 +1,4 @@
-//! The tables of `smr ps`, whose columns are those it had before there was `smrctl`.
+//! The tables of `smr ps`, which keep the columns from before `smrctl` existed.
 
 use jiff::Timestamp;
 use smr_model::ReplicaStatus;
@@ -10,7 +10,7 @@ use super::{
     tables::{engine_state, or_dash, paint, ports, smr_state},
 };
 
-/// `smr ps`: one row per replica.
+/// Builds the table of `smr ps`, with one row per replica.
 pub fn older_replica_table(replicas: &[ReplicaStatus], now: Timestamp) -> Table {
     let mut table = Table::new(["NODE", "RESOURCE", "PORTS", "DEPS", "ENGINE STATE", "SMR STATE"]);
     for replica in replicas {
@@ -26,7 +26,7 @@ pub fn older_replica_table(replicas: &[ReplicaStatus], now: Timestamp) -> Table 
     table
 }
 
-/// `smr ps gitops`.
+/// Builds the table of `smr ps gitops`.
 pub fn older_gitops_table(list: &[GitopsView]) -> Table {
     let header = ["RESOURCE", "REPOSITORY", "REVISION", "SYNCED", "AUTO", "STATE", "STATUS"];
     let mut table = Table::new(header);

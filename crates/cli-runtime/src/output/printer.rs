@@ -1,4 +1,4 @@
-//! Standard output and standard error, with a quiet end when nobody reads.
+//! Writing to standard output and standard error. A broken pipe ends the command silently.
 
 use std::{
     fmt::Display,
@@ -19,45 +19,45 @@ pub struct Printer {
 
 #[allow(clippy::unused_self, reason = "the only way to print is to have been given a printer")]
 impl Printer {
-    /// A printer for the standard streams.
+    /// Creates a printer for the standard streams.
     pub fn new(choice: clap::ColorChoice) -> Self {
         let terminal = io::stdout().is_terminal();
         Self { colour_out: colours(choice, terminal), terminal }
     }
 
-    /// Whether standard output is a terminal.
+    /// Returns whether standard output is a terminal.
     pub fn is_terminal(&self) -> bool {
         self.terminal
     }
 
-    /// A line of the result.
+    /// Prints a line to standard output.
     pub fn line(&self, line: impl Display) -> Result<(), Error> {
         self.text(&format!("{line}\n"))
     }
 
-    /// A part of the result, as it is.
+    /// Writes text to standard output verbatim.
     pub fn text(&self, text: &str) -> Result<(), Error> {
         self.bytes(text.as_bytes())
     }
 
-    /// A part of the result, as it is.
+    /// Writes bytes to standard output verbatim.
     pub fn bytes(&self, bytes: &[u8]) -> Result<(), Error> {
         let mut out = io::stdout().lock();
         out.write_all(bytes).and_then(|()| out.flush()).map_err(stdout_error)
     }
 
-    /// A part of what goes to standard error, as it is. That nobody reads it is no failure.
+    /// Writes bytes to standard error verbatim, ignoring write errors.
     pub fn error_bytes(&self, bytes: &[u8]) {
         let mut err = io::stderr().lock();
         let _ = err.write_all(bytes).and_then(|()| err.flush());
     }
 
-    /// A line about what is going on.
+    /// Prints a progress or status line to standard error.
     pub fn note(&self, line: impl Display) {
         self.error_bytes(format!("{line}\n").as_bytes());
     }
 
-    /// Lines of the result.
+    /// Prints lines to standard output.
     pub fn lines<T: Display>(&self, lines: impl IntoIterator<Item = T>) -> Result<(), Error> {
         let mut text = String::new();
         for line in lines {
@@ -66,26 +66,26 @@ impl Printer {
         self.text(&text)
     }
 
-    /// A table.
+    /// Prints a table.
     pub fn table(&self, table: &Table) -> Result<(), Error> {
         self.text(&table.render(self.colour_out))
     }
 
-    /// Indented JSON.
+    /// Prints indented JSON.
     pub fn json(&self, value: &impl Serialize) -> Result<(), Error> {
         let text = serde_json::to_string_pretty(value)
             .map_err(|err| Error::Serialise { format: "JSON", source: err.into() })?;
         self.line(text)
     }
 
-    /// JSON on one line.
+    /// Prints `before`, then single-line JSON.
     pub fn json_line(&self, before: &str, value: &impl Serialize) -> Result<(), Error> {
         let text = serde_json::to_string(value)
             .map_err(|err| Error::Serialise { format: "JSON", source: err.into() })?;
         self.line(format_args!("{before}{text}"))
     }
 
-    /// YAML.
+    /// Prints YAML.
     pub fn yaml(&self, value: &impl Serialize) -> Result<(), Error> {
         self.text(&smr_model::value_to_yaml(value))
     }

@@ -2,13 +2,13 @@
 
 use qrcode::{Color, EcLevel, QrCode};
 
-/// Light modules around the code; readers look for them.
+/// Width of the quiet zone that scanners need around the code, in modules.
 const MARGIN: usize = 2;
-/// Black on white, whatever the colours of the terminal are.
+/// Black on white, regardless of the terminal's colours.
 const COLOURS: &str = "\x1b[38;5;16;48;5;231m";
 const PLAIN: &str = "\x1b[0m";
 
-/// The lines of a code, two rows of modules in each; `None` for a text that is too long for one.
+/// Renders a QR code with two rows of modules per line. Returns `None` if the text is too long.
 pub fn qr_code(text: &str) -> Option<String> {
     let code = QrCode::with_error_correction_level(text, EcLevel::L).ok()?;
     let (width, modules) = (code.width(), code.to_colors());
@@ -44,7 +44,7 @@ mod tests {
         let width = lines[0].len();
         assert_eq!(lines.len(), width.div_ceil(2));
         assert!(lines.iter().all(|line| line.len() == width));
-        // The upper edge of a corner is seven dark modules, a light one follows.
+        // The top edge of a finder pattern is seven dark modules, followed by a light one.
         let edge = |from: usize| lines[1][from..from + 7].iter().collect::<String>();
         assert_eq!(edge(MARGIN), "█▀▀▀▀▀█");
         assert_eq!(edge(width - MARGIN - 7), "█▀▀▀▀▀█");

@@ -1,20 +1,20 @@
-//! Tables: a header, a rule, rows; two spaces between columns.
+//! Table rendering: a header, a rule and rows, with two spaces between columns.
 
 use comfy_table::{Cell, Color, ContentArrangement, presets};
 
-/// Longest cell; what is longer is cut.
+/// Maximum cell length. Longer cells are truncated.
 const MAX_CELL: usize = 60;
 
 /// Colour of a cell.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Paint {
-    /// As the terminal has it.
+    /// The terminal's default colour.
     Plain,
-    /// Works.
+    /// Healthy (green).
     Good,
-    /// Is on its way.
+    /// In progress (yellow).
     Busy,
-    /// Trouble.
+    /// Failing (red).
     Bad,
 }
 
@@ -26,7 +26,7 @@ pub struct Table {
 }
 
 impl Table {
-    /// A table without rows.
+    /// Creates an empty table.
     pub fn new(header: impl IntoIterator<Item = &'static str>) -> Self {
         Self { header: header.into_iter().collect(), rows: Vec::new() }
     }
@@ -41,7 +41,7 @@ impl Table {
         self.row(cells.into_iter().map(|text| (text, Paint::Plain)));
     }
 
-    /// The text, with a line end after each line.
+    /// Renders the table, with a newline after each line.
     pub fn render(&self, colours: bool) -> String {
         let mut table = comfy_table::Table::new();
         table.load_style(presets::NOTHING).set_content_arrangement(ContentArrangement::Disabled);
@@ -77,7 +77,7 @@ impl Table {
     }
 }
 
-/// At most [`MAX_CELL`] characters on one line.
+/// Replaces control characters with spaces and truncates to [`MAX_CELL`] characters.
 fn cut(mut text: String) -> String {
     if text.contains(|c: char| c.is_control()) {
         text = text.chars().map(|c| if c.is_control() { ' ' } else { c }).collect();

@@ -1,4 +1,4 @@
-//! The tables of commands, as functions of data and time.
+//! Replica, image and object tables, built as pure functions of the data and the current time.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,7 +8,7 @@ use smr_wire::Image;
 
 use super::{Paint, Table, age};
 
-/// Natural order: group, name, then index as a number.
+/// Sorts in natural order by group, name and numeric index.
 pub fn sort_replicas(replicas: &mut [ReplicaStatus]) {
     replicas.sort_by(|a, b| {
         natural_cmp(&a.key.group, &b.key.group)
@@ -17,9 +17,10 @@ pub fn sort_replicas(replicas: &mut [ReplicaStatus]) {
     });
 }
 
-/// `ps`: one row per replica.
+/// Builds the table of `ps`, with one row per replica.
 ///
-/// `services` has the virtual addresses of their objects, by group and name; they are shown where there is room.
+/// `services` holds the virtual addresses of the objects, keyed by group and name. Only wide output
+/// shows them.
 pub fn replica_table(
     replicas: &[ReplicaStatus],
     services: &BTreeMap<String, BTreeMap<String, String>>,
@@ -63,12 +64,12 @@ pub fn replica_table(
     table
 }
 
-/// As much of a digest as tells images apart.
+/// Shortens a digest to 12 hex digits.
 fn short_digest(digest: &str) -> String {
     digest.chars().take("sha256:".len() + 12).collect()
 }
 
-/// One line for each replica that waits or is in trouble and says why.
+/// Returns a line with the reason for each pending or failing replica.
 pub fn reason_lines(replicas: &[ReplicaStatus]) -> Vec<String> {
     let waiting = replicas.iter().filter(|r| {
         r.state.is_trouble()
@@ -82,8 +83,8 @@ pub fn reason_lines(replicas: &[ReplicaStatus]) -> Vec<String> {
     with_reason.collect()
 }
 
-/// One line for each node that is down or whose engine does not answer, so that old states are not
-/// taken for new.
+/// Returns a note for each node that is down or whose engine is unreachable, so that stale states
+/// are not mistaken for current ones.
 pub fn silent_nodes(replicas: &[ReplicaStatus]) -> Vec<String> {
     let silent = |r: &ReplicaStatus| match r.reason.as_ref()?.code.as_str() {
         "EngineUnavailable" => Some(format!("the engine of node {} does not answer", r.node)),
@@ -94,12 +95,13 @@ pub fn silent_nodes(replicas: &[ReplicaStatus]) -> Vec<String> {
     nodes.into_iter().map(|why| format!("note: {why}; states are the last known")).collect()
 }
 
-/// Whether its node is down or its engine does not answer, so that it serves nobody.
+/// Returns whether the replica is not serving because its node is down or its engine is
+/// unreachable.
 fn is_lost(replica: &ReplicaStatus) -> bool {
     replica.node_down || (replica.state == ReplicaState::Running && !replica.ready)
 }
 
-/// `images`.
+/// Builds the table of `images`.
 pub fn image_table(images: &[Image]) -> Table {
     let mut table = Table::new(["CONTAINER", "IMAGE", "IMAGE STATE"]);
     for image in images {
@@ -112,7 +114,7 @@ pub fn image_table(images: &[Image]) -> Table {
     table
 }
 
-/// `list`.
+/// Builds the table of `list`.
 pub fn object_table<'a>(keys: impl IntoIterator<Item = &'a ObjectKey>) -> Table {
     let mut table = Table::new(["RESOURCE"]);
     for key in keys {
@@ -121,7 +123,8 @@ pub fn object_table<'a>(keys: impl IntoIterator<Item = &'a ObjectKey>) -> Table 
     table
 }
 
-/// The state with its age. The age of a state says nothing about how long a node has been down.
+/// Formats the state with its age. The age is omitted if the node is down, because it is not the
+/// node's downtime.
 pub(super) fn smr_state(replica: &ReplicaStatus, now: Timestamp) -> String {
     if replica.node_down {
         return replica.shown_state().to_owned();
@@ -135,7 +138,7 @@ pub(super) fn engine_state(replica: &ReplicaStatus) -> String {
     or_dash(state.unwrap_or_default())
 }
 
-/// Colour of a state.
+/// Returns the colour for a replica's state.
 pub(super) fn paint(replica: &ReplicaStatus) -> Paint {
     match replica.state {
         _ if is_lost(replica) || replica.is_crash_looping() => Paint::Bad,
