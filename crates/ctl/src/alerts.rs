@@ -1,4 +1,4 @@
-//! `alerts`: what is wrong, and who is told of it.
+//! `alerts`: active alerts and their receivers.
 
 use jiff::Timestamp;
 use smr_cli_runtime::{
@@ -11,7 +11,7 @@ use smr_wire::{Alert, AlertAnswer, ToldState};
 
 use super::{DONE, Outcome};
 
-/// `alerts` and `alerts test`.
+/// Runs `alerts` or `alerts test`.
 pub(crate) async fn run(settings: &Settings, args: AlertsArgs) -> Outcome {
     match args.command {
         None => list(settings, args.output.output).await,

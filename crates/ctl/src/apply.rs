@@ -18,7 +18,7 @@ use crate::{
     wait::Ready,
 };
 
-/// `apply`.
+/// Runs `apply`.
 pub(crate) async fn run(settings: &Settings, args: ApplyArgs) -> Outcome {
     let given = Given::read(settings, &args.source).await?;
     let client = settings.client()?;
@@ -66,7 +66,7 @@ pub(crate) async fn run(settings: &Settings, args: ApplyArgs) -> Outcome {
     if args.waiting.wait && !args.dry_run {
         let all = || response.results.iter().chain(&response.followers);
         let wanted = all().map(|r| (r.key.clone(), r.generation));
-        // What is new is not rolled out but made.
+        // Newly created objects have no rollout.
         let changed = all().filter(|r| r.action != ApplyAction::Created);
         let changed = changed.map(|r| (r.key.clone(), r.generation)).collect::<Vec<_>>();
         let started = Instant::now();
@@ -87,8 +87,8 @@ pub(crate) async fn run(settings: &Settings, args: ApplyArgs) -> Outcome {
     Ok(DONE)
 }
 
-/// Names what left a Compose project since it was applied last, or removes it. Services of other profiles are still in
-/// the file.
+/// Reports or removes objects that were deleted from a Compose project since its last apply.
+/// Services of inactive profiles are still in the file, so they are not orphans.
 async fn remove_orphans(
     settings: &Settings,
     client: &Client,
@@ -100,7 +100,7 @@ async fn remove_orphans(
     let is_active =
         |key: &&ObjectKey| key.kind != Kind::Containers || !inactive.contains(&key.name);
     let mut orphans: Vec<&ObjectKey> = response.left.iter().filter(is_active).collect();
-    // Containers first: what they use cannot go while they are there.
+    // Containers first: objects they use cannot be removed before them.
     orphans.sort_by_key(|key| key.kind != Kind::Containers);
     let printer = settings.printer;
     if args.remove_orphans && !args.dry_run {
@@ -118,7 +118,7 @@ async fn remove_orphans(
     Ok(())
 }
 
-/// Where the published ports of objects are reached: `web: http://node-2:8080`.
+/// Returns the addresses of the objects' published ports: `web: http://node-2:8080`.
 async fn published(client: &Client, applied: &[&ObjectKey]) -> Result<Vec<String>, Error> {
     let replicas = client.replicas(&ReplicaQuery::default()).await?.items;
     let nodes = client.nodes().await?.items;
@@ -129,7 +129,7 @@ async fn published(client: &Client, applied: &[&ObjectKey]) -> Result<Vec<String
             it.kind == Kind::Containers && it.group == key.group && it.name == key.name
         };
         if applied.iter().any(|it| is_applied(&it)) {
-            // The name of a node resolves nowhere; the address at which the others reach it does.
+            // Node names do not resolve, so use the host of the node's peer address.
             let node = nodes.iter().find(|node| node.status.id == replica.node_id);
             let host =
                 node.and_then(|node| node.status.peer.rsplit_once(':')).map(|(host, _)| host);
@@ -142,7 +142,7 @@ async fn published(client: &Client, applied: &[&ObjectKey]) -> Result<Vec<String
     Ok(lines)
 }
 
-/// The addresses of a replica's published ports. Those of TCP are shown as pages, which most are.
+/// Formats a replica's published ports. TCP ports are shown as HTTP URLs, the most common case.
 fn addresses(name: &str, node: &str, ports: &[PortMapping]) -> Vec<String> {
     let published = ports.iter().filter(|port| !port.host.is_empty());
     let address = |port: &PortMapping| {
@@ -159,7 +159,7 @@ fn addresses(name: &str, node: &str, ports: &[PortMapping]) -> Vec<String> {
     published.map(address).collect()
 }
 
-/// `diff`: what an apply would change, field by field.
+/// Runs `diff`, which shows field by field what an apply would change.
 pub(crate) async fn diff(settings: &Settings, args: DiffArgs) -> Outcome {
     let given = Given::read(settings, &args.source).await?;
     let query = ApplyQuery { dry_run: true, ..ApplyQuery::default() };
@@ -169,14 +169,14 @@ pub(crate) async fn diff(settings: &Settings, args: DiffArgs) -> Outcome {
     Ok(if args.exit_code && !text.is_empty() { exit::REFUSED } else { DONE })
 }
 
-/// What is to be applied.
+/// The input of an apply.
 struct Given {
-    /// Definitions, rendered here.
+    /// Definitions rendered by the client.
     body: Body,
-    /// Packs of registries: the node checks their signatures, so it renders them, too.
+    /// Packs from registries. The node verifies their signatures, so it also renders them.
     packs: Vec<Value>,
     set: Vec<String>,
-    /// Whether the node that gets it is on this machine.
+    /// Whether the target node is on this machine.
     is_local: bool,
 }
 
@@ -241,7 +241,7 @@ fn word(action: ApplyAction) -> &'static str {
     }
 }
 
-/// Objects that differ and, below them, their fields.
+/// Formats the changed objects, each followed by its changed fields.
 fn diff_text(response: &ApplyResponse) -> String {
     let mut text = String::new();
     for result in response.results.iter().chain(&response.followers) {
@@ -257,7 +257,7 @@ fn diff_text(response: &ApplyResponse) -> String {
     text
 }
 
-/// A changed field, as differences are shown.
+/// Formats a changed field as a diff line.
 pub(super) fn change_line(change: &FieldChange) -> String {
     let value = |value: &Option<Value>| match value {
         Some(value) => value.to_string(),

@@ -1,4 +1,4 @@
-//! `cert`: issued certificates and the authority that signs them.
+//! `cert`: issued certificates and the CA that signs them.
 
 mod rotate;
 
@@ -14,7 +14,7 @@ use smr_wire::{CertificateInfo, RevokeRequest};
 
 use super::{DONE, Outcome, patiently};
 
-/// `cert`.
+/// Runs a `cert` subcommand.
 pub(crate) async fn run(settings: &Settings, command: CertCommand) -> Outcome {
     match command {
         CertCommand::Ls(args) => list(settings, &args).await,
@@ -41,7 +41,7 @@ async fn list(settings: &Settings, args: &CertListArgs) -> Outcome {
     Ok(DONE)
 }
 
-/// Whether it is valid now and not so long any more.
+/// Returns whether the certificate is valid now but expires within `within`.
 fn is_expiring(certificate: &CertificateInfo, within: Duration, now: Timestamp) -> bool {
     let left = certificate.not_after.duration_since(now);
     certificate.revoked.is_none()

@@ -1,4 +1,4 @@
-//! `cluster`: members, the lead, settings.
+//! `cluster`: members, leadership and settings.
 
 use std::time::Duration;
 
@@ -16,7 +16,7 @@ use smr_wire::{
 
 use super::{DONE, Outcome, patiently};
 
-/// `cluster`.
+/// Runs a `cluster` subcommand.
 pub(crate) async fn run(settings: &Settings, command: ClusterCommand) -> Outcome {
     match command {
         ClusterCommand::Status(output) => status(settings, output.output).await,
@@ -44,7 +44,7 @@ async fn status(settings: &Settings, output: Output) -> Outcome {
     Ok(DONE)
 }
 
-/// What is to say about the whole.
+/// Returns the summary lines shown above the member table.
 fn summary(status: &ClusterStatus) -> Vec<String> {
     let leader = match (find_leader(status), status.leader) {
         (Some(leader), _) => named(leader),
@@ -69,7 +69,7 @@ fn find_leader(status: &ClusterStatus) -> Option<&MemberInfo> {
     marked.or_else(|| status.members.iter().find(|info| Some(info.member.id) == status.leader))
 }
 
-/// `node-1 (1)`.
+/// Formats a member as `node-1 (1)`.
 fn named(info: &MemberInfo) -> String {
     format!("{} ({})", info.member.name, info.member.id)
 }
@@ -128,7 +128,7 @@ async fn change(settings: &Settings, args: &SettingsArgs) -> Outcome {
     Ok(DONE)
 }
 
-/// The error about a change, in the names and units it was typed in.
+/// Rewrites a settings error in the names and units that the user typed.
 fn as_typed(err: smr_client::Error, patch: &ClusterSettingsPatch) -> smr_client::Error {
     let down_after = patch.down_after_millis.map(|millis| format!("{millis}ms"));
     let is_of =
@@ -163,7 +163,7 @@ fn rows(settings: &ClusterSettings) -> [[String; 2]; 4] {
     ]
 }
 
-/// `KEY=VALUE` words as a change. Ranges are the cluster's business.
+/// Parses `KEY=VALUE` arguments into a patch. The cluster validates the ranges.
 fn parse(changes: &[String]) -> Result<ClusterSettingsPatch, Error> {
     let mut patch = ClusterSettingsPatch::default();
     for change in changes {

@@ -21,11 +21,11 @@ use tokio::time::Instant;
 
 use super::{DONE, Outcome, block};
 
-/// How long an imported context may take to be accepted: nodes that just started need a moment.
+/// Timeout for checking an imported context. A node that just started needs some time to accept it.
 const TEST: Duration = Duration::from_secs(10);
 const TEST_PAUSE: Duration = Duration::from_millis(500);
 
-/// `context`.
+/// Runs a `context` subcommand.
 pub fn run(settings: &Settings, args: ContextArgs) -> Outcome {
     match args.command {
         None | Some(ContextCommand::Current) => current(settings),
@@ -113,7 +113,7 @@ fn switch(settings: &Settings, name: Option<String>) -> Outcome {
     Ok(DONE)
 }
 
-/// Asks which context is meant.
+/// Prompts the user to choose a context.
 fn pick(settings: &Settings) -> Result<String, Error> {
     let names = settings.contexts.list()?;
     if names.is_empty() {
@@ -136,7 +136,7 @@ fn pick(settings: &Settings) -> Result<String, Error> {
 }
 
 fn export(settings: &Settings, args: &ExportArgs) -> Outcome {
-    // `export active [NAME]` is the original's way to say what is the default here.
+    // Accept `export active [NAME]`, the original simplecontainer syntax.
     let name = match args.names.as_slice() {
         [] => None,
         [active] if active == "active" && !settings.contexts.contains(active) => None,
@@ -157,7 +157,8 @@ fn export(settings: &Settings, args: &ExportArgs) -> Outcome {
     print_exported(settings, &name, args.api.as_deref().or(typed.as_deref()))
 }
 
-/// `smr context export <<< https://HOST:PORT`, as older scripts name the address. Nobody is waited for.
+/// Reads the address from standard input without blocking, for older scripts that run `smr context
+/// export <<< https://HOST:PORT`.
 fn typed_address() -> Option<String> {
     let input = io::stdin();
     let mut ready = [PollFd::new(&input, PollFlags::IN)];
@@ -170,7 +171,7 @@ fn typed_address() -> Option<String> {
     text.starts_with("https://").then(|| text.to_owned()).filter(|text| !text.contains('\n'))
 }
 
-/// Prints a context for another machine; warns if its address is of no use there.
+/// Prints a context for another machine, and warns if its address will not work there.
 pub fn print_exported(settings: &Settings, name: &str, api: Option<&str>) -> Outcome {
     let exported = settings.contexts.export(name, api)?;
     let own = settings.contexts.get(name)?;
@@ -192,7 +193,8 @@ pub fn print_exported(settings: &Settings, name: &str, api: Option<&str>) -> Out
     Ok(DONE)
 }
 
-/// Puts the key where older instructions look for it. It was printed, so nothing is lost where that cannot be.
+/// Writes the key to the path that older instructions expect. Failure is ignored, because the key
+/// was also printed.
 fn keep_key(settings: &Settings, name: &str, exported: &ExportedContext) {
     let path = settings.home.join("smr/smr/contexts").join(format!("{name}.key"));
     let exported = exported.to_string();
@@ -200,14 +202,14 @@ fn keep_key(settings: &Settings, name: &str, exported: &ExportedContext) {
     let _ = smr_pki::write_private(&path, format!("{key}\n").as_bytes());
 }
 
-/// Warns if other machines would not believe the nodes under the address that they are to be reached at.
+/// Warns if no node certificate covers the exported host, so that other machines would reject it.
 async fn check_name(settings: &Settings, own: &Context, told: &Context) -> Result<(), Error> {
     let client = Client::new(own, Options::default())?;
     let host = told.host();
     if client.is_known_as(host).await != Some(false) {
         return Ok(());
     }
-    // Perhaps it is another node's.
+    // The host may belong to another node.
     let others = client.nodes().await.map(|nodes| nodes.items).unwrap_or_default();
     let is_of = |address: &str| address.rsplit_once(':').is_some_and(|(name, _)| name == host);
     if !others.iter().any(|node| node.member.as_ref().is_some_and(|it| is_of(&it.peer))) {
@@ -224,7 +226,7 @@ fn is_loopback(host: &str) -> bool {
     host == "localhost" || host.parse().is_ok_and(|address: IpAddr| address.is_loopback())
 }
 
-/// Imports a context: what arguments do not say is read from standard input.
+/// Imports a context. Parts missing from the arguments are read from standard input.
 pub fn import(settings: &Settings, args: &ImportArgs) -> Outcome {
     let words = |text: &str| text.split_whitespace().count();
     let mut parts: Vec<String> = args.parts.clone();
@@ -266,7 +268,7 @@ fn overwrite(settings: &Settings, name: &str) -> Result<(), Error> {
     prompt::confirm(settings.printer, &question)
 }
 
-/// Whether the cluster accepts the context.
+/// Checks that the cluster accepts the context, retrying while it is unreachable.
 async fn test(settings: &Settings, context: &Context) -> Result<(), Error> {
     let client = Client::new(context, Options::default())?;
     let deadline = Instant::now() + TEST;

@@ -1,4 +1,4 @@
-//! `convert`: a Compose file as definitions, to be kept and edited.
+//! `convert`: turns a Compose file into editable definitions.
 
 use std::{
     collections::BTreeMap,
@@ -15,7 +15,7 @@ use smr_pack::{Found, Piece};
 use super::{DONE, Outcome};
 use crate::source::{self, Reading};
 
-/// Prints the definitions, or writes them into files of a directory.
+/// Prints the definitions, or writes them to files in a directory.
 pub(crate) async fn run(settings: &Settings, args: ConvertArgs) -> Outcome {
     let mut reading = Reading::new(settings, &args.source.variables)?;
     reading.compose.comments = true;
@@ -48,8 +48,8 @@ pub(crate) async fn run(settings: &Settings, args: ConvertArgs) -> Outcome {
     Ok(DONE)
 }
 
-/// The text of a definition, with the virtual address that the service gets when its Compose file is applied. A plain
-/// definition has none unless it says so.
+/// Returns the text of a definition, with `endpoint: vip` added if applying the Compose file would
+/// give the service a virtual address. A plain definition has none by default.
 fn with_endpoint(piece: &Piece) -> String {
     let gets_address = piece.parse().documents.iter().any(|document| {
         matches!(&document.definition.spec, Spec::Containers(spec, _)
@@ -59,7 +59,7 @@ fn with_endpoint(piece: &Piece) -> String {
     if gets_address { format!("{}  endpoint: vip\n", piece.text) } else { piece.text.clone() }
 }
 
-/// Refuses definitions that `apply` would refuse as invalid. Returns the warnings.
+/// Validates the definitions as `apply` would, and returns the warnings.
 fn validate(pieces: &[Piece]) -> Result<Vec<String>, Error> {
     let (mut issues, mut warnings) = (Vec::new(), Vec::new());
     for parsed in pieces.iter().map(Piece::parse) {
@@ -69,7 +69,7 @@ fn validate(pieces: &[Piece]) -> Result<Vec<String>, Error> {
     if issues.is_empty() { Ok(warnings) } else { Err(Error::Definitions { issues }) }
 }
 
-/// A service has a file of its own, everything else one for its kind.
+/// Returns the output file name: one file per service, and one per kind for other objects.
 fn file_name(kind: &str, name: &str) -> String {
     match kind {
         "containers" => format!("{name}.yaml"),
@@ -77,7 +77,7 @@ fn file_name(kind: &str, name: &str) -> String {
     }
 }
 
-/// Writes new files, and none if one of them is there.
+/// Writes the files. Writes none if any of them already exists.
 fn write(dir: &Path, files: &BTreeMap<String, String>) -> Result<(), Error> {
     let failed = |path: PathBuf| move |source| Error::Write { path, source };
     std::fs::create_dir_all(dir).map_err(failed(dir.to_owned()))?;
@@ -90,7 +90,7 @@ fn write(dir: &Path, files: &BTreeMap<String, String>) -> Result<(), Error> {
         let mut file = OpenOptions::new()
             .write(true)
             .create_new(true)
-            // Any of them may have a password, for example from `.env`.
+            // Any file may contain a password, for example from `.env`.
             .mode(0o600)
             .open(&path)
             .map_err(failed(path.clone()))?;

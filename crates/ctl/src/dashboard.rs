@@ -1,4 +1,5 @@
-//! `dashboard`: live pages on loopback, with the user's contexts behind them; and links to those of a node.
+//! `dashboard`: serves the dashboard on loopback using the user's contexts, or creates a link to a
+//! node's dashboard.
 
 mod at_node;
 mod cluster;
@@ -15,17 +16,17 @@ use tokio::{
 
 use super::{DONE, Outcome, object_key};
 
-/// The port it has where nothing else took it.
+/// The default port.
 const PORT: u16 = 1444;
-/// Ports that are tried after it.
+/// Number of consecutive ports to try, starting at the default.
 const MORE: u16 = 20;
 
-/// Serves pages until it is interrupted.
+/// Serves the dashboard until interrupted.
 pub(crate) async fn run(settings: &Settings, args: DashboardArgs) -> Outcome {
     if let Some(at) = &args.at {
         return at_node::link(settings, at, &args).await;
     }
-    // A missing context is told here, not in a browser.
+    // Report a missing context in the terminal rather than in the browser.
     let context = settings.context()?;
     let mut page = context.name().to_owned();
     if let Some(resource) = &args.resource {
@@ -41,7 +42,7 @@ pub(crate) async fn run(settings: &Settings, args: DashboardArgs) -> Outcome {
 
     let printer = settings.printer;
     let url = dashboard.link(address, &page);
-    // Whoever reads the output of a pipe gets the link and nothing else.
+    // Standard output carries only the link, for use in pipes.
     printer.line(&url)?;
     printer.note("the link is good once, for 5 minutes; Ctrl-C ends the dashboard");
     if !args.no_browser {
@@ -81,7 +82,7 @@ async fn another_link(
     std::future::pending().await
 }
 
-/// Takes the port that was asked for, or else the first free one.
+/// Binds the requested port, or else the first free one.
 async fn listen(port: Option<u16>) -> Result<TcpListener, Error> {
     let on = |port| TcpListener::bind((Ipv4Addr::LOCALHOST, port));
     if let Some(port) = port {

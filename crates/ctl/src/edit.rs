@@ -1,4 +1,4 @@
-//! `edit`: an object in an editor.
+//! `edit`: changes an object in a text editor.
 
 use std::{
     fs::{self, OpenOptions},
@@ -15,11 +15,11 @@ use smr_wire::ApplyQuery;
 
 use super::{DONE, Outcome, inspect::fetch, object_key};
 
-/// Opens the definition as YAML, applies what was made of it and prints the new one.
+/// Opens the definition as YAML, applies the edited text and prints the new definition.
 pub(crate) async fn run(settings: &Settings, resource: &ObjectRef) -> Outcome {
     let key = object_key(settings, resource)?;
     let client = settings.client()?;
-    // Masked values would be stored as masks, so they have to be shown to be edited.
+    // Reveal confidential values, because masked ones cannot be edited.
     let object = fetch(&client, &key, key.kind.is_confidential()).await?;
     let before = smr_model::value_to_yaml(&object.definition);
     let file = write_temporary(&format!("{}-{}-{}", key.kind, key.group, key.name), &before)?;
@@ -52,8 +52,8 @@ pub(crate) async fn run(settings: &Settings, resource: &ObjectRef) -> Outcome {
     Ok(DONE)
 }
 
-/// Applying under another name would make a second object and leave the first as it was. What
-/// cannot be read is the cluster's to refuse.
+/// Rejects a changed identity, which would create a second object and leave the first unchanged.
+/// Unparsable text is left for the cluster to reject.
 fn same_object(key: &ObjectKey, text: &str) -> Result<(), Error> {
     let parsed = smr_model::parse(text, &"edited".into());
     let keys = parsed.documents.iter().map(|document| document.definition.key());
@@ -63,7 +63,7 @@ fn same_object(key: &ObjectKey, text: &str) -> Result<(), Error> {
     }
 }
 
-/// A file that only its owner can read, in a directory of its own.
+/// Writes a file that only its owner can read, in a new private directory.
 fn write_temporary(name: &str, text: &str) -> Result<PathBuf, Error> {
     let stamp = jiff::Timestamp::now().as_nanosecond();
     let dir = std::env::temp_dir().join(format!("smr-edit-{}-{stamp}", std::process::id()));
@@ -83,7 +83,7 @@ fn write_temporary(name: &str, text: &str) -> Result<PathBuf, Error> {
     Ok(path)
 }
 
-/// Removes the file's own directory, with the copies editors leave beside a file.
+/// Removes the file's directory, including any backup files of the editor.
 fn discard(file: &Path) {
     if let Some(dir) = file.parent() {
         let _ = fs::remove_dir_all(dir);
@@ -93,7 +93,7 @@ fn discard(file: &Path) {
 fn edit(file: &Path) -> Result<String, Error> {
     let editor = std::env::var("EDITOR").ok().filter(|editor| !editor.trim().is_empty());
     let editor = editor.unwrap_or_else(|| "vi".to_owned());
-    // Editors come with arguments, such as `code --wait`.
+    // Use a shell, because `EDITOR` may include arguments, such as `code --wait`.
     let status = Command::new("sh")
         .args(["-c", &format!("{editor} \"$1\""), "sh"])
         .arg(file)

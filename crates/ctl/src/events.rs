@@ -1,4 +1,4 @@
-//! `events`: following, and waiting for one.
+//! `events`: follows events or waits for one.
 
 mod follow;
 mod holds;
@@ -15,7 +15,7 @@ use smr_wire::EventQuery;
 use self::follow::Follow;
 use super::{DONE, Outcome, object_key};
 
-/// `events`.
+/// Runs `events`.
 pub async fn run(settings: &Settings, args: EventsArgs) -> Outcome {
     let resource = match &args.resource {
         Some(resource) => Some(Target::new(settings, resource)?),
@@ -43,15 +43,15 @@ pub async fn run(settings: &Settings, args: EventsArgs) -> Outcome {
     }
 }
 
-/// Whether events of this type tell that a node works.
+/// Returns whether this event type signals that a node has started.
 pub fn is_start(kind: Option<&str>) -> bool {
     kind.and_then(of_nodes::What::of) == Some(of_nodes::What::Started)
 }
 
-/// The type of the event that tells of an end.
+/// The type of deletion events.
 const DELETED: &str = "deleted";
 
-/// The object or replica events are wanted of.
+/// The object or replica that events are filtered by.
 #[derive(Debug)]
 pub(super) struct Target {
     kind: Kind,
@@ -67,7 +67,7 @@ impl Target {
         Ok(Self { kind: key.kind, group: key.group, name, prefix: key.prefix })
     }
 
-    /// Whether it is about this object or replica, or about a replica of this object.
+    /// Returns whether the event concerns the target or, except for deletions, one of its replicas.
     fn is(&self, event: &Event, wanted: &str) -> bool {
         let object = &event.object;
         object.kind == self.kind
@@ -77,7 +77,7 @@ impl Target {
                 || (wanted != DELETED && self.kind == Kind::Containers && self.has(&object.name)))
     }
 
-    /// Whether `generated` is the generated name of a replica of this object.
+    /// Returns whether `generated` is the generated name of a replica of this object.
     fn has(&self, generated: &str) -> bool {
         let index = generated
             .strip_prefix(&self.group)
@@ -87,7 +87,7 @@ impl Target {
         })
     }
 
-    /// Whether it is this replica, or a replica of this object.
+    /// Returns whether `key` is the target or one of its replicas.
     fn is_replica(&self, key: &ReplicaKey) -> bool {
         key.group == self.group && (key.generated_name() == self.name || key.name == self.name)
     }
@@ -97,7 +97,7 @@ impl Target {
     }
 }
 
-/// Waits for an event; returns at once if the state already holds.
+/// Waits for an event. Returns immediately if the state is already reached.
 async fn wait(
     settings: &Settings,
     args: &EventsArgs,
@@ -146,7 +146,7 @@ async fn show(settings: &Settings, args: &EventsArgs, target: Option<&Target>) -
         return Ok(DONE);
     }
     if !settings.printer.is_terminal() && stderr_is_terminal() {
-        // `smrctl events | tail` would seem to hang.
+        // Without this note, `smrctl events | tail` would appear to hang.
         settings.printer.note("note: following new events; `--no-follow` shows past ones and ends");
     }
     let mut events = Follow::new(client, settings.printer, query);

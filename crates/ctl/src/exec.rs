@@ -1,4 +1,4 @@
-//! `exec` and `run`: a command in the container of a replica, or in a new one beside it.
+//! `exec` and `run`: run a command in a replica's container, or in a new one-off container.
 
 use std::io::{self, IsTerminal as _};
 
@@ -21,7 +21,7 @@ use super::{
     replica::{Named, with_replica, with_replicas},
 };
 
-/// Runs a command in the container of a replica; its exit code becomes ours.
+/// Runs a command in a replica's container and returns its exit code.
 pub(crate) async fn exec(settings: &Settings, args: &ExecArgs) -> Outcome {
     let query = query(args)?;
     let exec = with_replica(settings, &args.replica.replica, async |client, group, replica| {
@@ -30,7 +30,8 @@ pub(crate) async fn exec(settings: &Settings, args: &ExecArgs) -> Outcome {
     converse(settings, exec.await?, &query).await
 }
 
-/// Runs a command in a new container beside a replica; of an object, beside the first one whose node is up.
+/// Runs a command in a one-off container next to a replica. For an object, uses the first replica
+/// whose node is up.
 pub(crate) async fn run(settings: &Settings, args: RunArgs) -> Outcome {
     let query = ExecQuery { entrypoint: args.entrypoint, ..query(&args.exec)? };
     let start = async |client: &Client, group: &str, replica: &str| {
@@ -67,10 +68,10 @@ fn query(args: &ExecArgs) -> Result<ExecQuery, Error> {
     })
 }
 
-/// Passes input and output until the command exits.
+/// Forwards input and output until the command exits.
 async fn converse(settings: &Settings, exec: Exec, query: &ExecQuery) -> Outcome {
     let ExecQuery { tty, stdin: with_input, .. } = *query;
-    // Without input, keys are for us: an interrupt ends us.
+    // Without input, stay out of raw mode so that Ctrl-C ends this process.
     let raw = if tty && with_input { Some(RawMode::enter()?) } else { None };
     let (input, mut output) = exec.split();
     let sending = async {
@@ -102,19 +103,19 @@ async fn converse(settings: &Settings, exec: Exec, query: &ExecQuery) -> Outcome
     result
 }
 
-/// Codes outside of a byte cannot be told; they mean failure.
+/// Converts an exit code. Codes that do not fit in a byte become 255.
 fn exit_code(code: i64) -> u8 {
     u8::try_from(code).unwrap_or(255)
 }
 
-/// What the command gets.
+/// The streams attached to the command.
 #[derive(Debug, PartialEq, Eq)]
 struct Streams {
     input: bool,
     tty: bool,
 }
 
-/// A shell that nobody gave a command to is for the one who sits at the terminal.
+/// Decides which streams to attach. The default shell is interactive when run on a terminal.
 fn streams(args: &ExecArgs, stdin: bool, stdout: bool) -> Result<Streams, Error> {
     if args.tty && !stdin {
         return Err(Error::usage(
@@ -147,7 +148,7 @@ fn words(args: &ExecArgs) -> Result<Vec<String>, Error> {
     }
 }
 
-/// Sends standard input until it ends, and the size of the terminal whenever it changes.
+/// Forwards standard input until EOF, and the terminal size whenever it changes.
 async fn send(mut input: ExecInput, tty: bool) -> Result<(), Error> {
     let mut stdin = tokio::io::stdin();
     let mut buffer = vec![0; 16 * 1024];
@@ -160,7 +161,7 @@ async fn send(mut input: ExecInput, tty: bool) -> Result<(), Error> {
                     .map_err(|source| Error::Terminal { what: "standard input", source })?;
                 if length == 0 {
                     input.end().await?;
-                    // The connection stays open until the command has ended.
+                    // Keep the connection open until the command exits.
                     std::future::pending::<()>().await;
                 }
                 input.write(Bytes::copy_from_slice(&buffer[..length])).await?;
@@ -174,7 +175,7 @@ async fn send(mut input: ExecInput, tty: bool) -> Result<(), Error> {
     }
 }
 
-/// The terminal passes every key on; back to normal when dropped.
+/// A guard that keeps the terminal in raw mode until it is dropped.
 struct RawMode;
 
 impl RawMode {

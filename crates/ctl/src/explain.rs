@@ -1,4 +1,4 @@
-//! `explain` and `schema`: kinds and their fields, without asking anybody.
+//! `explain` and `schema`: describe kinds and their fields without contacting a cluster.
 
 use smr_cli_runtime::{error::Error, settings::Settings};
 use smr_model::Explanation;
@@ -43,7 +43,7 @@ fn text(explanation: &Explanation) -> String {
     text
 }
 
-/// Prints the JSON Schema of definitions; it covers every kind, and `kind` chooses.
+/// Prints the JSON Schema of definitions. It covers all kinds, selected by the `kind` field.
 pub(crate) fn schema(settings: &Settings) -> Outcome {
     settings.printer.json(&smr_model::json_schema())?;
     Ok(DONE)

@@ -1,4 +1,4 @@
-//! `gitops`: Git repositories and how the cluster compares with them.
+//! `gitops`: Git repositories and their sync status.
 
 use std::time::Duration;
 
@@ -21,10 +21,10 @@ use tokio::time::Instant;
 
 use super::{DONE, Outcome, apply::change_line, object_key, patiently};
 
-/// How often a repository is looked at while it is waited for.
+/// Poll interval while waiting for a repository.
 const PAUSE: Duration = Duration::from_millis(300);
 
-/// `gitops COMMAND`.
+/// Runs a `gitops` subcommand.
 pub(crate) async fn run(settings: &Settings, command: GitopsCommand) -> Outcome {
     match command {
         GitopsCommand::Repositories(output) => repositories(settings, output.output).await,
@@ -37,7 +37,7 @@ pub(crate) async fn run(settings: &Settings, command: GitopsCommand) -> Outcome 
     }
 }
 
-/// `gitops` and `ps gitops`.
+/// Runs `gitops` and `ps gitops`.
 pub(crate) async fn list(settings: &Settings, output: Output) -> Outcome {
     let client = settings.client()?;
     let mut list = client.gitops().await?;
@@ -66,7 +66,7 @@ pub(crate) async fn list(settings: &Settings, output: Output) -> Outcome {
     Ok(DONE)
 }
 
-/// Programs get the object, as `list` gives it, with what is known of the repository beside it.
+/// Merges each object, as printed by `list`, with its repository status for JSON and YAML output.
 async fn with_objects(client: &Client, views: &[GitopsView]) -> Result<Vec<Value>, Error> {
     let query =
         ObjectQuery { kind: Some(Kind::Gitops.as_str().to_owned()), ..ObjectQuery::default() };
@@ -178,7 +178,7 @@ async fn history(settings: &Settings, args: &GitopsViewArgs) -> Outcome {
     Ok(DONE)
 }
 
-/// `gitops sync` and `gitops refresh`.
+/// Runs `gitops sync` or `gitops refresh`.
 pub(crate) async fn ask(
     settings: &Settings,
     args: &GitopsActionArgs,
@@ -199,7 +199,7 @@ pub(crate) async fn ask(
     Ok(DONE)
 }
 
-/// Waits until what was asked for is done, and, after a sync, until the replicas are ready.
+/// Waits until the requested action is done and, after a sync, until the replicas are ready.
 async fn wait(
     client: &Client,
     key: &ObjectKey,
@@ -239,7 +239,7 @@ async fn wait(
     }
 }
 
-/// `gitops commit`.
+/// Runs `gitops commit`.
 pub(crate) async fn commit(settings: &Settings, args: GitopsCommitArgs) -> Outcome {
     let key = gitops(settings, &args.resource.resource)?;
     let object = object_key(settings, &args.object)?;

@@ -1,4 +1,4 @@
-//! `image`: images of this machine's Docker for the cluster, and the images of all nodes.
+//! `image`: pushes images from the local Docker to the cluster, and lists the images of all nodes.
 
 mod docker_host;
 
@@ -28,10 +28,10 @@ use smr_wire::{
 
 use super::{DONE, Outcome};
 
-/// How often progress is shown.
+/// Interval between progress updates.
 const PROGRESS: Duration = Duration::from_millis(250);
 
-/// `image`.
+/// Runs an `image` subcommand.
 pub(crate) async fn run(settings: &Settings, command: ImageCommand) -> Outcome {
     match command {
         ImageCommand::Push(args) => push(settings, args).await,
@@ -44,7 +44,7 @@ async fn push(settings: &Settings, args: ImagePushArgs) -> Outcome {
     let client = settings.client()?;
     let owner = Owner { cluster: String::new(), node: String::new() };
     let docker = DockerEngine::new(&docker_host::find(&settings.home)?, owner);
-    // A name that is wrong is told before anything is sent.
+    // Resolve all names first, so that an unknown one fails before anything is sent.
     let mut images = Vec::new();
     for name in &args.images.images {
         let found = docker.image_content(name).await?;
@@ -99,7 +99,7 @@ async fn push_one(
         return Ok(client.push_image(&query, stream::empty::<io::Result<Bytes>>().boxed()).await?);
     }
     match send(settings, client, docker, &query, image, &plan).await {
-        // A layer may have been taken away meanwhile.
+        // The node may have lost a layer since the plan was made, so retry with all layers.
         Err(smr_client::Error::Api(_)) if plan.layers > 0 => {
             let plan = ImagePushPlan { layers: 0, ..plan };
             Ok(send(settings, client, docker, &query, image, &plan).await?)
@@ -108,7 +108,7 @@ async fn push_one(
     }
 }
 
-/// Sends an image but for the layers that are there.
+/// Sends an image, omitting the layers that the node already has.
 async fn send(
     settings: &Settings,
     client: &Client,
@@ -157,7 +157,7 @@ async fn send(
     }
 }
 
-/// `12.3 MB`.
+/// Formats a size as `12.3 MB`.
 fn megabytes(bytes: u64) -> String {
     format!("{:.1} MB", bytes as f64 / 1_000_000.0)
 }

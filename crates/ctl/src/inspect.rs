@@ -21,7 +21,8 @@ use super::{
     replica_name,
 };
 
-/// The stored definition, with the state of a repository, which is left out when it is applied again.
+/// Prints the stored definition. A `gitops` object also gets a `state` block, which is ignored when
+/// the output is applied again.
 pub(crate) async fn get(settings: &Settings, args: GetArgs) -> Outcome {
     let key = object_key(settings, &args.resource.resource)?;
     let client = settings.client()?;
@@ -29,7 +30,7 @@ pub(crate) async fn get(settings: &Settings, args: GetArgs) -> Outcome {
     if key.kind == Kind::Gitops
         && let Some(definition) = object.definition.as_object_mut()
     {
-        // What has another prefix is stored, and nobody looks after it.
+        // Objects with another prefix are stored but not reconciled, so they have no state.
         match client.gitops_of(&key.group, &key.name).await.map_err(Error::from) {
             Ok(view) if view.key == key => {
                 definition.insert("state".to_owned(), gitops_state(&view));
@@ -43,7 +44,8 @@ pub(crate) async fn get(settings: &Settings, args: GetArgs) -> Outcome {
     Ok(printed)
 }
 
-/// Status, definition and events of a replica; the whole object for everything else.
+/// Prints the status, definition and events of a replica, or the whole object for any other
+/// resource.
 pub(crate) async fn inspect(settings: &Settings, args: InspectArgs) -> Outcome {
     let client = settings.client()?;
     let printed = show(settings, &client, args).await?;
@@ -81,7 +83,7 @@ async fn show(settings: &Settings, client: &Client, args: InspectArgs) -> Outcom
     }
 }
 
-/// An object, with the seed's words when there is none.
+/// Fetches an object. "Not found" is reported in the wording of the original simplecontainer.
 pub(crate) async fn fetch(client: &Client, key: &ObjectKey, reveal: bool) -> Result<Object, Error> {
     client.object(key, reveal).await.map_err(Error::from).map_err(|err| match err.is_not_found() {
         true => Error::ResourceNotFound {

@@ -1,4 +1,5 @@
-//! Networks and volumes on each node: shown by `ps` and `inspect`, waited for by `apply` and `remove`.
+//! The per-node state of networks and volumes, shown by `ps` and `inspect` and awaited by `apply`
+//! and `remove`.
 
 use std::time::Duration;
 
@@ -16,22 +17,22 @@ use tokio::time::Instant;
 
 use super::{DONE, Outcome};
 
-/// How often nodes are asked.
+/// Poll interval for node states.
 const POLL: Duration = Duration::from_millis(100);
-/// What was refused may be taken the next time: so long nobody gives up.
+/// How long a failure must persist before the wait gives up, since the node's retry may succeed.
 const PATIENCE: Duration = Duration::from_secs(2);
 
-/// Whether there is something of this kind on engines.
+/// Returns whether nodes create objects of this kind in their engines.
 pub(super) fn is_made(kind: Kind) -> bool {
     matches!(kind, Kind::Network | Kind::Volume)
 }
 
-/// Whether `ps` has to tell how objects do, and not only which there are.
+/// Returns whether `ps` should show per-node states rather than a plain list.
 pub(super) fn shows(args: &PsArgs) -> bool {
     is_made(args.kind) && matches!(args.view.output.output, Output::Table | Output::Wide)
 }
 
-/// An object on one node.
+/// The state of an object on one node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub(super) struct OnNode {
     node: String,
@@ -42,7 +43,7 @@ pub(super) struct OnNode {
     paint: Paint,
 }
 
-/// An object with what became of it.
+/// An object with its per-node states.
 #[derive(Serialize)]
 pub(super) struct WithNodes<'a> {
     #[serde(flatten)]
@@ -55,7 +56,8 @@ fn is_down(node: &NodeView) -> bool {
     node.health.as_ref().is_some_and(|health| health.state == Health::Down)
 }
 
-/// What the nodes say of an object that was changed last at `revision`; some say nothing.
+/// Returns the per-node states of an object last changed at `revision`. Nodes without an inventory
+/// are omitted.
 pub(super) fn on_nodes(object: &ObjectKey, revision: u64, nodes: &[NodeView]) -> Vec<OnNode> {
     let on = |node: &NodeView| {
         let inventory = node.inventory.as_ref()?;
@@ -76,7 +78,7 @@ pub(super) fn on_nodes(object: &ObjectKey, revision: u64, nodes: &[NodeView]) ->
     nodes.iter().filter_map(on).collect()
 }
 
-/// `ps network` and `ps volume`, as a table.
+/// Prints the table of `ps network` or `ps volume`.
 pub(crate) async fn list(settings: &Settings, kind: Kind) -> Outcome {
     let client = settings.client()?;
     let query = ObjectQuery {
@@ -115,7 +117,7 @@ fn table(objects: &[Object], nodes: &[NodeView]) -> Table {
     table
 }
 
-/// What all nodes say; nothing while the node that is asked is away.
+/// Fetches all nodes. Returns `None` while the contacted node is unreachable.
 pub(super) async fn ask(client: &Client) -> Result<Option<Vec<NodeView>>, Error> {
     match client.nodes().await {
         Ok(nodes) => Ok(Some(nodes.items)),
@@ -124,14 +126,14 @@ pub(super) async fn ask(client: &Client) -> Result<Option<Vec<NodeView>>, Error>
     }
 }
 
-/// How far the nodes are with some objects.
+/// The progress of the nodes in creating a set of objects.
 #[derive(Debug, Default, PartialEq, Eq)]
 struct Progress {
-    /// Those that are not there yet, a line each.
+    /// Objects that are not created yet, one line each.
     missing: Vec<String>,
-    /// Those of them that are refused.
+    /// The subset of `missing` whose creation failed.
     failed: Vec<String>,
-    /// Those that are there, but not as written.
+    /// Objects that exist but differ from their definition.
     differ: Vec<String>,
 }
 
@@ -157,7 +159,7 @@ fn progress(objects: &[(ObjectKey, u64)], nodes: &[NodeView]) -> Progress {
     found
 }
 
-/// Waits until the nodes have made networks and volumes, or one of them cannot.
+/// Waits until the nodes have created the networks and volumes, or one of them fails.
 pub(super) async fn made(
     settings: &Settings,
     client: &Client,
@@ -210,7 +212,7 @@ pub(super) async fn made(
     }
 }
 
-/// Waits until nothing is left of networks and volumes that were removed at `revision`.
+/// Waits until the networks and volumes deleted at `revision` are gone from the nodes.
 pub(super) async fn gone(
     client: &Client,
     removed: &[ObjectKey],

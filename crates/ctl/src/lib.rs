@@ -1,7 +1,7 @@
-//! The commands of `smrctl`: everything that is done with a cluster, by asking the API of a node.
+//! The commands of `smrctl`, which manage a cluster through a node's control API.
 //!
-//! Start reading at [`client`], which has a line for each command. Commands see settings and plain arguments, never the
-//! command line; those are in `cli-runtime`.
+//! Start reading at [`client`], which dispatches every command. Commands receive settings and
+//! parsed arguments, both defined in `cli-runtime`, and never read the command line.
 #![allow(clippy::match_bool, reason = "two outcomes side by side read better than `if` and `else`")]
 
 mod alerts;
@@ -53,7 +53,7 @@ use smr_cli_runtime::{
 use smr_model::{Kind, ObjectKey, ObjectRef};
 use smr_wire::GitopsAction;
 
-/// Runs a command of the client.
+/// Runs a client command.
 pub fn client(settings: &Settings, command: ClientCommand) -> Outcome {
     match command {
         ClientCommand::Context(args) => context::run(settings, args),
@@ -129,7 +129,7 @@ pub fn client(settings: &Settings, command: ClientCommand) -> Outcome {
     }
 }
 
-/// The key a resource argument means.
+/// Resolves a resource argument to an object key.
 pub(crate) fn object_key(settings: &Settings, resource: &ObjectRef) -> Result<ObjectKey, Error> {
     resource.key(&settings.group).ok_or_else(|| {
         Error::usage(
@@ -142,7 +142,7 @@ pub(crate) fn object_key(settings: &Settings, resource: &ObjectRef) -> Result<Ob
     })
 }
 
-/// Group and generated name a replica argument means.
+/// Resolves a replica argument to its group and generated name.
 pub(crate) fn replica_name(
     settings: &Settings,
     resource: &ObjectRef,
@@ -154,6 +154,6 @@ pub(crate) fn replica_name(
             "name a replica as `smrctl ps` shows it: `containers/GROUP/NAME-INDEX`",
         ));
     }
-    // The seventh element of a canonical key is the replica.
+    // The seventh segment of a canonical key names the replica.
     Ok((key.group, resource.field.clone().unwrap_or(key.name)))
 }

@@ -24,7 +24,8 @@ pub async fn stop(settings: &Settings, args: &ReplicaStopArgs) -> Outcome {
     if !args.no_wait {
         let check = |status: &ReplicaStatus| match status {
             _ if status.state.is_at_rest() => Check::Done,
-            // Its container may still run there. The request is stored, and holds when the node is back.
+            // The container may still be running. The request is stored and takes effect when the
+            // node returns.
             ReplicaStatus { node_down: true, .. } => Check::Failed,
             _ => Check::Waiting,
         };
@@ -143,7 +144,8 @@ pub(crate) async fn scale(settings: &Settings, args: &ScaleArgs) -> Outcome {
     Ok(DONE)
 }
 
-/// Waits until replicas are ready, and then for the monitor time. Statuses count once `is_new` accepts them.
+/// Waits until the replicas are ready and have stayed up for the monitor time. Ignores statuses
+/// until `is_new` accepts them.
 async fn until_ready(
     settings: &Settings,
     client: &Client,

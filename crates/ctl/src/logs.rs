@@ -16,10 +16,10 @@ use super::{
     replica::{Named, with_replica, with_replicas},
 };
 
-/// Pieces of a log that are written together at most.
+/// Maximum number of log chunks per write.
 const AT_ONCE: usize = 4096;
 
-/// Prints a container's log; what it wrote to standard error goes there.
+/// Prints a container's log, keeping standard output and standard error separate.
 pub(crate) async fn logs(settings: &Settings, args: LogsArgs) -> Outcome {
     let query = LogQuery {
         container: part(args.container),
@@ -39,7 +39,7 @@ pub(crate) async fn logs(settings: &Settings, args: LogsArgs) -> Outcome {
         Named::One(log) => log,
         Named::Object(replicas) => return merged::print(settings, &replicas, &query).await,
     };
-    // What is there already is written in one piece.
+    // Batch the chunks that are already available into one write.
     let mut log = log.ready_chunks(AT_ONCE);
     while let Some(chunks) = log.next().await {
         let mut out = Vec::new();
@@ -58,7 +58,7 @@ pub(crate) async fn logs(settings: &Settings, args: LogsArgs) -> Outcome {
     Ok(DONE)
 }
 
-/// Prints what the node did about a replica.
+/// Prints the steps that the node took to reconcile a replica.
 pub(crate) async fn trace(settings: &Settings, args: TraceArgs) -> Outcome {
     let query = LogQuery {
         container: part(args.container),

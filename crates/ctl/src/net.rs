@@ -1,4 +1,4 @@
-//! `net`: the network between containers.
+//! `net`: the container network.
 
 mod change;
 
@@ -13,10 +13,10 @@ use smr_wire::{NetworkPeer, NetworkService, NetworkStatus, NetworkSubnet};
 
 use super::{DONE, Outcome};
 
-/// The backend of a subnet of virtual addresses.
+/// The backend name that marks a subnet of virtual addresses.
 const SERVICES: &str = "smr-services";
 
-/// `net`.
+/// Runs a `net` subcommand.
 pub(crate) async fn run(settings: &Settings, command: NetCommand) -> Outcome {
     match command {
         NetCommand::Status(output) => status(settings, output.output).await,
@@ -99,7 +99,7 @@ fn summary(status: &NetworkStatus) -> Vec<String> {
     lines
 }
 
-/// How old the key is, and what becomes of it.
+/// Describes the age of the WireGuard key and its next rotation.
 fn key_age(status: &NetworkStatus, now: Timestamp) -> String {
     let Some(made) = status.key_made else { return String::new() };
     let next = match (status.key_change.as_str(), status.key_due) {
@@ -209,7 +209,7 @@ fn peer_table(peers: &[NetworkPeer], wide: bool, now: Timestamp) -> Table {
     table
 }
 
-/// A size for people, with one decimal.
+/// Formats a human-readable size with one decimal.
 pub(super) fn bytes(count: u64) -> String {
     const UNITS: [&str; 5] = ["B", "KiB", "MiB", "GiB", "TiB"];
     let mut value = count as f64;

@@ -18,7 +18,7 @@ use smr_wire::{NodePatch, NodeView};
 
 use super::{DONE, Outcome, patiently};
 
-/// `node` with a command.
+/// Runs a `node` subcommand.
 pub(crate) async fn run(settings: &Settings, command: NodesCommand) -> Outcome {
     match command {
         NodesCommand::Ls(output) => list(settings, output.output).await,
@@ -37,7 +37,7 @@ pub(crate) async fn run(settings: &Settings, command: NodesCommand) -> Outcome {
     }
 }
 
-/// `node ls`.
+/// Runs `node ls`.
 pub(crate) async fn list(settings: &Settings, output: Output) -> Outcome {
     let client = settings.client()?;
     let list = client.nodes().await?;
@@ -122,7 +122,7 @@ async fn label(settings: &Settings, args: &NodeLabelArgs) -> Outcome {
     Ok(DONE)
 }
 
-/// What to set and what to take away.
+/// Parses label arguments into labels to set and labels to remove.
 fn label_changes(changes: &[String]) -> Result<(BTreeMap<String, String>, Vec<String>), Error> {
     let (mut set, mut taken) = (BTreeMap::new(), Vec::new());
     for change in changes {

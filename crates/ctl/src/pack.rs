@@ -1,4 +1,4 @@
-//! `pack`: packs made, pushed to a registry, pulled from there, signed and checked.
+//! `pack`: creates, pushes, pulls, signs and verifies packs.
 
 mod error;
 mod local;
@@ -27,7 +27,7 @@ use smr_registry::{
 pub(super) use self::error::{failed, refused, wrong};
 use super::{DONE, Outcome, patiently};
 
-/// `pack`.
+/// Runs a `pack` subcommand.
 pub(crate) async fn run(settings: &Settings, args: PackArgs) -> Outcome {
     let Some(command) = args.command else {
         settings.printer.line("to get started run: smrctl pack init")?;
@@ -82,7 +82,8 @@ fn logout(settings: &Settings, args: &HostArgs) -> Outcome {
 
 async fn push(settings: &Settings, args: PushArgs) -> Outcome {
     let (client, reference) = client(settings, &args.repository, &args.registry).await?;
-    // Read before anything is sent: a pack without the signature that was asked for is worse than none.
+    // Read the key before pushing, so that a bad key does not leave an unsigned pack in the
+    // registry.
     let key = args.sign.as_deref().map(private_key).transpose()?;
     let dir = local::source(&reference.repository)?;
     let pushed = patiently(settings, "pushing the pack", client.push(&reference, &dir)).await;
@@ -92,7 +93,7 @@ async fn push(settings: &Settings, args: PushArgs) -> Outcome {
             name: args.author.unwrap_or_default(),
             email: args.email.unwrap_or_default(),
         });
-        // What was pushed just now, whatever the tag means by the time it is signed.
+        // Sign by digest, because the tag may have moved since the push.
         let version = smr_registry::Version::Digest(pushed.digest.clone());
         let reference = pushed.reference.at(version);
         client.sign(&reference, &key, signer, Timestamp::now()).await.map_err(failed)?;
@@ -130,7 +131,8 @@ async fn verify(settings: &Settings, args: VerifyArgs) -> Outcome {
     Ok(if matches!(found.verdict, Verdict::Signed { .. }) { DONE } else { exit::REFUSED })
 }
 
-/// What is said of a pack that is as it was signed; every other one is a failure.
+/// Returns the success message for a pack with a valid trusted signature, and an error for any
+/// other.
 fn said(found: &Verification) -> Result<String, Error> {
     let Verification { reference, verdict, .. } = found;
     let (why, hint) = match verdict {
@@ -187,7 +189,7 @@ async fn list(settings: &Settings, args: ListArgs) -> Outcome {
     Ok(DONE)
 }
 
-/// A pack named `oci://...` as its registry has it, for a node that checks it.
+/// Fetches the bundle of an `oci://...` pack, unmodified so that the node can verify it.
 pub(crate) async fn bundle(settings: &Settings, name: &str) -> Result<serde_json::Value, Error> {
     let args = RegistryArgs {
         registry: smr_registry::DEFAULT_REGISTRY.to_owned(),
@@ -199,7 +201,7 @@ pub(crate) async fn bundle(settings: &Settings, name: &str) -> Result<serde_json
     Ok(serde_json::to_value(bundle.map_err(failed)?).expect("a pack is plain data"))
 }
 
-/// Gets a pack named `oci://...` into an empty directory, for this user alone.
+/// Downloads an `oci://...` pack into an empty directory, with owner-only permissions.
 pub(crate) async fn download(home: &Path, name: &str, target: &Path) -> Result<(), Error> {
     let args = RegistryArgs {
         registry: smr_registry::DEFAULT_REGISTRY.to_owned(),
@@ -211,7 +213,7 @@ pub(crate) async fn download(home: &Path, name: &str, target: &Path) -> Result<(
     Ok(())
 }
 
-/// Unpacks an archive of a pack into an empty directory, for this user alone.
+/// Unpacks a pack archive into an empty directory, with owner-only permissions.
 pub(crate) fn unpack(archive: &[u8], target: &Path) -> Result<(), Error> {
     smr_registry::unpack(archive, target).map_err(failed)
 }
@@ -224,7 +226,7 @@ async fn client(
     client_in(&settings.home, text, args).await
 }
 
-/// What was named, and a client of its registry with the credentials that are kept for it.
+/// Parses a reference and creates a client for its registry, using the stored credentials.
 async fn client_in(
     home: &Path,
     text: &str,
@@ -255,7 +257,7 @@ pub(super) fn options(
     })
 }
 
-/// Docker's `config.json`.
+/// Returns the path of Docker's `config.json`.
 pub(super) fn docker_config(home: &Path) -> std::path::PathBuf {
     let dir = match std::env::var_os("DOCKER_CONFIG").filter(|dir| !dir.is_empty()) {
         Some(dir) => dir.into(),

@@ -1,4 +1,4 @@
-//! `explain containers/GROUP/NAME` and `plan`: where replicas are, or would go, and why.
+//! `explain containers/GROUP/NAME` and `plan`: current and planned replica placement, with reasons.
 
 use std::fmt::Write as _;
 
@@ -16,7 +16,7 @@ use smr_wire::{
 use super::{DONE, Outcome, patiently, replica_name};
 use crate::source::{self, Reading};
 
-/// Why the replicas of an object, or one of them, are where they are.
+/// Explains the placement of one replica or of all replicas of an object.
 pub(crate) async fn explain(settings: &Settings, path: &str, output: Output) -> Outcome {
     let resource: ObjectRef = path.parse().map_err(|err: smr_model::KeyError| {
         Error::usage(
@@ -63,7 +63,7 @@ fn text(explanation: &PlacementExplanation) -> String {
     text
 }
 
-/// `node-1 (1): chosen, 2 replicas, 1.5 of 8 cpus`.
+/// Formats a verdict as `node-1 (1): chosen, 2 replicas, 1.5 of 8 cpus`.
 fn verdict(node: &NodeVerdict) -> String {
     let word = match (node.chosen, node.fits) {
         (true, true) => "chosen",
@@ -79,7 +79,7 @@ fn verdict(node: &NodeVerdict) -> String {
     format!("{} ({}): {word}, {replicas}{score}", node.name, node.id)
 }
 
-/// `plan`.
+/// Runs `plan`.
 pub(crate) async fn plan(settings: &Settings, args: PlanArgs) -> Outcome {
     let reading = Reading::new(settings, &args.source.variables)?;
     let body = source::read_all(&args.source.sources, &reading).await?;
@@ -144,7 +144,7 @@ fn plan_table(replicas: &[PlannedReplica]) -> Table {
     table
 }
 
-/// A line for each replica that would have no node.
+/// Returns a line for each replica that would be unschedulable.
 fn homeless(replicas: &[PlannedReplica]) -> Vec<String> {
     let without = |replica: &PlannedReplica| {
         let reason = replica.reason.as_ref().filter(|_| replica.node_id.is_none())?;
@@ -153,7 +153,7 @@ fn homeless(replicas: &[PlannedReplica]) -> Vec<String> {
     replicas.iter().filter_map(without).collect()
 }
 
-/// `nothing was changed; it would create 2, move 1`.
+/// Formats a summary such as `nothing was changed; it would create 2, move 1`.
 fn summary(plan: &PlacementPlan) -> String {
     let order = [
         PlanAction::Create,

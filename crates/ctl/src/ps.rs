@@ -19,9 +19,9 @@ use smr_wire::{ReplicaList, ReplicaQuery, StreamItem, WatchKind, WatchQuery};
 
 use super::{DONE, Outcome};
 
-/// Most reasons shown below the table.
+/// Maximum number of reasons shown below the table.
 const MAX_REASONS: usize = 10;
-/// Changes closer together than this are shown together.
+/// Changes within this interval are batched into one refresh.
 const SETTLE: Duration = Duration::from_millis(100);
 const CLEAR_SCREEN: &str = "\x1b[2J\x1b[H";
 
@@ -35,7 +35,7 @@ pub(crate) async fn replicas(settings: &Settings, view: &ReplicaView) -> Outcome
     }
     let query = WatchQuery { what: Some("replicas".to_owned()), ..WatchQuery::default() };
     let mut stream = client.watch(&query).await?;
-    // What is there is listed; only what changes from then on is a reason to list again.
+    // Skip the initial state, which `show` lists. Only later changes trigger a refresh.
     while changed(&client, &mut stream).await? != WatchKind::Synced {}
     let redraw = settings.printer.is_terminal() && matches!(output, Output::Table | Output::Wide);
     loop {
@@ -46,7 +46,7 @@ pub(crate) async fn replicas(settings: &Settings, view: &ReplicaView) -> Outcome
         if !redraw {
             settings.printer.line("")?;
         }
-        // Ages grow even when nothing happens.
+        // Redraw every second even without changes, to update the ages.
         let idle = if redraw { Duration::from_secs(1) } else { Duration::MAX };
         if let Ok(ended) = tokio::time::timeout(idle, changed(&client, &mut stream)).await {
             ended?;
@@ -65,7 +65,7 @@ pub(crate) async fn replicas(settings: &Settings, view: &ReplicaView) -> Outcome
 
 type Stream = futures_util::stream::BoxStream<'static, Result<StreamItem, smr_client::Error>>;
 
-/// The next change.
+/// Waits for the next watch event.
 async fn changed(client: &Client, stream: &mut Stream) -> Result<WatchKind, Error> {
     loop {
         match stream.next().await {
@@ -103,7 +103,7 @@ fn print(settings: &Settings, found: &ReplicaList, output: Output) -> Result<(),
             for line in silent_nodes(list) {
                 printer.note(line);
             }
-            // Scripts see the table only; people also see what is waited for.
+            // Reasons are shown only on a terminal; scripts get just the table.
             if !wide && printer.is_terminal() && stderr_is_terminal() {
                 let reasons = reason_lines(list);
                 for line in reasons.iter().take(MAX_REASONS) {
@@ -122,7 +122,8 @@ fn print(settings: &Settings, found: &ReplicaList, output: Output) -> Result<(),
     }
 }
 
-/// Statuses with the state that the table shows, so that a script does not count a replica of a lost node as running.
+/// Serialises statuses with the state that the table shows, so that scripts do not count a replica
+/// on a down node as running.
 fn documents(list: &[ReplicaStatus]) -> Vec<Value> {
     let document = |status: &ReplicaStatus| {
         let mut document = serde_json::to_value(status).expect("a status is plain data");
@@ -135,7 +136,7 @@ fn documents(list: &[ReplicaStatus]) -> Vec<Value> {
     list.iter().map(document).collect()
 }
 
-/// `images`.
+/// Runs `images`.
 pub(crate) async fn images(settings: &Settings, output: Output) -> Outcome {
     let client = settings.client()?;
     let images = client.images().await?;

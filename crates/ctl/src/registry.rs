@@ -1,4 +1,4 @@
-//! `registry`: credentials of image registries, kept once for all nodes.
+//! `registry`: image registry credentials, stored in the cluster for all nodes.
 
 use jiff::Timestamp;
 use serde_json::json;
@@ -19,7 +19,7 @@ use super::{
     patiently,
 };
 
-/// `registry`.
+/// Runs a `registry` subcommand.
 pub(crate) async fn run(settings: &Settings, command: RegistryCommand) -> Outcome {
     match command {
         RegistryCommand::Login(args) => login(settings, args).await,
@@ -28,7 +28,7 @@ pub(crate) async fn run(settings: &Settings, command: RegistryCommand) -> Outcom
     }
 }
 
-/// The name of a registry, and the object with its credentials.
+/// Returns the normalised registry name and the key of the object that holds its credentials.
 fn place(host: &RegistryHost) -> Result<(String, ObjectKey), Error> {
     let registry = registry_name(&host.host).map_err(wrong)?;
     match registry_login(&registry) {
@@ -68,7 +68,8 @@ async fn login(settings: &Settings, args: RegistryLoginArgs) -> Outcome {
     Ok(DONE)
 }
 
-/// What was given; without a word about it what Docker has; else what is typed.
+/// Obtains credentials from the arguments or, without a user name, from Docker. Prompts for
+/// anything still missing.
 async fn credential(
     settings: &Settings,
     registry: &str,

@@ -19,7 +19,7 @@ use crate::{
     wait::Gone,
 };
 
-/// `remove`: each source is a resource, or something that `apply` takes.
+/// Runs `remove`. Each source is a resource or anything that `apply` accepts.
 pub(crate) async fn run(settings: &Settings, args: RemoveArgs) -> Outcome {
     let mut pieces = Vec::new();
     let mut keys = Vec::new();
@@ -68,7 +68,7 @@ pub(crate) async fn run(settings: &Settings, args: RemoveArgs) -> Outcome {
     if !args.yes {
         applications::ask(settings, &applications).await?;
     }
-    // Containers before what they use, which cannot go while they are there.
+    // Networks and volumes last: they cannot be removed while containers use them.
     keys.sort_by_key(|key| matches!(key.kind, Kind::Network | Kind::Volume));
     let client = settings.client()?;
     let printer = settings.printer;
@@ -118,13 +118,14 @@ pub(crate) async fn run(settings: &Settings, args: RemoveArgs) -> Outcome {
     Ok(DONE)
 }
 
-/// The objects that a text defines.
+/// Returns the keys of the objects defined in a piece.
 fn keys_of(piece: &Piece) -> Vec<ObjectKey> {
     let parsed = parse(&piece.text, &SourceName::new(&piece.file));
     parsed.documents.iter().map(|document| document.definition.key()).collect()
 }
 
-/// The identity of a volume that a Compose file declares. `docker compose down` keeps these.
+/// Returns the key of a volume declared by a Compose file. Like `docker compose down`, `remove`
+/// keeps these by default.
 fn volume_of_project(piece: &Piece) -> Option<ObjectKey> {
     if piece.columns.is_empty() || !piece.text.starts_with("kind: volume\n") {
         return None;
@@ -133,7 +134,7 @@ fn volume_of_project(piece: &Piece) -> Option<ObjectKey> {
     parsed.documents.first().map(|document| document.definition.key())
 }
 
-/// What the cluster says about it, as `apply` shows it.
+/// Prints the cluster's warnings, as `apply` does.
 fn warn(settings: &Settings, response: &DeleteResponse) {
     for warning in &response.warnings {
         settings.printer.note(format_args!("warning: {}", warning.message));

@@ -1,4 +1,4 @@
-//! Which replica an argument means: people type less than the whole name.
+//! Resolution of abbreviated replica arguments.
 
 use smr_cli_runtime::{error::Error, settings::Settings};
 use smr_client::Client;
@@ -7,16 +7,16 @@ use smr_wire::{Code, ReplicaQuery};
 
 use super::replica_name;
 
-/// What an argument turned out to mean.
+/// The result of resolving a replica argument.
 pub(crate) enum Named<T> {
-    /// One replica; this is the answer about it.
+    /// A single replica, with the response to the request.
     One(T),
-    /// These replicas of one object, about which nothing was asked yet.
+    /// Several replicas of one object. No request was made for them yet.
     Object(Vec<ReplicaKey>),
 }
 
-/// Asks about a replica by group and generated name: as typed and, if there is no such replica,
-/// about the one that must be meant.
+/// Calls `ask` with the group and name as typed. If that replica does not exist, retries with the
+/// one replica that the argument abbreviates.
 pub(crate) async fn with_replica<T>(
     settings: &Settings,
     resource: &ObjectRef,
@@ -28,7 +28,7 @@ pub(crate) async fn with_replica<T>(
     }
 }
 
-/// The same for commands that can do something with all replicas of an object.
+/// Works like `with_replica`, for commands that can also act on all replicas of an object.
 pub(crate) async fn with_replicas<T>(
     settings: &Settings,
     resource: &ObjectRef,
@@ -69,8 +69,8 @@ fn ambiguous(
     })
 }
 
-/// The replicas of the object of that name or with that `NAME-INDEX`; else those with that
-/// generated name, in whatever group they are.
+/// Returns the replicas in `group` that match `NAME` or `NAME-INDEX`, or else those in any group
+/// with that generated name.
 fn meant<'a>(replicas: &'a [ReplicaKey], group: &str, name: &str) -> Vec<&'a ReplicaKey> {
     let typed = |key: &&ReplicaKey| {
         key.group == group && (key.name == name || format!("{}-{}", key.name, key.index) == name)

@@ -1,4 +1,4 @@
-//! `rollout`: a change on its way to the replicas.
+//! `rollout`: shows and controls rollouts.
 
 use std::time::Duration;
 
@@ -16,10 +16,10 @@ use tokio::time::Instant;
 
 use super::{DONE, Outcome, object_key, patiently, waiting};
 
-/// How often a rollout is looked at; watches do not tell of it.
+/// Poll interval for rollouts, which watches do not report.
 const PAUSE: Duration = Duration::from_millis(500);
 
-/// `rollout`.
+/// Runs a `rollout` subcommand.
 pub(crate) async fn run(settings: &Settings, command: RolloutCommand) -> Outcome {
     match command {
         RolloutCommand::Status(args) => status(settings, &args).await,
@@ -39,7 +39,7 @@ pub(crate) async fn run(settings: &Settings, command: RolloutCommand) -> Outcome
     }
 }
 
-/// The `containers` object that an argument names.
+/// Resolves an argument to the key of a `containers` object.
 pub(crate) fn containers(settings: &Settings, resource: &ObjectRef) -> Result<ObjectKey, Error> {
     let key = object_key(settings, resource)?;
     match key.kind {
@@ -76,7 +76,7 @@ async fn status(settings: &Settings, args: &RolloutStatusArgs) -> Outcome {
     }
 }
 
-/// Waits until nothing more happens by itself.
+/// Waits until the rollout is finished or needs intervention.
 async fn wait(
     settings: &Settings,
     client: &Client,
@@ -106,12 +106,13 @@ async fn wait(
     }
 }
 
-/// Whether waiting longer changes nothing.
+/// Returns whether the rollout will make no further progress on its own.
 fn is_at_rest(view: &RolloutView) -> bool {
     match &view.rollout {
-        // The leader has not begun yet, or there is nothing to roll out.
+        // The leader has not started the rollout yet, or there is nothing to roll out.
         Some(rollout) if rollout.to != view.generation && rollout.state.is_over() => has_all(view),
-        // Right after `undo` the record is still that of the change before. Failures are forgiven with the new one.
+        // Right after `undo`, the record still describes the previous rollout. The new one clears
+        // its failures.
         Some(rollout) if rollout.to != view.generation && !rollout.failed.is_empty() => false,
         Some(rollout) => {
             rollout.state.is_over()
@@ -121,7 +122,7 @@ fn is_at_rest(view: &RolloutView) -> bool {
     }
 }
 
-/// Whether every replica is ready with what it is to run, and that is the stored definition.
+/// Returns whether every replica is at the stored generation, and is ready or stopped.
 fn has_all(view: &RolloutView) -> bool {
     view.replicas.iter().all(|replica| {
         replica.wanted == view.generation
@@ -134,7 +135,7 @@ fn state(view: &RolloutView) -> &'static str {
     view.rollout.as_ref().map_or("none", |rollout| rollout.state.as_str())
 }
 
-/// What is to say about the whole.
+/// Returns the summary lines shown above the replica table.
 fn summary(view: &RolloutView, now: Timestamp) -> Vec<String> {
     let mut lines = vec![match &view.rollout {
         None => format!("{}: generation {}, no rollout yet", view.key, view.generation),
@@ -154,7 +155,7 @@ fn summary(view: &RolloutView, now: Timestamp) -> Vec<String> {
     lines
 }
 
-/// `2 of 5 replicas are ready with generation 7`.
+/// Formats progress as `2 of 5 replicas ready with generation 7`.
 fn progress(view: &RolloutView) -> String {
     let ready = |replica: &&smr_wire::RolloutReplica| {
         replica.generation == view.generation && replica.ready
@@ -164,8 +165,8 @@ fn progress(view: &RolloutView) -> String {
     format!("{done} of {all} ready with generation {}", view.generation)
 }
 
-/// Why the rollout to this generation or a later one will not go on by itself, if it will not. A
-/// canary that is ready is no failure.
+/// Returns an error if the rollout to `generation` or later is paused or rolls back. A canary that
+/// awaits promotion is not an error.
 pub(super) fn stopped(view: &RolloutView, generation: u64) -> Option<Error> {
     let rollout = view.rollout.as_ref().filter(|rollout| rollout.to >= generation)?;
     match rollout.state {
@@ -181,7 +182,7 @@ pub(super) fn stopped(view: &RolloutView, generation: u64) -> Option<Error> {
     }
 }
 
-/// Whether the replicas changed first wait for a person's word.
+/// Returns whether the canary replicas await promotion.
 pub(super) fn is_canary(view: &RolloutView, generation: u64) -> bool {
     let rollout = view.rollout.as_ref().filter(|rollout| rollout.to >= generation);
     rollout.is_some_and(|rollout| rollout.state == RolloutState::Canary)

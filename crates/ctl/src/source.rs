@@ -1,4 +1,4 @@
-//! Where definitions come from: files, directories, packs, Compose files, URLs, standard input.
+//! Sources of definitions: files, directories, packs, Compose files, URLs and standard input.
 
 mod body;
 mod reading;
@@ -20,20 +20,20 @@ use smr_template::Delimiters;
 
 use crate::pack;
 
-/// Longest time for a download.
+/// Download timeout.
 const DOWNLOAD: Duration = Duration::from_secs(30);
 
-/// What a source turned out to be.
+/// The result of reading a source.
 #[derive(Debug)]
 pub(crate) enum Source {
-    /// Texts with definitions.
+    /// Texts that contain definitions.
     Pieces(Found),
-    /// No path; perhaps a resource.
+    /// Not an existing path, but possibly a resource.
     NotAPath,
 }
 
-/// Reads what belongs together: one source, or the Compose files of one project. Packs are rendered with their
-/// variables, Compose files turned into definitions; everything else is taken as it is.
+/// Reads one source, or the Compose files of one project. Packs are rendered with their variables
+/// and Compose files are converted to definitions. Anything else is passed through unchanged.
 pub(crate) async fn read(names: &[&str], reading: &Reading) -> Result<Source, Error> {
     let (name, set, now) = (names[0], reading.set.as_slice(), reading.now);
     if name == "-" {
@@ -72,7 +72,7 @@ pub(crate) async fn read(names: &[&str], reading: &Reading) -> Result<Source, Er
     Ok(Source::NotAPath)
 }
 
-/// Reads what must be a project of Compose files.
+/// Reads sources that must form a Compose project.
 pub(crate) async fn project(names: &[&str], reading: &Reading) -> Result<Found, Error> {
     let path = Path::new(names[0]);
     let as_it_is = |piece| Ok(piece);
@@ -96,8 +96,9 @@ pub(crate) async fn project(names: &[&str], reading: &Reading) -> Result<Found, 
     Ok(found)
 }
 
-/// The sources in groups that are read together: the Compose files of one project, in which the later ones override the
-/// earlier ones. Says so where a Compose file follows another and begins a project of its own.
+/// Groups the sources that are read together: the Compose files of one project, where later files
+/// override earlier ones. Prints a note if a Compose file follows another but starts a separate
+/// project.
 pub(crate) fn together(names: &[String]) -> Vec<Vec<&str>> {
     let mut groups: Vec<Vec<&str>> = Vec::new();
     for name in names {
@@ -121,7 +122,7 @@ pub(crate) fn together(names: &[String]) -> Vec<Vec<&str>> {
     groups
 }
 
-/// A text without files beside it.
+/// Reads a standalone text that has no directory.
 fn text(piece: Piece, reading: &Reading) -> Result<Source, Error> {
     if !smr_pack::is_compose(&piece.text) {
         return Ok(Source::Pieces(Found { pieces: vec![piece], ..Found::default() }));
@@ -129,7 +130,8 @@ fn text(piece: Piece, reading: &Reading) -> Result<Source, Error> {
     Ok(pieces(project_text(piece, reading)?))
 }
 
-/// A Compose file without files beside it. What comes on standard input belongs to the current directory.
+/// Reads a standalone Compose file. For standard input, the current directory provides the project
+/// name.
 fn project_text(piece: Piece, reading: &Reading) -> Result<Found, Error> {
     let mut compose = reading.compose.clone();
     if !piece.file.contains("://") {
@@ -139,7 +141,7 @@ fn project_text(piece: Piece, reading: &Reading) -> Result<Found, Error> {
     Ok(smr_pack::read_project_text(piece, &reading.set, &compose)?)
 }
 
-/// Says what is to be said, and hands on what was read.
+/// Prints the warnings and notes, and wraps the result in a `Source`.
 fn pieces(found: Found) -> Source {
     tell(&found);
     Source::Pieces(found)
@@ -152,13 +154,13 @@ fn tell(found: &Found) {
     }
 }
 
-/// What an address of the web has: a text, or an archive, whatever it is called there.
+/// Downloads a text or an archive. Archives are detected by content, not by name.
 async fn from_address(url: &str, reading: &Reading) -> Result<Source, Error> {
     let limit = usize::try_from(smr_registry::PACK_LIMIT).unwrap_or(usize::MAX);
     let is_archive = &smr_registry::is_archive;
     match smr_client::fetch_text_or_archive(url, DOWNLOAD, is_archive, limit).await? {
         Download::Text(page) => text(Piece::new(url.to_owned(), page), reading),
-        // What is behind the path may be a token, and is not part of the name.
+        // Strip the query and fragment from the display name: they may contain a token.
         Download::Archive(archive) => {
             let name = url.split(['?', '#']).next().unwrap_or(url);
             from_archive(&archive, name, reading)
@@ -166,30 +168,31 @@ async fn from_address(url: &str, reading: &Reading) -> Result<Source, Error> {
     }
 }
 
-/// An archive with a pack, a project or definitions, called `name` in messages.
+/// Reads an archive that holds a pack, a project or definitions. Messages call it `name`.
 fn from_archive(archive: &[u8], name: &str, reading: &Reading) -> Result<Source, Error> {
     let dir = Scratch::new(reading.now)?;
     pack::unpack(archive, &dir.0)?;
     from_scratch(&dir, name, reading)
 }
 
-/// A pack of a registry: it is on disk only while it is read.
+/// Reads a pack from a registry, through a temporary directory.
 async fn from_registry(name: &str, reading: &Reading) -> Result<Source, Error> {
     let dir = Scratch::new(reading.now)?;
     pack::download(&home(), name, &dir.0).await?;
     from_scratch(&dir, name, reading)
 }
 
-/// What was unpacked for a moment, called `name` in messages.
+/// Reads sources unpacked into a temporary directory. Messages call it `name`.
 fn from_scratch(dir: &Scratch, name: &str, reading: &Reading) -> Result<Source, Error> {
-    // An archive mostly holds the directory, not what is in it.
+    // Most archives wrap their contents in one top-level directory.
     let mut inside = fs::read_dir(&dir.0).into_iter().flatten().flatten();
     let top = match (inside.next(), inside.next()) {
         (Some(only), None) if only.path().is_dir() => only.path(),
         _ => dir.0.clone(),
     };
     let mut compose = reading.compose.clone();
-    // Others have written it: it gets no files of this machine, and its own are gone in a moment.
+    // The content is untrusted, so it may not read local files, and its own files are only
+    // temporary.
     compose.closed = true;
     if top == dir.0 {
         let last = name.rsplit('/').next().unwrap_or(name);
@@ -198,7 +201,7 @@ fn from_scratch(dir: &Scratch, name: &str, reading: &Reading) -> Result<Source, 
     let as_it_is = |piece| Ok(piece);
     let (set, now) = (reading.set.as_slice(), reading.now);
     let found = smr_pack::read_encrypted_dir(&top, set, now, &compose, &as_it_is);
-    // People know the archive, not the place where it was for a moment.
+    // Show the archive's name in messages instead of the temporary path.
     let here = dir.0.display().to_string();
     let named = |text: &mut String| *text = text.replace(&here, name);
     let mut found = found.map_err(|error| match error {
@@ -221,14 +224,15 @@ fn is_archive(name: &str) -> bool {
     [".tar", ".tar.gz", ".tgz", ".zip"].iter().any(|ending| name.ends_with(ending))
 }
 
-/// A directory that only this user can look into, and that is gone in the end.
+/// A private temporary directory that is removed on drop.
 struct Scratch(PathBuf);
 
 impl Scratch {
     fn new(now: jiff::Timestamp) -> Result<Self, Error> {
         let name = format!("smr-pack-{}-{}", std::process::id(), now.as_nanosecond());
         let path = std::env::temp_dir().join(name);
-        // An existing directory may belong to another user, who could read what is put into it.
+        // Never reuse a directory: it could belong to another user, who could then read the
+        // contents.
         let made = fs::create_dir_all(std::env::temp_dir())
             .and_then(|()| fs::DirBuilder::new().mode(0o700).create(&path));
         made.map_err(|source| Error::Write { path: path.clone(), source })?;
@@ -242,7 +246,7 @@ impl Drop for Scratch {
     }
 }
 
-/// Reads sources that must be paths; one body of all.
+/// Reads sources, none of which may be a resource, and combines them into one request body.
 pub(crate) async fn read_all(names: &[String], reading: &Reading) -> Result<Body, Error> {
     check_set(names, &reading.set);
     let (mut pieces, mut project) = (Vec::new(), None);
@@ -250,7 +254,8 @@ pub(crate) async fn read_all(names: &[String], reading: &Reading) -> Result<Body
     for group in &groups {
         match read(group, reading).await? {
             Source::Pieces(found) => {
-                // Only by itself: what else is applied with it is not taken out of the project later.
+                // Track a project only if it is applied alone. Otherwise the other sources would
+                // later count as its orphans.
                 let is_whole = groups.len() == 1 && !found.objects.is_empty();
                 project = is_whole.then_some(found.inactive);
                 pieces.extend(found.pieces);
@@ -268,13 +273,14 @@ pub(crate) async fn read_all(names: &[String], reading: &Reading) -> Result<Body
     Ok(body)
 }
 
-/// Nothing was found in any of these.
+/// Creates the error for sources that contain no definitions.
 pub(crate) fn no_definitions(names: &[String]) -> Error {
     let names = names.iter().map(|name| if name == "-" { "standard input" } else { name });
     Error::NoDefinitions { source_name: names.collect::<Vec<_>>().join(" ") }
 }
 
-/// Says so if variables are set and none of the sources is a pack or a Compose file, which alone have some.
+/// Warns if variables are set but no source is a pack or a Compose file, the only sources that use
+/// them.
 pub(crate) fn check_set(names: &[String], set: &[String]) {
     let has_variables = |name: &String| {
         name == "-"
@@ -291,7 +297,7 @@ pub(crate) fn check_set(names: &[String], set: &[String]) {
     }
 }
 
-/// Something that was probably not meant, on standard error.
+/// Prints a warning to standard error.
 fn warn(text: impl Display) {
     smr_cli_runtime::output::tell(&format!("warning: {text}\n"));
 }

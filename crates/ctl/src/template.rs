@@ -1,4 +1,4 @@
-//! `template`: what a pack renders to.
+//! `template`: prints a rendered pack.
 
 use smr_cli_runtime::{args::TemplateArgs, error::Error, settings::Settings};
 use smr_model::to_yaml;

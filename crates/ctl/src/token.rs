@@ -1,4 +1,4 @@
-//! `token`: what lets other machines join.
+//! `token`: manages join tokens.
 
 use jiff::Timestamp;
 use smr_cli_runtime::{
@@ -10,7 +10,7 @@ use smr_wire::TokenCreate;
 
 use super::{DONE, Outcome, patiently};
 
-/// `token`.
+/// Runs a `token` subcommand.
 pub(crate) async fn run(settings: &Settings, command: TokenCommand) -> Outcome {
     match command {
         TokenCommand::Create(args) => create(settings, args).await,
@@ -56,7 +56,7 @@ async fn create(settings: &Settings, args: TokenCreateArgs) -> Outcome {
     Ok(DONE)
 }
 
-/// How the token is used on the other machine, without ever being an argument there.
+/// Returns instructions for joining that keep the token off the command line.
 fn usage(role: &str) -> String {
     format!(
         "\nto join as a {role}, on the other machine:\n  \
@@ -66,7 +66,7 @@ fn usage(role: &str) -> String {
     )
 }
 
-/// As the API wants it: with a scheme.
+/// Adds the `https://` scheme, which the API requires, if there is none.
 fn endpoint(text: &str) -> String {
     if text.contains("://") { text.to_owned() } else { format!("https://{text}") }
 }

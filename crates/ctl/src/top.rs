@@ -1,4 +1,4 @@
-//! `top`: what nodes and replicas use.
+//! `top`: resource usage of nodes and replicas.
 
 use std::cmp::Reverse;
 
@@ -11,7 +11,7 @@ use smr_wire::{NodeUsage, ReplicaUsage, UsageQuery, UsageSample};
 
 use super::{DONE, Outcome, patiently};
 
-/// `top`.
+/// Runs `top`.
 pub(crate) async fn run(settings: &Settings, args: TopArgs) -> Outcome {
     let client = settings.client()?;
     let query = UsageQuery::default();
@@ -40,7 +40,7 @@ pub(crate) async fn run(settings: &Settings, args: TopArgs) -> Outcome {
     Ok(DONE)
 }
 
-/// The newest values, those that count first.
+/// Returns the sort key: the latest sample, with the selected metric first.
 fn order(samples: &[UsageSample], sort: TopSort) -> (u64, u64) {
     let newest = samples.last().map_or((0, 0), |sample| (sample.cpu_millis, sample.memory));
     match sort {
@@ -94,12 +94,12 @@ fn replicas(list: &[ReplicaUsage]) -> Table {
     table
 }
 
-/// `0.250` processors.
+/// Formats millicores as CPUs: `0.250`.
 fn cpu(millis: Option<u64>) -> String {
     millis.map_or("-".to_owned(), |millis| format!("{}.{:03}", millis / 1000, millis % 1000))
 }
 
-/// `12.5 MiB`.
+/// Formats a size as `12.5 MiB`.
 fn memory(bytes: Option<u64>) -> String {
     bytes.map_or("-".to_owned(), super::net::bytes)
 }

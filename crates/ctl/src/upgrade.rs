@@ -1,4 +1,4 @@
-//! `smrctl upgrade`: a new program for all nodes, one after the other.
+//! `smrctl upgrade`: a rolling upgrade of all nodes to a new binary.
 
 mod gate;
 
@@ -25,16 +25,16 @@ use tokio::time::{Instant, sleep};
 use self::gate::{Before, Now, Verdict};
 use crate::{DONE, Outcome, patiently};
 
-/// Bytes sent at a time.
+/// Upload chunk size in bytes.
 const PIECE: usize = 256 * 1024;
-/// How often to look how a node does.
+/// Poll interval for node state.
 const PAUSE: Duration = Duration::from_millis(250);
-/// How much longer than this program waits a node waits before it goes back by itself.
+/// Seconds that a node waits beyond this command's timeout before it rolls back on its own.
 const GRACE: u64 = 30;
-/// How long a lead may take to be with another node.
+/// Timeout for a leadership transfer.
 const TRANSFER: Duration = Duration::from_secs(15);
 
-/// The program to roll out.
+/// The binary to roll out.
 struct File {
     bytes: Bytes,
     sha256: String,
@@ -54,21 +54,21 @@ impl File {
     }
 }
 
-/// What is to be done with a node, or was.
+/// The planned or completed action for a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
 enum Action {
-    /// It gets the program.
+    /// The node will be upgraded.
     Upgrade,
-    /// It got the program.
+    /// The node was upgraded.
     Upgraded,
-    /// It runs it already.
+    /// The node already runs this binary.
     Unchanged,
-    /// It cannot be given one.
+    /// The node cannot be upgraded.
     Refused,
 }
 
-/// A node and what is to be done with it.
+/// A node and its action.
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
 struct Step {
@@ -90,7 +90,7 @@ struct Report<'a> {
     nodes: &'a [Step],
 }
 
-/// `smrctl upgrade`.
+/// Runs `smrctl upgrade`.
 pub async fn run(settings: &Settings, args: &ClusterUpgradeArgs) -> Outcome {
     let Some(path) = args.file.as_deref().filter(|_| args.image.is_none()) else {
         return Err(image(args.image.as_deref().unwrap_or_default()));
@@ -106,7 +106,7 @@ pub async fn run(settings: &Settings, args: &ClusterUpgradeArgs) -> Outcome {
     Ok(DONE)
 }
 
-/// Why nodes are not given images.
+/// Creates the error that explains why nodes cannot be upgraded from an image.
 fn image(image: &str) -> Error {
     Error::usage(
         format!(
@@ -118,11 +118,11 @@ fn image(image: &str) -> Error {
     )
 }
 
-/// What is to be done, in order: who leads comes last.
+/// Plans the upgrade in order, with the leader last.
 async fn plan(client: &Client, file: &File, only: &[String]) -> Result<Vec<Step>, Error> {
     let mut nodes = client.nodes().await?.items;
     for wanted in only {
-        // Says which nodes there are.
+        // For an unknown node, this error lists the existing ones.
         client.node(wanted).await?;
     }
     let is_meant = |node: &NodeView| {
@@ -138,7 +138,7 @@ async fn plan(client: &Client, file: &File, only: &[String]) -> Result<Vec<Step>
             true => (Action::Refused, "it is down".to_owned()),
             false => match client.program(&node.status.name).await {
                 Ok(program) => decide(&program, file),
-                // There is no such route.
+                // The node is too old to have this route.
                 Err(err) if err.code() == Some(Code::NotFound) => (Action::Refused, too_old(&node)),
                 Err(err) => (Action::Refused, err.to_string()),
             },
@@ -174,7 +174,7 @@ fn decide(program: &ProgramInfo, file: &File) -> (Action, String) {
     }
 }
 
-/// Nothing is begun that cannot be ended.
+/// Fails before any change if the upgrade could not be completed.
 async fn check(client: &Client, steps: &[Step], all: bool) -> Result<(), Error> {
     let refused = steps.iter().filter(|step| step.action == Action::Refused);
     let mut lines: Vec<String> =
@@ -245,7 +245,7 @@ async fn roll(
     Ok(())
 }
 
-/// Why a node was not upgraded, and what became of it.
+/// The reason a node was not upgraded, and the state it was left in.
 struct Trouble {
     state: &'static str,
     missing: Vec<String>,
@@ -253,14 +253,14 @@ struct Trouble {
 }
 
 impl<E: Into<Error>> From<E> for Trouble {
-    /// Before the node was touched.
+    /// Converts an error that occurred before the node was changed.
     fn from(err: E) -> Self {
         let state = "it was left as it was";
         Self { state, missing: Vec::new(), source: Some(err.into()) }
     }
 }
 
-/// Gives one node the program; returns its version, and how many containers on it are the same.
+/// Upgrades one node. Returns its new version and the number of containers that stayed untouched.
 async fn upgrade(
     settings: &Settings,
     client: &Client,
@@ -303,16 +303,16 @@ async fn upgrade(
     }
 }
 
-/// What becomes of a node whose answer was this.
+/// Describes the state of a node whose upload failed with `err`.
 fn left_as(err: &smr_client::Error) -> &'static str {
     match err {
         smr_client::Error::Api(_) => "it was left as it was",
-        // It may have taken the program, and nobody is there to confirm it.
+        // The node may have installed the binary, and will roll back without a confirmation.
         _ => "its answer was lost; if it has taken the program, it goes back by itself",
     }
 }
 
-/// How a node and its cluster are before anything is done.
+/// Records the state of a node and its cluster before the upgrade.
 async fn look(client: &Client, node: &str) -> Result<Before, Error> {
     let query = ReplicaQuery::default();
     let replicas = client.replicas(&query).await?.items;
@@ -322,7 +322,7 @@ async fn look(client: &Client, node: &str) -> Result<Before, Error> {
     Ok(Before { replicas, cluster: client.cluster().await?, program, node })
 }
 
-/// Waits until another node leads.
+/// Transfers leadership and waits until another node is the leader.
 async fn hand_over(client: &Client, before: &Before) -> Result<ClusterStatus, Error> {
     let deadline = Instant::now() + TRANSFER;
     client.transfer(&TransferRequest::default()).await?;
@@ -341,8 +341,8 @@ async fn hand_over(client: &Client, before: &Before) -> Result<ClusterStatus, Er
     }
 }
 
-/// Waits until the node works with the program and the cluster is as whole as before; confirms then.
-/// Returns how many containers are the same, or what is missing.
+/// Waits until the node works with the new binary and the cluster is as healthy as before, then
+/// confirms the upgrade. Returns the number of untouched containers, or the unmet conditions.
 async fn wait(
     client: &Client,
     node: &str,
@@ -359,7 +359,8 @@ async fn wait(
                 Verdict::GoneBack(why) => return Err(vec![why]),
                 Verdict::Works { kept } => match client.end_trial(node, TrialEnd::Confirm).await {
                     Ok(_) => return Ok(kept),
-                    // A confirmation whose answer was lost is one.
+                    // The trial is over, so an earlier confirmation succeeded and only its response
+                    // was lost.
                     Err(_) if now.program.former.is_none() => return Ok(kept),
                     Err(err) => vec![err.to_string()],
                 },
@@ -379,7 +380,7 @@ async fn now(client: &Client, node: &str) -> Result<Now, smr_client::Error> {
     Ok(Now { program, nodes, cluster, replicas })
 }
 
-/// Has a node go back to its former program, and waits until it works with that.
+/// Rolls a node back to its previous binary and waits until it works again.
 async fn back(
     settings: &Settings,
     client: &Client,
@@ -389,7 +390,8 @@ async fn back(
     timeout: Duration,
 ) -> &'static str {
     settings.printer.note(format_args!("{place}: does not work with it; going back"));
-    // Refused when it goes back, or has gone back, by itself; that may take as long as its trial.
+    // This fails if the node is rolling back on its own, or already has. That may take its whole
+    // trial period.
     let _ = client.end_trial(node, TrialEnd::Undo).await;
     let deadline = Instant::now() + timeout + Duration::from_secs(2 * GRACE);
     loop {

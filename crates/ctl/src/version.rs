@@ -17,7 +17,7 @@ struct Versions {
     server: Option<Version>,
 }
 
-/// Versions of this program and of the node, if it can be reached.
+/// Prints the client version, and the node's version if it is reachable.
 pub(crate) async fn run(settings: &Settings, args: VersionArgs) -> Outcome {
     let own = smr_wire::program_version();
     let (server, missing) = match args.client {
@@ -52,14 +52,14 @@ async fn server(settings: &Settings) -> Result<Version, Error> {
     Ok(settings.client()?.version().await?)
 }
 
-/// Whether the node and its parts work; exit code 1 if not.
+/// Prints the health of the node and its components. Exits with code 1 if it is unhealthy.
 pub(crate) async fn health(settings: &Settings, output: Output) -> Outcome {
     let health = settings.client()?.health().await?;
     print(settings, &health, output)?;
     if health.ok { Ok(DONE) } else { Err(Error::Unhealthy) }
 }
 
-/// Prints health.
+/// Prints a health report.
 pub fn print(settings: &Settings, health: &Health, output: Output) -> Result<(), Error> {
     let printer = settings.printer;
     match output {

@@ -1,4 +1,4 @@
-//! `volume`: where the data of replicas are.
+//! `volume`: the locations of replica data.
 
 use jiff::Timestamp;
 use smr_cli_runtime::{
@@ -10,7 +10,7 @@ use smr_wire::{VolumePlace, VolumeView};
 
 use super::{DONE, Outcome, replica_name};
 
-/// `volume`.
+/// Runs a `volume` subcommand.
 pub(crate) async fn run(settings: &Settings, command: VolumeCommand) -> Outcome {
     match command {
         VolumeCommand::Ls(output) => list(settings, output.output).await,

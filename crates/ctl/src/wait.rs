@@ -1,4 +1,4 @@
-//! Waiting until replicas are ready or gone: what was seen, as data.
+//! State tracking for waits until replicas are ready or removed. The I/O is in `waiting`.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -9,26 +9,26 @@ use serde_json::Value;
 use smr_model::{Kind, ObjectKey, ReplicaKey, ReplicaState, ReplicaStatus, spec::UpdatePolicy};
 use smr_wire::{WatchEvent, WatchKind};
 
-/// What is waited for, and what was seen so far.
+/// The state of a wait for readiness: its targets and the statuses seen so far.
 #[derive(Debug, Default)]
 pub(crate) struct Ready {
     wanted: BTreeMap<ObjectKey, Wanted>,
     seen: BTreeMap<(String, String), ReplicaStatus>,
     told: BTreeMap<(String, String), Told>,
-    /// When each replica was first seen ready with its present container, by this machine's clock.
+    /// Local time at which each replica was first seen ready with its current container.
     ready_since: BTreeMap<(String, String), Instant>,
-    /// If set, the other replicas of the objects do not count.
+    /// If set, all other replicas are ignored.
     only: Option<Vec<ReplicaKey>>,
     /// Overrides the monitor time of definitions.
     monitor: Option<Duration>,
     synced: bool,
 }
 
-/// What was told of a replica.
+/// The progress already reported for a replica.
 #[derive(Debug, Default)]
 struct Told {
     generation: u64,
-    /// States and codes of their reasons.
+    /// The reported states, each with its reason code.
     states: BTreeSet<(&'static str, String)>,
 }
 
@@ -36,27 +36,27 @@ struct Told {
 struct Wanted {
     generation: u64,
     replicas: Option<u32>,
-    /// As many as there are nodes for: all that are there count.
+    /// Whether placement is global. The expected count is then the number of replicas seen.
     everywhere: bool,
-    /// Whether its containers are new, so that nobody knows yet if they keep running.
+    /// Whether the containers are new, and so not yet known to stay up.
     is_changed: bool,
-    /// How long a replica must stay ready; zero where a readiness check says that it works.
+    /// How long a replica must stay ready. Zero if it has a readiness check.
     monitor: Duration,
 }
 
-/// How far it is.
+/// The progress of a wait.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Progress {
-    /// Not yet.
+    /// Some replicas are not ready yet.
     Waiting,
-    /// All ready; so many.
+    /// All replicas are ready. Holds their number.
     Done(usize),
-    /// These will not become ready by waiting.
+    /// These replicas failed, so further waiting would not help.
     Failed(Vec<String>),
 }
 
 impl Ready {
-    /// Waits for the replicas of these objects, of this generation or a later one.
+    /// Creates a wait for the replicas of these objects, at the given generation or later.
     pub(crate) fn new(objects: impl IntoIterator<Item = (ObjectKey, u64)>) -> Self {
         let wanted = objects
             .into_iter()
@@ -80,12 +80,12 @@ impl Ready {
         Self { monitor, ..self }
     }
 
-    /// Waits for these replicas of one object, whatever state its others are in.
+    /// Restricts the wait to these replicas of one object.
     pub(crate) fn only(self, replicas: &[ReplicaKey]) -> Self {
         Self { only: Some(replicas.to_vec()), ..self }
     }
 
-    /// When the last of the running replicas will have stayed up for long enough.
+    /// Returns the time at which the last running replica will have stayed up long enough.
     pub(crate) fn monitored_until(&self) -> Option<Instant> {
         let until = |(place, since): (&(String, String), &Instant)| {
             let replica = self.seen.get(place)?;
@@ -96,12 +96,12 @@ impl Ready {
         self.ready_since.iter().filter_map(until).max()
     }
 
-    /// Whether there is nothing to wait for.
+    /// Returns whether there is nothing to wait for.
     pub(crate) fn is_empty(&self) -> bool {
         self.wanted.is_empty()
     }
 
-    /// Forgets what was seen: the stream begins again.
+    /// Clears the observed state when the watch restarts.
     pub(crate) fn restart(&mut self) {
         self.seen.clear();
         self.synced = false;
@@ -110,9 +110,8 @@ impl Ready {
         }
     }
 
-    /// Takes a change in; the status if it is one that somebody waits for and is news: a state, or
-    /// a reason for it, that its definition was not in before. What is tried again and again is
-    /// told once.
+    /// Applies a watch event. Returns the status of an awaited replica if its state or reason is
+    /// new for its generation, so that repeated retries are reported only once.
     pub(crate) fn see(&mut self, event: WatchEvent) -> Option<ReplicaStatus> {
         if event.kind == WatchKind::Synced {
             self.synced = true;
@@ -125,7 +124,8 @@ impl Ready {
             wanted.replicas = Some(only.or(replicas).unwrap_or(1) as u32);
             let strategy = object.definition.pointer("/spec/placement/strategy");
             wanted.everywhere = strategy.is_some_and(|strategy| strategy == "global");
-            // Single replicas run the generation that they are assigned, also in a paused rollout.
+            // Individually awaited replicas run their assigned generation, even in a paused
+            // rollout.
             if only.is_none() {
                 wanted.generation = wanted.generation.max(object.generation);
             }
@@ -163,7 +163,7 @@ impl Ready {
             .map(|(_, wanted)| wanted)
     }
 
-    /// How far it is.
+    /// Returns the progress of the wait.
     pub(crate) fn progress(&self) -> Progress {
         let failed: Vec<String> =
             self.current().filter(|replica| is_hopeless(replica)).map(line).collect();
@@ -190,20 +190,20 @@ impl Ready {
         Progress::Done(total)
     }
 
-    /// Replicas of an object that were seen.
+    /// Counts the observed replicas of an object.
     fn of(&self, key: &ObjectKey) -> u32 {
         let of = |r: &&ReplicaStatus| r.key.group == key.group && r.key.name == key.name;
         self.seen.values().filter(of).count() as u32
     }
 
-    /// Replicas that are of the wanted generation.
+    /// Returns the replicas at the wanted generation or later.
     fn current(&self) -> impl Iterator<Item = &ReplicaStatus> {
         self.seen.values().filter(|replica| {
             self.wanted(replica).is_some_and(|wanted| replica.generation >= wanted.generation)
         })
     }
 
-    /// A line for each replica and object that is not ready.
+    /// Returns a line for each replica and object that is not ready.
     pub(crate) fn missing(&self) -> Vec<String> {
         let mut replicas: Vec<ReplicaStatus> = self.seen.values().cloned().collect();
         smr_cli_runtime::output::sort_replicas(&mut replicas);
@@ -227,7 +227,7 @@ impl Ready {
         lines
     }
 
-    /// Replicas seen and ready, of how many wanted.
+    /// Returns the number of ready replicas and the number wanted.
     pub(crate) fn counts(&self) -> (usize, usize) {
         let ready = self.current().filter(|replica| is_ready(replica)).count();
         let number = |(key, wanted): (&ObjectKey, &Wanted)| match wanted.everywhere {
@@ -239,7 +239,7 @@ impl Ready {
     }
 }
 
-/// What is waited for to be gone.
+/// The state of a wait for replicas to be removed.
 #[derive(Debug, Default)]
 pub(crate) struct Gone {
     objects: Vec<ObjectKey>,
@@ -248,24 +248,24 @@ pub(crate) struct Gone {
 }
 
 impl Gone {
-    /// Waits until the replicas of these objects are gone.
+    /// Creates a wait for the removal of these objects' replicas.
     pub(crate) fn new(objects: impl IntoIterator<Item = ObjectKey>) -> Self {
         let objects = objects.into_iter().filter(|key| key.kind == Kind::Containers).collect();
         Self { objects, ..Self::default() }
     }
 
-    /// Whether there is nothing to wait for.
+    /// Returns whether there is nothing to wait for.
     pub(crate) fn is_empty(&self) -> bool {
         self.objects.is_empty()
     }
 
-    /// Forgets what was seen: the stream begins again.
+    /// Clears the observed state when the watch restarts.
     pub(crate) fn restart(&mut self) {
         self.seen.clear();
         self.synced = false;
     }
 
-    /// Takes a change in.
+    /// Applies a watch event.
     pub(crate) fn see(&mut self, event: WatchEvent) {
         match event.kind {
             WatchKind::Synced => self.synced = true,
@@ -284,18 +284,18 @@ impl Gone {
         }
     }
 
-    /// Whether all are gone.
+    /// Returns whether all replicas are removed.
     pub(crate) fn is_done(&self) -> bool {
         self.synced && self.seen.is_empty()
     }
 
-    /// A line for each replica that is still there.
+    /// Returns a line for each remaining replica.
     pub(crate) fn missing(&self) -> Vec<String> {
         self.seen.values().map(line).collect::<BTreeSet<_>>().into_iter().collect()
     }
 }
 
-/// How long replicas of a definition must stay up.
+/// Returns how long the replicas of a definition must stay up.
 fn monitor_time(definition: &Value, given: Option<Duration>) -> Duration {
     if definition.pointer("/spec/readiness/0").is_some() {
         return Duration::ZERO;
@@ -305,14 +305,15 @@ fn monitor_time(definition: &Value, given: Option<Duration>) -> Duration {
     given.unwrap_or_else(|| policy.unwrap_or_default().monitor_time())
 }
 
-/// Whether it serves, has run to its end, or is stopped. One whose node is down still has the state it was seen in
-/// last.
+/// Returns whether the replica is serving, has completed or is stopped. The state alone is not
+/// enough: a replica on a down node keeps its last known state.
 pub(crate) fn is_ready(replica: &ReplicaStatus) -> bool {
     replica.state.is_done() && (replica.ready || replica.state.is_at_rest())
 }
 
-/// Whether waiting longer is pointless: it ended for good, dies again and again, or the engine
-/// refuses the definition. The node goes on trying where that makes sense; a person has to look.
+/// Returns whether further waiting is pointless: the replica failed permanently or is in a crash
+/// loop, or the engine rejects its definition. The node may keep retrying, but the user needs to
+/// intervene.
 pub(crate) fn is_hopeless(replica: &ReplicaStatus) -> bool {
     match replica.state {
         ReplicaState::Failed | ReplicaState::Backoff => true,
@@ -324,7 +325,7 @@ pub(crate) fn is_hopeless(replica: &ReplicaStatus) -> bool {
     }
 }
 
-/// Replica, state, reason.
+/// Formats a replica with its state and reason.
 pub(crate) fn line(replica: &ReplicaStatus) -> String {
     let mut line = format!("{}: {}", replica.key, replica.shown_state());
     if let Some(reason) = &replica.reason {

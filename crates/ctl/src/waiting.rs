@@ -1,4 +1,5 @@
-//! Waits with progress on standard error: redrawn on a terminal, else a line per change.
+//! Waits that show progress on standard error: redrawn in place on a terminal, otherwise one line
+//! per change.
 
 use std::{collections::BTreeMap, io::Write as _, time::Duration};
 
@@ -23,7 +24,8 @@ use tokio::time::Instant;
 use super::{nodes::Evacuation, rollout};
 use crate::wait::{Gone, Progress, Ready, line};
 
-/// What ran out was the rest of a longer time, which is what people have asked for.
+/// Rewrites a timeout error to report the user's total timeout instead of the remainder that
+/// expired.
 pub(crate) fn after_all(err: Error, all: Duration) -> Error {
     match err {
         Error::WaitTimeout { what, missing, .. } => {
@@ -33,16 +35,16 @@ pub(crate) fn after_all(err: Error, all: Duration) -> Error {
     }
 }
 
-/// How long to wait before connecting again.
+/// Delay before reconnecting.
 const RECONNECT: Duration = Duration::from_secs(1);
-/// How often rollouts are looked at; watches do not tell of them.
+/// Poll interval for rollouts, which watches do not report.
 const ROLLOUTS: Duration = Duration::from_secs(1);
-/// How often to ask whether a node is empty.
+/// Poll interval for checking whether a node is drained.
 const EMPTY: Duration = Duration::from_millis(250);
-/// Most replicas drawn at a time.
+/// Maximum number of progress lines drawn at a time.
 const MAX_LINES: usize = 20;
 
-/// Waits until all are ready.
+/// Waits until all replicas are ready.
 pub(super) async fn ready(
     settings: &Settings,
     client: &Client,
@@ -124,7 +126,7 @@ pub(super) async fn ready(
     Ok(())
 }
 
-/// Waits until all replicas of an object are ready with a generation that a command has just made.
+/// Waits until all replicas of an object are ready at the generation that a command just created.
 pub(super) async fn rolled_out(
     settings: &Settings,
     client: &Client,
@@ -137,7 +139,7 @@ pub(super) async fn rolled_out(
     ready(settings, client, wanted, &changed, args.timeout.0).await
 }
 
-/// What the status of a replica means to a wait.
+/// The result of checking a replica's status during a wait.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Check {
     Waiting,
@@ -145,7 +147,7 @@ pub(super) enum Check {
     Failed,
 }
 
-/// Waits until `check` is content with each of the replicas. One that does not exist any more is not waited for.
+/// Waits until `check` returns `Done` or `Failed` for every replica. Deleted replicas are skipped.
 pub(super) async fn each(
     settings: &Settings,
     client: &Client,
@@ -186,25 +188,25 @@ pub(super) async fn each(
     })?
 }
 
-/// How a wait ended well.
+/// The outcome of a successful wait.
 enum Waited {
-    /// So many are ready.
+    /// This many replicas are ready.
     Ready(usize),
-    /// The rollout of this object waits for a person's word.
+    /// The rollout of this object awaits promotion.
     Canary(ObjectKey),
 }
 
-/// Why a rollout does not go on by itself.
+/// The reason a rollout will not continue without intervention.
 enum Stopped {
     Failed(Error),
     Canary(ObjectKey),
 }
 
-/// Ends when a rollout to one of these generations, or to a later one, stops.
+/// Returns when a rollout to one of these generations, or a later one, stops.
 async fn rollouts(client: &Client, changed: &[(ObjectKey, u64)]) -> Stopped {
     loop {
         for (key, generation) in changed.iter().filter(|(key, _)| key.kind == Kind::Containers) {
-            // Whether the cluster is there at all is the other's business.
+            // Connection errors are reported by the concurrent replica watch.
             let Ok(view) = client.rollout(&key.group, &key.name).await else { continue };
             if let Some(err) = rollout::stopped(&view, *generation) {
                 return Stopped::Failed(err);
@@ -217,7 +219,7 @@ async fn rollouts(client: &Client, changed: &[(ObjectKey, u64)]) -> Stopped {
     }
 }
 
-/// Waits until all are gone.
+/// Waits until all replicas are removed.
 pub(super) async fn gone(
     settings: &Settings,
     client: &Client,
@@ -251,7 +253,7 @@ pub(super) async fn gone(
     })?
 }
 
-/// Waits until a node is empty.
+/// Waits until a node is drained.
 pub(super) async fn evacuated(
     settings: &Settings,
     client: &Client,
@@ -260,7 +262,7 @@ pub(super) async fn evacuated(
 ) -> Result<(), Error> {
     let mut screen = Screen::new(settings.printer);
     let node = evacuation.node().to_string();
-    // What is left behind by those that are elsewhere already is in no watch.
+    // Poll the node: watches do not report the old containers of replicas that already moved.
     let empty = async {
         loop {
             match client.node(&node).await {
@@ -305,13 +307,13 @@ pub(super) async fn evacuated(
 }
 
 enum Seen {
-    /// The stream begins again with the present state.
+    /// The watch restarted and will replay the current state.
     Again,
     Change(Box<WatchEvent>),
     Nothing,
 }
 
-/// The watch stream, connected again when it breaks. The first connection must succeed.
+/// A watch stream that reconnects when it breaks. The first connection must succeed.
 struct Watch<'a> {
     client: &'a Client,
     printer: Printer,
@@ -328,7 +330,8 @@ impl<'a> Watch<'a> {
         let Some(stream) = &mut self.stream else {
             match self.client.watch(&WatchQuery::default()).await {
                 Ok(stream) => self.stream = Some(stream),
-                // A cluster that answers, and cannot read for now, is worth waiting for from the beginning.
+                // Retry even the first attempt if the cluster is reachable but temporarily cannot
+                // serve reads.
                 Err(err) if err.is_transient() && (self.before || !err.is_unreachable()) => {
                     tokio::time::sleep_until(Instant::now() + RECONNECT).await;
                     return Ok(Seen::Nothing);
@@ -351,7 +354,7 @@ impl<'a> Watch<'a> {
     }
 }
 
-/// Lines that are drawn over one another.
+/// A progress display that is redrawn in place.
 struct Screen {
     printer: Printer,
     redraws: bool,
@@ -368,7 +371,7 @@ impl Screen {
     }
 
     fn draw(&mut self, lines: &[String]) {
-        // Terminals that were not told their size say that they have none.
+        // A terminal whose size was never set reports a width of zero.
         let width = crossterm::terminal::size().map_or(0, |(columns, _)| usize::from(columns));
         let width = if width == 0 { 80 } else { width };
         let skipped = lines.len().saturating_sub(MAX_LINES);

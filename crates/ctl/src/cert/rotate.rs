@@ -1,4 +1,4 @@
-//! `cert rotate-ca`: a new authority, step by step or in one go.
+//! `cert rotate-ca`: CA rotation, one step or all steps at once.
 
 use std::time::Duration;
 
@@ -14,10 +14,10 @@ use tokio::time::Instant;
 
 use crate::{DONE, Outcome, patiently};
 
-/// How often nodes are looked at; nothing tells of a change.
+/// Poll interval for the nodes' progress, which cannot be watched.
 const PAUSE: Duration = Duration::from_millis(500);
 
-/// `cert rotate-ca`.
+/// Runs `cert rotate-ca`.
 pub(super) async fn run(settings: &Settings, args: &RotateArgs) -> Outcome {
     let client = settings.client()?;
     let info = match args.step {
@@ -48,7 +48,7 @@ async fn step(
     Ok(patiently(settings, "changing the authorities", client.rotate(&request)).await?)
 }
 
-/// All steps from where it is, waiting for the nodes between them.
+/// Runs all remaining steps, waiting for the nodes between them.
 async fn all(
     settings: &Settings,
     client: &Client,
@@ -70,14 +70,14 @@ async fn all(
     let renewed = |node: &TrustInfo| node.renewed;
     info = wait(settings, client, args, renewed, "in use by every node").await?;
     if !info.old_users.is_empty() && !args.force {
-        // The one who asks is among them: finishing would lock them out.
+        // The caller is one of these users, and finishing would lock them out.
         return Err(Error::OldUsers { users: info.old_users });
     }
     note("trusting the old one no more");
     step(settings, client, RotateAction::Finish, args.force).await
 }
 
-/// Waits until `done` of every node; of those that do not answer only without `--force`.
+/// Waits until `done` holds for every node. With `--force`, nodes that are down are skipped.
 async fn wait(
     settings: &Settings,
     client: &Client,
@@ -108,7 +108,7 @@ async fn wait(
     }
 }
 
-/// Nodes that still are to do something.
+/// Returns the nodes that have not completed the step.
 fn behind(info: &AuthoritiesInfo, force: bool, done: impl Fn(&TrustInfo) -> bool) -> Vec<String> {
     let left = info.nodes.iter().filter(|node| !done(node) && (node.ready || !force));
     let named = left.map(|node| match node.ready {

@@ -1,4 +1,4 @@
-//! Links to the pages that a node serves, for other devices.
+//! Links that let other devices open the dashboard served by a node.
 
 use smr_cli_runtime::{args::DashboardArgs, output::qr_code, settings::Settings};
 use smr_pki::Role;
@@ -6,7 +6,7 @@ use smr_wire::DashboardLinkCreate;
 
 use crate::{DONE, Outcome, object_key, patiently};
 
-/// Prints a link that signs one browser in, and the same for its camera.
+/// Prints a single-use sign-in link and, on a terminal, its QR code.
 pub(super) async fn link(settings: &Settings, at: &str, args: &DashboardArgs) -> Outcome {
     let key = args.resource.as_ref().map(|resource| object_key(settings, resource)).transpose()?;
     let page = key.map(|key| format!("/{}", key.short())).unwrap_or_default();
@@ -26,7 +26,7 @@ pub(super) async fn link(settings: &Settings, at: &str, args: &DashboardArgs) ->
 
     let printer = settings.printer;
     let url = format!("{}{page}#in={}", link.url, link.code.expose());
-    // Whoever reads the output of a pipe gets the link and nothing else.
+    // Standard output carries only the link, for use in pipes.
     printer.line(&url)?;
     if printer.is_terminal()
         && let Some(code) = qr_code(&url)

@@ -1,4 +1,4 @@
-//! The clusters of the user's contexts, as the dashboard wants them.
+//! An adapter that gives the dashboard access to the user's contexts.
 
 use std::sync::Arc;
 
@@ -8,7 +8,7 @@ use smr_dashboard::{Contexts, Opened, Reached, answered};
 use smr_pki::ContextStore;
 use smr_wire::{ApiError, Code};
 
-/// All contexts of a user, the chosen one first.
+/// All of the user's contexts, with the selected one first.
 pub(super) struct UserContexts {
     store: ContextStore,
     first: String,

@@ -1,4 +1,4 @@
-//! How a link gets into a browser: opened here, or through a tunnel from elsewhere.
+//! Opening the dashboard link in a local browser, or through an SSH tunnel.
 
 use std::{
     fs,
@@ -10,8 +10,8 @@ use std::{
 
 use smr_cli_runtime::settings::Settings;
 
-/// Opens a link in the user's browser, if there is a screen. The link itself would be on the browser's
-/// command line, which everybody on the machine can read; so a file that leads there is opened.
+/// Opens a link in the user's browser if a display is available. Command lines are visible to all
+/// local users, so the browser is given a private redirect file instead of the link.
 pub(super) fn open(url: &str) -> bool {
     let opener = if cfg!(target_os = "macos") { "open" } else { "xdg-open" };
     let has_screen = cfg!(target_os = "macos")
@@ -26,7 +26,7 @@ pub(super) fn open(url: &str) -> bool {
     started.is_ok()
 }
 
-/// Removes the page that leads to the link.
+/// Removes the redirect file.
 pub(super) fn clean_up() {
     let _ = fs::remove_file(place());
 }
@@ -40,14 +40,14 @@ fn place() -> PathBuf {
 fn leading_page(url: &str) -> std::io::Result<PathBuf> {
     let path = place();
     let _ = fs::remove_file(&path);
-    // Made anew, so that nobody else has it open.
+    // Create a new file, so that no other process already has it open.
     let mut file = fs::File::options().write(true).create_new(true).mode(0o600).open(&path)?;
     writeln!(file, "<!doctype html><meta http-equiv=\"refresh\" content=\"0; url={url}\">")?;
     Ok(path)
 }
 
-/// The line that brings the port to the machine with the browser. `connection` is what `sshd` says of the
-/// connection this runs in.
+/// Returns the `ssh` command that forwards the port to the browser's machine. `connection` is the
+/// value of `SSH_CONNECTION`.
 pub(super) fn tunnel(port: u16, connection: Option<&str>, settings: &Settings) -> String {
     let reached = connection.and_then(|ends| ends.split(' ').nth(2)).map(str::to_owned);
     let host = reached.unwrap_or_else(|| settings.host().hostname);

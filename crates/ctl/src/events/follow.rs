@@ -1,4 +1,4 @@
-//! A stream of events that goes on by itself after the connection broke.
+//! An event stream that resumes automatically after a connection loss.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use smr_wire::{EventQuery, StreamItem};
 const FIRST_PAUSE: Duration = Duration::from_millis(200);
 const LAST_PAUSE: Duration = Duration::from_secs(10);
 
-/// Events as they come.
+/// A reconnecting event stream.
 pub(super) struct Follow {
     client: Client,
     printer: Printer,
@@ -21,7 +21,7 @@ pub(super) struct Follow {
     pause: Option<Duration>,
 }
 
-/// What was seen: everything before `revision`, and so many events at it.
+/// The stream position: all events before `revision` were delivered, and `seen` events at it.
 #[derive(Debug, Default, PartialEq, Eq)]
 struct Place {
     revision: Option<u64>,
@@ -30,7 +30,7 @@ struct Place {
 }
 
 impl Place {
-    /// Whether the event is new; takes note of it.
+    /// Records an event and returns whether it is new.
     fn take(&mut self, revision: u64) -> bool {
         if self.revision == Some(revision) && self.skip > 0 {
             self.skip -= 1;
@@ -45,7 +45,7 @@ impl Place {
         true
     }
 
-    /// The stream says that everything up to this was sent.
+    /// Records a progress notification: all events up to `revision` were sent.
     fn progress(&mut self, revision: u64) {
         if self.revision.is_none_or(|at| at <= revision) {
             (self.revision, self.seen) = (Some(revision + 1), 0);
@@ -53,7 +53,7 @@ impl Place {
         self.skip = 0;
     }
 
-    /// Where to begin again.
+    /// Returns the revision to resume from, and prepares to skip duplicates.
     fn resume(&mut self) -> Option<u64> {
         self.skip = self.seen;
         self.revision
@@ -65,7 +65,8 @@ impl Follow {
         Self { client, printer, query, stream: None, place: Place::default(), pause: None }
     }
 
-    /// The next event. Fails when the first connection fails, or when the cluster refuses.
+    /// Returns the next event. Fails if the first connection fails or the cluster rejects the
+    /// request.
     pub(super) async fn next(&mut self) -> Result<Event, Error> {
         loop {
             let Some(stream) = &mut self.stream else {
@@ -123,7 +124,7 @@ mod tests {
         let mut place = Place::default();
         assert!(place.take(4) && place.take(7) && place.take(7));
         assert_eq!(place.resume(), Some(7));
-        // Two of revision 7 come again, the third is new.
+        // The first two events of revision 7 are duplicates; the third is new.
         assert!(!place.take(7) && !place.take(7) && place.take(7));
         assert!(place.take(8));
         place.progress(12);

@@ -1,4 +1,4 @@
-//! Whether what is waited for is already so.
+//! Checks whether an awaited state is already reached.
 
 use smr_cli_runtime::error::Error;
 use smr_client::Client;
@@ -7,8 +7,8 @@ use smr_wire::{ObjectQuery, ReplicaQuery};
 
 use super::{DELETED, Target};
 
-/// Whether the state an event of type `kind` tells of already holds, and the revision at which
-/// that was seen.
+/// Returns whether the state signalled by events of type `kind` is already reached, and the
+/// revision of that read.
 pub(super) async fn check(
     client: &Client,
     target: &Target,
@@ -37,11 +37,11 @@ pub(super) async fn check(
         DELETED => !object && ours.next().is_none(),
         _ => ours.any(|replica| is_in(replica, kind)),
     };
-    // The earlier of the two: what happened in between is seen again.
+    // Use the earlier revision, so that changes between the two reads are replayed.
     Ok((holds, objects.revision.min(replicas.revision)))
 }
 
-/// Whether a replica is in a state, or has passed it and not lost it again.
+/// Returns whether a replica is in the state, or has passed through it and still satisfies it.
 fn is_in(replica: &ReplicaStatus, kind: &str) -> bool {
     match kind {
         "readiness_ready" => replica.ready && replica.state == ReplicaState::Running,

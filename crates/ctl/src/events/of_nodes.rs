@@ -1,4 +1,4 @@
-//! What scripts wait for that is a state of a node: it counts whether or not somebody saw it begin.
+//! Waiting for node states. The wait also succeeds if the state was reached before it began.
 
 use std::time::Duration;
 
@@ -9,20 +9,20 @@ use smr_wire::{Code, EventQuery, NodeView};
 use super::follow::Follow;
 use crate::{DONE, Outcome};
 
-/// How often a node that does not answer, because it just starts for example, is asked again.
+/// Retry interval for a node that does not respond, for example because it is starting.
 const PAUSE: Duration = Duration::from_millis(100);
 
 /// A state of a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum What {
-    /// It works.
+    /// The node is up.
     Started,
-    /// Nothing runs there any more but what no other node can run, and nothing comes.
+    /// Only replicas that cannot run elsewhere remain, and no new ones are scheduled.
     Drained,
 }
 
 impl What {
-    /// What an event of this type tells of, if it is of a node.
+    /// Returns the node state that an event type signals, if any.
     pub(super) fn of(kind: &str) -> Option<Self> {
         match kind {
             "cluster_started" | "cluster_ready" => Some(Self::Started),
@@ -32,8 +32,8 @@ impl What {
     }
 }
 
-/// Waits until it holds, of `node` or of any: what is so already counts, and every node tells of what
-/// happens later, however short it lasts.
+/// Waits until `node`, or any node, reaches the state. Checks the current state first and then
+/// follows events, so that short-lived states are not missed.
 pub(super) async fn wait(
     settings: &Settings,
     what: What,
@@ -60,8 +60,8 @@ pub(super) async fn wait(
     }
 }
 
-/// `since` is the revision from which on events count. It stays while the node that is asked restarts, which may be what
-/// is waited for.
+/// Makes one attempt. `since` is the first revision whose events count. It is kept across attempts,
+/// because the awaited event may be a restart of the contacted node.
 async fn once(
     settings: &Settings,
     what: What,
@@ -70,7 +70,8 @@ async fn once(
     since: &mut Option<u64>,
 ) -> Result<(), Error> {
     let client = settings.client()?;
-    // Before the look: what happens in between is seen twice rather than never.
+    // Read the revision before the state, so that a change in between is seen twice rather than
+    // missed.
     let from = match *since {
         Some(from) => from,
         None => *since.insert(client.cluster().await?.revision + 1),
@@ -78,7 +79,7 @@ async fn once(
     if holds(settings, what, node).await? {
         return Ok(());
     }
-    // An event has the name of the node.
+    // Events identify a node by name, but the argument may be an id.
     let name = match node {
         Some(node) => Some(client.node(node).await?.status.name),
         None => None,
@@ -118,7 +119,7 @@ fn is_compacted(err: &Error) -> bool {
     matches!(err, Error::Client(err) if err.code() == Some(Code::Compacted))
 }
 
-/// Whether a node that just starts may say so.
+/// Returns whether the error is expected while a node starts, and is worth retrying.
 fn may_come(err: &Error) -> bool {
     match err {
         Error::Client(err) => {

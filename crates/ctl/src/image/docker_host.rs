@@ -1,4 +1,4 @@
-//! The engine that the `docker` command of this user talks to.
+//! Finds the engine that the user's `docker` command connects to.
 
 use std::{env, path::Path};
 
@@ -6,19 +6,20 @@ use ring::digest::{SHA256, digest};
 use serde::Deserialize;
 use smr_cli_runtime::error::Error;
 
-/// Where it is when nobody says anything.
+/// The default engine address.
 const DEFAULT: &str = "unix:///var/run/docker.sock";
 
-/// Where an engine is named.
+/// A reference to an engine.
 #[derive(Debug, PartialEq, Eq)]
 enum Named {
-    /// Its address.
+    /// An engine address.
     Address(String),
-    /// A context of Docker.
+    /// The name of a Docker context.
     Context(String),
 }
 
-/// The address of the engine: `DOCKER_HOST`, then the context in use, then the usual socket.
+/// Returns the engine address from `DOCKER_HOST`, the current Docker context or the default socket,
+/// in that order.
 pub(super) fn find(home: &Path) -> Result<String, Error> {
     let set = |name: &str| env::var(name).ok().filter(|value| !value.is_empty());
     let dir = set("DOCKER_CONFIG").map_or_else(|| home.join(".docker"), Into::into);
@@ -55,14 +56,14 @@ fn named(host: Option<String>, context: Option<String>, config: Option<&str>) ->
     }
 }
 
-/// The engine in the description of a context.
+/// Extracts the engine address from a Docker context's `meta.json`.
 fn address_in(text: &str) -> Option<String> {
     let context: serde_json::Value = serde_json::from_str(text).ok()?;
     let host = context.pointer("/Endpoints/docker/Host")?.as_str()?;
     (!host.is_empty()).then(|| host.to_owned())
 }
 
-/// Refuses what only the `docker` command can reach.
+/// Rejects transports that only the `docker` command supports, such as SSH and TLS.
 fn plain(address: String) -> Result<String, Error> {
     let is_known = ["unix://", "tcp://", "http://"].iter().any(|it| address.starts_with(it));
     let with_tls = env::var_os("DOCKER_TLS_VERIFY").is_some_and(|value| !value.is_empty());

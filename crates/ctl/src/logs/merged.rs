@@ -1,4 +1,4 @@
-//! The logs of all replicas of an object as one, each line after the name of its replica.
+//! Merges the logs of all replicas of an object, prefixing each line with the replica name.
 
 use futures_util::{StreamExt as _, future::join_all, stream, stream::BoxStream};
 use jiff::Timestamp;
@@ -12,23 +12,24 @@ use smr_wire::{Code, LogQuery};
 
 use crate::{DONE, Outcome};
 
-/// Each replica needs a stream of its own.
+/// Maximum number of merged logs. Each replica needs its own stream.
 const MOST_REPLICAS: usize = 100;
-/// A longer line is printed in parts, so that a log without line ends needs little memory.
+/// Longer lines are split, which bounds memory use for logs without newlines.
 const LONGEST_LINE: usize = 64 << 10;
 
 type Log = BoxStream<'static, Result<Line, smr_client::Error>>;
 
 #[derive(Debug, PartialEq, Eq)]
 struct Line {
-    /// The engine's time stamp; the epoch for the later parts of a long line, which thus stay with their beginning.
+    /// The engine's timestamp. Continuations of a long line use the epoch, so they sort right after
+    /// its first part.
     time: Timestamp,
     source: LogSource,
-    /// As it is printed, with the line end.
+    /// The formatted line, including the newline.
     text: Vec<u8>,
 }
 
-/// Prints the logs: in the order of time, or when following in the order of arrival.
+/// Prints the logs in timestamp order, or in arrival order when following.
 pub(super) async fn print(
     settings: &Settings,
     replicas: &[ReplicaKey],
@@ -66,7 +67,7 @@ pub(super) async fn print(
     }
     let mut is_complete = true;
     for (name, err) in errors {
-        // A replica without a container has written nothing.
+        // A replica without a container has no log, so nothing is missing.
         is_complete &= err.code() == Some(Code::NotFound);
         settings.printer.note(format_args!("warning: {name}: {err}"));
     }
@@ -85,7 +86,7 @@ pub(super) async fn print(
     Ok(if is_complete { DONE } else { exit::REFUSED })
 }
 
-/// Merges logs that are each in order, holding one line of each.
+/// Merges sorted logs by time, buffering one line per log.
 fn by_time(logs: Vec<Log>) -> Log {
     let logs: Vec<_> = logs.into_iter().map(|log| Box::pin(log.peekable())).collect();
     let next = stream::unfold(logs, |mut logs| async move {
@@ -118,7 +119,7 @@ fn lines(
     lines.boxed()
 }
 
-/// Cuts the chunks of one log into lines.
+/// A splitter that turns the chunks of one log into lines.
 struct Splitter {
     prefix: String,
     keeps_timestamps: bool,
@@ -138,7 +139,7 @@ impl Splitter {
         let mut lines = Vec::new();
         for piece in bytes.split_inclusive(|byte| *byte == b'\n') {
             let pending = &mut self.pending[index];
-            // The engine cuts long lines into parts, and puts a time stamp before each.
+            // The engine splits long lines and prefixes each part with a timestamp.
             let piece = if pending.is_empty() { piece } else { split_timestamp(piece).1 };
             pending.extend_from_slice(piece);
             if piece.ends_with(b"\n") || pending.len() >= LONGEST_LINE {

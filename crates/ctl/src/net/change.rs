@@ -1,4 +1,4 @@
-//! `net rotate-key` and `net set`: another key for nodes, another range for the network.
+//! `net rotate-key` and `net set`: rotate node keys and change the network range.
 
 use std::{
     io::{self, IsTerminal as _},
@@ -18,12 +18,12 @@ use smr_wire::{
 
 use super::super::{DONE, Outcome, patiently};
 
-/// How long it is shown how nodes move to another range.
+/// Maximum time to wait for the nodes to move to a new range.
 const MOVE: Duration = Duration::from_secs(30);
-/// Pause between looks.
+/// Poll interval.
 const LOOK: Duration = Duration::from_millis(200);
 
-/// `net rotate-key`.
+/// Runs `net rotate-key`.
 pub(super) async fn rotate_key(settings: &Settings, args: NetRotateKeyArgs) -> Outcome {
     let client = settings.client()?;
     let request = KeyRotationRequest { nodes: args.nodes, all: args.all };
@@ -44,7 +44,7 @@ fn told(asked: &KeyRotation) -> Vec<String> {
     now.chain(later).collect()
 }
 
-/// `net set`.
+/// Runs `net set`.
 pub(super) async fn set(settings: &Settings, args: NetSetArgs) -> Outcome {
     let client = settings.client()?;
     let to = NetworkRange { cidr: args.cidr, subnet_len: args.subnet_len };
@@ -99,7 +99,7 @@ fn confirm(settings: &Settings, found: &NetworkChanged) -> Result<(), Error> {
     prompt::confirm(settings.printer, "Change the network of the whole cluster?")
 }
 
-/// Shows the subnets that the nodes get.
+/// Waits for the nodes' new subnets and prints them.
 async fn follow(settings: &Settings, client: &Client, changed: &NetworkChanged) -> Outcome {
     let started = Instant::now();
     let printer = settings.printer;
@@ -120,7 +120,7 @@ async fn follow(settings: &Settings, client: &Client, changed: &NetworkChanged) 
     }
 }
 
-/// The subnets of the nodes that move, and the names of those that have none of the new range yet.
+/// Returns a line for each node that has its new subnet, and the names of those that do not yet.
 fn moved(status: &NetworkStatus, changed: &NetworkChanged) -> (Vec<String>, Vec<String>) {
     let (mut there, mut missing) = (Vec::new(), Vec::new());
     for name in &changed.moves {
@@ -137,7 +137,7 @@ fn moved(status: &NetworkStatus, changed: &NetworkChanged) -> (Vec<String>, Vec<
     (there, missing)
 }
 
-/// Whether a subnet is one of the range.
+/// Returns whether a subnet belongs to the range.
 fn is_part(subnet: &str, range: &NetworkRange) -> bool {
     let read = |text: &str| {
         let (address, len) = text.split_once('/')?;

@@ -1,4 +1,5 @@
-//! Draining a node, and waiting until what ran there runs elsewhere. What no other node can run stays, and is named.
+//! Draining a node and waiting for its replicas to move. Replicas that cannot run elsewhere stay
+//! and are reported.
 
 use std::{collections::BTreeMap, fmt, time::Duration};
 
@@ -12,8 +13,8 @@ use smr_wire::{Code, NodePatch, NodeView, ReplicaQuery, WatchEvent, WatchKind};
 
 use crate::{patiently, wait::line, waiting};
 
-/// Drains a node; waits until it is empty if a time is given. With `stop` also what no other node can run is stopped, as the
-/// machine is about to be powered off.
+/// Drains a node and, if `wait` is set, waits until it is empty. With `stop`, replicas that cannot
+/// run elsewhere are also stopped, in preparation for a power-off.
 pub async fn drain(
     settings: &Settings,
     client: &Client,
@@ -22,7 +23,7 @@ pub async fn drain(
     wait: Option<Duration>,
 ) -> Result<(NodeView, Option<Evacuation>), Error> {
     let id = client.node(node).await?.status.id;
-    // Before the change: afterwards a replica that moved is shown where it went.
+    // List the replicas first: after the drain, moved ones only show their new node.
     let query = ReplicaQuery::default();
     let before = client.replicas(&query).await?.items;
     let change = NodePatch { availability: Some(Availability::Drain), ..NodePatch::default() };
@@ -33,7 +34,7 @@ pub async fn drain(
         let stopping = client.patch_node(node, &change);
         match patiently(settings, "changing the node", stopping).await {
             Ok(changed) => view = changed,
-            // An older node does not know the word, and a drain stops everything there anyway.
+            // Older nodes do not know `stop`, but their drain stops everything anyway.
             Err(err) if is_unknown(&err) => {}
             Err(err) => return Err(err.into()),
         }
@@ -53,33 +54,33 @@ pub async fn drain(
     Ok((view, Some(evacuation)))
 }
 
-/// Whether a node does not understand a request.
+/// Returns whether the error means that the node did not understand the request.
 fn is_unknown(err: &smr_client::Error) -> bool {
     matches!(err.code(), Some(Code::BadRequest | Code::Invalid))
 }
 
-/// The replicas of a node that is drained, and where they are.
+/// The replicas of a draining node and their current locations.
 #[derive(Debug, Clone)]
 pub struct Evacuation {
     node: u64,
-    /// By group and generated name; those that ran on the node, or still do.
+    /// Replicas that ran or still run on the node, keyed by group and generated name.
     replicas: BTreeMap<(String, String), ReplicaStatus>,
 }
 
 impl Evacuation {
-    /// Of the node with this id, when these replicas were there.
+    /// Starts tracking those of `replicas` that are on `node`.
     pub(crate) fn new(node: u64, replicas: impl IntoIterator<Item = ReplicaStatus>) -> Self {
         let on_it = replicas.into_iter().filter(|replica| replica.node_id == node);
         let replicas = on_it.map(|replica| (place(&replica), replica)).collect();
         Self { node, replicas }
     }
 
-    /// Id of the node.
+    /// Returns the id of the node.
     pub(crate) fn node(&self) -> u64 {
         self.node
     }
 
-    /// Takes a change in.
+    /// Applies a watch event.
     pub(crate) fn see(&mut self, event: WatchEvent) {
         if event.kind == WatchKind::Delete
             && let Some(key) = &event.key
@@ -91,7 +92,7 @@ impl Evacuation {
         }
     }
 
-    /// Takes a status in, if it is of one that is or was on the node.
+    /// Records the status of a replica that is or was on the node.
     fn take(&mut self, replica: ReplicaStatus) {
         let place = place(&replica);
         if replica.node_id == self.node || self.replicas.contains_key(&place) {
@@ -99,20 +100,21 @@ impl Evacuation {
         }
     }
 
-    /// Whether the leader says that it keeps running on the drained node, because no other one can run it.
+    /// Returns whether the leader keeps the replica on the drained node because it cannot run
+    /// elsewhere.
     fn is_to_stay(&self, replica: &ReplicaStatus) -> bool {
         let code = replica.reason.as_ref().map(|reason| reason.code.as_str());
         let stays = [Assignment::STAYS_ON_DRAINED, Assignment::STAYS_ON_STOPPED].map(Some);
         replica.node_id == self.node && stays.contains(&code)
     }
 
-    /// Whether it is elsewhere and no longer needs the container it left behind.
+    /// Returns whether the replica has left the node and no longer needs its old container.
     fn has_left(&self, replica: &ReplicaStatus) -> bool {
         let placed = replica.node_id != 0;
         replica.node_id != self.node && (!placed || replica.state.is_done())
     }
 
-    /// A line for each replica that is still there, or not yet ready elsewhere.
+    /// Returns a line for each replica that is still on the node or not yet ready elsewhere.
     pub(crate) fn missing(&self) -> Vec<String> {
         let left = |replica: &&ReplicaStatus| !self.has_left(replica) && !self.is_to_stay(replica);
         let shown = |replica: &ReplicaStatus| match replica.node_id == self.node {
@@ -122,14 +124,15 @@ impl Evacuation {
         self.replicas.values().filter(left).map(shown).collect()
     }
 
-    /// A line for each replica that is still there once the node counts as empty: no other node can run it.
+    /// Returns a line for each replica that remains after the drain because it cannot run
+    /// elsewhere.
     fn staying(&self) -> Vec<String> {
         let stays =
             |replica: &&ReplicaStatus| replica.node_id == self.node && !replica.state.is_at_rest();
         self.replicas.values().filter(stays).map(line).collect()
     }
 
-    /// A line for each replica that has no place now.
+    /// Returns a line for each replica that is now unscheduled.
     fn homeless(&self) -> Vec<String> {
         let pending = |replica: &&ReplicaStatus| {
             replica.node_id == 0 && replica.state == ReplicaState::Pending
@@ -137,14 +140,14 @@ impl Evacuation {
         self.replicas.values().filter(pending).map(line).collect()
     }
 
-    /// Replicas that are elsewhere, of how many.
+    /// Returns the number of replicas that have left, and the total.
     pub(crate) fn counts(&self) -> (usize, usize) {
         let gone = self.replicas.values().filter(|replica| self.has_left(replica));
         (gone.count(), self.replicas.len())
     }
 }
 
-/// ` (3 replicas moved, 1 stays, 1 without a place)`.
+/// Formats as ` (3 replicas moved, 1 stays, 1 without a place)`.
 impl fmt::Display for Evacuation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (staying, homeless) = (self.staying().len(), self.homeless().len());

@@ -1,13 +1,16 @@
-//! After a node was removed: the administrator who asked may use a certificate that was made on that very machine. The
-//! cluster spares it, so that nobody locks themselves out; here it gets a successor, and is revoked.
+//! Replaces the caller's certificate after a node removal.
+//!
+//! The administrator who removes a node may be using a certificate that was created on that
+//! machine. The cluster does not revoke it, to avoid locking them out. This module obtains a new
+//! certificate and then revokes the old one.
 
 use smr_cli_runtime::{error::Error, settings::Settings};
 use smr_client::{Client, Options};
 use smr_pki::{Context, SecretString};
 use smr_wire::{CertificateInfo, RevokeRequest, UserCreate};
 
-/// Gives the context in use a new certificate and revokes `old`. Where that does not work, `old` stays, and the user is
-/// told what to type.
+/// Gives the current context a new certificate and revokes `old`. On failure, keeps `old` and
+/// prints the commands to do this manually.
 pub(super) async fn replace(settings: &Settings, client: &Client, old: &CertificateInfo) {
     let note = |text: String| settings.printer.note(text);
     match renew(settings, client, old).await {
@@ -37,7 +40,7 @@ async fn renew(
     let bundle = SecretString::from(made.bundle.expose().to_owned());
     settings.contexts.save(&Context::new(before.name(), before.api_url(), bundle)?)?;
     let revoked = async {
-        // What was stored, not what should have been.
+        // Reload the context, to prove that the stored one works.
         let renewed = Client::new(&settings.contexts.get(before.name())?, Options::default())?;
         let reason = RevokeRequest { reason: "its machine was removed".to_owned() };
         renewed.revoke(&old.serial, &reason).await?;

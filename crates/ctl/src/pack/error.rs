@@ -1,4 +1,4 @@
-//! What registries refuse, as commands tell it.
+//! Conversion of registry errors to command errors.
 
 use std::error::Error as StdError;
 
@@ -6,12 +6,12 @@ use smr_cli_runtime::error::Error;
 use smr_registry::{Error as Registry, ReferenceError};
 use smr_wire::{ApiError, Code};
 
-/// Something that did not work, with what to do about it.
+/// Creates an error with a hint.
 pub(crate) fn refused(message: impl Into<String>, hint: impl Into<String>) -> Error {
     ApiError::new(Code::Invalid, message).hint(hint).into()
 }
 
-/// A failure of a registry or of a pack.
+/// Converts a registry or pack error.
 pub(crate) fn failed(err: Registry) -> Error {
     let hint = err.hint();
     let mut message = err.to_string();
@@ -33,7 +33,7 @@ pub(crate) fn failed(err: Registry) -> Error {
     }
 }
 
-/// A name that cannot be one.
+/// Converts an invalid reference to a usage error.
 pub(crate) fn wrong(err: ReferenceError) -> Error {
     Error::usage(err.to_string(), err.hint())
 }

@@ -1,4 +1,4 @@
-//! Packs in directories: made to begin with, and found to be pushed.
+//! Local pack directories: creating a new one, and finding the one to push.
 
 use std::{
     fs, io,
@@ -10,7 +10,7 @@ use smr_cli_runtime::error::Error;
 
 use super::error::refused;
 
-/// Makes a pack without definitions.
+/// Creates an empty pack.
 pub(super) fn init(dir: &Path) -> Result<(), Error> {
     let name = dir.file_name().and_then(|name| name.to_str()).ok_or_else(|| {
         let message = format!("`{}` does not end with a name", dir.display());
@@ -36,7 +36,8 @@ pub(super) fn init(dir: &Path) -> Result<(), Error> {
     Ok(())
 }
 
-/// The directory that is pushed to a repository: named like its last part, or where it was pulled into.
+/// Finds the directory to push. It is named after the last part of the repository, or after the
+/// whole repository if it was pulled.
 pub(super) fn source(repository: &str) -> Result<PathBuf, Error> {
     find(Path::new(""), repository).ok_or_else(|| {
         let name = repository.rsplit('/').next().unwrap_or_default();

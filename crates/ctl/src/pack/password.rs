@@ -1,25 +1,25 @@
-//! Name and password for a registry: asked for on the terminal, or from standard input.
+//! Reads registry credentials from the terminal or from standard input.
 
 use std::io::{self, BufRead as _, BufReader, Read};
 
 use smr_cli_runtime::{error::Error, prompt};
 use smr_pki::SecretString;
 
-/// Longer ones are files given by mistake.
+/// Maximum input length. Anything longer is probably the wrong file.
 const MAX_LENGTH: u64 = 64 << 10;
 
-/// The name, as it is typed.
+/// Prompts for the user name.
 pub(crate) fn ask_name() -> Result<String, Error> {
     let name = terminal("Username: ", false)?.trim().to_owned();
     if name.is_empty() { Err(none("name", "name it with `--username NAME`")) } else { Ok(name) }
 }
 
-/// The password, which the terminal does not show.
+/// Prompts for the password without echo.
 pub(crate) fn ask() -> Result<SecretString, Error> {
     password(terminal("Password: ", true)?)
 }
 
-/// The first line of standard input.
+/// Reads the password from the first line of standard input.
 pub(crate) fn from_stdin() -> Result<SecretString, Error> {
     let line = first_line(io::stdin().lock());
     password(line.map_err(|source| Error::Terminal { what: "standard input", source })?)
@@ -38,7 +38,7 @@ fn none(what: &str, hint: &str) -> Error {
 
 fn terminal(question: &str, hidden: bool) -> Result<String, Error> {
     let failed = |source| Error::Terminal { what: "the terminal", source };
-    // Without one there is nobody to ask.
+    // Prompting needs a terminal.
     let terminal = prompt::terminal().map_err(|_| {
         let hint = "use `--username NAME --password-stdin` in scripts";
         Error::usage("there is no terminal to ask on", hint)

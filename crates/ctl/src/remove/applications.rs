@@ -1,4 +1,5 @@
-//! `gitops` objects: with one goes all that came from its repository, which its name does not say.
+//! Removal of `gitops` objects. This also removes everything synced from the repository, which
+//! users may not expect.
 
 use std::io::{self, IsTerminal as _};
 
@@ -9,10 +10,11 @@ use smr_wire::{ObjectQuery, PRUNE_LABEL};
 
 use super::super::{DONE, Outcome};
 
-/// Objects that are listed before a question.
+/// Maximum number of objects listed before the confirmation prompt.
 const LISTED: usize = 20;
 
-/// On a terminal, says what goes with these objects and asks. Scripts are not asked.
+/// Lists the objects that would also be removed and asks for confirmation. Does nothing without a
+/// terminal.
 pub(super) async fn ask(settings: &Settings, applications: &[ObjectKey]) -> Result<(), Error> {
     if applications.is_empty() || !io::stdin().is_terminal() {
         return Ok(());
@@ -45,7 +47,7 @@ pub(super) async fn ask(settings: &Settings, applications: &[ObjectKey]) -> Resu
     prompt::confirm(printer, "Remove the application?")
 }
 
-/// Removes these objects and leaves what came from their repositories.
+/// Removes `gitops` objects but keeps the objects synced from their repositories.
 pub(super) async fn release(settings: &Settings, applications: &[ObjectKey]) -> Outcome {
     let client = settings.client()?;
     for key in applications {

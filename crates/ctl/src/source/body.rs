@@ -1,45 +1,46 @@
-//! Several texts as one request, so that all of them are applied or none, with positions that
-//! lead back to the text they are in.
+//! Combines several texts into one request, so that they are applied atomically, and maps error
+//! positions back to the original files.
 
 use smr_model::{Kind, SourceName};
 use smr_pack::Piece;
 use smr_wire::{ApiError, Code, ErrorDetail, Warning};
 
-/// The name the request has when it is made of several texts.
+/// The source name of a request that combines several texts.
 const COMBINED: &str = "definitions";
 
-/// One request made of texts.
+/// A request body built from one or more texts.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Body {
-    /// Name of the request for the cluster's messages.
+    /// The source name used in the cluster's messages.
     pub source: String,
     /// All documents.
     pub text: String,
-    /// Whether something in it was made of a Compose file.
+    /// Whether any part was converted from a Compose file.
     pub is_project: bool,
-    /// If it is a whole Compose project: the `containers` objects that it has besides, whose profile is not active.
+    /// Set if the body is a whole Compose project: the omitted `containers` objects, whose profiles
+    /// are inactive.
     pub project: Option<Vec<String>>,
-    /// The texts, if their lines are not those of the request.
+    /// The position of each text. Empty if line numbers need no mapping.
     starts: Vec<Start>,
 }
 
-/// Where a text begins in a request.
+/// The position of a text within a request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Start {
-    /// The line of the request that is its first.
+    /// The request line on which the text starts.
     line: u32,
-    /// Its length in bytes.
+    /// The length of the text in bytes.
     size: usize,
-    /// Where its lines are from, without the text itself.
+    /// The source map of the text, without the text itself.
     piece: Piece,
 }
 
 impl Body {
-    /// Joins texts in their order.
+    /// Joins texts in order.
     pub(crate) fn new(mut pieces: Vec<Piece>) -> Self {
         let is_as_written =
             |piece: &Piece| (1..).zip(&piece.lines).all(|(line, from)| line == *from);
-        // Only what was made of a Compose file has columns of its own.
+        // Only pieces converted from a Compose file have a column map.
         let is_project = pieces.iter().any(|piece| !piece.columns.is_empty());
         if pieces.len() == 1 && !is_project && is_as_written(&pieces[0]) {
             let piece = pieces.remove(0);
@@ -67,7 +68,8 @@ impl Body {
         body
     }
 
-    /// The `containers` objects that were made of Compose files, as `GROUP/NAME` separated by commas.
+    /// Returns the `containers` objects converted from Compose files, as comma-separated
+    /// `GROUP/NAME`.
     pub(crate) fn compose_services(&self) -> String {
         let lines: Vec<&str> = self.text.lines().collect();
         let converted = self.starts.iter().filter(|start| !start.piece.columns.is_empty());
@@ -80,7 +82,7 @@ impl Body {
         keys.map(|key| format!("{}/{}", key.group, key.name)).collect::<Vec<_>>().join(",")
     }
 
-    /// Whether there is nothing but comments and document marks.
+    /// Returns whether the body contains only comments and document separators.
     pub(crate) fn is_empty(&self) -> bool {
         self.text.lines().all(|line| {
             let line = line.trim();
@@ -88,7 +90,7 @@ impl Body {
         })
     }
 
-    /// Which file a place is from, and which line and column of it.
+    /// Maps a position in the request to its original file, line and column.
     fn locate(&self, line: u32, column: u32) -> Option<(&str, u32, u32)> {
         let start = self.starts.iter().rev().find(|start| start.line <= line)?;
         let line = (line - start.line) as usize + 1;
@@ -97,13 +99,13 @@ impl Body {
         Some((file, number(line), number(column)))
     }
 
-    /// The text that is most of it.
+    /// Returns the file name of the largest text.
     fn largest(&self) -> &str {
         let largest = self.starts.iter().max_by_key(|start| start.size);
         largest.map_or(&self.source, |start| &start.piece.file)
     }
 
-    /// Makes the positions in a refusal those of the texts.
+    /// Maps the positions in an API error back to the original files.
     pub(crate) fn localize(&self, mut err: ApiError) -> ApiError {
         for detail in &mut err.details {
             self.localize_detail(detail);
@@ -127,12 +129,12 @@ impl Body {
         }
     }
 
-    /// Makes the position at the start of a warning that of the text.
+    /// Maps the position at the start of a warning back to the original file.
     pub(crate) fn localize_warning(&self, warning: &Warning) -> String {
         self.localize_text(&warning.message).unwrap_or_else(|| warning.message.clone())
     }
 
-    /// `definitions:21:13 (document 4): ...` as `web.yaml:5:13: ...`.
+    /// Rewrites `definitions:21:13 (document 4): ...` as `web.yaml:5:13: ...`.
     fn localize_text(&self, text: &str) -> Option<String> {
         let rest = text.strip_prefix(COMBINED)?.strip_prefix(':')?;
         let (line, rest) = rest.split_once(':')?;

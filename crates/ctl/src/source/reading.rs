@@ -1,4 +1,4 @@
-//! What decides how sources are read, besides the sources.
+//! Options for reading sources.
 
 use std::{collections::BTreeMap, path::Path};
 
@@ -6,19 +6,19 @@ use jiff::Timestamp;
 use smr_cli_runtime::{args::VariableArgs, error::Error, settings::Settings};
 use smr_pack::Compose;
 
-/// What decides how sources are read.
+/// Options for reading sources.
 #[derive(Debug)]
 pub(crate) struct Reading {
-    /// Variables that are set, each `KEY=VALUE`.
+    /// Variable assignments, each `KEY=VALUE`.
     pub set: Vec<String>,
-    /// What decides about Compose files.
+    /// Options for Compose files.
     pub compose: Compose,
-    /// The time that templates see.
+    /// The current time for templates.
     pub now: Timestamp,
 }
 
 impl Reading {
-    /// From the command line, the environment and the context.
+    /// Builds the options from the command line, the environment and the context.
     pub(crate) fn new(settings: &Settings, variables: &VariableArgs) -> Result<Self, Error> {
         let text = |(key, value): (std::ffi::OsString, std::ffi::OsString)| {
             Some((key.into_string().ok()?, value.into_string().ok()?))
@@ -35,7 +35,7 @@ impl Reading {
     }
 }
 
-/// Whether the address of a node is one that only this machine has.
+/// Returns whether a node URL has a loopback host.
 fn is_this_machine(url: &str) -> bool {
     let host = url.split_once("://").map_or(url, |(_, rest)| rest);
     let host = host.rsplit_once(':').map_or(host, |(host, _)| host);
@@ -44,7 +44,7 @@ fn is_this_machine(url: &str) -> bool {
         || address.parse().is_ok_and(|address: std::net::IpAddr| address.is_loopback())
 }
 
-/// The variables that are set, those from files with their texts.
+/// Collects the assignments of `--set` and `--set-file`, reading the files of the latter.
 fn assignments(variables: &VariableArgs) -> Result<Vec<String>, Error> {
     let mut all = variables.set.clone();
     for text in &variables.set_file {

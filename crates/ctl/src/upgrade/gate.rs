@@ -1,18 +1,18 @@
-//! Whether a node works with its new program as it did before, as a function of what was seen.
+//! The health gate of an upgrade: pure functions that compare a node's state before and after.
 
 use smr_model::{Health, ReplicaStatus};
 use smr_wire::{ClusterStatus, NodeView, ProgramInfo};
 
-/// A node and its cluster before.
+/// The state of a node and its cluster before the upgrade.
 pub(super) struct Before {
     pub(super) node: NodeView,
     pub(super) program: ProgramInfo,
     pub(super) cluster: ClusterStatus,
-    /// On this node.
+    /// The replicas on this node.
     pub(super) replicas: Vec<ReplicaStatus>,
 }
 
-/// The same later.
+/// The current state of the node and its cluster.
 pub(super) struct Now {
     pub(super) program: ProgramInfo,
     pub(super) nodes: Vec<NodeView>,
@@ -20,17 +20,17 @@ pub(super) struct Now {
     pub(super) replicas: Vec<ReplicaStatus>,
 }
 
-/// What is said of it.
+/// The result of the health gate.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Verdict {
-    /// As good as before; so many containers are the same.
+    /// The node is as healthy as before.
     Works {
-        /// Containers.
+        /// The number of untouched containers.
         kept: usize,
     },
-    /// It went back by itself, because of this.
+    /// The node rolled back on its own, for this reason.
     GoneBack(String),
-    /// Not yet, because of these.
+    /// These conditions are not met yet.
     Waiting(Vec<String>),
 }
 
@@ -39,7 +39,7 @@ fn is_ready(node: &NodeView) -> bool {
 }
 
 impl Before {
-    /// Why the node must not be restarted now.
+    /// Returns the reasons why the node must not be restarted now.
     pub(super) fn refused(&self) -> Vec<String> {
         let voters = &self.cluster.voters;
         let is_up = |id: &&u64| {
@@ -61,7 +61,7 @@ impl Before {
         Vec::new()
     }
 
-    /// Whether it runs what it ran, and answers.
+    /// Returns whether the node has restarted with its previous binary and is ready.
     pub(super) fn is_back(&self, now: &Now) -> bool {
         now.program.sha256 == self.program.sha256
             && now.nodes.iter().any(|node| {
@@ -72,7 +72,7 @@ impl Before {
             })
     }
 
-    /// What is to be said of the node, which was given the program with this digest.
+    /// Evaluates the node after it was sent the binary with digest `sha256`.
     pub(super) fn verdict(&self, now: &Now, sha256: &str) -> Verdict {
         let id = self.node.status.id;
         let found = now.nodes.iter().find(|node| node.status.id == id);
@@ -126,7 +126,7 @@ impl Before {
                 {
                     kept += 1;
                 }
-                // Deleted, or moved by somebody, meanwhile.
+                // The replica was deleted or moved in the meantime.
                 _ => {}
             }
         }

@@ -51,7 +51,7 @@ fn gone(index: u32) -> WatchEvent {
     WatchEvent { key: Some(key), ..event(WatchKind::Delete) }
 }
 
-/// What `ready` says after these events.
+/// Returns a `Ready` that has seen these events.
 fn after(events: impl IntoIterator<Item = WatchEvent>) -> Ready {
     let mut ready = Ready::new([(web(), 2)]);
     for event in events {
