@@ -1,4 +1,5 @@
-//! The command line without a node, quick to build: what the tests of this crate run.
+//! The command line without a node. It builds quickly and is the binary that this crate's tests
+//! run.
 
 use std::process::ExitCode;
 

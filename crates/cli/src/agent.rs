@@ -1,4 +1,4 @@
-//! `agent`: the node of this machine as a member of a cluster.
+//! `agent`: manages the local node as a cluster member.
 
 use std::time::Duration;
 
@@ -16,21 +16,21 @@ use smr_pki::ContextStore;
 use super::{DONE, Outcome, block, local::Local, manager::container, node, relaunch, upgrade};
 use crate::running;
 
-/// What the original printed when an order was taken.
+/// The message that the original simplecontainer printed after accepting a command.
 const TAKEN: &str = "controls batch applied";
 
-/// How often to look whether the node works.
+/// Poll interval for the node's health.
 const PAUSE: Duration = Duration::from_millis(500);
 
-/// How long a node that was restarted may take to work again.
+/// Timeout for a restarted node to become healthy.
 const READY: Duration = Duration::from_mins(2);
 
-/// `agent`.
+/// Runs an `agent` subcommand.
 pub(crate) fn run(settings: &Settings, command: AgentCommand) -> Outcome {
     match command {
         AgentCommand::Export(args) => export(settings, &args),
         AgentCommand::Import(args) => {
-            // Where the node looks for the credentials to join with.
+            // Import into the directory where the node looks for join credentials.
             let config = node::load(settings, &args.config)?;
             context::import(&settings.with_contexts(&config.contexts.dir), &args.import)
         }
@@ -55,7 +55,7 @@ fn export(settings: &Settings, args: &AgentExportArgs) -> Outcome {
     context::print_exported(settings, settings.context()?.name(), args.api.as_deref())
 }
 
-/// The address of the active context.
+/// Prints the API address of the active context.
 fn peer(settings: &Settings, args: &LocalNodeArgs) -> Outcome {
     let config = node::load_with_data(settings, &args.config, args.data_dir.as_deref())?;
     let context = settings.with_contexts(&config.contexts.dir).context()?;
@@ -63,7 +63,7 @@ fn peer(settings: &Settings, args: &LocalNodeArgs) -> Outcome {
     Ok(DONE)
 }
 
-/// Events as this node tells them; what is a state of a node is that of this one.
+/// Follows events through the local node. Waits for node states refer to this node.
 async fn follow(settings: &Settings, args: AgentEventsArgs) -> Outcome {
     let AgentEventsArgs { mut events, config, data_dir } = args;
     let local = LocalNodeArgs { node: events.node.clone(), config, data_dir };
@@ -84,7 +84,8 @@ async fn follow(settings: &Settings, args: AgentEventsArgs) -> Outcome {
     events::run(&settings, events).await
 }
 
-/// Waits until this node works: before it has joined it has no context, and maybe another name.
+/// Waits until the local node is healthy. Its name and context are looked up on every attempt,
+/// because both may change when it joins.
 async fn started(settings: &Settings, args: &LocalNodeArgs) -> Outcome {
     loop {
         let local = Local::find(settings, args)?;
@@ -118,7 +119,7 @@ fn restart(settings: &Settings, args: &AgentDrainArgs) -> Outcome {
     let drained = block(local.drain(settings, false, args.timeout.0))?;
     let restarted = relaunch::restart(settings, &launched, &process, &local.config, READY);
     let works = restarted.and_then(|()| block(local.wait(settings, &before, READY)));
-    // Also a node that does not work must not stay without work for good.
+    // Reactivate even an unhealthy node, so that it does not stay drained forever.
     if drained {
         block(local.activate(settings, READY))?;
     }
@@ -130,7 +131,7 @@ fn restart(settings: &Settings, args: &AgentDrainArgs) -> Outcome {
 fn upgrade_to(settings: &Settings, args: &AgentUpgradeArgs) -> Outcome {
     let local = Local::find(settings, &args.local)?;
     if !args.file.is_file() {
-        // `smr agent upgrade IMAGE TAG`, as the original has it.
+        // Support the original simplecontainer syntax, `smr agent upgrade IMAGE TAG`.
         let image = [Some(args.file.display().to_string()), args.tag.clone()];
         let image = image.into_iter().flatten().collect::<Vec<_>>().join(":");
         if !block(async { Ok(container::running(&local.config).await.is_some()) })? {

@@ -1,4 +1,4 @@
-//! `backup`: the cluster's state in one file.
+//! `backup`: saves the cluster state to a single file, and verifies and restores it.
 
 mod passphrase;
 pub(crate) mod recover;
@@ -27,7 +27,7 @@ use crate::{
     running::Held,
 };
 
-/// `backup`.
+/// Runs a `backup` subcommand.
 pub(crate) fn run(settings: &Settings, command: BackupCommand, hooks: Hooks) -> Outcome {
     match command {
         BackupCommand::Create(args) => create(settings, args, hooks),
@@ -82,7 +82,8 @@ async fn stream(settings: &Settings, lock: Option<&KeyLock>) -> Outcome {
     Ok(DONE)
 }
 
-/// Writes beside the file first: a backup that is cut off never has the name of a good one.
+/// Writes to a `.part` file, verifies it and renames it, so that a truncated backup never has the
+/// final name.
 async fn write(
     settings: &Settings,
     path: &Path,
@@ -116,8 +117,8 @@ async fn write(
     Ok(info)
 }
 
-/// A file of our own only: one that was cut off may be there, or what somebody else put there to be
-/// written to. It holds sealed secrets and is nobody else's business.
+/// Creates a new owner-only file, since a backup holds encrypted secrets. An existing path is
+/// removed first: it may be a leftover or a symlink planted by another user.
 fn new_private(path: &Path) -> io::Result<File> {
     match fs::remove_file(path) {
         Err(err) if err.kind() != io::ErrorKind::NotFound => Err(err),
@@ -142,7 +143,7 @@ fn restore(settings: &Settings, args: BackupRestoreArgs, hooks: Hooks) -> Outcom
     let data = &config.data.dir;
     let failed = |source| Error::Backup { path: args.file.clone(), source };
     let passphrase = wanted(&args.passphrase, &args.file, data, hooks)?;
-    // A file that is not there should not leave a directory behind.
+    // Locking creates the directory, which must not be left behind if the backup file is missing.
     let _held = match data.exists() {
         true => Some(Held::hold(data)?),
         false => None,
@@ -164,8 +165,11 @@ fn restore(settings: &Settings, args: BackupRestoreArgs, hooks: Hooks) -> Outcom
     Ok(DONE)
 }
 
-/// The node would take all others for removed, and there would be two clusters of one name. That is never meant by
-/// `--force`, which is for the directory; who means it stops the others first.
+/// Fails if the node's cluster still works. The restored node would treat all other members as
+/// removed, creating two clusters with one identity.
+///
+/// `--force` does not override this, because it only concerns the data directory. The user must
+/// stop the other nodes first.
 fn refuse_beside_a_working_cluster(
     settings: &Settings,
     config: &Config,
@@ -197,7 +201,7 @@ fn refuse_beside_a_working_cluster(
     Ok(())
 }
 
-/// The passphrase that was named, or one that is asked for where it is of use.
+/// Returns the given passphrase, or prompts for one if the backup needs it.
 fn wanted(
     arg: &PassphraseArg,
     file: &Path,
@@ -227,7 +231,7 @@ fn summary(path: &Path, info: &BackupInfo) -> String {
     )
 }
 
-/// What else is to say about a backup.
+/// Returns the detail lines about a backup.
 fn facts(info: &BackupInfo) -> Vec<String> {
     let seconds = i64::try_from(info.created).unwrap_or_default();
     let made = Timestamp::from_second(seconds).unwrap_or_default();

@@ -15,7 +15,7 @@ use smr_config::Config;
 
 use super::{DONE, Outcome, node};
 
-/// `config`.
+/// Runs a `config` subcommand.
 pub(crate) fn run(settings: &Settings, command: ConfigCommand) -> Outcome {
     let printer = settings.printer;
     match command {
@@ -46,7 +46,7 @@ fn init(settings: &Settings, args: &ConfigInitArgs) -> Outcome {
     Ok(DONE)
 }
 
-/// Writes a file that must not be there unless `force` is set; makes its directory.
+/// Writes a file, creating its directory. Fails if the file exists, unless `force` is set.
 pub(crate) fn write_new(path: &Path, bytes: &[u8], force: bool) -> Result<(), Error> {
     let failed = |source| Error::Write { path: path.to_owned(), source };
     if let Some(dir) = path.parent().filter(|dir| !dir.as_os_str().is_empty()) {

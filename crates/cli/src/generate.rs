@@ -1,4 +1,4 @@
-//! `generate`: man pages and the command reference, from the same definitions as the arguments.
+//! `generate`: builds man pages and the command reference from the argument definitions.
 
 use std::{
     collections::BTreeMap,
@@ -15,7 +15,7 @@ use smr_cli_runtime::{
 
 use super::{DONE, Outcome};
 
-/// Writes `cli.md` and `man/*.1`, or checks that they are what would be written.
+/// Writes `cli.md` and `man/*.1`, or checks that they are up to date.
 pub(crate) fn run(settings: &Settings, args: &GenerateArgs) -> Outcome {
     for (name, text) in pages()? {
         let path = args.dir.join(name);
@@ -33,7 +33,7 @@ pub(crate) fn run(settings: &Settings, args: &GenerateArgs) -> Outcome {
     Ok(DONE)
 }
 
-/// Every page by its path below the directory.
+/// Returns all pages, keyed by relative path.
 pub fn pages() -> Result<BTreeMap<PathBuf, String>, Error> {
     let mut pages = BTreeMap::new();
     let mut reference = String::from(
@@ -71,7 +71,7 @@ fn man(command: &Command, name: &str, pages: &mut BTreeMap<PathBuf, String>) -> 
         Path::new("man").join(format!("{page}.1")),
         String::from_utf8_lossy(&buffer).into_owned(),
     );
-    // The commands of the client have one page each, under the name `smrctl`.
+    // Client commands get only one page each, under `smrctl`.
     for sub in subcommands(command) {
         if !(name == "smr" && is_client(sub)) {
             man(sub, &format!("{name} {}", sub.get_name()), pages)?;
@@ -80,7 +80,8 @@ fn man(command: &Command, name: &str, pages: &mut BTreeMap<PathBuf, String>) -> 
     Ok(())
 }
 
-/// Whether it is a command of the client and not another one of the same name, as `upgrade` is.
+/// Returns whether this is a client command, as opposed to a node command with the same name, such
+/// as `upgrade`.
 fn is_client(command: &Command) -> bool {
     let client = Smrctl::command();
     let same = client.find_subcommand(command.get_name());

@@ -1,4 +1,5 @@
-//! What this crate needs of a node without knowing one.
+//! The node operations that this crate needs, injected so that it does not depend on the node
+//! crate.
 
 use std::{
     error::Error as StdError,
@@ -9,103 +10,103 @@ use smr_config::Config;
 use smr_pki::SecretString;
 use smr_wire::BackupInfo;
 
-/// A failure of the node, told with its causes.
+/// An error from the node, with its cause chain.
 pub type Failure = Box<dyn StdError + Send + Sync>;
 
-/// The node's side of the commands that concern this machine.
+/// The node-side implementations of the local commands.
 #[derive(Debug, Clone, Copy)]
 pub struct Hooks {
-    /// Runs a node until it is told to stop.
+    /// Runs a node until it is stopped.
     pub start: fn(Config) -> Result<(), Failure>,
-    /// Whether a backup holds the data key under a passphrase.
+    /// Returns whether a backup contains the data key, encrypted with a passphrase.
     pub sealed: fn(&Path) -> Result<bool, Failure>,
-    /// Reads a backup in full and checks it.
+    /// Reads a backup in full and verifies it.
     pub verify: fn(&Path, BackupKeys<'_>) -> Result<BackupInfo, Failure>,
-    /// Makes the state of the stopped node of this configuration that of a backup.
+    /// Restores the stopped node from a backup.
     pub restore: fn(&Path, &Config, RestoreWish<'_>) -> Result<BackupInfo, Failure>,
-    /// Reads what the disk of the stopped node of this configuration knows.
+    /// Reads the stopped node's state from disk.
     pub survey: fn(&Config) -> Result<Survey, Failure>,
-    /// The same as far as the disk can be read, also when it is damaged; `None` when there was no node.
+    /// Works like `survey`, but reads what it can from damaged data. Returns `None` if there was no
+    /// node.
     pub last_known_cluster: fn(&Config) -> Result<Option<Survey>, Failure>,
-    /// Makes the stopped node of this configuration the only member of its cluster. Gives where what
-    /// it had is kept.
+    /// Makes the stopped node the only member of its cluster. Returns the path where its previous
+    /// log is kept.
     pub recover: fn(&Config) -> Result<PathBuf, Failure>,
-    /// Takes everything that the stopped node of this configuration has made of the network off this
-    /// machine.
+    /// Removes the stopped node's network setup from this machine.
     pub purge: fn(&Config) -> Result<(), Failure>,
-    /// Takes the stopped node of this configuration off this machine.
+    /// Removes the stopped node from this machine.
     pub uninstall: fn(&Config, UninstallWish) -> Result<VolumesAfter, Failure>,
 }
 
-/// How a node is to be taken off its machine.
+/// Options for uninstalling a node.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct UninstallWish {
-    /// Whether the volumes of its containers go, too.
+    /// Whether to also delete the volumes of its containers.
     pub volumes: bool,
-    /// Whether a node goes that others count on.
+    /// Whether to uninstall a node that is still a member of a multi-node cluster.
     pub force: bool,
 }
 
-/// The volumes of a node that was taken off its machine.
+/// The volumes of an uninstalled node.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct VolumesAfter {
-    /// Still there, with their data.
+    /// Volumes that were kept, with their data.
     pub left: Vec<String>,
-    /// Gone.
+    /// Volumes that were deleted.
     pub removed: Vec<String>,
 }
 
-/// What can prove that a backup is authentic.
+/// The keys that can authenticate a backup.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct BackupKeys<'a> {
-    /// A data directory, which may have the cluster's data key.
+    /// A data directory, which may contain the cluster's data key.
     pub data: Option<&'a Path>,
     /// The passphrase the backup was made with.
     pub passphrase: Option<&'a SecretString>,
 }
 
-/// How a backup is to be restored.
+/// Options for restoring a backup.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct RestoreWish<'a> {
     /// The passphrase the backup was made with.
     pub passphrase: Option<&'a SecretString>,
-    /// Name of the node from now on.
+    /// The new name of the node.
     pub name: Option<&'a str>,
-    /// Whether state that is there is put aside.
+    /// Whether to move existing state aside.
     pub replace: bool,
-    /// Whether a file is taken that does not show whether somebody changed it.
+    /// Whether to accept a backup that cannot be checked for tampering.
     pub unproved: bool,
 }
 
-/// What the disk of a stopped node knows.
+/// The on-disk state of a stopped node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Survey {
     /// Id of the node.
     pub id: u64,
-    /// Its name.
+    /// Name of the node.
     pub name: String,
     /// Id of its cluster.
     pub cluster: String,
-    /// How often it was started.
+    /// Number of times the node was started.
     pub epoch: u64,
-    /// Newest term it took part in.
+    /// Latest term the node took part in.
     pub term: u64,
     /// Term of its last log entry.
     pub last_log_term: u64,
     /// Index of its last log entry.
     pub last_log_index: u64,
-    /// Last entry it knows to be committed.
+    /// Index of the last entry known to be committed.
     pub committed_index: u64,
-    /// Ids of members with a vote.
+    /// Ids of the voters.
     pub voters: Vec<u64>,
     /// All members.
     pub members: Vec<SurveyedMember>,
 }
 
-/// A member and where other nodes reach it.
+/// A member and its peer address.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SurveyedMember {
-    /// Its id.
+    /// The node id.
     pub id: u64,
     /// `host:port`; may be empty.
     pub address: String,

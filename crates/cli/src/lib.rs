@@ -1,7 +1,8 @@
-//! The command line of `smr`, `smrctl` and `smrmgr`: one program, three names.
+//! The command line of `smr`, `smrctl` and `smrmgr`: one binary with three names.
 //!
-//! Start reading at [`main`], which finds the command. Those for the node of this machine are here: start, stop, install,
-//! upgrade, backup. Those of `smrctl` are in `ctl`. The node itself is not known here; it comes in through [`Hooks`].
+//! Start reading at [`main`], which dispatches the command. This crate implements the commands for
+//! the local node: start, stop, install, upgrade and backup. The `smrctl` commands are in `ctl`.
+//! The node itself is injected through [`Hooks`].
 #![allow(clippy::match_bool, reason = "two outcomes side by side read better than `if` and `else`")]
 
 mod agent;
@@ -44,7 +45,7 @@ pub use self::{
     },
 };
 
-/// Runs the command the arguments ask for; the first argument is the program's name.
+/// Runs the command given by the arguments. The first argument is the binary's name.
 pub fn main(arguments: impl IntoIterator<Item = OsString>, hooks: Hooks) -> ExitCode {
     let arguments: Vec<OsString> = arguments.into_iter().collect();
     let run = AssertUnwindSafe(|| dispatch(&arguments, hooks));
@@ -83,7 +84,7 @@ fn dispatch(arguments: &[OsString], hooks: Hooks) -> u8 {
     }
 }
 
-/// The command line of a name.
+/// Builds the clap command for a persona.
 fn command(persona: Persona) -> Command {
     let command = match persona {
         Persona::Smr => Smr::command(),
@@ -93,7 +94,7 @@ fn command(persona: Persona) -> Command {
     without_empty_variables(command.version(smr_wire::program_version()))
 }
 
-/// A variable that is empty counts as not set.
+/// Treats empty environment variables as unset.
 fn without_empty_variables(command: Command) -> Command {
     let is_empty = |name: &OsStr| std::env::var_os(name).is_some_and(|value| value.is_empty());
     let unset = |arg: Arg| match arg.get_env().is_some_and(is_empty) {
@@ -108,7 +109,7 @@ fn parse_and_run(
     arguments: &[OsString],
     hooks: Hooks,
 ) -> Result<Outcome, clap::Error> {
-    // The name is what the user typed, not what a link is called.
+    // The persona comes from the name the user typed, not from a symlink's target.
     let matches = command(persona).try_get_matches_from(arguments)?;
     Ok(match persona {
         Persona::Smr => {
@@ -161,7 +162,7 @@ fn node_command(settings: &Settings, command: NodeCommand, hooks: Hooks) -> Outc
     }
 }
 
-/// Help goes to standard output, mistakes to standard error.
+/// Prints help to standard output and usage errors to standard error.
 fn usage(err: &clap::Error) -> u8 {
     let rendered = err.render();
     if err.use_stderr() {

@@ -1,5 +1,4 @@
-//! The node of this machine as a member of its cluster: its name, its API, whether others can take
-//! over what it runs.
+//! The local node as a cluster member: its name, its API client, draining and readiness.
 
 use std::{collections::BTreeSet, fs, time::Duration};
 
@@ -15,38 +14,39 @@ use tokio::time::Instant;
 
 use super::node;
 
-/// How often to ask again while the cluster cannot change anything.
+/// Retry interval while the cluster cannot accept writes.
 const PAUSE: Duration = Duration::from_millis(500);
 
-/// How often to ask whether a node that was started is ready.
+/// Poll interval for the readiness of a node that was just started.
 const READY_PAUSE: Duration = Duration::from_millis(100);
 
-/// What the node keeps of who it is, below its data directory.
+/// The node's identity file in its data directory.
 const RECORD: &str = "node.json";
 
-/// The node of this machine.
+/// The local node.
 pub(crate) struct Local {
-    /// Its configuration, as far as the file says it.
+    /// The configuration from the file, without the flags that the node was started with.
     pub config: Config,
-    /// Its name in the cluster.
+    /// The node's name in the cluster.
     pub name: String,
 }
 
 impl Local {
-    /// By the arguments, else by what the node has written down, else by its configuration.
+    /// Identifies the node by the arguments, its identity file or its configuration, in that order.
     pub(crate) fn find(settings: &Settings, args: &LocalNodeArgs) -> Result<Self, Error> {
         let config = node::load_with_data(settings, &args.config, args.data_dir.as_deref())?;
         let name = args.node.clone().unwrap_or_else(|| recorded_name(&config));
         Ok(Self { config, name })
     }
 
-    /// The node of a configuration.
+    /// Identifies the node that uses `config`.
     pub(crate) fn of(config: Config) -> Self {
         let name = recorded_name(&config);
         Self { config, name }
     }
 
-    /// A client of this node: by the context it has written, else by the one asked for.
+    /// Creates a client from the explicitly selected context, the node's own context or the active
+    /// one, in that order.
     pub(crate) fn client(&self, settings: &Settings) -> Result<Client, Error> {
         match settings.context {
             None => self.own_client().map_or_else(|| settings.client(), Ok),
@@ -54,14 +54,14 @@ impl Local {
         }
     }
 
-    /// A client by the context this node has written, if it has.
+    /// Creates a client from the context that the node wrote, if there is one.
     pub(crate) fn own_client(&self) -> Option<Client> {
         let context = ContextStore::open(&self.config.contexts.dir).get(&self.name).ok()?;
         Client::new(&context, Options::default()).ok()
     }
 
-    /// Moves everything away, if there is a node that could take it; says so if there is none.
-    /// With `stop` also what no other node can run is stopped. Returns whether the node was drained.
+    /// Drains the node if another node can take its replicas, and prints a note otherwise. With
+    /// `stop`, also stops replicas that cannot run elsewhere. Returns whether the node was drained.
     pub(crate) async fn drain(
         &self,
         settings: &Settings,
@@ -84,7 +84,7 @@ impl Local {
         Ok(true)
     }
 
-    /// Lets the node work again, as soon as the cluster takes changes.
+    /// Reactivates the node, retrying until the cluster accepts writes.
     pub(crate) async fn activate(
         &self,
         settings: &Settings,
@@ -107,10 +107,11 @@ impl Local {
         }
     }
 
-    /// Waits until the cluster calls the node ready: what is applied before that goes to the other nodes only.
+    /// Waits until the cluster considers the node ready. Anything applied before that is scheduled
+    /// only on other nodes.
     ///
-    /// A node that runs is no failure, so this only warns. Without a majority it does not wait at all, as the next
-    /// node may be started by the same script.
+    /// The node is already running, so a failure is only a warning. Without a quorum this does not
+    /// wait at all, because the same script may be about to start the next node.
     pub(crate) async fn wait_until_ready(&self, settings: &Settings, timeout: Duration) {
         let Some(client) = self.own_client() else { return };
         let deadline = Instant::now() + timeout;
@@ -135,7 +136,7 @@ impl Local {
             .note(format_args!("warning: the node runs, but gets no replicas yet: {why}"));
     }
 
-    /// The parts that do not work now; none if the node does not say.
+    /// Returns the node's failing health checks, or none if it does not respond.
     pub(crate) async fn broken(&self, settings: &Settings) -> BTreeSet<String> {
         match async { Ok::<_, Error>(self.client(settings)?.health().await?) }.await {
             Ok(health) => broken(&health),
@@ -143,7 +144,7 @@ impl Local {
         }
     }
 
-    /// Waits until the node answers and no other part than those `before` does not work.
+    /// Waits until the node responds and no health check fails other than those in `before`.
     pub(crate) async fn wait(
         &self,
         settings: &Settings,
@@ -164,13 +165,13 @@ impl Local {
     }
 }
 
-/// The parts that do not work.
+/// Returns the names of the failing health checks.
 fn broken(health: &smr_wire::Health) -> BTreeSet<String> {
     let broken = health.checks.iter().filter(|check| !check.ok);
     broken.map(|check| check.name.clone()).collect()
 }
 
-/// Whether replicas of `name` could go there.
+/// Returns whether `other` could take over the replicas of node `name`.
 fn can_take_over(other: &NodeView, name: &str) -> bool {
     let is_down = other.health.as_ref().is_some_and(|health| health.state == Health::Down);
     other.status.name != name
@@ -180,7 +181,8 @@ fn can_take_over(other: &NodeView, name: &str) -> bool {
         && !other.status.version.is_empty()
 }
 
-/// The name the node goes by: the one the cluster gave it may be another than the configured one.
+/// Returns the node's recorded name. The cluster may have assigned a name other than the configured
+/// one.
 fn recorded_name(config: &Config) -> String {
     #[derive(Deserialize)]
     struct Record {

@@ -1,4 +1,4 @@
-//! `smrmgr`: the node of this machine in the way of the original's scripts.
+//! `smrmgr`: manages the local node, compatible with the original simplecontainer scripts.
 
 pub(crate) mod background;
 mod config_file;
@@ -31,10 +31,10 @@ use crate::{hooks::Hooks, running};
 
 const PAUSE: Duration = Duration::from_millis(200);
 
-/// In the data directory of a node that was drained to be stopped: it works again when it is started.
+/// Marker file for a node that was drained before stopping. The next start reactivates it.
 const DRAINED: &str = "drained";
 
-/// How long a node that was started may need until it can be told to work again.
+/// Timeout for reactivating a node after it starts.
 const ACTIVATE: Duration = Duration::from_secs(30);
 
 /// Runs a command of `smrmgr`.
@@ -126,11 +126,12 @@ fn token_file(path: &Path) -> Override {
     }
 }
 
-/// Whether the node of a configuration runs, as a process or in a container.
+/// Returns whether the configured node is running, as a process or in a container.
 fn is_running(config: &Config) -> Result<bool, Error> {
     match running::running(&config.data.dir) {
         Ok(running) => Ok(running.is_some()),
-        // Of a node in a container, which this user may ask about all the same.
+        // The data may belong to a node in a container, which this user can still check through
+        // Docker.
         Err(err) if running::is_denied(&err) => {
             Ok(block(async { Ok(container::running(config).await.is_some()) })?)
         }
@@ -138,7 +139,8 @@ fn is_running(config: &Config) -> Result<bool, Error> {
     }
 }
 
-/// Where it is noted that the node was drained: with its data, or where this user may write.
+/// Returns the path of the drain marker: in the data directory, or in the user's home if that
+/// directory is not accessible.
 fn mark(settings: &Settings, dir: &Path) -> PathBuf {
     match fs::read_dir(dir) {
         Err(err) if err.kind() == io::ErrorKind::PermissionDenied => {
@@ -148,7 +150,7 @@ fn mark(settings: &Settings, dir: &Path) -> PathBuf {
     }
 }
 
-/// Tells early what the node would only write into its log.
+/// Reports join problems up front, which the node would only write to its log.
 fn check_join(settings: &Settings, config: &Config) -> Result<(), Error> {
     if config.data.dir.join("store/format").exists() {
         settings.printer.note(format_args!(
@@ -166,7 +168,7 @@ fn check_join(settings: &Settings, config: &Config) -> Result<(), Error> {
     }
 }
 
-/// Lets a node that was drained to be stopped work again.
+/// Reactivates a node that was drained before stopping.
 fn work_again(settings: &Settings, local: &Local, mark: &Path) -> Result<(), Error> {
     if !mark.exists() {
         return Ok(());
@@ -231,7 +233,7 @@ fn upgrade_to(settings: &Settings, args: &ManagerUpgradeArgs) -> Outcome {
     Ok(DONE)
 }
 
-/// Waits until the node of the active context answers and works.
+/// Waits until the node of the active context is healthy.
 async fn wait(settings: &Settings, timeout: Seconds) -> Outcome {
     let deadline = Instant::now() + timeout.0;
     loop {

@@ -1,4 +1,4 @@
-//! `start`, `stop`, `status`: the node of this machine.
+//! `start`, `stop` and `status` for the local node.
 
 mod join_token;
 
@@ -24,13 +24,13 @@ use crate::{
     running::{self, Held},
 };
 
-/// How long a node may take to end.
+/// Timeout for a node to exit.
 pub(crate) const PATIENCE: Duration = Duration::from_mins(1);
 
-/// Runs a node until it is told to stop.
+/// Runs a node until it is stopped.
 pub(crate) fn start(settings: &Settings, args: &StartArgs, hooks: Hooks) -> Outcome {
     if args.detached {
-        // Fails only for a process that leads a group, which then has a session of its own.
+        // This fails only for a process group leader, which is assumed to have its own session.
         let _ = rustix::process::setsid();
     }
     let mut overrides = overrides(&args.overrides)?;
@@ -42,7 +42,7 @@ pub(crate) fn start(settings: &Settings, args: &StartArgs, hooks: Hooks) -> Outc
     Ok(DONE)
 }
 
-/// The configuration: a named file must exist, the usual one need not.
+/// Loads the configuration. An explicitly named file must exist; the default file is optional.
 pub(crate) fn load(settings: &Settings, arg: &ConfigArg) -> Result<Config, Error> {
     let host = settings.host();
     let Some(path) = &arg.config else {
@@ -54,13 +54,14 @@ pub(crate) fn load(settings: &Settings, arg: &ConfigArg) -> Result<Config, Error
     Ok(Config::load(path, &host)?)
 }
 
-/// The configuration when none is named: that of this user, who may not write the machine's, else the machine's.
+/// Returns the default configuration file: a non-root user's own if it exists, otherwise the
+/// system-wide one.
 pub(crate) fn usual_file(settings: &Settings) -> PathBuf {
     let own = own_file(settings);
     if own.exists() { own } else { smr_config::DEFAULT_PATH.into() }
 }
 
-/// Where this user writes a configuration.
+/// Returns the configuration file that this user writes to.
 pub(crate) fn own_file(settings: &Settings) -> PathBuf {
     match container::is_root() {
         true => smr_config::DEFAULT_PATH.into(),
@@ -68,7 +69,7 @@ pub(crate) fn own_file(settings: &Settings) -> PathBuf {
     }
 }
 
-/// Flags as keys of the configuration.
+/// Converts flags to configuration overrides.
 pub(crate) fn overrides(args: &OverrideArgs) -> Result<Vec<Override>, Error> {
     let single = |key: &str, flag: &str, value: &Option<String>| {
         let value = value.clone()?;
@@ -81,7 +82,7 @@ pub(crate) fn overrides(args: &OverrideArgs) -> Result<Vec<Override>, Error> {
             origin: flag.to_owned(),
         })
     };
-    // Standard input is read when everything else is known to be right.
+    // Standard input is read later, after everything else has been validated.
     let token_file = args.token_file.as_ref().filter(|path| **path != *join_token::STDIN);
     let token_file = match token_file.map(std::path::absolute) {
         None => None,
@@ -115,7 +116,7 @@ pub(crate) fn overrides(args: &OverrideArgs) -> Result<Vec<Override>, Error> {
     Ok(overrides)
 }
 
-/// `KEY=VALUE` of `--option`.
+/// Parses the `KEY=VALUE` of `--option`.
 pub(crate) fn option_override(option: &str) -> Result<Override, Error> {
     let Some((key, value)) = option.split_once('=') else {
         return Err(Error::usage(
@@ -130,7 +131,7 @@ pub(crate) fn option_override(option: &str) -> Result<Override, Error> {
     })
 }
 
-/// The configuration with another data directory, if one is named.
+/// Loads the configuration, overriding the data directory if one is given.
 pub(crate) fn load_with_data(
     settings: &Settings,
     config: &ConfigArg,
@@ -143,7 +144,7 @@ pub(crate) fn load_with_data(
     Ok(load(settings, config)?.override_with(&overrides)?)
 }
 
-/// `stop`.
+/// Runs `stop`.
 pub(crate) fn stop_node(settings: &Settings, args: &NodeStopArgs, hooks: Hooks) -> Outcome {
     match stop(settings, &args.stop) {
         Err(Error::NotRunning { .. }) if args.purge => {}
@@ -157,7 +158,7 @@ pub(crate) fn stop_node(settings: &Settings, args: &NodeStopArgs, hooks: Hooks) 
     Ok(DONE)
 }
 
-/// Stops the node and waits for its end.
+/// Stops the node and waits until it exits.
 pub(crate) fn stop(settings: &Settings, args: &StopArgs) -> Outcome {
     let config = load_with_data(settings, &args.config, args.data_dir.as_deref())?;
     let dir = config.data.dir.clone();
@@ -183,7 +184,7 @@ pub(crate) fn stop(settings: &Settings, args: &StopArgs) -> Outcome {
     Ok(DONE)
 }
 
-/// By its engine, which would start it again otherwise.
+/// Stops the node through the engine, which would otherwise restart it.
 fn stop_container(settings: &Settings, container: &NodeContainer, args: &StopArgs) -> Outcome {
     settings.printer.note("stopping the node's container");
     block(async { Ok(container.stop(args.timeout.0).await?) })?;
@@ -191,14 +192,14 @@ fn stop_container(settings: &Settings, container: &NodeContainer, args: &StopArg
     Ok(DONE)
 }
 
-/// The address in the context that the node of this machine wrote.
+/// Returns the API address from the context that the local node wrote.
 pub(crate) fn local_api(config: &Config) -> Option<String> {
     let context = ContextStore::open(&config.contexts.dir).get(&config.node.name).ok()?;
     Some(context.api_url().to_owned())
 }
 
-/// A client of the node of this machine: by the context it wrote, else by the one asked for. The
-/// active context may be of another cluster.
+/// Creates a client for the local node. Unless a context is explicitly selected, prefers the node's
+/// own, because the active one may belong to another cluster.
 pub(crate) fn local_client(settings: &Settings, config: &Config) -> Result<Client, Error> {
     if settings.context.is_none() {
         let contexts = ContextStore::open(&config.contexts.dir);
@@ -217,8 +218,8 @@ struct Status {
     health: Option<smr_wire::Health>,
 }
 
-/// The process, if it may be seen. If the directory belongs to another user, whether the node
-/// answers says enough; if it does not, nothing is known.
+/// Handles a data directory that belongs to another user. A response from the node is then enough;
+/// without one, the status is unknown.
 fn seen<T>(running: Result<Option<T>, Error>, answers: bool) -> Result<Option<T>, Error> {
     match running {
         Err(Error::Read { path, source })
@@ -234,7 +235,7 @@ fn seen<T>(running: Result<Option<T>, Error>, answers: bool) -> Result<Option<T>
     }
 }
 
-/// Whether the node of this machine runs and works.
+/// Reports whether the local node is running and healthy.
 pub(crate) fn status(settings: &Settings, args: &StatusArgs) -> Outcome {
     let config = load_with_data(settings, &args.config, args.data_dir.as_deref())?;
     let data = config.data.dir.clone();

@@ -1,5 +1,5 @@
-//! Restarting a node that runs, in the way it was started: by its systemd unit, by the engine of its container, else with
-//! the arguments and the environment its process has.
+//! Restarts a running node the way it was started: through its systemd unit, through its
+//! container's engine, or with the arguments and environment of its process.
 
 use std::{
     ffi::{OsStr, OsString},
@@ -20,20 +20,20 @@ use super::{
 };
 use crate::running::Running;
 
-/// Variables that belong to one process only, or must not be kept.
+/// Environment variables that are specific to one process or must not be passed on.
 const NOT_KEPT: [&str; 5] =
     ["NOTIFY_SOCKET", "INVOCATION_ID", "JOURNAL_STREAM", "SMR_JOIN_TOKEN", "LISTEN_FDS"];
 
-/// How a running process was started.
+/// The launch parameters of a running process.
 #[derive(Debug)]
 pub(crate) struct Launched {
-    /// Its program.
+    /// The path of its binary.
     pub program: PathBuf,
     arguments: Vec<OsString>,
     environment: Vec<(OsString, OsString)>,
     directory: PathBuf,
     unit: Option<Unit>,
-    /// The container that is there for it.
+    /// The container that was created to run it, if any.
     pub container: Option<NodeContainer>,
 }
 
@@ -45,7 +45,7 @@ struct Unit {
 }
 
 impl Launched {
-    /// Of the process with this id.
+    /// Reads the launch parameters of process `pid`.
     pub(crate) fn of(pid: i32, config: &Config) -> Result<Self, Error> {
         let proc = PathBuf::from(format!("/proc/{pid}"));
         let read = |name: &str| {
@@ -67,8 +67,8 @@ impl Launched {
     }
 }
 
-/// Stops the process and starts its program again; waits until it says that it is ready. Containers
-/// go on running.
+/// Stops the process, starts it again and waits until it reports readiness. Containers keep
+/// running.
 pub(crate) fn restart(
     settings: &Settings,
     launched: &Launched,
@@ -96,15 +96,15 @@ pub(crate) fn restart(
     start(settings, launched, data, timeout)
 }
 
-/// Stops a process for good. A unit is stopped as a whole: systemd would start its process again. Returns
-/// whether it has ended in time.
+/// Stops a process, through its unit if it has one, because systemd would otherwise restart it.
+/// Returns whether it exited in time.
 pub(crate) fn stop(process: &Running, timeout: Duration) -> Result<bool, Error> {
     let Some(unit) = Unit::of(process.pid) else { return process.stop(timeout) };
     unit.systemctl("stop", &["--no-block"])?;
     process.wait(timeout)
 }
 
-/// Starts the program again, which does not run.
+/// Starts a node that is not running, with its previous launch parameters.
 pub(crate) fn start(
     settings: &Settings,
     launched: &Launched,
@@ -124,13 +124,14 @@ pub(crate) fn start(
 }
 
 impl Unit {
-    /// The unit whose process this is.
+    /// Returns the unit whose main process is `pid`.
     fn of(pid: i32) -> Option<Self> {
         let cgroup = fs::read_to_string(format!("/proc/{pid}/cgroup")).ok()?;
         unit(&cgroup).filter(|unit| unit.main_process() == Some(pid))
     }
 
-    /// The process systemd thinks it runs: a process may be in the unit of its parent.
+    /// Returns the unit's main process. Being in the cgroup is not enough, because a process
+    /// inherits its parent's unit.
     fn main_process(&self) -> Option<i32> {
         let output = self
             .command("show")
@@ -165,14 +166,14 @@ impl Unit {
     }
 }
 
-/// The unit a process is in, by its control groups.
+/// Extracts the unit from the contents of `/proc/PID/cgroup`.
 fn unit(cgroup: &str) -> Option<Unit> {
     let path = cgroup.lines().find_map(|line| line.strip_prefix("0::"))?;
     let name = path.rsplit('/').next().filter(|name| name.ends_with(".service"))?;
     Some(Unit { name: name.to_owned(), of_user: path.contains("/user@") })
 }
 
-/// A program that was replaced while it runs has a mark after its name.
+/// Strips the ` (deleted)` suffix that the kernel adds when a running binary is replaced.
 fn without_deleted(path: PathBuf) -> PathBuf {
     match path.as_os_str().as_bytes().strip_suffix(b" (deleted)") {
         Some(name) => OsStr::from_bytes(name).into(),
@@ -180,12 +181,12 @@ fn without_deleted(path: PathBuf) -> PathBuf {
     }
 }
 
-/// The arguments after the program's name, to be started in the background. A token by standard
-/// input was needed once only.
+/// Returns the arguments for a background restart, without the binary's name. Drops `--token-file
+/// -`, which is only needed once.
 fn arguments(cmdline: &[u8]) -> Vec<OsString> {
     let words = cmdline.split(|byte| *byte == 0).skip(1).map(<[u8]>::to_vec);
     let mut words: Vec<OsString> = words.map(OsString::from_vec).collect();
-    // After the last one is a zero, too.
+    // The last argument is also NUL-terminated.
     words.pop();
     if let Some(at) = words.windows(2).position(|pair| pair == ["--token-file", "-"]) {
         words.drain(at..at + 2);

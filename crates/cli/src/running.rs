@@ -1,5 +1,8 @@
-//! `smr.lock` in the data directory: the id of the node's process, locked as long as it lives, so
-//! that an id that was given to another process is never signalled.
+//! The lock file `smr.lock` in the data directory.
+//!
+//! A plain pid file can outlive its process, and the pid can then be reused by an unrelated one.
+//! The node therefore holds a lock on the file while it runs, and the pid is only trusted while the
+//! lock is held.
 
 use std::{
     fs::{self, File, OpenOptions},
@@ -19,14 +22,14 @@ use smr_cli_runtime::error::Error;
 
 const NAME: &str = "smr.lock";
 
-/// Held by a running node.
+/// The lock that a running node holds.
 #[derive(Debug)]
 pub(crate) struct Held {
     _locked: File,
 }
 
 impl Held {
-    /// Writes our id and locks it; fails if another node runs there.
+    /// Locks the file and writes this process's id. Fails if another node holds the lock.
     pub(crate) fn hold(data: &Path) -> Result<Self, Error> {
         let path = data.join(NAME);
         let failed = |source| Error::Write { path: path.clone(), source };
@@ -54,12 +57,12 @@ impl Held {
 /// The process of the node that runs in a data directory.
 #[derive(Debug)]
 pub(crate) struct Running {
-    /// Its id.
+    /// The process id.
     pub pid: i32,
     pidfd: rustix::fd::OwnedFd,
 }
 
-/// The node that runs with this data directory, if one does.
+/// Returns the node process that uses this data directory, if any.
 pub(crate) fn running(data: &Path) -> Result<Option<Running>, Error> {
     let path = data.join(NAME);
     let mut file = match File::open(&path) {
@@ -79,12 +82,12 @@ pub(crate) fn running(data: &Path) -> Result<Option<Running>, Error> {
         Err(Errno::SRCH) => return Ok(None),
         Err(err) => return Err(Error::Signal { pid: pid.as_raw_pid(), source: err.into() }),
     };
-    // Still locked: the id was not given to another process before the descriptor was made.
+    // If the file is still locked, the pid was not reused before the pidfd was opened.
     let locked = is_locked(&file, &path)?;
     Ok(locked.then(|| Running { pid: pid.as_raw_pid(), pidfd }))
 }
 
-/// Whether a question was not answered because the data are of another user.
+/// Returns whether a read failed because the data belongs to another user.
 pub(crate) fn is_denied(err: &Error) -> bool {
     matches!(err, Error::Read { source, .. } if source.kind() == io::ErrorKind::PermissionDenied)
 }
@@ -101,7 +104,7 @@ fn is_locked(file: &File, path: &Path) -> Result<bool, Error> {
 }
 
 impl Running {
-    /// Asks the process to end, and waits until it has. Returns whether it has in time.
+    /// Sends `SIGTERM` and waits for the process to exit. Returns whether it exited in time.
     pub(crate) fn stop(&self, timeout: Duration) -> Result<bool, Error> {
         match pidfd_send_signal(&self.pidfd, Signal::TERM) {
             Ok(()) => self.wait(timeout),
@@ -110,7 +113,7 @@ impl Running {
         }
     }
 
-    /// Waits until the process has ended. Returns whether it has in time.
+    /// Waits for the process to exit. Returns whether it exited in time.
     pub(crate) fn wait(&self, timeout: Duration) -> Result<bool, Error> {
         let failed = |err: Errno| Error::Signal { pid: self.pid, source: err.into() };
         let deadline = std::time::Instant::now() + timeout;

@@ -1,4 +1,4 @@
-//! `upgrade`: another version of the program, for the node of this machine.
+//! `upgrade`: replaces the local node's binary.
 
 use std::{
     ffi::OsString,
@@ -14,15 +14,15 @@ use smr_cli_runtime::{args::UpgradeArgs, error::Error, settings::Settings};
 use super::{DONE, Outcome, block, local::Local, node, relaunch};
 use crate::running;
 
-/// `upgrade`.
+/// Runs `upgrade`.
 pub(crate) fn run(settings: &Settings, args: &UpgradeArgs) -> Outcome {
     let config = node::load_with_data(settings, &args.config, args.data_dir.as_deref())?;
     upgrade(settings, &Local::of(config), &args.file, args.timeout.0)?;
     Ok(DONE)
 }
 
-/// Tries the new program, puts it in the place of the one that runs, restarts the node and waits
-/// until it works; puts the former one back if it does not.
+/// Checks the new binary, swaps it in, restarts the node and waits until it is healthy. Restores
+/// the previous binary on failure.
 pub(crate) fn upgrade(
     settings: &Settings,
     local: &Local,
@@ -62,7 +62,7 @@ pub(crate) fn upgrade(
     Err(Error::NotUpgraded { version, works_again, source: Box::new(err) })
 }
 
-/// What the program says of its version: that it can be run here at all, and is smr.
+/// Runs the binary to get its version, which also checks that it is smr and runs on this machine.
 fn version(file: &Path) -> Result<String, Error> {
     let refused = |why: String| Error::NotAProgram { path: file.to_owned(), why };
     let file =
@@ -84,7 +84,7 @@ fn version(file: &Path) -> Result<String, Error> {
     }
 }
 
-/// A program that was exchanged.
+/// A replaced binary and its backup.
 #[derive(Debug)]
 struct Swapped {
     place: PathBuf,
@@ -92,7 +92,7 @@ struct Swapped {
 }
 
 impl Swapped {
-    /// Puts `file` in the place of a program, in one step; the former one is kept beside it.
+    /// Atomically replaces the binary at `place` with `file`, keeping the previous one next to it.
     fn put(file: &Path, place: &Path) -> Result<Self, Error> {
         let failed = |source| Error::Write { path: place.to_owned(), source };
         let before = beside(place, ".before");
@@ -101,7 +101,7 @@ impl Swapped {
             fs::copy(file, &new)?;
             fs::set_permissions(&new, fs::metadata(place)?.permissions())?;
             File::open(&new)?.sync_all()?;
-            // The former one is never absent, not even for a moment.
+            // Link the backup instead of renaming, so that a binary exists at `place` at all times.
             let _ = fs::remove_file(&before);
             fs::hard_link(place, &before).or_else(|_| fs::copy(place, &before).map(drop))?;
             fs::rename(&new, place)

@@ -1,4 +1,4 @@
-//! `user`: certificates for people and programs.
+//! `user`: issues certificates to users and programs.
 
 use std::{net::SocketAddr, time::Duration};
 
@@ -14,10 +14,10 @@ use smr_wire::UserCreate;
 
 use super::{DONE, Outcome, block, node};
 
-/// Where the authority is, below the data directory.
+/// The directory of the CA, relative to the data directory.
 const PKI: &str = "pki";
 
-/// `user`.
+/// Runs a `user` subcommand.
 pub(crate) fn run(settings: &Settings, command: UserCommand) -> Outcome {
     match command {
         UserCommand::Create(args) => create(settings, &args),
@@ -34,7 +34,8 @@ fn create(settings: &Settings, args: &UserCreateArgs) -> Outcome {
     let (api, is_local) = match &args.api {
         Some(api) => (api.clone(), false),
         None => match address(&config, args.save)? {
-            // The node may listen elsewhere than its file says; its own context knows.
+            // Flags may override the configured listen address; the node's own context has the
+            // actual one.
             (api, true) => (node::local_api(&config).unwrap_or(api), true),
             known => known,
         },
@@ -42,7 +43,7 @@ fn create(settings: &Settings, args: &UserCreateArgs) -> Outcome {
     let day = Duration::from_hours(24);
     let lifetime = args.days.map_or(config.certificates.user, |days| day * days);
     let pki = config.data.dir.join(PKI);
-    // Before its first start a node has the authority on disk; later the cluster has it.
+    // Before its first start a node has the CA key on disk. Afterwards the cluster stores it.
     let bundle = if pki.join("ca.key").exists() {
         let authority = Authority::load(&pki, Timestamp::now())?;
         let authority =
@@ -84,7 +85,7 @@ fn create(settings: &Settings, args: &UserCreateArgs) -> Outcome {
     Ok(DONE)
 }
 
-/// The address in the context, and whether it is good on this machine only.
+/// Returns the address for the new context, and whether it only works on this machine.
 fn address(config: &Config, here: bool) -> Result<(String, bool), Error> {
     let unknown = || {
         let hint = "name it with `--api HOST:PORT`";

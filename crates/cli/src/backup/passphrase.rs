@@ -1,4 +1,4 @@
-//! Passphrases: from a file, from standard input, or typed unseen.
+//! Reads passphrases from a file, standard input or a hidden prompt.
 
 use std::{
     fs::File,
@@ -10,10 +10,10 @@ use smr_cli_runtime::{args::PassphraseArg, error::Error, prompt};
 use smr_model::decode_text;
 use smr_pki::SecretString;
 
-/// Longer first lines are files named by mistake.
+/// Maximum length of the first line. Anything longer is probably the wrong file.
 const MAX_LENGTH: u64 = 4096;
 
-/// The passphrase that was named; `None` when none was.
+/// Reads the passphrase from `--passphrase-file`. Returns `None` if that is not set.
 pub(super) fn given(arg: &PassphraseArg) -> Result<Option<SecretString>, Error> {
     let Some(path) = &arg.passphrase_file else { return Ok(None) };
     let read_failed = |source| Error::Read { path: path.clone(), source };
@@ -35,12 +35,12 @@ pub(super) fn given(arg: &PassphraseArg) -> Result<Option<SecretString>, Error> 
     Ok(Some(SecretString::from(text)))
 }
 
-/// Whether somebody is there who could be asked.
+/// Returns whether a terminal is available for prompting.
 pub(super) fn can_ask() -> bool {
     io::stdin().is_terminal() && io::stderr().is_terminal()
 }
 
-/// Asks on the terminal, without showing what is typed. Empty for no passphrase.
+/// Prompts without echo. An empty answer means no passphrase.
 pub(super) fn ask(question: &str) -> Result<SecretString, Error> {
     let failed = |source| Error::Terminal { what: "the terminal", source };
     let terminal = prompt::terminal().map_err(failed)?;
@@ -56,9 +56,10 @@ fn first_line(from: impl Read) -> io::Result<String> {
     Ok(line)
 }
 
-/// The text that people see in a file: its encoding and byte-order mark are no part of a passphrase.
+/// Decodes text, so that the file's encoding and byte-order mark do not affect the passphrase.
 fn decoded(mut bytes: Vec<u8>) -> io::Result<String> {
-    // What follows the first line may be anything, and cut off; in UTF-16 a line end is no single byte.
+    // Drop everything after the first line, which may be invalid or truncated. Skip this for
+    // UTF-16, where a newline is not a single byte.
     if !bytes.contains(&0) {
         let end = bytes.iter().position(|byte| matches!(byte, b'\n' | b'\r'));
         bytes.truncate(end.unwrap_or(bytes.len()));

@@ -1,4 +1,4 @@
-//! `recover`: one node goes on alone after the others were lost.
+//! `recover`: turns a surviving node into a single-node cluster after the others are lost.
 
 mod ask;
 
@@ -21,12 +21,12 @@ use crate::{
     running::Held,
 };
 
-/// `recover --survivor`.
+/// Runs `recover --survivor`.
 pub(crate) fn run(settings: &Settings, args: &RecoverArgs, hooks: Hooks) -> Outcome {
     let config = node::load_with_data(settings, &args.config, args.data_dir.as_deref())?;
     let dir = &config.data.dir;
     let failed = |source: Failure| Error::NotRecovered { dir: dir.clone(), source };
-    // Nobody starts the node while its disk is looked at and changed.
+    // Hold the lock so that the node cannot start while its data is read and changed.
     let _held = match dir.exists() {
         true => Some(Held::hold(dir)?),
         false => None,
@@ -67,7 +67,7 @@ fn confirm(settings: &Settings, config: &Config, survey: &Survey) -> Result<(), 
     prompt::confirm(settings.printer, &question)
 }
 
-/// What every member has, as far as it is known.
+/// Builds a table of each member's known state.
 fn table(survey: &Survey, asked: &[Asked]) -> Table {
     let mut table =
         Table::new(["ID", "NAME", "VOTE", "ADDRESS", "STATE", "TERM", "LOG", "REVISION"]);
@@ -114,7 +114,8 @@ fn table(survey: &Survey, asked: &[Asked]) -> Table {
     table
 }
 
-/// Why the cluster of a stopped node works without it, by what its members answer.
+/// Returns evidence from the members' responses that the cluster still works without the stopped
+/// node.
 pub(super) fn works_without(survey: &Survey, asked: &[Asked]) -> Option<String> {
     let of_cluster = || asked.iter().filter(|it| it.is_of(&survey.cluster));
     let voters =
@@ -125,14 +126,15 @@ pub(super) fn works_without(survey: &Survey, asked: &[Asked]) -> Option<String> 
             survey.voters.len()
         ));
     }
-    // The voters may be others by now. Who heard this node lead before it was stopped may still believe it.
+    // The voter set may have changed since. Ignore members that name this node as the leader: their
+    // view is stale.
     let led = of_cluster().find(|it| it.leader().is_some_and(|leader| leader != survey.id))?;
     Some(format!("{} answers and has a leader, the quorum is not lost", led.name()))
 }
 
 struct Verdict {
     lines: Vec<String>,
-    /// Why the node should not go on alone.
+    /// The reason not to recover from this node, if any.
     refusal: Option<String>,
 }
 

@@ -1,4 +1,4 @@
-//! Starting a node that goes on when its starter has gone.
+//! Starts a node as a background process that outlives the caller.
 
 use std::{
     fs::{self, OpenOptions},
@@ -13,13 +13,13 @@ use smr_cli_runtime::{args::ManagerStartArgs, error::Error, settings::Settings};
 use smr_config::Override;
 use tokio::{net::UnixDatagram, process::Command};
 
-/// The running file, even if it was replaced or removed meanwhile.
+/// Returns a path to the running binary, even if it has since been replaced or removed.
 pub(super) fn own_program() -> PathBuf {
     let named = std::env::current_exe().ok().filter(|path| path.is_file());
     named.unwrap_or_else(|| "/proc/self/exe".into())
 }
 
-/// Runs `smr start` in a session of its own and waits until it says that it is ready.
+/// Runs `smr start` in a new session and waits until it reports readiness.
 pub(super) async fn start(
     settings: &Settings,
     args: &ManagerStartArgs,
@@ -39,7 +39,7 @@ pub(super) async fn start(
     launch(command, log, args.timeout.0).await
 }
 
-/// Runs a node in the background, with output to its log, and waits until it says that it is ready.
+/// Runs a node in the background with output to `log`, and waits until it reports readiness.
 pub(crate) async fn launch(
     mut command: Command,
     log: &Path,
@@ -51,7 +51,8 @@ pub(crate) async fn launch(
     let out = OpenOptions::new().create(true).append(true).mode(0o600).open(log).map_err(failed)?;
     let err = out.try_clone().map_err(failed)?;
     let log_start = out.metadata().map_err(failed)?.len();
-    // Not in the data directory, which a new node takes only if nothing but its own is in it.
+    // Keep the socket out of the data directory: a new node rejects one that contains unknown
+    // files.
     let private = Private::new()?;
     let socket_path = private.0.join("ready");
     let socket = UnixDatagram::bind(&socket_path)
@@ -89,7 +90,8 @@ pub(crate) async fn launch(
     result
 }
 
-/// The last lines that were written to a log after `start`: they say why the node has exited.
+/// Returns the last lines written to the log after offset `start`, which explain why the node
+/// exited.
 fn last_lines(log: &Path, start: u64) -> Vec<String> {
     const LINES: usize = 10;
     const BYTES: u64 = 16 << 10;
@@ -104,7 +106,7 @@ fn last_lines(log: &Path, start: u64) -> Vec<String> {
     lines[lines.len().saturating_sub(LINES)..].to_vec()
 }
 
-/// A new directory that nobody else can look into; gone with this.
+/// A new private temporary directory that is removed on drop.
 struct Private(PathBuf);
 
 impl Drop for Private {

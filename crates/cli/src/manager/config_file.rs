@@ -1,4 +1,4 @@
-//! `smr.toml` as `smrmgr` writes it: what was said once holds at the next start, too.
+//! Persists `smrmgr` flags in `smr.toml`, so that they also apply to later starts.
 
 use std::{
     fs, io,
@@ -14,7 +14,8 @@ use crate::node;
 const HEADER: &str =
     "# Written by `smrmgr start`. `smr config init -` prints every key with what it means.\n";
 
-/// Writes into the configuration what flags said. Returns the file, if there is one, and the keys that are not in it.
+/// Writes the overrides into the configuration file. Returns the file, if any, and the overrides
+/// that could not be persisted.
 pub(super) fn write(
     settings: &Settings,
     named: Option<&Path>,
@@ -29,7 +30,7 @@ pub(super) fn write(
     let text = match fs::read_to_string(&read_from) {
         Ok(text) => Some(text),
         Err(err) if err.kind() == io::ErrorKind::NotFound => Some(HEADER.to_owned()),
-        // In another encoding: read as it is, and not written.
+        // A file that is not UTF-8 is used as is and never rewritten.
         Err(err) if err.kind() == io::ErrorKind::InvalidData => None,
         Err(source) => return Err(Error::Read { path: read_from, source }),
     };
@@ -56,9 +57,9 @@ pub(super) fn write(
     Ok((Some(place), Vec::new()))
 }
 
-/// Readers see the old or the new text, never a part.
+/// Replaces a file atomically.
 fn replace(path: &Path, text: &str) -> io::Result<()> {
-    // What the name leads to, not the link.
+    // Replace the target of a symlink, not the link itself.
     let path = fs::canonicalize(path).unwrap_or_else(|_| path.to_owned());
     let dir = path.parent().unwrap_or(Path::new("/"));
     fs::create_dir_all(dir)?;

@@ -1,4 +1,4 @@
-//! The node of this machine as a container of its engine.
+//! Runs the local node in a Docker container.
 
 use std::{
     io,
@@ -17,25 +17,25 @@ use smr_engine::{
 
 use crate::node;
 
-/// Where the program is in its image.
+/// Path of the binary inside the image.
 const PROGRAM: &str = "/smr";
-/// Under which names an image of this program is looked for, besides that of its version.
+/// Image tags to look for, in addition to the current version.
 const TAGS: [&str; 2] = ["latest", "dev"];
-/// Folders of the host that the node looks into where they are: the socket that `wg show` asks, and the name servers of
+/// Host directories mounted at the same path: the socket for `wg show`, and the name servers of
 /// systemd-resolved.
 const FOLDERS: [&str; 2] = ["/run/wireguard", "/run/systemd/resolve"];
 
-/// How long an engine may take to say which images it has.
+/// Timeout for an image lookup in the engine.
 const PATIENCE: Duration = Duration::from_secs(5);
-/// What the network between containers needs.
+/// The TUN device, which the overlay network needs.
 const TUN: &str = "/dev/net/tun";
 
-/// Whether this user may do anything here.
+/// Returns whether the process runs as root.
 pub(crate) fn is_root() -> bool {
     rustix::process::geteuid().is_root()
 }
 
-/// The image to run the node from; none for a process of this machine.
+/// Selects the image to run the node from. `None` means that it runs as a host process.
 pub(super) async fn image(
     settings: &Settings,
     args: &ManagerStartArgs,
@@ -45,7 +45,7 @@ pub(super) async fn image(
         return Ok(None);
     }
     let engine = NodeContainer::at(&config.docker.host);
-    // As `cargo xtask image` names it.
+    // The name that `cargo xtask image` uses.
     let own = format!("smr:{}", smr_wire::program_version().replace('+', "-"));
     let named = args.image.as_deref().filter(|image| image.parse::<std::net::IpAddr>().is_err());
     let named = named.map(|image| match &args.tag {
@@ -57,7 +57,7 @@ pub(super) async fn image(
     let known = TAGS.map(|tag| format!("smr:{tag}"));
     for image in named.iter().chain([&own]).chain(&known) {
         let asked = tokio::time::timeout(PATIENCE, engine.has_image(image)).await;
-        // The node waits for an engine that does not answer, and needs no image.
+        // The engine is unresponsive. A host process can wait for it and needs no image.
         let Ok(asked) = asked else { break };
         match asked {
             Ok(true) => return Ok(Some(image.clone())),
@@ -76,7 +76,7 @@ pub(super) async fn image(
     Ok(Some(own))
 }
 
-/// Makes an image of the running program, which needs nothing else.
+/// Builds an image that contains only the running binary, which must be static.
 async fn make_image(settings: &Settings, engine: &NodeContainer, name: &str) -> Result<(), Error> {
     if !cfg!(target_feature = "crt-static") {
         return Err(Error::NoImage { name: name.to_owned() });
@@ -88,7 +88,7 @@ async fn make_image(settings: &Settings, engine: &NodeContainer, name: &str) -> 
     Ok(engine.make_image(name, file_system).await?)
 }
 
-/// A root file system with the program under its three names.
+/// Builds a root file system with the binary under its three names.
 fn file_system(program: &Path) -> io::Result<Bytes> {
     let mut archive = tar::Builder::new(Vec::new());
     let mut header = tar::Header::new_gnu();
@@ -111,7 +111,7 @@ fn file_system(program: &Path) -> io::Result<Bytes> {
     Ok(archive.into_inner()?.into())
 }
 
-/// Runs the node in a container and waits until it works.
+/// Runs the node in a container and waits until it is ready.
 pub(super) async fn start(
     settings: &Settings,
     config: &Config,
@@ -120,7 +120,7 @@ pub(super) async fn start(
     image: String,
     timeout: Duration,
 ) -> Result<(), Error> {
-    // Made by its owner: the engine would make it as root.
+    // Create the directory as this user, because the engine would create it as root.
     smr_pki::ensure_private_dir(&config.contexts.dir)?;
     let mut arguments = vec!["start".to_owned()];
     for Override { key, value, .. } in overrides {
@@ -134,7 +134,7 @@ pub(super) async fn start(
     run(config, &request, timeout).await
 }
 
-/// Makes the container, in place of one that has ended.
+/// Creates and starts the container, replacing an exited one.
 pub(super) async fn run(
     config: &Config,
     request: &NodeContainerRequest,
@@ -146,7 +146,8 @@ pub(super) async fn run(
         engine.remove().await?;
     }
     engine.run(request).await?;
-    // In the container: nobody else may see the data of the node, which say what it is called.
+    // Wait inside the container: the node's name is in its data directory, which this user may not
+    // be able to read.
     let seconds = timeout.as_secs().to_string();
     let wait = [PROGRAM, "agent", "events", "--wait", "cluster_started", "--timeout", &seconds];
     let owner = Owner { cluster: String::new(), node: String::new() };
@@ -172,7 +173,8 @@ pub(super) async fn run(
     Ok(engine.keep().await?)
 }
 
-/// Who made the container with a command of their own knows where its data are, and what else it has.
+/// Refuses to replace a container that `smrmgr` did not create, because its mounts and settings are
+/// unknown.
 fn refuse_another_hand(there: &NodeContainerState) -> Result<(), Error> {
     if there.is_made_here {
         return Ok(());
@@ -184,7 +186,7 @@ fn refuse_another_hand(there: &NodeContainerState) -> Result<(), Error> {
     ))
 }
 
-/// What the node finds where it would find it as a process of this machine.
+/// Returns the bind mounts that give the node the same paths as a host process.
 fn binds(config: &Config, file: Option<&Path>) -> Vec<String> {
     let both = |path: &Path| format!("{0}:{0}", path.display());
     let mut binds = vec![both(&config.data.dir), both(&config.contexts.dir)];
@@ -193,7 +195,8 @@ fn binds(config: &Config, file: Option<&Path>) -> Vec<String> {
     if is_socket {
         binds.push(both(Path::new(socket)));
     }
-    // Of our own folders all, so that a file that an editor has replaced is seen.
+    // Mount smr's own directories whole, because a file mount does not see a file that an editor
+    // replaced.
     let usual = [Path::new("/etc/smr"), config.contexts.dir.parent().unwrap_or(Path::new("/"))];
     let read: Vec<PathBuf> = [file, config.cluster.token_file.as_deref()]
         .into_iter()
@@ -214,7 +217,7 @@ fn binds(config: &Config, file: Option<&Path>) -> Vec<String> {
     binds
 }
 
-/// The container in which the node with this data directory runs, as far as this user may know.
+/// Returns the running container of the node with this data directory, if the user can see it.
 pub(crate) async fn running(config: &Config) -> Option<NodeContainer> {
     let engine = NodeContainer::at(&config.docker.host);
     let state = engine.find().await.ok()??;
@@ -223,14 +226,15 @@ pub(crate) async fn running(config: &Config) -> Option<NodeContainer> {
     (is_here && state.process.is_some()).then_some(engine)
 }
 
-/// The container that a node's process is the purpose of. A machine for work may be a container, too, and is not stopped with
-/// a node that somebody has started in it.
+/// Returns the container that was created to run this node process. A node may also be started by
+/// hand in a general-purpose container, which must not be stopped with it.
 pub(crate) async fn made_for(config: &Config, process: i32) -> Option<NodeContainer> {
     let container = NodeContainer::named(&config.docker.host, &container_of(process)?);
     container.find().await.ok()?.map(|_| container)
 }
 
-/// Makes the node's container anew from another image, and from the former one when that does not work.
+/// Recreates the node's container from another image, and rolls back to the previous image on
+/// failure.
 pub(crate) async fn upgrade(
     settings: &Settings,
     config: &Config,

@@ -1,4 +1,4 @@
-//! Flags of `smrmgr start`, old and newer ones, as keys of the configuration.
+//! Translates the legacy and current flags of `smrmgr start` to configuration keys.
 
 use std::net::{IpAddr, Ipv6Addr, SocketAddr, ToSocketAddrs as _, UdpSocket};
 
@@ -11,11 +11,11 @@ use smr_pki::{Context, ContextStore};
 
 use crate::node;
 
-/// Where others reach a node with a domain: its control API, and other nodes.
+/// Default listen addresses of a public node, for the control API and for peers.
 const CONTROL: &str = "0.0.0.0:1443";
 const OVERLAY: &str = "0.0.0.0:9212";
 
-/// What the flags mean beside what the configuration says already.
+/// Returns the overrides that the flags add to the base configuration.
 pub(super) fn overrides(
     args: &ManagerStartArgs,
     base: &Config,
@@ -24,7 +24,7 @@ pub(super) fn overrides(
     with_way(args, base, host, own_address)
 }
 
-/// The address of this machine on the way to another one. Nothing is sent.
+/// Returns the local source address for reaching `target`. No packet is sent to it.
 fn own_address(target: &str) -> Option<IpAddr> {
     let targets = target.trim_start_matches("https://").to_socket_addrs().ok()?;
     let way = |target: SocketAddr| {
@@ -51,8 +51,8 @@ fn with_way(
         option: args.option.clone(),
         ..OverrideArgs::default()
     };
-    // `-a` was the node's name in old scripts and is its address in newer ones; `-i` was the
-    // address and is an image, which is not needed.
+    // `-a` is the node name in old scripts and its address in newer ones. `-i` is the address in
+    // old scripts and an optional image in newer ones.
     if let Some(address) = &args.address {
         match address.parse::<IpAddr>() {
             Ok(_) => flags.ips.push(address.clone()),
@@ -66,19 +66,19 @@ fn with_way(
         }
     }
     flags.ips.extend(args.image.iter().filter(|image| image.parse::<IpAddr>().is_ok()).cloned());
-    // An old `-c` is an address to connect to, which is found without it.
+    // In old scripts `-c` is the address to connect to, which is no longer needed.
     let texts = args.client_args.iter().filter(|text| !text.starts_with("https://"));
     for text in texts.chain(&args.extra) {
         client_args(text, &mut flags)?;
     }
-    // `-p` was the port for other nodes in old scripts and is a peer's address in newer ones.
+    // `-p` is the peer port in old scripts and a peer's address in newer ones.
     let mut peer = args.peer.as_deref();
     if let Some(port) = peer.and_then(|peer| peer.parse::<u16>().ok()) {
         flags.cluster_listen = vec![format!("0.0.0.0:{port}")];
         peer = None;
     }
     if let Some(target) = join(args, peer, base)? {
-        // Others reach this node where it sends from, unless it is said where.
+        // Unless an address is configured, advertise the source address used to reach the target.
         let named = flags.domains.iter().chain(&flags.ips).map(String::as_str);
         let is_named = named.chain([host_of(&base.cluster.address)]).any(|host| !is_here(host));
         if !is_named && !is_here(host_of(&target)) {
@@ -92,8 +92,8 @@ fn with_way(
     node::overrides(&flags)
 }
 
-/// A node with a name or address for others, or that joins some, listens for them, unless it is said
-/// where.
+/// Makes the node listen on all interfaces if it has an external name or address, or joins a remote
+/// cluster. Explicit listen addresses are kept.
 fn public(args: &ManagerStartArgs, base: &Config, host: &Host, flags: &mut OverrideArgs) {
     let is_public = args.domain.as_deref().is_some_and(|domain| !is_here(domain))
         || flags.ips.iter().any(|ip| !is_here(ip))
@@ -110,7 +110,7 @@ fn public(args: &ManagerStartArgs, base: &Config, host: &Host, flags: &mut Overr
     }
 }
 
-/// A node without a name is called by the first label of its domain.
+/// Names an unnamed node after the first label of its domain.
 fn name(base: &Config, flags: &mut OverrideArgs) {
     if flags.name.is_some() || base.node.is_named {
         return;
@@ -120,15 +120,15 @@ fn name(base: &Config, flags: &mut OverrideArgs) {
     flags.name = label.filter(|label| !matches!(*label, "" | "*")).map(str::to_lowercase);
 }
 
-/// The cluster to join, if one is to be joined: `-j host:port`, `-j -p URL`, or `-j` and the active
-/// context. With a token no address is needed.
+/// Returns the address of the cluster to join, from `-j host:port`, `-j -p URL`, or `-j` with the
+/// active context. With a token, no address is needed.
 fn join(
     args: &ManagerStartArgs,
     peer: Option<&str>,
     base: &Config,
 ) -> Result<Option<String>, Error> {
     let target = match args.join.as_deref() {
-        // JOIN_CLUSTER in the environment is a word.
+        // `JOIN_CLUSTER` in the environment is `true` or `false`.
         None | Some("false") => return Ok(None),
         Some("" | "true") => peer,
         Some(target) => Some(target),
@@ -149,8 +149,8 @@ fn join(
     }
 }
 
-/// `https://host:port`, of what the original takes too: an address alone, or with `http://`. What is
-/// no address is the configuration's to refuse.
+/// Normalises a target to `https://host:port`. Like the original simplecontainer, accepts a bare
+/// address or `http://`. Invalid targets are left for configuration validation to reject.
 fn url(target: &str) -> String {
     match Context::new("peer", target.trim(), String::new().into()) {
         Ok(context) => context.api_url().to_owned(),
@@ -159,7 +159,7 @@ fn url(target: &str) -> String {
     }
 }
 
-/// `host` of `https://host:port`.
+/// Extracts the host from `https://host:port`.
 fn host_of(url: &str) -> &str {
     let address = url.trim_start_matches("https://");
     let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
@@ -170,7 +170,7 @@ fn is_here(host: &str) -> bool {
     host == "localhost" || host.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback())
 }
 
-/// `-c "--port.control 127.0.0.1:1443 --port.overlay 127.0.0.1:9212"`.
+/// Parses nested flags, as in `-c "--port.control 127.0.0.1:1443 --port.overlay 127.0.0.1:9212"`.
 fn client_args(text: &str, flags: &mut OverrideArgs) -> Result<(), Error> {
     let bad = |what: String| {
         Error::usage(
@@ -190,7 +190,7 @@ fn client_args(text: &str, flags: &mut OverrideArgs) -> Result<(), Error> {
         match flag.as_str() {
             "--port.control" | "--listen" => flags.listen = vec![listen(&value)],
             "--port.overlay" | "--overlayport" => flags.cluster_listen = vec![listen(&value)],
-            // Nobody else speaks to the store.
+            // Ignored: the store has no external clients.
             "--port.etcd" => {}
             _ => return Err(bad(format!("unknown flag `{flag}` in `{text}`"))),
         }
@@ -198,7 +198,7 @@ fn client_args(text: &str, flags: &mut OverrideArgs) -> Result<(), Error> {
     Ok(())
 }
 
-/// Old scripts say `localhost:1443`, `:1443` or `1443`; the configuration wants addresses.
+/// Converts the forms of old scripts (`localhost:1443`, `:1443`, `1443`) to a socket address.
 fn listen(address: &str) -> String {
     if let Some(port) = address.strip_prefix("localhost:") {
         return format!("127.0.0.1:{port}");
@@ -221,7 +221,7 @@ mod tests {
     use super::*;
     use smr_cli_runtime::args::{ManagerCommand, Smrmgr};
 
-    /// Which address this machine has on its way to others.
+    /// A stub for the local source address lookup.
     fn way(target: &str) -> Option<IpAddr> {
         target.starts_with("https://10.0.0.1:").then(|| [10, 0, 0, 2].into())
     }

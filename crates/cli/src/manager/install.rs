@@ -1,4 +1,4 @@
-//! The program on this machine: put where everybody finds it, and taken away with all that it made.
+//! Installs the binary for all users, and uninstalls it with everything the node created.
 
 use std::{
     fs, io,
@@ -24,16 +24,16 @@ use crate::{
     node,
 };
 
-/// The file, and what else it is called.
+/// The binary's file name and the names of its symlinks.
 const PROGRAM: &str = "smr";
 const LINKS: [&str; 2] = ["smrctl", "smrmgr"];
-/// Where the administrator's units are.
+/// The directory of administrator-managed systemd units.
 const UNITS: &str = "/etc/systemd/system";
-/// The folder of the configuration, and what of it is ours.
+/// The configuration directory, and the files in it that smr owns.
 const ETC: &str = "/etc/smr";
 const ETC_FILES: [&str; 2] = ["smr.toml", "join-token"];
 
-/// `install`.
+/// Runs `install`.
 pub(super) fn install(settings: &Settings, args: &InstallArgs) -> Outcome {
     let own = background::own_program();
     let place = args.dir.join(PROGRAM);
@@ -56,7 +56,7 @@ pub(super) fn install(settings: &Settings, args: &InstallArgs) -> Outcome {
     Ok(DONE)
 }
 
-/// Copies the program in one step; one that runs from there goes on.
+/// Installs the binary atomically. A process running the old file is not affected.
 fn put(own: &Path, place: &Path) -> io::Result<()> {
     let dir = place.parent().unwrap_or(Path::new("/"));
     fs::create_dir_all(dir)?;
@@ -73,14 +73,14 @@ fn put(own: &Path, place: &Path) -> io::Result<()> {
     copied().inspect_err(|_| drop(fs::remove_file(&unfinished)))
 }
 
-/// Makes one of the other names; the file that was downloaded may have it.
+/// Creates a symlink to the binary. It may replace the downloaded file, if that has the same name.
 fn link(name: &Path) -> io::Result<()> {
     let unfinished = name.with_extension(std::process::id().to_string());
     symlink(PROGRAM, &unfinished)?;
     fs::rename(&unfinished, name).inspect_err(|_| drop(fs::remove_file(&unfinished)))
 }
 
-/// `uninstall`.
+/// Runs `uninstall`.
 pub(super) fn uninstall(settings: &Settings, args: &UninstallArgs, hooks: Hooks) -> Outcome {
     if !container::is_root() {
         return Err(Error::NeedsRoot { what: "taking a node off its machine" });
@@ -94,7 +94,7 @@ pub(super) fn uninstall(settings: &Settings, args: &UninstallArgs, hooks: Hooks)
         }
         node::stop(settings, &args.stop)?;
     }
-    // One that has just ended may be about to be started again.
+    // Docker may be about to restart a container that just exited.
     block(stop_container(config))?;
     service::stop(Path::new(UNITS))?;
     let wish = UninstallWish { volumes: args.volumes, force: args.force };
@@ -108,7 +108,7 @@ pub(super) fn uninstall(settings: &Settings, args: &UninstallArgs, hooks: Hooks)
     for path in etc.iter().chain(&programs) {
         remove(path)?;
     }
-    // Only if nothing of somebody else is in it.
+    // This only succeeds if the directory contains no other files.
     let _ = fs::remove_dir(ETC);
     let printer = settings.printer;
     printer.line(format_args!("nothing of node {} is left on this machine", local.name))?;
@@ -125,7 +125,8 @@ pub(super) fn uninstall(settings: &Settings, args: &UninstallArgs, hooks: Hooks)
     Ok(DONE)
 }
 
-/// A node that others count on is not stopped for that: they would wait for it.
+/// Fails if the node is a member of a multi-node cluster, whose other members would keep waiting
+/// for it.
 async fn refuse_member(local: &Local) -> Result<(), Error> {
     let Some(client) = local.own_client() else { return Ok(()) };
     let Ok(nodes) = client.nodes().await else { return Ok(()) };
@@ -144,7 +145,7 @@ async fn stop_container(config: &Config) -> Result<(), Error> {
     }
 }
 
-/// The node's container that has ended, and its image.
+/// Removes the node's exited container and its image.
 async fn remove_container(config: &Config) -> Result<(), Error> {
     let engine = NodeContainer::at(&config.docker.host);
     if let Some(state) = engine.find().await? {
@@ -154,7 +155,7 @@ async fn remove_container(config: &Config) -> Result<(), Error> {
     Ok(())
 }
 
-/// The context that the node made, and the folders when nothing else is in them.
+/// Removes the context that the node created, and its directories if they are then empty.
 fn forget_contexts(config: &Config, name: &str) -> Result<(), Error> {
     let dir = &config.contexts.dir;
     let contexts = ContextStore::open(dir);
@@ -171,7 +172,7 @@ fn forget_contexts(config: &Config, name: &str) -> Result<(), Error> {
     Ok(())
 }
 
-/// What [`install`] has put into a folder.
+/// Returns the files that [`install`] put into a directory.
 fn programs(dir: &Path) -> Vec<PathBuf> {
     let own = dir.join(PROGRAM);
     let links = LINKS.map(|name| dir.join(name));

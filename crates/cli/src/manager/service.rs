@@ -1,4 +1,4 @@
-//! The node as a service of systemd.
+//! Runs the node as a systemd service.
 
 use std::{fs, path::Path, process::Command};
 
@@ -7,14 +7,14 @@ use smr_cli_runtime::{error::Error, settings::Settings};
 use super::container::is_root;
 use crate::{DONE, Outcome};
 
-/// The unit, as the Debian package has it, too.
+/// The unit file, shared with the Debian package.
 const UNIT: &str = include_str!("../../../../packaging/smr.service");
-/// Its name.
+/// The unit name.
 const NAME: &str = "smr.service";
-/// Where the unit looks for the program.
+/// The binary path that the unit uses.
 const PROGRAM: &str = "/usr/local/bin/smr";
 
-/// Writes the unit and has systemd start it with the machine.
+/// Writes the unit file and enables it at boot.
 pub(super) fn install(settings: &Settings, dir: &Path) -> Outcome {
     if !Path::new(PROGRAM).exists() {
         return Err(Error::usage(
@@ -33,19 +33,19 @@ pub(super) fn install(settings: &Settings, dir: &Path) -> Outcome {
     Ok(DONE)
 }
 
-/// `start` or `stop`.
+/// Runs `systemctl start` or `systemctl stop`.
 pub(super) fn control(settings: &Settings, verb: &str) -> Outcome {
     systemctl(&[verb, NAME])?;
     settings.printer.line(format_args!("{NAME}: {verb}"))?;
     Ok(DONE)
 }
 
-/// Stops the service of a unit that was written here.
+/// Stops the service if its unit file is in `dir`.
 pub(super) fn stop(dir: &Path) -> Result<(), Error> {
     if dir.join(NAME).exists() { systemctl(&["stop", NAME]) } else { Ok(()) }
 }
 
-/// Removes a unit that was written here, with the service; whether there was one.
+/// Stops, disables and removes the unit in `dir`. Returns whether it existed.
 pub(super) fn remove(dir: &Path) -> Result<bool, Error> {
     let path = dir.join(NAME);
     if !path.exists() {

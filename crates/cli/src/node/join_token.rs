@@ -1,4 +1,5 @@
-//! A join token on its way into a file: never an argument, and not for long in the environment.
+//! Moves a join token into a file, so that it is never an argument and does not stay in the
+//! environment.
 
 use std::{
     ffi::OsString,
@@ -17,18 +18,18 @@ use smr_cli_runtime::prompt::read_input;
 use smr_cli_runtime::{args::StartArgs, error::Error};
 use smr_config::{Config, Override};
 
-/// The name that stands for standard input.
+/// The file name that means standard input.
 pub(crate) const STDIN: &str = "-";
 
-/// The variable with a join token.
+/// The environment variable for a join token.
 pub(crate) const VARIABLE: &str = "SMR_JOIN_TOKEN";
 
-/// The file in the data directory, beside the node's record: a node takes a directory for a new one
-/// only if nothing is in it but what it knows by these names.
+/// The token file in the data directory. It is named after the node's identity file, because a new
+/// node rejects a directory that contains unknown files.
 const FILE: &str = ".node.json.join-token";
 
-/// Names the file of a token that comes by standard input or by the environment, so that the
-/// configuration is checked as what it will be.
+/// Adds a placeholder token file for a token from standard input or the environment, so that the
+/// configuration is validated in its final form.
 pub(crate) fn announce(overrides: &mut Vec<Override>, args: &StartArgs) {
     let origin = match &args.overrides.token_file {
         Some(path) if path == Path::new(STDIN) => "--token-file -",
@@ -42,9 +43,11 @@ pub(crate) fn announce(overrides: &mut Vec<Override>, args: &StartArgs) {
     });
 }
 
-/// Keeps the token that came by standard input or by the environment in a file, which the
-/// configuration then names. With one in the environment, the program is run again without it:
-/// only then it is gone from there for other processes too.
+/// Saves a token from standard input or the environment to a file, and points the configuration at
+/// it.
+///
+/// If the token is in the environment, re-executes the binary without it. Only that also hides it
+/// from other processes.
 pub(crate) fn take(config: Config, args: &StartArgs) -> Result<Config, Error> {
     let path = config.data.dir.join(FILE);
     let given = args.overrides.token_file.as_deref();
@@ -69,8 +72,8 @@ pub(crate) fn take(config: Config, args: &StartArgs) -> Result<Config, Error> {
     }])?)
 }
 
-/// Keeps a token of the environment where a node in a container finds it, beside the contexts. What is in the environment
-/// of a container can be read by everybody who may ask its engine.
+/// Saves a token from the environment next to the contexts, where a node in a container can read
+/// it. A container's environment would be visible to anyone with access to the engine.
 pub(crate) fn for_container(config: &Config) -> Result<Option<PathBuf>, Error> {
     let Some(token) = variable() else { return Ok(None) };
     let path = config.contexts.dir.join(FILE);
@@ -78,12 +81,12 @@ pub(crate) fn for_container(config: &Config) -> Result<Option<PathBuf>, Error> {
     Ok(Some(path))
 }
 
-/// The token in the environment.
+/// Returns the token from the environment.
 fn variable() -> Option<OsString> {
     std::env::var_os(VARIABLE).filter(|token| !token.is_empty())
 }
 
-/// Writes a token to a file of its own, for the owner only.
+/// Writes a token to an owner-only file.
 fn keep(path: &Path, token: &[u8]) -> Result<(), Error> {
     let failed = |source| Error::Write { path: path.to_owned(), source };
     let token = token.trim_ascii();
@@ -105,7 +108,8 @@ fn keep(path: &Path, token: &[u8]) -> Result<(), Error> {
     fs::rename(&part, path).map_err(failed)
 }
 
-/// Becomes the same program with the same arguments, without the variable. Returns only failures.
+/// Re-executes the binary with the same arguments but without the variable. Returns only on
+/// failure.
 fn run_again(token_file: Option<&Path>) -> std::io::Error {
     let mut arguments = std::env::args_os();
     let name = arguments.next().unwrap_or_else(|| "smr".into());

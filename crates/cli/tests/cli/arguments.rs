@@ -1,4 +1,4 @@
-//! Help and wrong usage.
+//! Help output and usage errors.
 
 use crate::run::Place;
 

@@ -1,4 +1,4 @@
-//! Commands about the cluster, against a control API that answers what the test says.
+//! Cluster commands, tested against a fake control API.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -144,7 +144,7 @@ fn a_drain_waits_until_nothing_is_left() {
             assert_eq!(request.body, r#"{"availability":"drain"}"#);
             ok(&node(2, false, 1, "drain"))
         }
-        // The one that was moved is gone only when it was asked for the third time.
+        // The moved replica disappears only on the third request.
         "GET /api/v1/nodes/2" => {
             let left = u64::from(asked.fetch_add(1, Ordering::Relaxed) < 2);
             ok(&node(2, false, left, "drain"))
@@ -239,7 +239,7 @@ fn what_scripts_wait_for_is_a_state_of_a_node() {
     });
     for persona in [&["smrctl", "events"][..], &["smr", "agent", "events"]] {
         let wait = [persona, &["--timeout", "20s", "--wait"]].concat();
-        // The context has this name, as that of a node has its name.
+        // The context is named after the node, like a node's own context.
         assert_eq!(
             place.run(&[&wait[..], &["cluster_started", "--node", "fake"]].concat()).code,
             0
@@ -258,7 +258,7 @@ fn what_happens_while_the_node_restarts_is_not_missed() {
     let drained = json!({ "event": { "revision": 20, "type": "drain_success", "time": TIME,
         "object": { "prefix": "simplecontainer.io/v1", "kind": "custom", "group": "node", "name": "node-2" } } });
     let fake = Fake::start(&place, move |request| match request.line.as_str() {
-        // It goes on while the node is away.
+        // The revision advances while the node is away.
         "GET /api/v1/cluster" => {
             let mut cluster = cluster(Some(1));
             cluster["revision"] = json!(17 + 10 * asked.load(Ordering::Relaxed));

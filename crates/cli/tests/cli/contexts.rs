@@ -15,7 +15,7 @@ fn with_context(name: &str) -> Place {
     let subject = Subject::user("me", Role::Viewer).unwrap();
     let bundle = authority.issue(&subject, DAY, Timestamp::now()).unwrap().bundle();
     let store = ContextStore::open(place.home().join(".smrctl/contexts"));
-    // A port nobody listens on.
+    // A closed port.
     store.save(&Context::new(name, "localhost:1", bundle).unwrap()).unwrap();
     store.switch(name).unwrap();
     place
@@ -123,7 +123,7 @@ fn a_user_is_made_from_the_authority_and_can_be_imported() {
     assert_eq!(own.credentials().unwrap().identity().role, Role::Admin);
     assert_eq!(create(&["--role", "node"]).code, 2, "no user is a node");
 
-    // Started with flags, the node answers elsewhere than its configuration says.
+    // A node started with flags listens on an address other than the configured one.
     place.file("smr.toml", "[node]\nname = \"n-1\"\n");
     store.save(&Context::new("n-1", "localhost:2443", own.bundle().clone()).unwrap()).unwrap();
     assert_eq!(create(&["--role", "admin", "--save", "-y", "--config", "smr.toml"]).code, 0);

@@ -1,4 +1,4 @@
-//! Definitions from an address of the web: texts, and archives as people put them there.
+//! Definitions downloaded from URLs, as texts and as common archive formats.
 
 use std::{
     io::{BufRead as _, BufReader, Write as _},
@@ -25,7 +25,7 @@ fn serve(files: Vec<(&'static str, Vec<u8>)>) -> String {
         for mut stream in listener.incoming().flatten() {
             let mut lines = BufReader::new(stream.try_clone().unwrap()).lines();
             let request = lines.next().unwrap().unwrap();
-            // All of it, or the end of the connection loses the answer.
+            // Read the whole request, or closing the connection could discard the response.
             while lines.next().is_some_and(|line| !line.unwrap().is_empty()) {}
             let path = request.split([' ', '?']).nth(1).unwrap();
             let found = files.iter().find(|(name, _)| *name == path);
@@ -34,14 +34,14 @@ fn serve(files: Vec<(&'static str, Vec<u8>)>) -> String {
                 "HTTP/1.1 {status} x\r\ncontent-length: {}\r\nconnection: close\r\n\r\n",
                 body.len()
             );
-            // Who has heard enough closes the connection.
+            // The client may close the connection early.
             let _ = stream.write_all(head.as_bytes()).and_then(|()| stream.write_all(body));
         }
     });
     address
 }
 
-/// The files as a `.tar`, compressed or not.
+/// Packs the files into a `.tar`, optionally compressed.
 fn tar(place: &Place, options: &str) -> Vec<u8> {
     for (name, text) in FILES {
         place.file(name, text);
@@ -51,7 +51,7 @@ fn tar(place: &Place, options: &str) -> Vec<u8> {
     packed.unwrap().stdout
 }
 
-/// The files as a `.zip`, not compressed.
+/// Packs the files into an uncompressed `.zip`.
 fn zip() -> Vec<u8> {
     let (mut archive, mut index) = (Vec::new(), Vec::new());
     for (name, text) in FILES {
@@ -79,7 +79,7 @@ fn zip() -> Vec<u8> {
     archive
 }
 
-/// CRC-32, which the format wants.
+/// Computes the CRC-32 that the zip format requires.
 fn checksum(bytes: &[u8]) -> u32 {
     !bytes.iter().fold(u32::MAX, |sum, byte| {
         let bit = |sum: u32, _| if sum & 1 == 1 { sum >> 1 ^ 0xedb8_8320 } else { sum >> 1 };

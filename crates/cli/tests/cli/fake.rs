@@ -1,4 +1,4 @@
-//! A control API that answers each request by a function, and a context for it.
+//! A fake control API that responds through a callback, and a context for it.
 
 use std::{
     io::{BufReader, Write as _},
@@ -18,7 +18,7 @@ const DAY: Duration = Duration::from_hours(24);
 /// A request.
 #[derive(Debug, Clone)]
 pub(crate) struct Request {
-    /// `GET /api/v1/nodes?stale=true`.
+    /// The request line, such as `GET /api/v1/nodes?stale=true`.
     pub(crate) line: String,
     pub(crate) body: String,
 }
@@ -36,7 +36,7 @@ pub(crate) fn ok(body: &serde_json::Value) -> Answer {
     (200, body.to_string())
 }
 
-/// One JSON document per line, and the end.
+/// Builds a finite stream with one JSON document per line.
 pub(crate) fn stream(items: &[serde_json::Value]) -> Answer {
     let lines = items.iter().map(|item| format!("{item}\n"));
     (200, lines.collect())
@@ -48,14 +48,14 @@ pub(crate) fn error(status: u16, code: &str, message: &str) -> Answer {
     (status, serde_json::json!({ "error": error }).to_string())
 }
 
-/// The server; what it was asked.
+/// The fake server, which records its requests.
 pub(crate) struct Fake {
     asked: Arc<Mutex<Vec<Request>>>,
     port: u16,
 }
 
 impl Fake {
-    /// Starts it, and makes it the active context of the place. It lives as long as the test.
+    /// Starts the server and makes it the active context. It runs until the test ends.
     pub(crate) fn start(
         place: &Place,
         respond: impl Fn(&Request) -> Answer + Send + Sync + 'static,
@@ -97,12 +97,12 @@ impl Fake {
         Self { asked, port }
     }
 
-    /// Request lines so far.
+    /// Returns the request lines received so far.
     pub(crate) fn lines(&self) -> Vec<String> {
         self.asked.lock().unwrap().iter().map(|request| request.line.clone()).collect()
     }
 
-    /// Without what differs from run to run.
+    /// Replaces the address, which differs between runs.
     pub(crate) fn clean(&self, text: &str) -> String {
         text.replace(&format!("localhost:{}", self.port), "FAKE")
     }

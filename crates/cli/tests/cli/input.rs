@@ -1,10 +1,10 @@
-//! Files as people have them: encodings, names, packs that are not quite packs.
+//! Real-world input files: encodings, file names and incomplete packs.
 
 use std::{fs, process::Command};
 
 use crate::run::{Place, Ran};
 
-/// A configuration with one value.
+/// Returns a `configuration` object with one value.
 fn object(name: &str, value: &str) -> String {
     format!(
         "kind: configuration\nmeta: {{group: shop, name: {name}}}\nspec:\n  data:\n    v: {value}\n"
@@ -15,7 +15,7 @@ fn template(place: &Place, arguments: &[&str]) -> Ran {
     place.run(&[&["smrctl", "template"], arguments].concat())
 }
 
-/// Names and values of what is rendered.
+/// Extracts names and values from the rendered output.
 fn values(ran: &Ran) -> Vec<String> {
     assert_eq!(ran.code, 0, "{}", ran.stderr);
     let values = ran.stdout.lines().filter_map(|line| {

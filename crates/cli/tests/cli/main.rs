@@ -1,4 +1,4 @@
-//! The command line as a whole: arguments in, output and exit code out. No cluster.
+//! End-to-end tests of the command line, from arguments to output and exit code, without a cluster.
 #![allow(clippy::unwrap_used, reason = "in tests a panic with its place is what is wanted")]
 
 mod arguments;

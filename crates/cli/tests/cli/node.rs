@@ -1,4 +1,4 @@
-//! Commands about the node of this machine, without one.
+//! Commands for the local node, tested without a running node.
 
 use std::{fs, os::unix::fs::PermissionsExt as _};
 
@@ -51,7 +51,7 @@ fn a_join_token_comes_by_a_file_and_goes_from_the_environment() {
     assert!(started(&String::from_utf8_lossy(&output.stderr)), "{output:?}");
     assert_eq!(fs::read_to_string(&file).unwrap(), "token-2\n");
     assert_eq!(fs::metadata(&file).unwrap().permissions().mode() & 0o777, 0o600);
-    // A file that is named wins, and a worker has to join something.
+    // An explicit token file takes precedence, and a worker needs a cluster to join.
     let named = [&start[..], &["--token-file", "token-3"]].concat();
     let output = place.command(&named).env("SMR_JOIN_TOKEN", "x").output().unwrap();
     assert!(started(&String::from_utf8_lossy(&output.stderr)), "{output:?}");
@@ -70,7 +70,7 @@ fn what_does_not_run_cannot_be_stopped() {
         `--config`\n";
     let ran = place.run(&["smr", "stop", "--data-dir", &data]);
     assert_eq!((ran.code, ran.stderr.as_str()), (1, not_running));
-    // The id of a process that is not ours: nobody holds the lock, so nobody is signalled.
+    // The pid belongs to another process. The lock is not held, so no signal is sent.
     fs::create_dir(&data).unwrap();
     fs::write(format!("{data}/smr.lock"), format!("{}\n", std::process::id())).unwrap();
     let ran = place.run(&["smr", "stop", "--data-dir", &data]);

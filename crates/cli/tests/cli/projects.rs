@@ -1,4 +1,4 @@
-//! `apply` of a Compose project from which services were taken out.
+//! `apply` of a Compose project from which services were removed.
 
 use serde_json::{Value, json};
 
@@ -17,7 +17,7 @@ fn key(kind: &str, name: &str) -> Value {
     json!({ "prefix": "simplecontainer.io/v1", "kind": kind, "group": "shop", "name": name })
 }
 
-/// A cluster that still has two services of the project, and a file of one.
+/// Responds as a cluster that still has two of the project's services, and a file of one of them.
 fn answer(request: &Request) -> (u16, String) {
     match request.line.split(['?', ' ']).next().unwrap() {
         "POST" => ok(&json!({ "revision": 3, "results": [], "left": [

@@ -1,4 +1,4 @@
-//! Generated pages are as they would be generated.
+//! Checks that the generated pages are up to date.
 
 use std::{fs, path::Path};
 

@@ -1,4 +1,4 @@
-//! `remove` of a `gitops` object, with which an application goes.
+//! `remove` of a `gitops` object, which also removes its application.
 
 use serde_json::{Value, json};
 
@@ -20,7 +20,7 @@ fn object(kind: &str, name: &str, meta: &Value) -> Value {
     })
 }
 
-/// A cluster with an application and its neighbours.
+/// Responds as a cluster with an application and unrelated objects.
 fn answer(request: &Request) -> (u16, String) {
     let owner = json!({ "owner": { "kind": "gitops", "group": "shop", "name": "main" } });
     let mut kept = owner.clone();
@@ -38,7 +38,7 @@ fn answer(request: &Request) -> (u16, String) {
     }
 }
 
-/// Runs the command on a terminal, and types the answer to its question.
+/// Runs the command on a terminal and answers its prompt.
 fn on_terminal(place: &Place, typed: &str) -> Ran {
     let program = place.work().with_file_name("smrctl");
     let line = format!("{} remove gitops/shop/main", program.display());
@@ -64,7 +64,7 @@ fn an_application_is_removed_after_a_question_and_kept_when_that_is_said() {
         place.run(&["smrctl", "remove", "--keep", "gitops/shop/main", "containers/shop/web"]);
     assert!(mixed.code == 2 && !is_removed(), "{mixed:?}");
 
-    // Scripts are not asked.
+    // Without a terminal there is no prompt.
     let removed = place.run(&["smrctl", "remove", "gitops/shop/main"]);
     assert!(removed.code == 0 && is_removed(), "{removed:?}");
     assert_eq!(on_terminal(&place, "y\n").code, 0);

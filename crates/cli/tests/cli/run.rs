@@ -1,4 +1,4 @@
-//! Runs the program under one of its names, in a home of its own.
+//! Runs the binary under one of its names, with a separate home directory.
 
 use std::{
     fs,
@@ -8,7 +8,7 @@ use std::{
     process::{Command, Stdio},
 };
 
-/// A directory with the program under its three names, and a home.
+/// A sandbox with the binary under its three names and a home directory.
 pub(crate) struct Place {
     dir: tempfile::TempDir,
 }
@@ -25,7 +25,7 @@ impl Place {
         Self { dir }
     }
 
-    /// The directory commands run in.
+    /// Returns the working directory of commands.
     pub(crate) fn work(&self) -> PathBuf {
         self.dir.path().join("work")
     }
@@ -34,7 +34,7 @@ impl Place {
         self.dir.path().join("home")
     }
 
-    /// Writes a file below the directory commands run in.
+    /// Writes a file in the working directory.
     pub(crate) fn file(&self, name: &str, text: &str) -> &Self {
         let path = self.work().join(name);
         fs::create_dir_all(path.parent().unwrap()).unwrap();
@@ -48,12 +48,12 @@ impl Place {
         command
     }
 
-    /// Runs a command; what it printed and its exit code.
+    /// Runs a command and returns its output and exit code.
     pub(crate) fn run(&self, line: &[&str]) -> Ran {
         self.run_with(line, "")
     }
 
-    /// The same with standard input.
+    /// Runs a command with the given standard input.
     pub(crate) fn run_with(&self, line: &[&str], input: &str) -> Ran {
         let mut child = self
             .command(line)
@@ -62,7 +62,7 @@ impl Place {
             .stderr(Stdio::piped())
             .spawn()
             .unwrap();
-        // Commands that do not read may have ended.
+        // A command that does not read its input may already have exited.
         let _ = child.stdin.take().unwrap().write_all(input.as_bytes());
         let output = child.wait_with_output().unwrap();
         let text = |bytes| self.clean(&String::from_utf8(bytes).unwrap());
@@ -77,7 +77,7 @@ impl Place {
         text.replace(&self.dir.path().display().to_string(), "PLACE")
     }
 
-    /// Several commands as a transcript.
+    /// Runs several commands and returns a transcript.
     pub(crate) fn transcript(&self, lines: &[&[&str]]) -> String {
         let mut text = String::new();
         for line in lines {
@@ -103,7 +103,7 @@ pub(crate) struct Ran {
     pub(crate) stderr: String,
 }
 
-/// The example of this crate, which cargo builds together with the tests.
+/// Returns the path of this crate's example binary, which cargo builds with the tests.
 fn program() -> PathBuf {
     let own = std::env::current_exe().unwrap();
     let debug = own.ancestors().find(|dir| dir.join("examples").is_dir()).map(Path::to_owned);

@@ -1,4 +1,4 @@
-//! `smrctl upgrade`, against a control API that answers what the test says.
+//! `smrctl upgrade`, tested against a fake control API.
 
 use serde_json::{Value, json};
 
@@ -18,7 +18,8 @@ fn node(id: u64, leader: bool, health: &str) -> Value {
     })
 }
 
-/// A cluster of three whose leader is the first one; `change` is what its programs say besides.
+/// Responds as a three-node cluster led by the first node. `change` adds fields to each node's
+/// binary info.
 fn answer(request: &Request, down: &str, change: impl Fn(&str) -> Value) -> crate::fake::Answer {
     let health = |name: &str| if name == down { "down" } else { "ready" };
     let nodes: Vec<Value> =
@@ -38,7 +39,7 @@ fn answer(request: &Request, down: &str, change: impl Fn(&str) -> Value) -> crat
     }
 }
 
-/// A program, as far as can be seen from outside.
+/// Writes a file that looks like an ELF binary.
 fn program(place: &Place) -> String {
     let path = place.home().join("smr-next");
     std::fs::write(&path, b"\x7fELF and more").unwrap();

@@ -1,4 +1,4 @@
-//! What the other members have, as far as they can be asked.
+//! Queries the other members for their state.
 
 use std::{error::Error as _, time::Duration};
 
@@ -10,16 +10,16 @@ use smr_pki::{Context, ContextStore};
 
 use crate::hooks::Survey;
 
-/// Nobody who does not answer holds the others up for longer.
+/// Short timeouts, so that an unresponsive member does not delay the command.
 const CONNECT: Duration = Duration::from_secs(3);
 const ANSWER: Duration = Duration::from_secs(5);
 
-/// A member, or an address somebody named, and what came of asking it.
+/// The result of querying a member or a user-supplied address.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(in crate::backup) struct Asked {
-    /// Id, if it is known.
+    /// The node id, if known.
     pub(super) id: Option<u64>,
-    /// Where it was asked.
+    /// The queried address.
     pub(super) address: String,
     pub(super) answer: Answer,
 }
@@ -29,7 +29,7 @@ pub(super) enum Answer {
     Has {
         cluster: String,
         name: String,
-        /// The leader with a quorum that it hears.
+        /// The leader, if the member sees one that has a quorum.
         leader: Option<u64>,
         term: u64,
         applied: u64,
@@ -39,12 +39,13 @@ pub(super) enum Answer {
 }
 
 impl Asked {
-    /// Whether it answered as a member of this cluster. Where the id is lost, the certificate has to do.
+    /// Returns whether the node responded as a member of cluster `wanted`. If that id was lost (is
+    /// empty), a valid certificate is enough.
     pub(super) fn is_of(&self, wanted: &str) -> bool {
         matches!(&self.answer, Answer::Has { cluster, .. } if wanted.is_empty() || cluster == wanted)
     }
 
-    /// The leader that it hears.
+    /// Returns the leader that the member sees.
     pub(super) fn leader(&self) -> Option<u64> {
         match &self.answer {
             Answer::Has { leader, .. } => *leader,
@@ -52,7 +53,7 @@ impl Asked {
         }
     }
 
-    /// The last entry it is known to have.
+    /// Returns the last log index that the member is known to have.
     pub(super) fn applied(&self) -> u64 {
         match &self.answer {
             Answer::Has { applied, .. } => *applied,
@@ -60,7 +61,7 @@ impl Asked {
         }
     }
 
-    /// Its name, or what else is known of it.
+    /// Returns the member's name, or else its id or address.
     pub(in crate::backup) fn name(&self) -> String {
         match (&self.answer, self.id) {
             (Answer::Has { name, .. }, _) => name.clone(),
@@ -70,7 +71,7 @@ impl Asked {
     }
 }
 
-/// Asks all members but this node, and `more` addresses, all at once.
+/// Queries all other members and the addresses in `more` concurrently.
 pub(in crate::backup) async fn everybody(
     settings: &Settings,
     config: &Config,
@@ -97,7 +98,7 @@ pub(in crate::backup) async fn everybody(
         }
     });
     let mut asked = join_all(asking).await;
-    // Who was found at another address is not told to be silent at its old one.
+    // Do not list a member as unreachable at its old address if it responded at another one.
     let found: Vec<u64> = asked
         .iter()
         .filter(|it| matches!(it.answer, Answer::Has { .. }))
@@ -111,7 +112,7 @@ pub(in crate::backup) async fn everybody(
     Ok(asked)
 }
 
-/// Where the control API of a member is: most nodes of a cluster have it at the same port.
+/// Guesses a member's control API URL, assuming that it uses the same port as this node.
 fn api(peer: &str, port: u16) -> String {
     match peer.rsplit_once(':') {
         Some((host, _)) if !host.is_empty() => format!("https://{host}:{port}"),
@@ -119,7 +120,7 @@ fn api(peer: &str, port: u16) -> String {
     }
 }
 
-/// The credentials: those the node made for this machine, or those of the user.
+/// Returns the context that the node created for this machine, or else the user's.
 fn context(settings: &Settings, config: &Config, survey: &Survey) -> Result<Context, String> {
     if settings.context.is_none() {
         let contexts = ContextStore::open(&config.contexts.dir);
@@ -149,7 +150,7 @@ async fn ask(context: &Context, url: &str) -> Result<(u64, Answer), String> {
     Ok((status.node, answer))
 }
 
-/// The innermost reason says most in a narrow table.
+/// Returns the innermost cause, which is the most useful text for a narrow table.
 fn told(error: &smr_client::Error) -> String {
     let mut cause = error.source();
     let mut last = None;

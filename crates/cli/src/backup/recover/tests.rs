@@ -1,4 +1,4 @@
-//! What is said before a recovery, and when it is refused.
+//! Tests of the report shown before a recovery, and of when recovery is refused.
 
 use super::*;
 use crate::hooks::SurveyedMember;
@@ -46,15 +46,15 @@ fn a_cluster_that_could_go_on_is_left_to_itself() {
     assert!(with_me.starts_with("with 1 voter that answers, it is a majority"), "{with_me}");
     let only = refusal(&[1], &[]).unwrap();
     assert!(only.starts_with("it is the only voter"), "{only}");
-    // It was recovered on another one, whose voters this node does not know.
+    // The cluster was recovered on another node, so this node's voter list is stale.
     let mut led = runs(2, "c", 80);
     let Answer::Has { leader, .. } = &mut led.answer else { panic!("it answers") };
     *leader = Some(2);
     let recovered = refusal(&[1, 2, 3], &[led, silent(3)]).unwrap();
     assert!(recovered.starts_with("n2 answers and has a leader"), "{recovered}");
-    // Whoever has the address now is not who was lost.
+    // A node of another cluster now has the lost member's address.
     assert!(refusal(&[1, 2, 3], &[runs(2, "other", 80), silent(3)]).is_none());
-    // A worker that answers has no vote.
+    // A responding worker does not count, because it has no vote.
     assert!(refusal(&[1, 2, 3], &[silent(2), silent(3), runs(4, "c", 80)]).is_none());
 }
 
