@@ -1,4 +1,4 @@
-//! A method per route.
+//! Methods for objects, replicas, events and the node itself, one per route.
 
 use bytes::Bytes;
 use futures_util::{StreamExt as _, stream::BoxStream};
@@ -25,13 +25,13 @@ const JSON: &str = "application/json";
 const MERGE_PATCH: &str = "application/merge-patch+json";
 
 impl Client {
-    /// Applies the documents of `body`, YAML or JSON, all or none.
+    /// Applies the YAML or JSON documents in `body` atomically.
     pub async fn apply(&self, query: &ApplyQuery, body: String) -> Result<ApplyResponse, Error> {
         let request = self.request(Method::POST, routes::APPLY).query(query);
         self.json(with_body(request.header(header::CONTENT_TYPE, YAML), body)).await
     }
 
-    /// Applies packs as their registries have them, and other documents with them, all or none.
+    /// Applies unmodified registry packs together with other documents, atomically.
     pub async fn apply_packs(
         &self,
         query: &ApplyQuery,
@@ -42,7 +42,7 @@ impl Client {
         self.json(with_body(request.header(header::CONTENT_TYPE, JSON), body)).await
     }
 
-    /// Deletes every object of the documents of `body`.
+    /// Deletes every object defined in `body`.
     pub async fn remove(&self, query: &DeleteQuery, body: String) -> Result<DeleteResponse, Error> {
         let request = self.request(Method::POST, routes::REMOVE).query(query);
         self.json(with_body(request.header(header::CONTENT_TYPE, YAML), body)).await
@@ -53,13 +53,13 @@ impl Client {
         self.read(routes::OBJECTS, query).await
     }
 
-    /// One object; with confidential values when `reveal` is set and the role allows it.
+    /// Returns an object, including confidential values if `reveal` is set and the role allows it.
     pub async fn object(&self, key: &ObjectKey, reveal: bool) -> Result<Object, Error> {
         let query = ObjectQuery { prefix: prefix(key), reveal, ..ObjectQuery::default() };
         self.read(&object_path(key), &query).await
     }
 
-    /// Changes an object by a JSON merge patch (RFC 7396).
+    /// Updates an object with a JSON merge patch (RFC 7396).
     pub async fn patch(&self, key: &ObjectKey, patch: &Value) -> Result<ApplyResponse, Error> {
         let query = DeleteQuery { prefix: prefix(key), source: None };
         let request = self.request(Method::PATCH, &object_path(key)).query(&query);
@@ -73,12 +73,12 @@ impl Client {
         self.json(self.request(Method::DELETE, &object_path(key)).query(&query)).await
     }
 
-    /// Statuses of replicas.
+    /// Lists replica statuses.
     pub async fn replicas(&self, query: &ReplicaQuery) -> Result<ReplicaList, Error> {
         self.read(routes::REPLICAS, query).await
     }
 
-    /// Everything about one replica, by its generated name.
+    /// Returns the details of a replica, given its generated name.
     pub async fn replica(&self, group: &str, replica: &str) -> Result<ReplicaDetail, Error> {
         self.read(&replica_path(routes::REPLICA, group, replica), &()).await
     }
@@ -105,7 +105,7 @@ impl Client {
         self.json(self.request(Method::POST, &replica_path(route, group, replica))).await
     }
 
-    /// The log of a container.
+    /// Streams the log of a container.
     pub async fn logs(
         &self,
         group: &str,
@@ -117,7 +117,7 @@ impl Client {
         if (query.until.is_some() || query.find.is_some())
             && !response.headers().contains_key(routes::LOGS_HEEDED)
         {
-            // It would send everything.
+            // An older node ignores these filters and would send everything.
             let message = "nodes of this older version cannot choose lines of a log by their end or by what is in them";
             let hint = "leave that out, or upgrade the nodes";
             return Err(ApiError::new(Code::BadRequest, message).hint(hint).into());
@@ -125,7 +125,7 @@ impl Client {
         Ok(frames(chunks(self.url().to_owned(), response, None), routes::LOGS).boxed())
     }
 
-    /// The reconciler's own log about a replica, as text.
+    /// Streams the reconciler's log for a replica, as text.
     pub async fn debug(
         &self,
         group: &str,
@@ -135,13 +135,13 @@ impl Client {
         self.open(&replica_path(routes::DEBUG, group, replica), query, false).await
     }
 
-    /// Past events.
+    /// Lists past events.
     pub async fn events(&self, query: &EventQuery) -> Result<EventList, Error> {
         self.read(routes::EVENTS, &EventQuery { follow: false, ..query.clone() }).await
     }
 
-    /// Events, and those to come. The stream ends with an error when the cluster says nothing for
-    /// too long; go on from the revision of the last item.
+    /// Streams events and follows new ones. The stream ends with an error if the cluster is silent
+    /// for too long; resume from the revision of the last item.
     pub async fn follow_events(
         &self,
         query: &EventQuery,
@@ -150,7 +150,7 @@ impl Client {
         Ok(items(self.open_stored(routes::EVENTS, &query).await?, routes::EVENTS).boxed())
     }
 
-    /// The present state and its changes.
+    /// Streams the current state, followed by changes.
     pub async fn watch(
         &self,
         query: &WatchQuery,
@@ -158,13 +158,12 @@ impl Client {
         Ok(items(self.open_stored(routes::WATCH, query).await?, routes::WATCH).boxed())
     }
 
-    /// Images used by replicas.
+    /// Lists the images used by replicas.
     pub async fn images(&self) -> Result<ImageList, Error> {
         self.read(routes::IMAGES, &()).await
     }
 
-    /// Whether the node and its parts work. A node that says it does not work is an answer, not
-    /// an error.
+    /// Returns the health of the node and its components. An unhealthy node is not an error.
     pub async fn health(&self) -> Result<Health, Error> {
         let request = self.request(Method::GET, routes::HEALTH).timeout(self.options().answer);
         let response = self.execute(request).await?;
@@ -174,13 +173,13 @@ impl Client {
             .map_err(|_| crate::connection::refusal(routes::HEALTH, status, &body))
     }
 
-    /// Versions of the node.
+    /// Returns the node's version information.
     pub async fn version(&self) -> Result<Version, Error> {
         self.get(routes::VERSION, &()).await
     }
 
-    /// An online backup, in pieces; with the cluster's data key in it, sealed under `lock`, if there
-    /// is one.
+    /// Streams an online backup. If `lock` is given, the backup includes the cluster's data key,
+    /// encrypted with it.
     pub async fn backup(
         &self,
         lock: Option<&KeyLock>,
@@ -195,7 +194,7 @@ impl Client {
         self.chunks(request, true).await
     }
 
-    /// Whether the cluster accepts the credentials.
+    /// Checks that the cluster accepts the credentials.
     pub async fn connect(&self) -> Result<(), Error> {
         let request = self.request(Method::GET, routes::CONNECT).timeout(self.options().answer);
         self.send(request).await.map(drop)
@@ -210,7 +209,7 @@ impl Client {
         self.chunks(self.request(Method::GET, path).query(query), talks).await
     }
 
-    /// A stream of stored things, which says something now and then.
+    /// Opens a stream of stored state, on which the server sends regular heartbeats.
     async fn open_stored(
         &self,
         path: &str,
@@ -265,7 +264,7 @@ pub(crate) fn escape(text: &str) -> String {
 }
 
 impl Client {
-    /// The whole of [`Client::debug`] without following.
+    /// Returns the complete [`Client::debug`] log without following.
     pub async fn debug_text(&self, group: &str, replica: &str) -> Result<String, Error> {
         let mut stream = self.debug(group, replica, &LogQuery::default()).await?;
         let mut text = Vec::new();

@@ -1,4 +1,4 @@
-//! A method per route about the cluster: members, tokens, certificates, rollouts, placement.
+//! Methods for members, tokens, certificates, rollouts and placement, one per route.
 
 use std::time::Duration;
 
@@ -25,53 +25,53 @@ use crate::{
 };
 
 impl Client {
-    /// Who is in the cluster and who leads.
+    /// Returns the cluster's members and leader.
     pub async fn cluster(&self) -> Result<ClusterStatus, Error> {
         self.read(routes::CLUSTER, &()).await
     }
 
-    /// The network between containers, as the asked node has it.
+    /// Returns the state of the container network, as seen by the contacted node.
     pub async fn network(&self) -> Result<NetworkStatus, Error> {
         self.json(self.request(Method::GET, routes::NETWORK)).await
     }
 
-    /// The way of a packet from the asked node to a name, node or address.
+    /// Traces the path of a packet from the contacted node to a name, node or address.
     pub async fn trace(&self, host: &str) -> Result<NetworkTrace, Error> {
         let path = routes::NETWORK_TRACE.replace("{host}", &escape(host));
         self.json(self.request(Method::GET, &path)).await
     }
 
-    /// What is in the way of another range for the network on the asked node.
+    /// Checks a new network range for conflicts on the contacted node.
     pub async fn network_fit(&self, range: &NetworkRange) -> Result<NetworkFit, Error> {
         self.json(self.request(Method::GET, routes::NETWORK_FIT).query(range)).await
     }
 
-    /// Gives the network another range, or says what that would bring.
+    /// Changes the network range, or reports the effects in a dry run.
     pub async fn change_network(&self, change: &NetworkChange) -> Result<NetworkChanged, Error> {
         self.json(self.request(Method::POST, routes::NETWORK_CHANGE).json(change)).await
     }
 
-    /// Gives nodes other WireGuard keys.
+    /// Rotates the WireGuard keys of nodes.
     pub async fn rotate_keys(&self, request: &KeyRotationRequest) -> Result<KeyRotation, Error> {
         self.json(self.request(Method::POST, routes::NETWORK_KEYS).json(request)).await
     }
 
-    /// Becomes a member of the cluster, as an administrator or with a join token.
+    /// Joins the cluster, authenticated as an administrator or by a join token.
     pub async fn join(&self, request: &JoinRequest) -> Result<JoinResponse, Error> {
         self.json(self.request(Method::POST, routes::CLUSTER_JOIN).json(request)).await
     }
 
-    /// Hands the lead to another voter.
+    /// Transfers leadership to another voter.
     pub async fn transfer(&self, request: &TransferRequest) -> Result<ClusterStatus, Error> {
         self.json(self.request(Method::POST, routes::CLUSTER_TRANSFER).json(request)).await
     }
 
-    /// Settings of the cluster.
+    /// Returns the cluster settings.
     pub async fn settings(&self) -> Result<ClusterSettings, Error> {
         self.read(routes::CLUSTER_SETTINGS, &()).await
     }
 
-    /// Changes settings of the cluster; answers with all of them.
+    /// Updates cluster settings and returns all of them.
     pub async fn patch_settings(
         &self,
         patch: &ClusterSettingsPatch,
@@ -79,34 +79,34 @@ impl Client {
         self.json(self.request(Method::PATCH, routes::CLUSTER_SETTINGS).json(patch)).await
     }
 
-    /// Nodes of the cluster.
+    /// Lists the nodes of the cluster.
     pub async fn nodes(&self) -> Result<NodeList, Error> {
         self.read(routes::NODES, &()).await
     }
 
-    /// A node by id or name.
+    /// Returns a node by id or name.
     pub async fn node(&self, node: &str) -> Result<NodeView, Error> {
         self.read(&node_path(node), &()).await
     }
 
-    /// Changes what administrators say about a node, by id or name.
+    /// Updates the administrator-managed fields of a node, given by id or name.
     pub async fn patch_node(&self, node: &str, patch: &NodePatch) -> Result<NodeView, Error> {
         self.json(self.request(Method::PATCH, &node_path(node)).json(patch)).await
     }
 
-    /// Removes a node, by id or name, from the cluster for good; answers with what it was. One that
-    /// is ready is removed only by `force`.
+    /// Permanently removes a node, given by id or name, and returns its last state. Removing a
+    /// ready node requires `force`.
     pub async fn remove_node(&self, node: &str, force: bool) -> Result<NodeRemoved, Error> {
         let request = self.request(Method::DELETE, &node_path(node));
         self.json(request.query(&NodeRemoveQuery { force })).await
     }
 
-    /// The program a node runs, by id or name.
+    /// Returns information about the binary of a node, given by id or name.
     pub async fn program(&self, node: &str) -> Result<ProgramInfo, Error> {
         self.get(&program_path(node), &()).await
     }
 
-    /// Gives a node, by id or name, another program, which it runs on trial until
+    /// Uploads a new binary to a node, given by id or name. The node runs it on trial until
     /// [`Client::end_trial`].
     pub async fn put_program<E>(
         &self,
@@ -123,24 +123,24 @@ impl Client {
         patient.json(request.body(reqwest::Body::wrap_stream(body))).await
     }
 
-    /// Ends the trial of the program a node, by id or name, was given.
+    /// Confirms or rolls back the trial binary of a node, given by id or name.
     pub async fn end_trial(&self, node: &str, end: TrialEnd) -> Result<ProgramInfo, Error> {
         let path = routes::NODE_PROGRAM_TRIAL.replace("{end}", end.as_str());
         let path = path.replace("{node}", &escape(node));
         self.json(self.request(Method::POST, &path)).await
     }
 
-    /// Makes a join token.
+    /// Creates a join token.
     pub async fn create_token(&self, wanted: &TokenCreate) -> Result<TokenCreated, Error> {
         self.json(self.request(Method::POST, routes::TOKENS).json(wanted)).await
     }
 
-    /// Makes a key and a certificate for a user.
+    /// Creates a key and a certificate for a user.
     pub async fn create_user(&self, request: &UserCreate) -> Result<UserCreated, Error> {
         self.json(self.request(Method::POST, routes::USERS).json(request)).await
     }
 
-    /// Makes a link that signs a browser in at the dashboard of a node.
+    /// Creates a link that signs a browser in to a node's dashboard.
     pub async fn create_dashboard_link(
         &self,
         request: &DashboardLinkCreate,
@@ -148,7 +148,7 @@ impl Client {
         self.json(self.request(Method::POST, routes::DASHBOARD_LINKS).json(request)).await
     }
 
-    /// Join tokens.
+    /// Lists join tokens.
     pub async fn tokens(&self) -> Result<TokenList, Error> {
         self.read(routes::TOKENS, &()).await
     }
@@ -159,17 +159,17 @@ impl Client {
         self.json(self.request(Method::DELETE, &path)).await
     }
 
-    /// Issued certificates.
+    /// Lists issued certificates.
     pub async fn certificates(&self) -> Result<CertificateList, Error> {
         self.read(routes::CERTIFICATES, &()).await
     }
 
-    /// Has the key of this node signed anew; for nodes.
+    /// Renews the calling node's certificate. For nodes only.
     pub async fn renew(&self, request: &CertificateRequest) -> Result<CertificateAnswer, Error> {
         self.json(self.request(Method::POST, routes::CERTIFICATES).json(request)).await
     }
 
-    /// Revokes a certificate by its serial number, or all of a node or user by name.
+    /// Revokes a certificate by serial number, or all certificates of a node or user by name.
     pub async fn revoke(
         &self,
         serial_or_name: &str,
@@ -179,22 +179,22 @@ impl Client {
         self.json(self.request(Method::POST, &path).json(request)).await
     }
 
-    /// The authorities of the cluster and who trusts them.
+    /// Returns the cluster's CAs and which nodes trust them.
     pub async fn authorities(&self) -> Result<AuthoritiesInfo, Error> {
         self.read(routes::CLUSTER_AUTHORITIES, &()).await
     }
 
-    /// Takes a step of replacing the authority.
+    /// Runs one step of a CA rotation.
     pub async fn rotate(&self, request: &RotateRequest) -> Result<AuthoritiesInfo, Error> {
         self.json(self.request(Method::POST, routes::CLUSTER_AUTHORITIES).json(request)).await
     }
 
-    /// How a change reaches the replicas of a `containers` object, and its former definitions.
+    /// Returns the rollout state and history of a `containers` object.
     pub async fn rollout(&self, group: &str, name: &str) -> Result<RolloutView, Error> {
         self.read(&object_path(routes::ROLLOUT, group, name), &()).await
     }
 
-    /// Pauses, resumes, promotes or undoes a rollout; `to` is the generation to go back to, for
+    /// Pauses, resumes, promotes or undoes a rollout. `to` is the target generation for
     /// [`RolloutAction::Undo`].
     pub async fn change_rollout(
         &self,
@@ -208,17 +208,17 @@ impl Client {
         self.json(self.request(Method::POST, &path).query(&RolloutQuery { to })).await
     }
 
-    /// Git repositories and how the cluster compares with them.
+    /// Lists Git repositories and their sync status.
     pub async fn gitops(&self) -> Result<GitopsList, Error> {
         self.read(routes::GITOPS, &()).await
     }
 
-    /// One of them, object by object.
+    /// Returns the sync status of one repository, per object.
     pub async fn gitops_of(&self, group: &str, name: &str) -> Result<GitopsView, Error> {
         self.read(&object_path(routes::GITOPS_ONE, group, name), &()).await
     }
 
-    /// Has a repository looked at, or applied.
+    /// Requests a refresh or sync of a repository.
     pub async fn request_gitops(
         &self,
         group: &str,
@@ -229,7 +229,7 @@ impl Client {
         self.json(self.request(Method::POST, &path.replace("{action}", action.as_str()))).await
     }
 
-    /// Removes a `gitops` object and leaves what came from its repository.
+    /// Removes a `gitops` object but keeps the objects synced from its repository.
     pub async fn release_gitops(&self, group: &str, name: &str) -> Result<GitopsRequested, Error> {
         let path = object_path(routes::GITOPS_ACTION, group, name);
         self.json(self.request(Method::POST, &path.replace("{action}", routes::GITOPS_RELEASE)))
@@ -247,7 +247,7 @@ impl Client {
         self.json(self.request(Method::POST, &path).json(change)).await
     }
 
-    /// What is wrong now, and who was told of it.
+    /// Lists active alerts and the state of their receivers.
     pub async fn alerts(&self) -> Result<AlertList, Error> {
         self.read(routes::ALERTS, &()).await
     }
@@ -257,22 +257,22 @@ impl Client {
         self.json(self.request(Method::POST, routes::ALERTS_TEST)).await
     }
 
-    /// Processors and memory that nodes and replicas use.
+    /// Returns the CPU and memory usage of nodes and replicas.
     pub async fn usage(&self, query: &UsageQuery) -> Result<UsageList, Error> {
         self.json(self.request(Method::GET, routes::USAGE).query(query)).await
     }
 
-    /// Volumes with data of replicas, and the nodes that have them.
+    /// Lists the volumes that hold replica data, and their nodes.
     pub async fn volumes(&self) -> Result<VolumeList, Error> {
         self.read(routes::VOLUMES, &()).await
     }
 
-    /// Says which node has the data of a volume.
+    /// Declares which node holds the data of a volume.
     pub async fn place_volume(&self, place: &VolumePlace) -> Result<VolumePlaced, Error> {
         self.json(self.request(Method::POST, routes::VOLUMES).json(place)).await
     }
 
-    /// Forgets where the data of a replica, or of all replicas of an object, are.
+    /// Forgets the data location of one replica or of all replicas of an object.
     pub async fn forget_volumes(
         &self,
         group: &str,
@@ -284,20 +284,20 @@ impl Client {
         self.json(self.request(Method::DELETE, &path).query(&VolumeForget { volume })).await
     }
 
-    /// Why replicas are where they are; `name` is that of a `containers` object or the generated
-    /// name of one replica.
+    /// Explains replica placement. `name` is a `containers` object or the generated name of one
+    /// replica.
     pub async fn explain(&self, group: &str, name: &str) -> Result<PlacementExplanation, Error> {
         self.read(&object_path(routes::EXPLAIN, group, name), &()).await
     }
 
-    /// Where the replicas of the documents of `body` would go, without applying them.
+    /// Returns where the replicas defined in `body` would be placed, without applying them.
     pub async fn plan(&self, query: &ApplyQuery, body: String) -> Result<PlacementPlan, Error> {
         let request = self.reading_request(Method::POST, routes::PLAN).query(query);
         self.json(with_body(request.header(header::CONTENT_TYPE, YAML), body)).await
     }
 }
 
-/// How long a program may take to get to a node.
+/// Timeout for uploading a binary to a node.
 const UPLOAD: Duration = Duration::from_mins(10);
 
 fn program_path(node: &str) -> String {

@@ -1,4 +1,4 @@
-//! One cluster, one set of credentials: building requests and reading answers.
+//! The connection to one cluster with one set of credentials: sends requests and reads responses.
 
 use std::{fmt, sync::Arc, time::Duration};
 
@@ -13,14 +13,14 @@ use crate::{
     within::{self, Connect},
 };
 
-/// How long to wait for what.
+/// Client timeouts.
 #[derive(Debug, Clone, Copy)]
 pub struct Options {
-    /// For a connection, TLS included.
+    /// Timeout for connecting, including the TLS handshake.
     pub connect: Duration,
-    /// For the complete answer of a request that is not a stream.
+    /// Timeout for the complete response to a non-streaming request.
     pub answer: Duration,
-    /// For the next part of a stream; the cluster says something at least this often.
+    /// Idle timeout for streams. The cluster sends something at least this often.
     pub silence: Duration,
 }
 
@@ -34,23 +34,23 @@ impl Default for Options {
     }
 }
 
-/// A client of one control API. Cheap to clone; connections are shared and kept.
+/// A client for one control API. Cheap to clone; connections are pooled and shared.
 #[derive(Debug, Clone)]
 pub struct Client {
     http: reqwest::Client,
     way: Way,
     url: Arc<str>,
     options: Options,
-    /// Whether reads ask for the node's own copy.
+    /// Whether reads are served from the node's local copy.
     stale: bool,
 }
 
-/// How requests get there.
+/// The transport for requests.
 #[derive(Clone)]
 pub(crate) enum Way {
-    /// Over the network, with these settings and the credentials in them.
+    /// Over the network, with this TLS configuration and its credentials.
     Network(Arc<ClientConfig>),
-    /// To a part of this process.
+    /// In-process.
     Within(Connect),
 }
 
@@ -61,7 +61,7 @@ impl fmt::Debug for Way {
 }
 
 impl Client {
-    /// A client of the cluster a context is of.
+    /// Creates a client for a context's cluster.
     ///
     /// # Errors
     /// [`Error::Context`] and [`Error::Credentials`] when the bundle cannot be used.
@@ -70,10 +70,10 @@ impl Client {
         Self::with_credentials(context.api_url(), &credentials, options)
     }
 
-    /// A client of the control API at `url` (`https://host:port`).
+    /// Creates a client for the control API at `url` (`https://host:port`).
     ///
     /// # Errors
-    /// [`Error::Credentials`] when they cannot be used.
+    /// [`Error::Credentials`] when the credentials cannot be used.
     pub fn with_credentials(
         url: &str,
         credentials: &Credentials,
@@ -95,13 +95,13 @@ impl Client {
         Ok(Self { http, way: Way::Network(Arc::new(tls)), url, options, stale: false })
     }
 
-    /// A client of a control API in this process. `connect` makes a connection to it, HTTP without TLS, which
-    /// says on whose behalf requests are; `url` is what it is called in messages.
+    /// Creates a client for a control API in this process. `connect` opens a plain HTTP connection
+    /// that carries the caller's identity. `url` is only used in messages.
     ///
     /// # Errors
-    /// When the system has no memory for it.
+    /// When the HTTP client cannot be initialised.
     pub fn within(url: &str, connect: Connect, options: Options) -> Result<Self, Error> {
-        // It only puts requests together. Trusting nobody, it could send none.
+        // This HTTP client only builds requests. With no trusted roots, it could not send any.
         let provider = Arc::new(rustls::crypto::ring::default_provider());
         let tls = ClientConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()
@@ -114,19 +114,19 @@ impl Client {
         Ok(Self { http, way: Way::Within(connect), url, options, stale: false })
     }
 
-    /// The same, whose reads of stored things, if `stale`, ask for the own copy of the node at
-    /// [`Client::url`] ([`ReadQuery`]): it may be behind, and it is there without quorum too.
+    /// Returns a copy that, if `stale` is set, reads from the local copy of the node at
+    /// [`Client::url`] ([`ReadQuery`]). Such reads may be out of date, but work without a quorum.
     #[must_use]
     pub fn reading(&self, stale: bool) -> Self {
         Self { stale, ..self.clone() }
     }
 
-    /// The same, that waits so long for the complete answer of a request.
+    /// Returns a copy with a different response timeout.
     pub(crate) fn answering_within(&self, answer: Duration) -> Self {
         Self { options: Options { answer, ..self.options }, ..self.clone() }
     }
 
-    /// Address of the control API, `https://host:port`.
+    /// Returns the address of the control API, `https://host:port`.
     pub fn url(&self) -> &str {
         &self.url
     }
@@ -143,7 +143,7 @@ impl Client {
         self.http.request(method, format!("{}{path}", self.url))
     }
 
-    /// Sends, and waits for the beginning of the answer.
+    /// Sends a request and waits for the response headers.
     pub(crate) async fn execute(
         &self,
         request: reqwest::RequestBuilder,
@@ -158,7 +158,8 @@ impl Client {
         }
     }
 
-    /// Sends; success or the cluster's own error. For streams there is no limit on the whole.
+    /// Sends a request and converts an error status to an `Error`. The timeout does not cover the
+    /// body, so streams are unlimited.
     pub(crate) async fn send(
         &self,
         request: reqwest::RequestBuilder,
@@ -174,7 +175,7 @@ impl Client {
         Err(self.refusal(response).await)
     }
 
-    /// Sends and reads a JSON answer.
+    /// Sends a request and parses the JSON response.
     pub(crate) async fn json<T: DeserializeOwned>(
         &self,
         request: reqwest::RequestBuilder,
@@ -194,12 +195,12 @@ impl Client {
         self.json(self.request(Method::GET, path).query(query)).await
     }
 
-    /// A request for stored things.
+    /// Builds a request that reads stored state and honours `stale`.
     pub(crate) fn reading_request(&self, method: Method, path: &str) -> reqwest::RequestBuilder {
         self.request(method, path).query(&ReadQuery { stale: self.stale })
     }
 
-    /// Reads stored things.
+    /// Reads stored state.
     pub(crate) async fn read<T: DeserializeOwned>(
         &self,
         path: &str,
@@ -208,7 +209,7 @@ impl Client {
         self.json(self.reading_request(Method::GET, path).query(query)).await
     }
 
-    /// The envelope of an answer that is not a success.
+    /// Reads the error envelope of a failed response.
     async fn refusal(&self, response: reqwest::Response) -> Error {
         let status = response.status().as_u16();
         let url = response.url().path().to_owned();
@@ -228,8 +229,8 @@ impl Client {
     }
 }
 
-/// Reads an error envelope; anything else is a protocol error, except for the few statuses that
-/// layers below the API answer on their own.
+/// Parses an error envelope. Any other body is a protocol error, except for the few statuses that
+/// layers below the API send themselves.
 pub(crate) fn refusal(url: &str, status: u16, body: &[u8]) -> Error {
     if let Ok(body) = serde_json::from_slice::<ErrorBody>(body) {
         return body.error.into();

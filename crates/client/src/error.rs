@@ -1,13 +1,13 @@
-//! What can go wrong between a client and a cluster.
+//! Client errors.
 
 use std::{error::Error as StdError, time::Duration};
 
 use smr_wire::{ApiError, Code};
 
-/// The cause of a transport failure, as the libraries below report it.
+/// The cause of a transport failure, as reported by the underlying libraries.
 pub(crate) type Cause = Box<dyn StdError + Send + Sync>;
 
-/// A request that was not answered with success.
+/// The error of a failed request.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
@@ -16,42 +16,42 @@ pub enum Error {
     Unreachable {
         /// Address of the control API.
         url: String,
-        /// Why.
+        /// The cause.
         source: Cause,
     },
-    /// The two sides do not accept each other's certificates.
+    /// The TLS handshake failed, because one side rejects the other's certificate.
     #[error("no secure connection to the cluster at `{url}`")]
     Tls {
         /// Address of the control API.
         url: String,
-        /// Why.
+        /// The cause.
         source: Cause,
     },
-    /// The connection broke before the answer was complete.
+    /// The connection broke before the response was complete.
     #[error("the connection to the cluster at `{url}` was lost")]
     Lost {
         /// Address of the control API.
         url: String,
-        /// Why.
+        /// The cause.
         source: Cause,
     },
-    /// No answer in time.
+    /// The request timed out.
     #[error("the cluster at `{url}` did not answer within {} s", after.as_secs())]
     Timeout {
         /// Address of the control API.
         url: String,
-        /// How long was waited.
+        /// The timeout that expired.
         after: Duration,
     },
-    /// The cluster answered that it cannot or will not.
+    /// The cluster responded with an error.
     #[error(transparent)]
     Api(Box<ApiError>),
-    /// The answer is not what this version of the protocol says.
+    /// The response violates this version of the protocol.
     #[error("`{url}` did not answer as a control API does: {what}")]
     Protocol {
-        /// What was asked.
+        /// The requested path.
         url: String,
-        /// What is wrong with the answer.
+        /// The problem with the response.
         what: String,
     },
     /// The credentials cannot be used.
@@ -63,33 +63,36 @@ pub enum Error {
     /// A download failed.
     #[error("cannot download `{url}`")]
     Download {
-        /// What was downloaded.
+        /// The download URL.
         url: String,
-        /// Why.
+        /// The cause.
         source: Cause,
     },
-    /// A download was answered with something else than success.
+    /// A download returned an error status.
     #[error("definition not found at specific URL: `{url}` answered {status}")]
     DownloadStatus {
-        /// What was downloaded.
+        /// The download URL.
         url: String,
         /// The HTTP status.
         status: u16,
     },
-    /// A download is larger than a definition may be.
+    /// A download exceeds the size limit.
     #[error("`{url}` is larger than {limit} bytes")]
     DownloadTooLarge {
-        /// What was downloaded.
+        /// The download URL.
         url: String,
-        /// The most that is accepted.
+        /// The limit in bytes.
         limit: usize,
     },
 }
 
 impl Error {
-    /// The same, in the words of who typed flags and not the fields of a request. Each field comes
-    /// with its flag and what was typed: `parameter `ttlSeconds` cannot be `1`` becomes ``--ttl`
-    /// cannot be `1s``. Without a typed text the value stays as it is.
+    /// Rewrites an invalid-parameter error to name the command-line flag instead of the request
+    /// field.
+    ///
+    /// Each entry of `flags` is a field, its flag and the value as typed. For example, an error
+    /// about the field `ttlSeconds` with value `1` becomes one about `--ttl` with value `1s`.
+    /// Without a typed value, the server's value is kept.
     #[must_use]
     pub fn in_flags(self, flags: &[(&str, &str, Option<String>)]) -> Self {
         let Self::Api(mut error) = self else { return self };
@@ -103,7 +106,7 @@ impl Error {
         Self::Api(error)
     }
 
-    /// Whether another try may do better.
+    /// Returns whether a retry may succeed.
     pub fn is_transient(&self) -> bool {
         self.is_unreachable()
             || matches!(
@@ -112,7 +115,7 @@ impl Error {
             )
     }
 
-    /// Whether the cluster could not be reached, as opposed to having refused.
+    /// Returns whether the cluster was unreachable, as opposed to rejecting the request.
     pub fn is_unreachable(&self) -> bool {
         matches!(
             self,
@@ -120,7 +123,7 @@ impl Error {
         )
     }
 
-    /// The code of the cluster's refusal.
+    /// Returns the API error code, if the cluster responded with one.
     pub fn code(&self) -> Option<Code> {
         match self {
             Self::Api(err) => Some(err.code),
@@ -128,7 +131,7 @@ impl Error {
         }
     }
 
-    /// The next command or setting to try.
+    /// Returns a command or setting to try next.
     #[must_use]
     pub fn hint(&self) -> Option<String> {
         match self {
@@ -164,7 +167,7 @@ impl From<ApiError> for Error {
     }
 }
 
-/// What kind of transport failure `err` is, by what is below it.
+/// Classifies a transport failure by its cause chain.
 pub(crate) fn transport(url: &str, err: Cause, connecting: bool) -> Error {
     let url = url.to_owned();
     if chain(&*err).into_iter().any(is_tls) {
@@ -188,8 +191,8 @@ fn chain<'a>(err: &'a (dyn StdError + 'static)) -> Vec<&'a (dyn StdError + 'stat
     causes
 }
 
-/// Whether it is a TLS error, however deeply wrapped: an I/O error does not count what it carries
-/// as its source.
+/// Returns whether this is a TLS error, even one wrapped in I/O errors, whose `source` skips the
+/// wrapped error.
 fn is_tls(err: &(dyn StdError + 'static)) -> bool {
     err.downcast_ref::<rustls::Error>().is_some()
         || err
@@ -198,12 +201,12 @@ fn is_tls(err: &(dyn StdError + 'static)) -> bool {
             .is_some_and(|carried| is_tls(carried))
 }
 
-/// The innermost cause of `err`.
+/// Returns the innermost cause of `err`.
 pub(crate) fn root(err: &(dyn StdError + 'static)) -> Cause {
     Box::new(Root::of(err))
 }
 
-/// The innermost cause: the layers in between only repeat that a request failed.
+/// The innermost cause of an error. The outer layers only repeat that a request failed.
 #[derive(Debug)]
 struct Root(String);
 

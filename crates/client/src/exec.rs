@@ -1,4 +1,4 @@
-//! Commands in containers, over a websocket.
+//! Runs commands in containers over a WebSocket.
 
 use std::sync::Arc;
 
@@ -25,7 +25,7 @@ use crate::{
     error::{Cause, transport},
 };
 
-/// What the websocket is on.
+/// The transport underneath the WebSocket.
 trait Io: AsyncRead + AsyncWrite + Send + Unpin {}
 impl<S: AsyncRead + AsyncWrite + Send + Unpin> Io for S {}
 
@@ -44,12 +44,12 @@ pub struct ExecInput {
     sink: SplitSink<Socket, Message>,
 }
 
-/// What a running command says.
+/// The output of a running command.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ExecOutput {
-    /// It wrote something.
+    /// Bytes that the command wrote.
     Bytes(LogSource, Bytes),
-    /// It ended with this code; nothing follows.
+    /// The exit code. This is always the last item.
     Exit(i64),
 }
 
@@ -57,12 +57,13 @@ impl Client {
     /// Runs a command in the container of a replica.
     ///
     /// # Errors
-    /// [`Error::Api`] when the cluster refuses; the rest when it cannot be reached.
+    /// [`Error::Api`] when the cluster rejects the request, and the other variants when it is
+    /// unreachable.
     pub async fn exec(&self, group: &str, replica: &str, query: &ExecQuery) -> Result<Exec, Error> {
         self.open_session(routes::EXEC, &replica_path(routes::EXEC, group, replica), query).await
     }
 
-    /// Runs a command in a new container beside a replica.
+    /// Runs a command in a one-off container next to a replica.
     ///
     /// # Errors
     /// As for [`exec`](Self::exec).
@@ -88,7 +89,7 @@ impl Client {
         path: &str,
         query: &ExecQuery,
     ) -> Result<Exec, Error> {
-        // Only to have the query encoded by the same code as all others.
+        // Build a request only to encode the query the same way as everywhere else.
         let url = self.request(http::Method::GET, path).query(query).build();
         let url = url.map_err(|err| self.failure(err))?.url().clone();
         let unreachable = |err: Cause| transport(self.url(), err, true);
@@ -131,7 +132,7 @@ impl Client {
 }
 
 impl Exec {
-    /// Takes the sides apart, so that input and output can run at the same time.
+    /// Splits the session so that input and output can run concurrently.
     pub fn split(self) -> (ExecInput, BoxStream<'static, Result<ExecOutput, Error>>) {
         let url: Arc<str> = self.url.into();
         let state = Some((self.messages, url));
@@ -152,7 +153,7 @@ impl Exec {
     }
 }
 
-/// One message; `None` for those that say nothing (pings).
+/// Decodes a message. Returns `None` for messages without content, such as pings.
 fn read(message: Message, url: &str) -> Option<Result<ExecOutput, Error>> {
     let protocol = |what: String| Error::Protocol { url: routes::EXEC.to_owned(), what };
     match message {
@@ -185,7 +186,7 @@ fn lost(url: &str) -> Error {
 }
 
 impl ExecInput {
-    /// Sends input; nothing is sent for an empty piece.
+    /// Sends input. An empty chunk is skipped.
     pub async fn write(&mut self, bytes: Bytes) -> Result<(), Error> {
         if bytes.is_empty() {
             return Ok(());
@@ -193,12 +194,12 @@ impl ExecInput {
         self.send(Message::Binary(bytes)).await
     }
 
-    /// Ends the input.
+    /// Closes the command's standard input.
     pub async fn end(&mut self) -> Result<(), Error> {
         self.send(Message::Binary(Bytes::new())).await
     }
 
-    /// Tells the size of the terminal.
+    /// Sends the terminal size.
     pub async fn resize(&mut self, width: u16, height: u16) -> Result<(), Error> {
         let control = ExecControl::Resize(Resize { width, height });
         let text = serde_json::to_string(&control).expect("numbers are JSON");

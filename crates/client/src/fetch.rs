@@ -1,4 +1,4 @@
-//! Downloads of definitions from anywhere.
+//! Downloads definitions from arbitrary URLs.
 
 use std::{sync::Arc, time::Duration};
 
@@ -7,11 +7,11 @@ use rustls::{ClientConfig, RootCertStore};
 
 use crate::{Error, error::root};
 
-/// Most of a text that is downloaded.
+/// Size limit for a downloaded text.
 const TEXT_LIMIT: usize = 16 << 20;
 
-/// Downloads a text. Certificates are checked against the public roots built in; `http` is taken
-/// as it is.
+/// Downloads a text. Certificates are verified against the built-in public roots. Plain `http` is
+/// accepted without verification.
 ///
 /// # Errors
 /// [`Error::Download`], [`Error::DownloadStatus`], [`Error::DownloadTooLarge`].
@@ -19,7 +19,8 @@ pub async fn fetch_text(url: &str, timeout: Duration) -> Result<String, Error> {
     text_of(url, fetch_bytes(url, timeout, &|_| TEXT_LIMIT).await?)
 }
 
-/// Downloads a text or, if `is_archive` says so of how it begins, an archive of at most `limit` bytes.
+/// Downloads a text, or an archive of at most `limit` bytes if `is_archive` recognises the first
+/// bytes.
 ///
 /// # Errors
 /// As [`fetch_text`].
@@ -37,12 +38,12 @@ pub async fn fetch_text_or_archive(
     text_of(url, bytes).map(Download::Text)
 }
 
-/// What an address had.
+/// The content of a download.
 #[derive(Debug)]
 pub enum Download {
     /// A text.
     Text(String),
-    /// An archive as it came.
+    /// The raw bytes of an archive.
     Archive(Vec<u8>),
 }
 
@@ -51,7 +52,7 @@ fn text_of(url: &str, bytes: Vec<u8>) -> Result<String, Error> {
         .map_err(|err| Error::Download { url: url.to_owned(), source: err.into() })
 }
 
-/// Downloads anything. How much may come depends on how it begins.
+/// Downloads bytes, with a size limit that depends on the first bytes.
 async fn fetch_bytes(
     url: &str,
     timeout: Duration,
@@ -64,7 +65,7 @@ async fn fetch_bytes(
     let client = reqwest::Client::builder()
         .tls_backend_preconfigured(public_tls(url)?)
         .timeout(timeout)
-        // A redirect to plain HTTP would let anybody on the way write the definitions.
+        // A redirect to plain HTTP would let an on-path attacker replace the definitions.
         .https_only(url.starts_with("https://"))
         .user_agent(concat!("smrctl/", env!("CARGO_PKG_VERSION")))
         .build()

@@ -1,27 +1,27 @@
-//! Requests of others, sent with the user's credentials.
+//! Forwards third-party requests with the user's credentials.
 
 use bytes::Bytes;
 use http::{Method, header};
 
 use crate::{Client, Error};
 
-/// An answer as it came, refusals included.
+/// An unmodified response, which may have an error status.
 #[derive(Debug, Clone)]
 pub struct Forwarded {
     /// HTTP status.
     pub status: u16,
-    /// What the body is.
+    /// The content type of the body.
     pub content_type: String,
     /// The body.
     pub body: Bytes,
 }
 
 impl Client {
-    /// Sends a request to `path`, which may have a query, as it is. Whether the caller may ask for that is
-    /// for the caller of this to know.
+    /// Forwards a request unchanged to `path`, which may include a query. The caller is responsible
+    /// for authorising it.
     ///
     /// # Errors
-    /// When there is no answer.
+    /// When there is no response.
     pub async fn forward(
         &self,
         method: Method,

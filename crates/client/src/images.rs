@@ -1,4 +1,4 @@
-//! Images on nodes, and images that are pushed to the cluster.
+//! Methods for listing node images and pushing images to the cluster.
 
 use std::time::Duration;
 
@@ -12,18 +12,18 @@ use smr_wire::{
 
 use crate::{Client, Error};
 
-/// Asking every engine.
+/// Timeout for requests that query the engines.
 const LOOK: Duration = Duration::from_secs(60);
-/// How long an image may take to get to a node and into its engine.
+/// Timeout for uploading an image to a node and loading it into the engine.
 const UPLOAD: Duration = Duration::from_hours(6);
 
 impl Client {
-    /// The images of all nodes that answer.
+    /// Lists the images of all nodes that respond.
     pub async fn stored_images(&self) -> Result<StoredImageList, Error> {
         self.answering_within(LOOK).get(routes::IMAGES_STORED, &()).await
     }
 
-    /// What the node has of an image that is about to be pushed.
+    /// Returns which layers of an image the node already has, before a push.
     pub async fn plan_image_push(&self, push: &ImagePush) -> Result<ImagePushPlan, Error> {
         let request = self.request(Method::POST, routes::IMAGES_PUSHED).json(push);
         self.answering_within(LOOK).json(request).await
@@ -44,7 +44,7 @@ impl Client {
         patient.json(request.body(reqwest::Body::wrap_stream(archive))).await
     }
 
-    /// Lets a tag mean again what it means at its registry.
+    /// Forgets a pushed tag, so that it resolves through its registry again.
     pub async fn forget_image(&self, image: &str) -> Result<ImageForgotten, Error> {
         let query = ImageForget { image: image.to_owned() };
         self.json(self.request(Method::DELETE, routes::IMAGES_PUSHED).query(&query)).await

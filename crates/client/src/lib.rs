@@ -1,8 +1,8 @@
-//! Typed client of the control API: a method per route, streams for what does not end, and errors
-//! that say whether the cluster could not be reached or refused.
+//! A typed client for the control API, with one method per route, streams for open-ended responses,
+//! and errors that distinguish an unreachable cluster from a rejected request.
 //!
-//! Start reading at [`Client`]. Nothing here retries, reads files or looks for contexts; the
-//! caller brings credentials and decides what to do about failures.
+//! Start reading at [`Client`]. This crate never retries, reads files or looks up contexts: the
+//! caller supplies credentials and handles failures.
 
 mod api;
 mod cluster;

@@ -1,4 +1,4 @@
-//! Under which names a node is believed.
+//! Checks which host names a node's certificate is valid for.
 
 use std::sync::Arc;
 
@@ -11,8 +11,8 @@ use tokio_rustls::{
 use crate::{Client, connection::Way};
 
 impl Client {
-    /// Whether clients that reach the node of this address as `host` would believe that it is one of the cluster: its
-    /// certificate says so. `None` when it does not answer.
+    /// Returns whether the node's certificate is valid for `host`, or `None` if the handshake fails
+    /// for another reason.
     pub async fn is_known_as(&self, host: &str) -> Option<bool> {
         let Way::Network(tls) = self.way() else { return None };
         let address = self.url().trim_start_matches("https://").to_owned();

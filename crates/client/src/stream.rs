@@ -1,4 +1,4 @@
-//! Bodies that arrive in pieces: newline-delimited JSON and multiplexed log frames.
+//! Decoders for streamed bodies: newline-delimited JSON and multiplexed log frames.
 
 use std::{collections::VecDeque, time::Duration};
 
@@ -8,10 +8,10 @@ use smr_wire::{ApiError, StreamItem};
 
 use crate::error::{Error, transport};
 
-/// Longest line or frame that is accepted.
+/// Maximum size of a line or frame.
 const MAX_ITEM: usize = 16 << 20;
 
-/// Cuts a byte stream into lines.
+/// A decoder that splits a byte stream into lines.
 #[derive(Debug, Default)]
 pub struct LineDecoder {
     buffer: BytesMut,
@@ -19,12 +19,12 @@ pub struct LineDecoder {
 }
 
 impl LineDecoder {
-    /// Adds what arrived.
+    /// Appends received bytes.
     pub fn push(&mut self, bytes: &[u8]) {
         self.buffer.extend_from_slice(bytes);
     }
 
-    /// The next complete line without its end; blank lines are left out.
+    /// Returns the next complete line without its newline, skipping blank lines.
     pub fn next_line(&mut self) -> Option<Bytes> {
         while let Some(end) = self.buffer[self.searched..].iter().position(|byte| *byte == b'\n') {
             let mut line = self.buffer.split_to(self.searched + end + 1);
@@ -38,7 +38,7 @@ impl LineDecoder {
         None
     }
 
-    /// What is left after the last line end.
+    /// Takes the bytes after the last newline.
     pub fn rest(&mut self) -> Option<Bytes> {
         self.searched = 0;
         let rest = self.buffer.split().freeze();
@@ -50,7 +50,7 @@ impl LineDecoder {
     }
 }
 
-/// Where a piece of log was written to.
+/// The stream that a log chunk was written to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum LogSource {
     /// Standard output.
@@ -59,12 +59,12 @@ pub enum LogSource {
     Stderr,
 }
 
-/// A piece of a log.
+/// A chunk of a log.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LogChunk {
-    /// Where it was written to.
+    /// The stream it was written to.
     pub source: LogSource,
-    /// What was written; not necessarily whole lines.
+    /// The output, not necessarily whole lines.
     pub bytes: Bytes,
 }
 
@@ -73,27 +73,27 @@ pub struct LogChunk {
 pub enum LogFrame {
     /// Output.
     Chunk(LogChunk),
-    /// The log ends here, because of this.
+    /// The error that ended the log.
     Error(Box<ApiError>),
 }
 
-/// Takes multiplexed frames apart: stream id, three zero bytes, big-endian length, payload. Ids 0
-/// and 1 are standard output, 2 is standard error, 3 an error as JSON, which is the last frame.
+/// A decoder for multiplexed frames: a stream id, three zero bytes, a big-endian length and the
+/// payload. Ids 0 and 1 are standard output, 2 is standard error, and 3 is a final JSON error.
 #[derive(Debug, Default)]
 pub struct FrameDecoder {
     buffer: BytesMut,
 }
 
 impl FrameDecoder {
-    /// Adds what arrived.
+    /// Appends received bytes.
     pub fn push(&mut self, bytes: &[u8]) {
         self.buffer.extend_from_slice(bytes);
     }
 
-    /// The next complete frame.
+    /// Returns the next complete frame.
     ///
     /// # Errors
-    /// What is wrong with the header, or with an error from the other side.
+    /// A description of a malformed header or error frame.
     pub fn next_frame(&mut self) -> Result<Option<LogFrame>, String> {
         let Some(header) = self.buffer.first_chunk::<8>() else { return Ok(None) };
         let source = match header {
@@ -120,7 +120,7 @@ impl FrameDecoder {
     }
 }
 
-/// The pieces of a body; an error when nothing comes for `silence`, if that is given.
+/// Streams the chunks of a body. Fails if nothing arrives within `silence`, when that is set.
 pub(crate) fn chunks(
     url: String,
     response: reqwest::Response,

@@ -1,4 +1,4 @@
-//! Definitions on their way to a node, which refuses what is too large by its length alone.
+//! Uploads definitions. A node rejects an oversized body based on its `Content-Length` alone.
 
 use std::{convert::Infallible, time::Duration};
 
@@ -6,14 +6,15 @@ use bytes::Bytes;
 use futures_util::stream;
 use reqwest::{Body, RequestBuilder, header};
 
-/// A larger body waits for a refusal before it is sent: a node reads on after one for a while, but
-/// not for ever, and a client that is cut off while it sends does not see the answer.
+/// Bodies above this size are delayed so that a rejection can arrive first. A node reads for only a
+/// limited time after rejecting, and a client that is disconnected while sending never sees the
+/// response.
 const LARGE: usize = 16 << 20;
 
-/// How long it waits. A node that takes the body says nothing that could be waited for here.
+/// The delay for large bodies. It is fixed, because a node's acceptance cannot be observed here.
 const PATIENCE: Duration = Duration::from_secs(1);
 
-/// The request with a text as its body.
+/// Sets `text` as the request body.
 pub(crate) fn with_body(request: RequestBuilder, text: String) -> RequestBuilder {
     if text.len() <= LARGE {
         return request.body(text);

@@ -1,4 +1,4 @@
-//! Requests to a control API in the same process, over a stream in memory.
+//! Requests to a control API in the same process, over an in-memory stream.
 
 use std::sync::Arc;
 
@@ -9,10 +9,10 @@ use tokio::io::DuplexStream;
 
 use crate::error::Cause;
 
-/// Makes a connection to a control API in this process.
+/// A function that connects to a control API in this process.
 pub type Connect = Arc<dyn Fn() -> DuplexStream + Send + Sync>;
 
-/// Sends one request over a stream; the answer ends with it.
+/// Sends one request over a stream, which is closed after the response.
 pub(crate) async fn send(stream: DuplexStream, request: Request) -> Result<Response, Cause> {
     let url = request.url().clone();
     let mut request = http::Request::<Body>::try_from(request)?;
@@ -20,7 +20,7 @@ pub(crate) async fn send(stream: DuplexStream, request: Request) -> Result<Respo
     *request.uri_mut() = path.map_or_else(Uri::default, Uri::from);
     let (mut sender, connection) =
         hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
-    // It ends with the answer, or when nobody wants that any more.
+    // The connection task ends when the response is complete or dropped.
     tokio::spawn(async move { drop(connection.await) });
     let (parts, body) = sender.send_request(request).await?.into_parts();
     let answer = http::Response::builder().status(parts.status).url(url);

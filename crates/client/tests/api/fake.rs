@@ -1,4 +1,4 @@
-//! A TLS server that answers each request by a function.
+//! A TLS server that responds through a callback.
 
 use std::{future::Future, net::TcpListener as StdListener, sync::Arc, time::Duration};
 
@@ -15,7 +15,7 @@ use tokio_tungstenite::WebSocketStream;
 
 const DAY: Duration = Duration::from_hours(24);
 
-/// A cluster's authority.
+/// A test cluster's CA.
 pub(crate) struct World {
     authority: Authority,
 }
@@ -39,7 +39,7 @@ impl World {
         Client::with_credentials(&url, &self.user(), options).unwrap()
     }
 
-    /// Trusts this world's server and shows a certificate of another world.
+    /// Creates a client that trusts this CA's server but presents a certificate from another CA.
     pub(crate) fn client_with_certificate_of(&self, other: &World, port: u16) -> Client {
         use smr_pki::ExposeSecret as _;
         let bundle = other.user().bundle().expose_secret().to_owned();
@@ -51,7 +51,7 @@ impl World {
             Ok(credentials) => {
                 Client::with_credentials(&url, &credentials, Options::default()).unwrap()
             }
-            // Bundles that do not fit together are refused even before.
+            // An inconsistent bundle is rejected before connecting.
             Err(_) => other.client(port),
         }
     }
@@ -62,7 +62,7 @@ pub(crate) struct Request {
     pub(crate) body: String,
 }
 
-/// What is sent, in pieces; whether the connection then stays open, and is cut.
+/// A response in chunks, and whether the connection stays open afterwards.
 pub(crate) struct Answer {
     pieces: Vec<Vec<u8>>,
     stays: bool,
@@ -77,7 +77,7 @@ pub(crate) fn ok(body: &str) -> Answer {
     answer(200, body)
 }
 
-/// A chunked body; without its end if `cut`.
+/// Builds a chunked body, without the final chunk if `cut` is set.
 pub(crate) fn stream(pieces: &[&str], cut: bool) -> Answer {
     let mut sent = vec![b"HTTP/1.1 200 x\r\ntransfer-encoding: chunked\r\n\r\n".to_vec()];
     for piece in pieces {

@@ -1,4 +1,4 @@
-//! The client against a small server that answers what it is told to.
+//! Tests of the client against a fake server.
 #![allow(clippy::unwrap_used, reason = "in tests a panic with its place is what is wanted")]
 
 mod fake;
@@ -92,7 +92,7 @@ async fn certificates_of_another_cluster_are_a_matter_of_tls_in_both_directions(
     let err = ours.client(fake.port).connect().await.unwrap_err();
     assert!(matches!(err, Error::Tls { .. }), "{err:?}");
     assert!(err.is_unreachable());
-    // A client that trusts the server but shows a certificate of somebody else.
+    // A client that trusts the server but presents a certificate from another CA.
     let err = theirs.client_with_certificate_of(&ours, fake.port).connect().await.unwrap_err();
     assert!(err.is_unreachable(), "{err:?}");
 }
@@ -216,7 +216,7 @@ async fn a_command_that_is_refused_says_why() {
     assert_eq!(err.code(), Some(Code::Forbidden));
 }
 
-/// The compiler checks that a client is cheap to share.
+/// Compile-time check that a client can be cloned and shared between threads.
 const _: fn() = || {
     fn shared<T: Clone + Send + Sync>() {}
     shared::<Client>();
