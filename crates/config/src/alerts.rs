@@ -1,4 +1,4 @@
-//! `[alerts]`: who is told of trouble, and how soon.
+//! `[alerts]`: alert receivers and timing.
 
 use std::{collections::BTreeMap, fmt, ops::Range, path::PathBuf, time::Duration};
 
@@ -10,63 +10,63 @@ use crate::{
     value::{Value, bare_key, inline_table},
 };
 
-/// `[alerts]`: who is told of trouble, and how soon.
+/// `[alerts]`: alert receivers and timing.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Alerts {
-    /// Who is told, by name.
+    /// The receivers, sorted by name.
     pub receivers: Vec<Receiver>,
-    /// How long trouble lasts before somebody is told.
+    /// How long a problem must last before receivers are notified.
     pub after: Duration,
-    /// How long something may wait before that is trouble.
+    /// How long something may be pending before it counts as a problem.
     pub waiting: Duration,
-    /// How long everything has to be well before trouble is over.
+    /// Time without problems before an alert resolves.
     pub quiet: Duration,
 }
 
-/// `[alerts.receivers.NAME]`: one way to somebody.
+/// `[alerts.receivers.NAME]`: one notification target.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Receiver {
-    /// Its name.
+    /// The receiver's name.
     pub name: String,
-    /// What it takes.
+    /// The message format.
     pub kind: ReceiverType,
-    /// Its address; for mail that of the server, `smtp://` or `smtps://`.
+    /// The URL to send to. For mail, the server's `smtp://` or `smtps://` URL.
     pub url: Source,
-    /// Its token, or the password of `user`.
+    /// The token, or the password of `user`.
     pub password: Option<Source>,
-    /// Who signs in at the mail server.
+    /// The user name for the mail server.
     pub user: Option<String>,
-    /// Sender of mails.
+    /// The mail sender.
     pub from: String,
-    /// Who gets mails.
+    /// The mail recipients.
     pub to: Vec<String>,
-    /// File with certificates to trust beside the public ones.
+    /// File with additional CA certificates to trust.
     pub ca_file: Option<PathBuf>,
 }
 
-/// The form of messages.
+/// The message format of a receiver.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ReceiverType {
     /// Plain JSON.
     Webhook,
-    /// An incoming webhook of Slack, or of what takes the same: Mattermost, Rocket.Chat.
+    /// A Slack incoming webhook, or a compatible one such as Mattermost or Rocket.Chat.
     Slack,
-    /// A webhook of Discord.
+    /// A Discord webhook.
     Discord,
-    /// A topic of ntfy.
+    /// An ntfy topic.
     Ntfy,
-    /// An application of Gotify.
+    /// A Gotify application.
     Gotify,
     /// SMTP.
     Mail,
 }
 
 impl ReceiverType {
-    /// All of them.
+    /// All receiver types.
     pub const ALL: [Self; 6] =
         [Self::Webhook, Self::Slack, Self::Discord, Self::Ntfy, Self::Gotify, Self::Mail];
 
-    /// The word, as in the file.
+    /// Returns the name used in the file.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Webhook => "webhook",
@@ -78,7 +78,7 @@ impl ReceiverType {
         }
     }
 
-    /// The keys it has beside `type`.
+    /// Returns the keys allowed in addition to `type`.
     fn keys(self) -> &'static [&'static str] {
         match self {
             Self::Slack | Self::Discord => &["url", "url_file", "url_secret", "ca_file"],
@@ -99,7 +99,7 @@ impl ReceiverType {
         }
     }
 
-    /// How its addresses begin, and one of them.
+    /// Returns the allowed URL schemes and an example URL.
     fn addresses(self) -> ([&'static str; 2], &'static str) {
         match self {
             Self::Mail => (["smtp://", "smtps://"], "smtp://mail.example.com:587"),
@@ -108,14 +108,14 @@ impl ReceiverType {
     }
 }
 
-/// Where a text comes from that nobody else may read.
+/// The source of a confidential value.
 #[derive(Clone, PartialEq, Eq)]
 pub enum Source {
-    /// It is in the configuration.
+    /// A value inline in the configuration.
     Text(String),
-    /// It is all of a file.
+    /// The entire contents of a file.
     File(PathBuf),
-    /// It is in an object of the kind `secret`.
+    /// A value in a `secret` object.
     Secret {
         /// Group of the object.
         group: String,
@@ -127,7 +127,7 @@ pub enum Source {
 }
 
 impl fmt::Debug for Source {
-    /// Without the text, which may hold a token.
+    /// Omits inline text, which may contain a token.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Text(_) => f.write_str("Text(..)"),
@@ -137,12 +137,12 @@ impl fmt::Debug for Source {
     }
 }
 
-/// Checked tables by name, as they are written.
+/// Validated receiver tables by name, with their values as written.
 #[derive(Clone, Default, PartialEq)]
 pub(crate) struct Tables(BTreeMap<String, BTreeMap<String, String>>);
 
 impl fmt::Debug for Tables {
-    /// Names only: addresses may hold tokens.
+    /// Prints only the names, because URLs may contain tokens.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_set().entries(self.0.keys()).finish()
     }
@@ -179,7 +179,7 @@ impl Alerts {
 }
 
 impl Receiver {
-    /// `None` for a table that did not pass [`receivers`].
+    /// Builds a receiver. Returns `None` for a table that did not pass [`receivers`].
     fn of(name: &str, table: &BTreeMap<String, String>) -> Option<Self> {
         let text = |key: &str| table.get(key).cloned();
         let source = |key: &str| {
@@ -204,7 +204,7 @@ fn kind_of(word: &str) -> Option<ReceiverType> {
     ReceiverType::ALL.into_iter().find(|kind| kind.as_str() == word)
 }
 
-/// `group/name/key`.
+/// Parses `group/name/key`.
 fn secret_source(text: &str) -> Option<Source> {
     let mut parts = text.split('/').map(str::to_owned);
     let (group, name, key) = (parts.next()?, parts.next()?, parts.next()?);
@@ -216,7 +216,7 @@ fn addressees(text: &str) -> Vec<String> {
     text.split(',').map(|one| one.trim().to_owned()).filter(|one| !one.is_empty()).collect()
 }
 
-/// Checks the tables of `alerts.receivers`. No message repeats an address, which may hold a token.
+/// Validates the tables of `alerts.receivers`. Errors never quote a URL, which may contain a token.
 pub(crate) fn receivers(tables: &DeTable<'_>) -> Result<Tables, Vec<Fault>> {
     let mut good = BTreeMap::new();
     let mut faults = Vec::new();
@@ -235,10 +235,10 @@ pub(crate) fn receivers(tables: &DeTable<'_>) -> Result<Tables, Vec<Fault>> {
     if faults.is_empty() { Ok(Tables(good)) } else { Err(faults) }
 }
 
-/// One receiver while it is read.
+/// The validation state of one receiver.
 struct Checked<'a> {
     name: &'a str,
-    /// Where its name is written.
+    /// The span of its name.
     at: Range<usize>,
     texts: BTreeMap<String, String>,
     faults: Vec<Fault>,
@@ -286,7 +286,7 @@ impl Checked<'_> {
         self.complete(kind);
     }
 
-    /// What is needed is there, and once.
+    /// Checks that required keys are present and that no alternatives conflict.
     fn complete(&mut self, kind: ReceiverType) {
         let has = |key: &str| self.texts.contains_key(key);
         let count = |keys: &[&str]| keys.iter().filter(|key| has(key)).count();
@@ -305,7 +305,7 @@ impl Checked<'_> {
                 "needs user together with password_file or password_secret",
             ),
         ];
-        // A key that was refused is not missing as well.
+        // Do not also report a rejected key as missing.
         if self.faults.is_empty() {
             for (_, message) in wrong.into_iter().filter(|(is_wrong, _)| *is_wrong) {
                 self.fault("", message);
@@ -314,7 +314,7 @@ impl Checked<'_> {
     }
 }
 
-/// One line of text; `to` may be a list.
+/// Reads a value as one line of text. `to` may also be a list.
 fn text_of(key: &str, value: &DeValue<'_>) -> Option<String> {
     let text = match value {
         DeValue::Array(items) if key == "to" => {
@@ -326,7 +326,7 @@ fn text_of(key: &str, value: &DeValue<'_>) -> Option<String> {
     (!text.is_empty() && !text.contains(char::is_control)).then_some(text)
 }
 
-/// What is wrong with a text.
+/// Returns the error message for an invalid value, if any.
 fn complaint(kind: ReceiverType, key: &str, text: &str) -> Option<String> {
     let is_mailbox =
         |text: &str| text.split_once('@').is_some_and(|(a, b)| !a.is_empty() && !b.is_empty());

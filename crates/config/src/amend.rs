@@ -1,10 +1,10 @@
-//! Keys written into a file that somebody else wrote, too: everything else in it stays as it is.
+//! Edits keys in a user-maintained configuration file, preserving everything else.
 
 use crate::{Config, Host, Override, field::FIELDS};
 
 impl Config {
-    /// The text of a file with the keys of `overrides` in it, with the values that they have here. `None` where that cannot
-    /// be done without changing what else the text means.
+    /// Returns `text` with the keys of `overrides` set to their values in this configuration.
+    /// Returns `None` if that would change the meaning of the rest of the file.
     pub fn written_into(&self, text: &str, overrides: &[Override], host: &Host) -> Option<String> {
         let mut lines: Vec<String> = text.lines().map(str::to_owned).collect();
         for Override { key, .. } in overrides {
@@ -14,14 +14,15 @@ impl Config {
         }
         let mut written = lines.join("\n");
         written.push('\n');
-        // Values over several lines and tables in other spellings are not for line-wise work: whatever went wrong shows here.
+        // Line-based editing cannot handle multi-line values or other table syntax. Parse the
+        // result again to detect any damage.
         let before = Self::parse(text, "", host).ok()?.override_with(overrides).ok()?;
         let after = Self::parse(&written, "", host).ok()?;
         (before.render() == after.render()).then_some(written)
     }
 }
 
-/// Sets a key in its section, which is added when it is not there.
+/// Sets a key in its section, adding the section if it is missing.
 fn set(lines: &mut Vec<String>, section: &str, name: &str, value: &str) {
     let line = format!("{name} = {value}");
     let header = |text: &str| {

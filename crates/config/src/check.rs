@@ -1,4 +1,4 @@
-//! Checks one value against its field's kind.
+//! Validates a single value against the kind of its field.
 
 use std::{
     collections::BTreeMap,
@@ -16,8 +16,8 @@ use crate::{
     value::{Value, bare_key, quote},
 };
 
-/// What is wrong with a value: where inside it (`[0]`, `.zone`), the byte range inside the
-/// document if it is not the whole value, and what to write.
+/// An error in a value: the path within it (`[0]`, `.zone`), the byte range in the document unless
+/// it is the whole value, and the message.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Fault {
     pub(crate) inside: String,
@@ -27,10 +27,10 @@ pub(crate) struct Fault {
 
 type Faults = Vec<Fault>;
 
-/// The word of [`Kind::Age`] for never.
+/// The value of [`Kind::Age`] that means never.
 const OFF: &str = "off";
 
-/// The checked value. `raw` is the value as written, for messages about the whole of it.
+/// Validates a value. `raw` is its source text, used in error messages.
 pub(crate) fn value(
     kind: Kind,
     found: &DeValue<'_>,
@@ -101,7 +101,7 @@ pub(crate) fn value(
     }
 }
 
-/// "x is a string; write ...".
+/// Formats a type error such as "x is a string; write ...".
 pub(crate) fn wrong_type(found: &DeValue<'_>, raw: &str, what: &str, example: &str) -> String {
     let kind = match found {
         DeValue::String(_) => "a string",
@@ -120,7 +120,7 @@ pub(crate) fn wrong_type(found: &DeValue<'_>, raw: &str, what: &str, example: &s
     format!("{shown} is {kind}; write {what}{example}")
 }
 
-/// A value as written, on one line and not long.
+/// Collapses source text to one line and truncates it.
 pub(crate) fn shorten(raw: &str) -> String {
     const MOST: usize = 60;
     let line: String = raw.split_whitespace().collect::<Vec<_>>().join(" ");
@@ -138,7 +138,7 @@ fn whole(message: String) -> Faults {
     vec![Fault { inside: String::new(), span: None, message }]
 }
 
-/// A value as found in the document.
+/// A value as written in the document.
 #[derive(Clone, Copy)]
 struct Written<'a> {
     found: &'a DeValue<'a>,
@@ -204,7 +204,8 @@ fn duration(written: Written<'_>, min: Duration, max: Duration) -> Result<Value,
     }
 }
 
-/// A duration or [`OFF`], which a mistake names: people write `never`, `0` or `false` for it.
+/// Validates a duration or [`OFF`]. Errors mention the latter, because users try `never`, `0` or
+/// `false`.
 fn age(written: Written<'_>, min: Duration, max: Duration) -> Result<Value, Faults> {
     duration(written, min, max).map_err(|mut faults| {
         for fault in &mut faults {
@@ -264,7 +265,7 @@ fn addresses(written: Written<'_>, empty: bool) -> Result<Value, Faults> {
     Ok(Value::Addresses(addresses))
 }
 
-/// `host:port` of one machine, as it is dialled.
+/// Validates and normalises the `host:port` of a single machine.
 fn peer(text: &str, example: &str) -> Result<String, String> {
     match host_and_port(text) {
         Some((host, Some(port))) => Ok(joined(&host, port)),
@@ -275,7 +276,7 @@ fn peer(text: &str, example: &str) -> Result<String, String> {
     }
 }
 
-/// `https://host:port`, without a path.
+/// Validates and normalises a URL to `https://host:port`, without a path.
 fn url(text: &str) -> Result<String, String> {
     const PORT: u16 = 1443;
     let example = "\"https://node-1.example.com:1443\"";
@@ -289,7 +290,7 @@ fn url(text: &str) -> Result<String, String> {
     }
 }
 
-/// The host, in lower case and without brackets, and the port.
+/// Splits an address into its host, in lower case and without brackets, and its port.
 pub(crate) fn host_and_port(text: &str) -> Option<(String, Option<u16>)> {
     if let Ok(ip) = text.parse::<IpAddr>() {
         return is_machine(ip).then(|| (ip.to_string(), None));
@@ -306,7 +307,7 @@ pub(crate) fn host_and_port(text: &str) -> Option<(String, Option<u16>)> {
         Some((name, port)) => (name, Some(port.parse().ok().filter(|port| *port != 0)?)),
         None => (text, None),
     };
-    // What ends in a number was meant to be an address.
+    // A name that ends in a number is a malformed IP address.
     let is_number = |label: &str| label.bytes().all(|byte| byte.is_ascii_digit());
     if name.contains('*') || name.rsplit('.').next().is_none_or(is_number) {
         return None;
@@ -314,7 +315,7 @@ pub(crate) fn host_and_port(text: &str) -> Option<(String, Option<u16>)> {
     Some((domain(name).ok()?, port))
 }
 
-/// Host and port in one text; IPv6 addresses in brackets.
+/// Joins a host and a port, putting IPv6 addresses in brackets.
 pub(crate) fn joined(host: &str, port: u16) -> String {
     if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
 }
@@ -347,13 +348,13 @@ fn ip(text: &str) -> Result<String, String> {
     }
 }
 
-/// Ranges that are nobody's on the Internet (RFC 1918, RFC 6598).
+/// Private and shared address ranges (RFC 1918, RFC 6598).
 const PRIVATE: [&str; 4] = ["10.0.0.0/8", "172.16.0.0/12", "192.168.0.0/16", "100.64.0.0/10"];
 
-/// A range the overlay can have, as `overlay.cidr` takes it.
+/// Parses an overlay range with the same rules as `overlay.cidr`.
 ///
 /// # Errors
-/// What is wrong with it, in words.
+/// A message that describes the problem.
 pub fn overlay_range(text: &str) -> Result<ipnet::Ipv4Net, String> {
     let net = private_net(text, "\"10.10.0.0/16\"")?;
     net.parse().map_err(|_| format!("{} is not a network", quote(text)))
@@ -386,7 +387,7 @@ fn private_net(text: &str, example: &str) -> Result<String, String> {
 }
 
 fn interface(text: &str, example: &str) -> Result<String, String> {
-    // The kernel takes 15 characters; three are for `br-`.
+    // The kernel allows 15 characters, and the `br-` prefix takes three.
     const MOST: usize = 12;
     let fits = (1..=MOST).contains(&text.len())
         && text.chars().all(|c| c.is_ascii_alphanumeric() || "_-".contains(c))

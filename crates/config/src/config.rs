@@ -16,18 +16,19 @@ use crate::{
     setting::{Origin, Settings},
 };
 
-/// Where the file is unless said otherwise.
+/// The default path of the configuration file.
 pub const DEFAULT_PATH: &str = "/etc/smr/smr.toml";
 
-/// A file longer than this is not a configuration.
+/// Maximum size of a configuration file.
 const MAX_FILE: u64 = 1 << 20;
 
-/// What some defaults depend on; given by the caller, because nothing is looked up here.
+/// Host facts that some defaults depend on. The caller supplies them, because this crate does not
+/// inspect the host.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Host {
     /// The machine's host name; its first label is the default of `node.name`.
     pub hostname: String,
-    /// Home directory of the user running; the default of `contexts.dir` is below it.
+    /// Home directory of the current user, which contains the default `contexts.dir`.
     pub home: PathBuf,
 }
 
@@ -39,7 +40,8 @@ pub struct Override {
     /// The value as text. Lists are separated by commas or written as in TOML; `node.labels` is
     /// `name=value,name=value`.
     pub value: String,
-    /// What the user typed, shown in errors instead of file and line: `--listen`, `SMR_LISTEN`.
+    /// The flag or variable that set the key (`--listen`, `SMR_LISTEN`), shown in errors instead of
+    /// a file and line.
     pub origin: String,
 }
 
@@ -83,29 +85,29 @@ pub struct Config {
     pub(crate) settings: Settings,
 }
 
-/// `[node]`: who this node is.
+/// `[node]`: the identity of this node.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Node {
     /// Name in the cluster, a DNS label.
     pub name: String,
-    /// Whether the name was set. A node that joins without one is named by the cluster.
+    /// Whether the name was set explicitly. Otherwise the cluster names the node when it joins.
     pub is_named: bool,
-    /// Number in the cluster; chosen when the node is made unless set.
+    /// Numeric id in the cluster. If unset, it is assigned when the node is created.
     pub id: Option<u64>,
-    /// DNS names it is reached at, in its certificate.
+    /// DNS names of the node, included in its certificate.
     pub domains: Vec<String>,
-    /// Addresses it is reached at, in its certificate.
+    /// IP addresses of the node, included in its certificate.
     pub ips: Vec<IpAddr>,
     /// Labels for placement.
     pub labels: BTreeMap<String, String>,
-    /// What containers do not get.
+    /// Resources that are not available to containers.
     pub reserved: Reserved,
 }
 
-/// `[node.reserved]`: kept free for the machine itself.
+/// `[node.reserved]`: resources reserved for the host.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct Reserved {
-    /// Processors.
+    /// Number of CPUs.
     pub cpu: f64,
     /// Bytes of memory.
     pub memory: u64,
@@ -114,42 +116,42 @@ pub struct Reserved {
 /// `[api]`: the control API.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Api {
-    /// Addresses it listens on; at least one.
+    /// Listen addresses, at least one.
     pub listen: Vec<SocketAddr>,
-    /// Longest request body, bytes.
+    /// Maximum request body size in bytes.
     pub body_limit: u64,
-    /// Longest time for a request that is not a stream.
+    /// Timeout for non-streaming requests.
     pub request_timeout: Duration,
-    /// How long requests in progress may go on when the node stops.
+    /// How long requests in progress may continue when the node shuts down.
     pub drain_timeout: Duration,
 }
 
-/// `[cluster]`: the other nodes.
+/// `[cluster]`: peer communication and joining.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Cluster {
-    /// Addresses other nodes are answered at; none: this node stays alone.
+    /// Addresses to listen on for other nodes. If empty, the node runs standalone.
     pub listen: Vec<SocketAddr>,
-    /// Where other nodes reach this one, `host:port`; empty if it listens nowhere. Port 0 stands
-    /// for the port that is bound, see [`Cluster::address_with`].
+    /// The `host:port` advertised to other nodes; empty if there is no listener. Port 0 stands for
+    /// the bound port, see [`Cluster::address_with`].
     pub address: String,
     /// Control APIs of members of the cluster to join, `https://host:port`.
     pub join: Vec<String>,
     /// File with a join token.
     pub token_file: Option<PathBuf>,
-    /// What the node asks to be when it joins.
+    /// The role to request when joining.
     pub role: NodeRole,
-    /// How long members that do not answer are tried before joining is given up.
+    /// How long to retry unresponsive members before joining fails.
     pub join_timeout: Duration,
-    /// Time between two signs of life of the leader.
+    /// Interval between the leader's heartbeats.
     pub heartbeat: Duration,
-    /// Least silence of the leader before an election; the most is twice that.
+    /// Minimum time without contact from the leader before an election. The maximum is twice that.
     pub election_timeout: Duration,
-    /// Silence after which a node is down.
+    /// Time without contact before a node is marked down.
     pub down_after: Duration,
 }
 
 impl Cluster {
-    /// [`Cluster::address`] with `bound` in the place of port 0.
+    /// Returns [`Cluster::address`] with port 0 replaced by `bound`.
     pub fn address_with(&self, bound: u16) -> String {
         match self.address.rsplit_once(':') {
             Some((host, "0")) => format!("{host}:{bound}"),
@@ -157,7 +159,7 @@ impl Cluster {
         }
     }
 
-    /// Whether a new node is to become a member of a cluster that is there.
+    /// Returns whether a new node should join an existing cluster.
     pub fn joins(&self) -> bool {
         !self.join.is_empty() || self.token_file.is_some()
     }
@@ -166,14 +168,14 @@ impl Cluster {
 /// `cluster.role`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum NodeRole {
-    /// It may be given a vote.
+    /// The node is eligible to vote.
     Voter,
-    /// It never votes.
+    /// The node never votes.
     Worker,
 }
 
 impl NodeRole {
-    /// The word, as in the file.
+    /// Returns the name used in the file.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Voter => "voter",
@@ -185,33 +187,33 @@ impl NodeRole {
 /// `[telemetry]`: metrics, health, logs.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Telemetry {
-    /// Addresses of `/metrics`, `/healthz`, `/readyz` without TLS; none: off.
+    /// Plain HTTP addresses for `/metrics`, `/healthz` and `/readyz`. Disabled if empty.
     pub listen: Vec<SocketAddr>,
-    /// Whether `listen` may be other than loopback.
+    /// Whether `listen` may contain non-loopback addresses.
     pub allow_remote: bool,
-    /// Least severity that is logged.
+    /// Minimum severity to log.
     pub log_level: LogLevel,
-    /// Shape of log lines.
+    /// Format of log lines.
     pub log_format: LogFormat,
 }
 
 /// `telemetry.log_level`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum LogLevel {
-    /// Failures only.
+    /// Errors only.
     Error,
-    /// And what may need a look.
+    /// Warnings and above.
     Warn,
-    /// And what happens.
+    /// Informational messages and above.
     Info,
-    /// And how.
+    /// Debug messages and above.
     Debug,
     /// Everything.
     Trace,
 }
 
 impl LogLevel {
-    /// The word, as in the file and in log filters.
+    /// Returns the name used in the file and in log filters.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Error => "error",
@@ -226,13 +228,13 @@ impl LogLevel {
 /// `telemetry.log_format`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum LogFormat {
-    /// For people.
+    /// Human-readable text.
     Text,
     /// One JSON object per line.
     Json,
 }
 
-/// `[data]`: what the node keeps.
+/// `[data]`: the node's persistent data.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Data {
     /// Directory of the store, keys and certificates.
@@ -244,34 +246,34 @@ pub struct Data {
 pub struct Docker {
     /// `unix://` and the path of the socket.
     pub host: String,
-    /// Container operations at the same time.
+    /// Maximum number of concurrent container operations.
     pub parallelism: usize,
-    /// Longest time for a request to the engine that is not a stream or a pull.
+    /// Timeout for engine requests other than streams and pulls.
     pub request_timeout: Duration,
 }
 
 impl Docker {
-    /// The path of the socket.
+    /// Returns the path of the socket.
     pub fn socket(&self) -> &Path {
         Path::new(self.host.strip_prefix("unix://").unwrap_or(&self.host))
     }
 }
 
-/// `[bootstrap]`: what is applied at start.
+/// `[bootstrap]`: definitions applied at start.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Bootstrap {
-    /// Directory of definitions that is applied and kept applied.
+    /// Directory of definitions to apply and keep in sync.
     pub manifests: Option<PathBuf>,
 }
 
-/// `[certificates]`: how long new certificates live.
+/// `[certificates]`: lifetimes of new certificates.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Certificates {
-    /// The cluster's authority.
+    /// Lifetime of the cluster's CA certificate.
     pub authority: Duration,
-    /// Nodes.
+    /// Lifetime of node certificates.
     pub node: Duration,
-    /// Users.
+    /// Lifetime of user certificates.
     pub user: Duration,
 }
 
@@ -292,7 +294,8 @@ pub struct Contexts {
 }
 
 impl Config {
-    /// What an empty file means on `host`: a node that is reachable from this machine only.
+    /// Returns the configuration of an empty file on `host`: a node that is reachable from this
+    /// machine only.
     pub fn defaults(host: &Host) -> Self {
         Self::from_settings(Settings::defaults(host))
     }
@@ -300,7 +303,7 @@ impl Config {
     /// Parses `text`, which came from `file_name`.
     ///
     /// # Errors
-    /// Everything that is wrong with it, in order of position.
+    /// All errors in the text, in order of position.
     pub fn parse(text: &str, file_name: &str, host: &Host) -> Result<Self, ConfigErrors> {
         let mut settings = Settings::defaults(host);
         parse::file(text, file_name, &mut settings)?;
@@ -328,11 +331,11 @@ impl Config {
         Self::parse(&text, &name, host)
     }
 
-    /// The configuration with some keys replaced, under the same checks as in the file. Of two
-    /// overrides of a key the later one counts.
+    /// Returns the configuration with some keys replaced, validated like the file. If a key is
+    /// overridden twice, the later value wins.
     ///
     /// # Errors
-    /// Everything that is wrong with the overrides, or with them and the file together.
+    /// All errors in the overrides, and any conflicts between them and the file.
     pub fn override_with(self, overrides: &[Override]) -> Result<Self, ConfigErrors> {
         let mut settings = self.settings;
         parse::overrides(overrides, &mut settings)?;

@@ -1,4 +1,4 @@
-//! What must hold between keys.
+//! Validation rules that involve several keys.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
@@ -9,7 +9,7 @@ use crate::{
     units::format_duration,
 };
 
-/// Adds the problems between the keys of `settings`, at the position of the later key.
+/// Appends the conflicts between keys of `settings`, each at the position of the later key.
 pub(crate) fn check(settings: &Settings, problems: &mut Vec<Problem>) {
     collisions(settings, problems);
     remote_telemetry(settings, problems);
@@ -24,7 +24,7 @@ pub(crate) fn check(settings: &Settings, problems: &mut Vec<Problem>) {
     pages(settings, problems);
 }
 
-/// A certificate goes with its key.
+/// Checks that the dashboard's certificate and key are set together.
 fn pages(settings: &Settings, problems: &mut Vec<Problem>) {
     let (certificate, key) = ("dashboard.certificate", "dashboard.key");
     for (there, other) in [(certificate, key), (key, certificate)] {
@@ -35,7 +35,7 @@ fn pages(settings: &Settings, problems: &mut Vec<Problem>) {
     }
 }
 
-/// Credentials and a secret are there where they are needed, and go together.
+/// Checks that the Git user and password are set together, and that webhooks have a secret.
 fn repository(settings: &Settings, problems: &mut Vec<Problem>) {
     let has = |key: &str| settings.optional_text(key).is_some();
     let hooks = !settings.addresses("gitops.webhook_listen").is_empty();
@@ -50,7 +50,8 @@ fn repository(settings: &Settings, problems: &mut Vec<Problem>) {
     }
 }
 
-/// Signatures need a key that counts; a key without the word for signatures would look as if it did something.
+/// Checks that required signatures have a trusted key. Also rejects keys without
+/// `require_signature`, which would only appear to have an effect.
 fn signatures(settings: &Settings, problems: &mut Vec<Problem>) {
     let (asks, keys) = ("packs.require_signature", "packs.trusted_keys");
     let (blamed, message) = match (settings.bool(asks), settings.texts(keys).is_empty()) {
@@ -63,7 +64,7 @@ fn signatures(settings: &Settings, problems: &mut Vec<Problem>) {
     problems.push(origin(settings, blamed).problem(blamed.to_owned(), message));
 }
 
-/// There has to be room for several nodes, outside of where this one is.
+/// Checks that the overlay range fits several subnets and does not contain this node's addresses.
 fn subnets(settings: &Settings, problems: &mut Vec<Problem>) {
     let cidr = settings.net("overlay.cidr");
     let length = settings.integer("overlay.subnet_len").unwrap_or_default();
@@ -81,7 +82,7 @@ fn subnets(settings: &Settings, problems: &mut Vec<Problem>) {
         );
         problems.push(origin(settings, blamed).problem(blamed.to_owned(), message));
     }
-    // In place of the default the first node takes another one.
+    // The default range needs no check: on a conflict, the first node picks another one.
     if matches!(origin(settings, "overlay.cidr"), Origin::Default) {
         return;
     }
@@ -138,7 +139,7 @@ fn collisions(settings: &Settings, problems: &mut Vec<Problem>) {
                 let message = format!(
                     "\"{address}\" collides with {other_name} \"{other}\"{why}; use another port"
                 );
-                // Point at a key that was written, if one was.
+                // Report the error at an explicitly set key, if there is one.
                 let other_key = other_name.split('[').next().unwrap_or_default();
                 let (at, named) = match origin(settings, key) {
                     Origin::Default => (origin(settings, other_key), other_key.to_owned()),
@@ -156,7 +157,7 @@ fn collisions(settings: &Settings, problems: &mut Vec<Problem>) {
     }
 }
 
-/// Whether one listener keeps the other from its port. `[::]` takes IPv4 as well.
+/// Returns whether two listen addresses conflict. `[::]` also covers IPv4.
 fn overlap(a: SocketAddr, b: SocketAddr) -> bool {
     let covers = |wide: IpAddr, narrow: IpAddr| match wide {
         IpAddr::V6(v6) if v6.is_unspecified() => true,
@@ -188,7 +189,7 @@ fn lifetimes(settings: &Settings, problems: &mut Vec<Problem>) {
     for key in ["certificates.node", "certificates.user"] {
         let life = settings.duration(key);
         if life > authority {
-            // Point at the key that was written, not at a default.
+            // Report the error at the explicitly set key, not at a default.
             let blamed = match origin(settings, key) {
                 Origin::Default => "certificates.authority",
                 _ => key,
@@ -203,7 +204,7 @@ fn lifetimes(settings: &Settings, problems: &mut Vec<Problem>) {
     }
 }
 
-/// Where other nodes reach this one, `host:port`; none if it listens nowhere.
+/// Returns the `host:port` advertised to other nodes, or `None` if there is no listener.
 pub(crate) fn peer_address(settings: &Settings) -> Option<String> {
     let listen = settings.addresses("cluster.listen");
     let first = listen.first()?;
@@ -226,7 +227,7 @@ pub(crate) fn peer_address(settings: &Settings) -> Option<String> {
     Some(joined(&host, first.port()))
 }
 
-/// A node that joins others on other machines must be reachable from there.
+/// Checks that a node joining a remote cluster is reachable from other machines.
 fn reachable(settings: &Settings, problems: &mut Vec<Problem>) {
     let join = settings.texts("cluster.join");
     let remote = join.iter().find(|url| !is_here(url.trim_start_matches("https://")));
@@ -259,9 +260,9 @@ fn reachable(settings: &Settings, problems: &mut Vec<Problem>) {
     }
 }
 
-/// Whether `host:port` is this machine wherever it is dialled from.
+/// Returns whether `host:port` is a loopback address.
 fn is_here(address: &str) -> bool {
-    // Port 0 is that of a listener whose port is not chosen yet.
+    // Port 0 means that the listener's port is not chosen yet.
     let address = address.strip_suffix(":0").unwrap_or(address);
     host_and_port(address).is_some_and(|(host, _)| {
         host == "localhost" || host.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback())

@@ -1,24 +1,24 @@
-//! `[dashboard]`: pages for browsers of other machines.
+//! `[dashboard]`: the dashboard for remote browsers.
 
 use std::{net::SocketAddr, path::PathBuf};
 
 use crate::setting::Settings;
 
-/// `[dashboard]`: pages for browsers of other machines.
+/// `[dashboard]`: the dashboard for remote browsers.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Dashboard {
-    /// Where they are served; none: off.
+    /// Listen addresses. Disabled if empty.
     pub listen: Vec<SocketAddr>,
-    /// Certificate and key that browsers trust; the node's own unless set.
+    /// A certificate and key that browsers trust. Defaults to the node's own.
     pub files: Option<DashboardFiles>,
-    /// Names under which browsers reach them; those of the certificate when there is none.
+    /// Accepted host names. If empty, the names in the certificate are used.
     pub names: Vec<String>,
 }
 
 /// A certificate and its key.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DashboardFiles {
-    /// The certificate, and those between it and its authority.
+    /// The certificate, followed by its intermediates.
     pub certificate: PathBuf,
     /// Its private key.
     pub key: PathBuf,

@@ -1,15 +1,15 @@
-//! What is wrong with a configuration.
+//! Configuration errors.
 
 use std::{fmt, io};
 
-/// One mistake. Displayed as `smr.toml:12:10: api.listen[0]: "localhost" is not ...`.
+/// A single error. Displayed as `smr.toml:12:10: api.listen[0]: "localhost" is not ...`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Problem {
     /// The file, or the flag or variable that set the key.
     pub origin: String,
-    /// Line and column, from 1; `None` outside files.
+    /// One-based line and column, or `None` if the value is not from a file.
     pub position: Option<(usize, usize)>,
-    /// Dotted key with list index; `None` for mistakes of syntax.
+    /// Dotted key with list index, or `None` for syntax errors.
     pub key: Option<String>,
     /// The bad value and what is allowed.
     pub message: String,
@@ -34,7 +34,7 @@ impl fmt::Display for Problem {
     }
 }
 
-/// All mistakes of a configuration, at least one, one line each.
+/// All errors in a configuration (at least one), displayed one per line.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{}", self.lines())]
 pub struct ConfigErrors {
@@ -43,17 +43,17 @@ pub struct ConfigErrors {
 }
 
 impl ConfigErrors {
-    /// The mistakes, in order of position.
+    /// Returns the errors in order of position.
     pub fn problems(&self) -> &[Problem] {
         &self.problems
     }
 
-    /// Whether the only problem is that the file does not exist.
+    /// Returns whether the only problem is that the file does not exist.
     pub fn is_missing_file(&self) -> bool {
         self.missing_file
     }
 
-    /// `Err` if there are problems.
+    /// Returns the sorted problems as an error, or `Ok` if there are none.
     pub(crate) fn check(mut problems: Vec<Problem>) -> Result<(), Self> {
         if problems.is_empty() {
             return Ok(());

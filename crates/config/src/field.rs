@@ -1,5 +1,5 @@
-//! The table of all keys: kind, default, meaning. Parser, defaults, rendered files, schema and
-//! reference page are made from it.
+//! The table of all keys with their kind, default and description. The parser, defaults, rendered
+//! files, schema and reference page are all derived from it.
 
 use std::time::Duration;
 
@@ -13,14 +13,14 @@ pub(crate) struct Field {
     pub(crate) key: &'static str,
     pub(crate) kind: Kind,
     pub(crate) default: Default,
-    /// Sentences for the reference page and the comments of rendered files.
+    /// The description for the reference page and for comments in rendered files.
     pub(crate) doc: &'static str,
-    /// A value in TOML, for messages and for keys without default.
+    /// An example value in TOML, for error messages and for keys without a default.
     pub(crate) example: &'static str,
 }
 
 impl Field {
-    /// The table the key is in and its last part.
+    /// Splits the key into its table and its last part.
     pub(crate) fn split(&self) -> (&'static str, &'static str) {
         self.key.rsplit_once('.').expect("every key is in a table")
     }
@@ -41,302 +41,265 @@ const fn hours(n: u64) -> Duration {
 const KIB: u64 = 1 << 10;
 const GIB: u64 = 1 << 30;
 
-/// All keys, in the order they are written in.
+/// All keys, in output order.
 pub(crate) const FIELDS: &[Field] = &[
     Field {
         key: "node.name",
         kind: Kind::Label,
         default: Default::Hostname,
-        doc: "Name of the node in the cluster and in its certificate. A node that joins a cluster \
-              without a name set here is named `node-` and its number.",
+        doc: "Name of the node in the cluster and in its certificate. A node that joins a cluster without this key is named `node-` followed by its id.",
         example: "\"node-1\"",
     },
     Field {
         key: "node.id",
         kind: Kind::Integer { min: 1, max: i64::MAX },
         default: Default::Unset,
-        doc: "Number of the node in the cluster, unique and never reused. Chosen when the node is \
-              made unless it is set here.",
+        doc: "Numeric id of the node, unique in the cluster and never reused. If unset, it is assigned when the node is created.",
         example: "1",
     },
     Field {
         key: "node.domains",
         kind: Kind::Domains,
         default: Default::Is("[]"),
-        doc: "DNS names under which the node is reached. They go into its certificate, beside \
-              `localhost` and `node.private`.",
+        doc: "DNS names of the node. They are added to its certificate, along with `localhost` and `node.private`.",
         example: "[\"node-1.example.com\"]",
     },
     Field {
         key: "node.ips",
         kind: Kind::Ips,
         default: Default::Is("[]"),
-        doc: "IP addresses under which the node is reached. They go into its certificate, beside \
-              127.0.0.1 and ::1.",
+        doc: "IP addresses of the node. They are added to its certificate, along with 127.0.0.1 and ::1.",
         example: "[\"192.0.2.10\"]",
     },
     Field {
         key: "node.labels",
         kind: Kind::Labels,
         default: Default::Is("{}"),
-        doc: "Labels by which definitions can choose nodes.",
+        doc: "Labels that definitions can use to select nodes.",
         example: "{ zone = \"a\" }",
     },
     Field {
         key: "node.reserved.cpu",
         kind: Kind::Number { min: 0.0, max: 4096.0 },
         default: Default::Is("0.0"),
-        doc: "Processors.",
+        doc: "Number of CPUs reserved for the host.",
         example: "0.5",
     },
     Field {
         key: "node.reserved.memory",
         kind: Kind::Size { min: 0, max: 1 << 50 },
         default: Default::Is("\"0B\""),
-        doc: "Memory.",
+        doc: "Memory reserved for the host.",
         example: "\"512MiB\"",
     },
     Field {
         key: "api.listen",
         kind: Kind::Addresses { empty: false },
         default: Default::Is("[\"127.0.0.1:1443\", \"[::1]:1443\"]"),
-        doc: "Addresses the API listens on. The default is reachable from this machine only; \
-              `[::]:1443` is every address, IPv4 included. Port 0 takes a free port.",
+        doc: "Addresses the API listens on. The default is reachable from this machine only. `[::]:1443` listens on all addresses, including IPv4. Port 0 picks a free port.",
         example: "[\"[::]:1443\"]",
     },
     Field {
         key: "api.body_limit",
         kind: Kind::Size { min: KIB, max: GIB },
         default: Default::Is("\"16MiB\""),
-        doc: "Longest body of a request.",
+        doc: "Maximum size of a request body.",
         example: "\"16MiB\"",
     },
     Field {
         key: "api.request_timeout",
         kind: Kind::Duration { min: seconds(1), max: hours(1) },
         default: Default::Is("\"30s\""),
-        doc: "Longest time for a request. Streams (logs, events, exec) may take longer.",
+        doc: "Timeout for a request. Streams (logs, events, exec) may take longer.",
         example: "\"30s\"",
     },
     Field {
         key: "api.drain_timeout",
         kind: Kind::Duration { min: seconds(0), max: hours(1) },
         default: Default::Is("\"10s\""),
-        doc: "How long requests in progress may go on when the node is told to stop.",
+        doc: "How long requests in progress may continue when the node shuts down.",
         example: "\"10s\"",
     },
     Field {
         key: "cluster.listen",
         kind: Kind::Addresses { empty: true },
         default: Default::Is("[\"127.0.0.1:9212\", \"[::1]:9212\"]"),
-        doc: "Addresses that other nodes are answered at: TLS 1.3, a node certificate of the \
-              cluster is required. The default is reachable from this machine only; empty: this \
-              node stays alone. Port 0 takes a free port.",
+        doc: "Addresses to listen on for other nodes. Connections require TLS 1.3 and a node certificate of the cluster. The default is reachable from this machine only. If empty, the node runs standalone. Port 0 picks a free port.",
         example: "[\"[::]:9212\"]",
     },
     Field {
         key: "cluster.address",
         kind: Kind::Peer,
         default: Default::Unset,
-        doc: "Where other nodes reach this one. Unless it is set: the first of `node.domains`, \
-              else of `node.ips` that is not loopback, else of `cluster.listen`, with the port of \
-              `cluster.listen`.",
+        doc: "Address advertised to other nodes. Defaults to the first entry of `node.domains`, the first non-loopback entry of `node.ips` or the first entry of `cluster.listen`, in that order, with the port of `cluster.listen`.",
         example: "\"node-1.example.com:9212\"",
     },
     Field {
         key: "cluster.join",
         kind: Kind::Urls,
         default: Default::Is("[]"),
-        doc: "Control APIs of members of the cluster to join, tried in this order, port 1443 \
-              unless given. A node that is a member already does not join again. Without it, and \
-              without `token_file`, a new node begins a cluster of its own.",
+        doc: "Control API URLs of members of the cluster to join, tried in order. The default port is 1443. A node that is already a member does not join again. Without this key and `token_file`, a new node starts its own cluster.",
         example: "[\"https://node-1.example.com:1443\"]",
     },
     Field {
         key: "cluster.token_file",
         kind: Kind::Path,
         default: Default::Unset,
-        doc: "File that holds a join token (`smrctl token create`). A token names the \
-              members' addresses, so that `join` may stay empty. Not needed once the node is a \
-              member.",
+        doc: "File that holds a join token (`smrctl token create`). The token contains the members' addresses, so `join` may be empty. Not needed once the node is a member.",
         example: "\"/etc/smr/join-token\"",
     },
     Field {
         key: "cluster.role",
         kind: Kind::Choice(&["voter", "worker"]),
         default: Default::Is("\"voter\""),
-        doc: "What the node asks to be when it joins: a voter may be given a vote, a worker never \
-              is. A join token may say otherwise.",
+        doc: "Role to request when joining: a voter is eligible to vote, a worker never votes. A join token may override it.",
         example: "\"worker\"",
     },
     Field {
         key: "cluster.join_timeout",
         kind: Kind::Duration { min: millis(100), max: seconds(3600) },
         default: Default::Is("\"1m\""),
-        doc: "How long members that cannot be reached, or have no leader, are tried before joining \
-              is given up. Each is asked once at least.",
+        doc: "How long to retry members that are unreachable or have no leader before joining fails. Each member is tried at least once.",
         example: "\"10m\"",
     },
     Field {
         key: "cluster.heartbeat",
         kind: Kind::Duration { min: millis(20), max: seconds(10) },
         default: Default::Is("\"250ms\""),
-        doc: "How often the leader tells the others that it is there. The same on every node.",
+        doc: "Interval between the leader's heartbeats. Must be the same on every node.",
         example: "\"250ms\"",
     },
     Field {
         key: "cluster.election_timeout",
         kind: Kind::Duration { min: millis(100), max: seconds(120) },
         default: Default::Is("\"1s\""),
-        doc: "Silence of the leader after which another one is elected; each node waits a random \
-              time between this and twice this. At least three heartbeats.",
+        doc: "Time without contact from the leader before a new election. Each node waits a random time between this value and twice this value. Must be at least three heartbeats.",
         example: "\"1s\"",
     },
     Field {
         key: "cluster.down_after",
         kind: Kind::Duration { min: seconds(1), max: seconds(600) },
         default: Default::Is("\"5s\""),
-        doc: "Silence of a node after which it is down, if a second node cannot reach it either: \
-              what ran there is started elsewhere. The leader's value counts, unless the settings \
-              of the cluster have one. At least twice `election_timeout`.",
+        doc: "Time without contact before a node is marked down, provided that a second node cannot reach it either. Its replicas are then started elsewhere. The leader's value applies, unless the cluster settings override it. Must be at least twice `election_timeout`.",
         example: "\"5s\"",
     },
     Field {
         key: "overlay.enabled",
         kind: Kind::Bool,
         default: Default::Is("true"),
-        doc: "Whether containers of this node can join the network `cluster`.",
+        doc: "Whether containers on this node can join the network `cluster`.",
         example: "false",
     },
     Field {
         key: "overlay.cidr",
         kind: Kind::PrivateNet,
         default: Default::Is("\"10.10.0.0/16\""),
-        doc: "Range the nodes' subnets are cut from. It must not be in use where the nodes are; where the \
-              host of the first node uses the default itself, another one is taken. \
-              The first node writes it into the cluster. Another one that has the key must have the \
-              same; without it, it has what the cluster has. `smrctl net set` changes the cluster's.",
+        doc: "Address range from which node subnets are allocated. It must not be in use on the nodes' networks. If the first node's host already uses the default range, another one is chosen. The first node stores the range in the cluster. Other nodes inherit it, and must set the same value if they set this key. `smrctl net set` changes the cluster's range.",
         example: "\"10.10.0.0/16\"",
     },
     Field {
         key: "overlay.subnet_len",
         kind: Kind::Integer { min: 16, max: 29 },
         default: Default::Is("24"),
-        doc: "Prefix length of the subnet each node gets: 24 is 253 containers. Longer than that \
-              of `cidr`, and the cluster's as that is.",
+        doc: "Prefix length of each node's subnet; 24 allows 253 containers. Must be longer than the prefix of `cidr`. Like `cidr`, it is stored in the cluster and must be the same on all nodes.",
         example: "24",
     },
     Field {
         key: "overlay.backend",
         kind: Kind::Choice(&["wireguard", "wireguard-kernel", "vxlan", "host-gw", "none"]),
         default: Default::Is("\"wireguard\""),
-        doc: "How packets get to other nodes: WireGuard in this process (any kernel with TUN), \
-              WireGuard of the kernel, VXLAN (**not encrypted**), or `host-gw` (also `none`): packets travel as \
-              they are (**not encrypted**), by routes to nodes on the same link and by the \
-              administrator's to others. The same on every node, but the first two may be mixed.",
+        doc: "How packets travel between nodes: userspace WireGuard (any kernel with TUN), kernel WireGuard, VXLAN (**not encrypted**), or `host-gw` (alias `none`, **not encrypted**). `host-gw` uses no encapsulation: it adds routes to nodes on the same link, and relies on the administrator's routes for the others. Must be the same on every node, except that the two WireGuard backends can be mixed.",
         example: "\"wireguard-kernel\"",
     },
     Field {
         key: "overlay.port",
         kind: Kind::Integer { min: 1, max: 65_535 },
         default: Default::Is("51820"),
-        doc: "UDP port for the packets of other nodes. It has to be open in firewalls. With \
-              `vxlan` it is 8472 unless set, and the same on every node; `none` has no port. Unless it is set, \
-              WireGuard moves to the next free port while a replica on this node publishes this one.",
+        doc: "UDP port for overlay traffic from other nodes. It must be open in firewalls. With `vxlan` it defaults to 8472 and must be the same on every node; `host-gw` uses no port. If unset, WireGuard moves to the next free port while a replica on this node publishes the default one.",
         example: "51820",
     },
     Field {
         key: "overlay.interface",
         kind: Kind::Interface,
         default: Default::Is("\"smr0\""),
-        doc: "Name of the interface towards other nodes. The bridge of the containers is called \
-              `br-` and this.",
+        doc: "Name of the overlay interface. The container bridge has the same name prefixed with `br-`.",
         example: "\"smr0\"",
     },
     Field {
         key: "overlay.mtu",
         kind: Kind::Integer { min: 576, max: 65_535 },
         default: Default::Unset,
-        doc: "Largest packet of a container. Unless it is set: that of the interface towards the \
-              other nodes, less what encryption adds.",
+        doc: "MTU for containers. Defaults to the MTU of the interface towards the other nodes, minus the encryption overhead.",
         example: "1420",
     },
     Field {
         key: "overlay.offload",
         kind: Kind::Bool,
         default: Default::Is("true"),
-        doc: "Whether many encrypted packets are given to the kernel at once, which lets the network card \
-              split them. Some cards lose packets then: large transfers between nodes are slow or hang, \
-              pings are answered. Only for `overlay.backend = \"wireguard\"`.",
+        doc: "Whether encrypted packets are passed to the kernel in batches, so that the network card can segment them. Some cards then drop packets: large transfers between nodes are slow or hang, while pings work. Only applies to `overlay.backend = \"wireguard\"`.",
         example: "false",
     },
     Field {
         key: "overlay.public_address",
         kind: Kind::Ip,
         default: Default::Unset,
-        doc: "Address other nodes send packets to. Unless it is set: that of `cluster.address`.",
+        doc: "Address that other nodes send overlay packets to. Defaults to the host of `cluster.address`.",
         example: "\"192.0.2.10\"",
     },
     Field {
         key: "overlay.key_rotation",
         kind: Kind::Age { min: hours(1), max: hours(10 * 8760) },
         default: Default::Is("\"30d\""),
-        doc: "How old this node's WireGuard key gets before it makes another one, give or take a \
-              tenth so that nodes do not do that together; `off` for never. No connection breaks. \
-              `smrctl net rotate-key` does it at once.",
+        doc: "Age at which this node rotates its WireGuard key, with up to 10% jitter so that nodes do not rotate together. `off` disables rotation. Connections are not interrupted. `smrctl net rotate-key` rotates immediately.",
         example: "\"30d\"",
     },
     Field {
         key: "dns.enabled",
         kind: Kind::Bool,
         default: Default::Is("true"),
-        doc: "Whether containers get this node as their resolver. Without it Docker's resolver \
-              answers, for containers of the same node and network.",
+        doc: "Whether containers use this node as their DNS resolver. If disabled, Docker's resolver answers, but only for containers on the same node and network.",
         example: "false",
     },
     Field {
         key: "dns.port",
         kind: Kind::Integer { min: 1, max: 65_535 },
         default: Default::Is("10053"),
-        doc: "Port on which the resolver listens, on the addresses of Docker's bridges. Containers ask \
-              at 53 and are led there, so that the host's port 53 is free for others. Unless it is set, the \
-              resolver moves to the next free port while a replica on this node publishes this one.",
+        doc: "Port the resolver listens on, at the addresses of Docker's bridges. Container queries to port 53 are redirected to it, so the host's port 53 stays free. If unset, the resolver moves to the next free port while a replica on this node publishes the default one.",
         example: "10053",
     },
     Field {
         key: "dns.upstreams",
         kind: Kind::Addresses { empty: true },
         default: Default::Is("[]"),
-        doc: "Resolvers for all other names. Empty: those of the machine's `/etc/resolv.conf`.",
+        doc: "Upstream resolvers for all other names. If empty, those in the host's `/etc/resolv.conf` are used.",
         example: "[\"192.0.2.53:53\"]",
     },
     Field {
         key: "dns.cache_size",
         kind: Kind::Size { min: 0, max: GIB },
         default: Default::Is("\"8MiB\""),
-        doc: "Memory for the answers of other resolvers, about; 0 keeps none.",
+        doc: "Approximate memory limit for cached upstream answers. 0 disables the cache.",
         example: "\"32MiB\"",
     },
     Field {
         key: "dns.domain",
         kind: Kind::Label,
         default: Default::Is("\"private\""),
-        doc: "Last part of the names of replicas. The same on every node.",
+        doc: "Last label of replica names. Must be the same on every node.",
         example: "\"private\"",
     },
     Field {
         key: "etcd.enabled",
         kind: Kind::Bool,
         default: Default::Is("true"),
-        doc: "Whether it answers at all.",
+        doc: "Whether the etcd API is served.",
         example: "false",
     },
     Field {
         key: "etcd.listen",
         kind: Kind::Addresses { empty: true },
         default: Default::Is("[\"127.0.0.1:2379\"]"),
-        doc: "Addresses it answers on. There is neither TLS nor a password, as stock flannel and \
-              etcdctl expect it, so they must be loopback.",
+        doc: "Addresses the etcd API listens on. They must be loopback, because there is no TLS or authentication, as stock flannel and etcdctl expect.",
         example: "[\"127.0.0.1:2379\"]",
     },
     Field {
@@ -350,8 +313,7 @@ pub(crate) const FIELDS: &[Field] = &[
         key: "telemetry.listen",
         kind: Kind::Addresses { empty: true },
         default: Default::Is("[]"),
-        doc: "Addresses that serve `/metrics`, `/healthz` and `/readyz` over plain HTTP, without \
-              certificates. Off unless set; must be loopback unless `allow_remote` is true.",
+        doc: "Addresses that serve `/metrics`, `/healthz` and `/readyz` over plain HTTP, without certificates. Disabled by default. Must be loopback unless `allow_remote` is true.",
         example: "[\"127.0.0.1:9443\"]",
     },
     Field {
@@ -365,52 +327,49 @@ pub(crate) const FIELDS: &[Field] = &[
         key: "telemetry.log_level",
         kind: Kind::Choice(&["error", "warn", "info", "debug", "trace"]),
         default: Default::Is("\"info\""),
-        doc: "Least severity that is logged.",
+        doc: "Minimum severity to log.",
         example: "\"info\"",
     },
     Field {
         key: "telemetry.log_format",
         kind: Kind::Choice(&["text", "json"]),
         default: Default::Is("\"text\""),
-        doc: "Lines for people, or one JSON object per line.",
+        doc: "Log format: human-readable text, or one JSON object per line.",
         example: "\"json\"",
     },
     Field {
         key: "dashboard.listen",
         kind: Kind::Addresses { empty: true },
         default: Default::Is("[]"),
-        doc: "Addresses that serve the dashboard's pages to browsers of other machines, over TLS. Off unless set. \
-              `smrctl dashboard --at` makes the links that sign a browser in.",
+        doc: "Addresses that serve the dashboard to remote browsers over TLS. Disabled by default. `smrctl dashboard --at` creates sign-in links.",
         example: "[\"[::]:8443\"]",
     },
     Field {
         key: "dashboard.certificate",
         kind: Kind::Path,
         default: Default::Unset,
-        doc: "File with a certificate that browsers trust and those between it and its authority, in PEM form. It is \
-              read again when it changes. Unless it is set browsers get the node's own certificate, and warn.",
+        doc: "PEM file with a certificate that browsers trust, followed by its intermediates. It is reloaded when it changes. If unset, the node's own certificate is used, and browsers show a warning.",
         example: "\"/etc/smr/dashboard.crt\"",
     },
     Field {
         key: "dashboard.key",
         kind: Kind::Path,
         default: Default::Unset,
-        doc: "File with the private key of `certificate`, in PEM form.",
+        doc: "PEM file with the private key of `certificate`.",
         example: "\"/etc/smr/dashboard.key\"",
     },
     Field {
         key: "dashboard.names",
         kind: Kind::Domains,
         default: Default::Is("[]"),
-        doc: "Names under which browsers reach the pages; requests for others are refused. Unless it is set: those \
-              in the certificate. `node.ips` and the address that was connected to always count.",
+        doc: "Host names at which browsers reach the dashboard. Requests for other names are rejected. Defaults to the names in the certificate. `node.ips` and the address that the browser connected to are always accepted.",
         example: "[\"smr.example.com\"]",
     },
     Field {
         key: "data.dir",
         kind: Kind::Path,
         default: Default::Is("\"/var/lib/smr\""),
-        doc: "Directory of the store, the keys and the certificates. One node at a time uses it.",
+        doc: "Directory for the store, keys and certificates. Only one node can use it at a time.",
         example: "\"/var/lib/smr\"",
     },
     Field {
@@ -424,199 +383,197 @@ pub(crate) const FIELDS: &[Field] = &[
         key: "docker.parallelism",
         kind: Kind::Integer { min: 1, max: 256 },
         default: Default::Is("8"),
-        doc: "How many containers are created, started or removed at the same time.",
+        doc: "Maximum number of containers that are created, started or removed concurrently.",
         example: "8",
     },
     Field {
         key: "docker.request_timeout",
         kind: Kind::Duration { min: seconds(1), max: hours(1) },
         default: Default::Is("\"2m\""),
-        doc: "Longest time for a request to the engine. Streams and image pulls may take longer.",
+        doc: "Timeout for a request to the engine. Streams and image pulls may take longer.",
         example: "\"2m\"",
     },
     Field {
         key: "bootstrap.manifests",
         kind: Kind::Path,
         default: Default::Unset,
-        doc: "Directory of definitions that is applied at start and kept applied when its files \
-              change.",
+        doc: "Directory of definitions that is applied at start and again whenever its files change.",
         example: "\"/etc/smr/manifests\"",
     },
     Field {
         key: "gitops.repository",
         kind: Kind::Text,
         default: Default::Unset,
-        doc: "Address of a repository whose definitions are applied and kept applied, as `gitops/smr/main`.",
+        doc: "URL of a repository whose definitions are applied and kept in sync, as `gitops/smr/main`.",
         example: "\"https://git.example.com/team/shop.git\"",
     },
     Field {
         key: "gitops.revision",
         kind: Kind::Text,
         default: Default::Unset,
-        doc: "Branch, tag or commit; the repository's own branch unless set.",
+        doc: "Branch, tag or commit. Defaults to the repository's default branch.",
         example: "\"main\"",
     },
     Field {
         key: "gitops.directory",
         kind: Kind::Text,
         default: Default::Unset,
-        doc: "Directory of the definitions in the repository; its top unless set.",
+        doc: "Directory of the definitions in the repository. Defaults to its root.",
         example: "\"deploy/production\"",
     },
     Field {
         key: "gitops.user",
         kind: Kind::Text,
         default: Default::Unset,
-        doc: "User who may read the repository over HTTPS.",
+        doc: "User name for reading the repository over HTTPS.",
         example: "\"deploy\"",
     },
     Field {
         key: "gitops.password_file",
         kind: Kind::Path,
         default: Default::Unset,
-        doc: "File with that user's password or token.",
+        doc: "File with the password or token of `user`.",
         example: "\"/etc/smr/git-token\"",
     },
     Field {
         key: "gitops.key_file",
         kind: Kind::Path,
         default: Default::Unset,
-        doc: "File with a private key that may read the repository over SSH.",
+        doc: "File with a private key for reading the repository over SSH.",
         example: "\"/etc/smr/git-key\"",
     },
     Field {
         key: "gitops.age_key_file",
         kind: Kind::Path,
         default: Default::Unset,
-        doc: "File with the age key that files encrypted with SOPS are read with.",
+        doc: "File with the age key for decrypting SOPS files.",
         example: "\"/etc/smr/age-key\"",
     },
     Field {
         key: "gitops.fetch_limit",
         kind: Kind::Size { min: KIB, max: 64 * GIB },
         default: Default::Is("\"256MiB\""),
-        doc: "Most that is fetched of a repository at once.",
+        doc: "Maximum size of a single fetch.",
         example: "\"1GiB\"",
     },
     Field {
         key: "gitops.fetch_timeout",
         kind: Kind::Duration { min: seconds(1), max: hours(24) },
         default: Default::Is("\"2m\""),
-        doc: "Longest time for that.",
+        doc: "Timeout for a single fetch.",
         example: "\"10m\"",
     },
     Field {
         key: "gitops.webhook_listen",
         kind: Kind::Addresses { empty: true },
         default: Default::Is("[]"),
-        doc: "Addresses on which GitHub, GitLab, Gitea and Forgejo tell of new commits, over plain HTTP: put a proxy \
-              with TLS before it. Off unless set.",
+        doc: "Addresses that receive push webhooks from GitHub, GitLab, Gitea and Forgejo. They use plain HTTP, so put a TLS proxy in front. Disabled by default.",
         example: "[\"127.0.0.1:9444\"]",
     },
     Field {
         key: "gitops.webhook_secret_file",
         kind: Kind::Path,
         default: Default::Unset,
-        doc: "File with the secret that these servers were given. Nobody else is listened to.",
+        doc: "File with the webhook secret configured on the Git server. Webhooks without it are rejected.",
         example: "\"/etc/smr/webhook-secret\"",
     },
     Field {
         key: "packs.require_signature",
         kind: Kind::Bool,
         default: Default::Is("false"),
-        doc: "Whether packs of registries are applied only if one of `trusted_keys` has signed them.",
+        doc: "Whether packs from registries are only applied if they are signed by one of `trusted_keys`.",
         example: "true",
     },
     Field {
         key: "packs.trusted_keys",
         kind: Kind::Paths,
         default: Default::Is("[]"),
-        doc: "Files with the public keys of those who sign packs, in PEM form.",
+        doc: "PEM files with the public keys of trusted pack signers.",
         example: "[\"/etc/smr/team.pub\"]",
     },
     Field {
         key: "alerts.receivers",
         kind: Kind::Receivers,
         default: Default::Is("{}"),
-        doc: "Who is told, each a table `[alerts.receivers.NAME]` with a `type`: `webhook`, `slack`, `discord`, `ntfy`, `gotify` or `mail`. docs/alerts.md has an example of each.",
+        doc: "Alert receivers. Each is a table `[alerts.receivers.NAME]` with a `type`: `webhook`, `slack`, `discord`, `ntfy`, `gotify` or `mail`. docs/alerts.md has an example of each.",
         example: "{ ops = { type = \"slack\", url_file = \"/etc/smr/slack-url\" } }",
     },
     Field {
         key: "alerts.after",
         kind: Kind::Duration { min: seconds(1), max: hours(1) },
         default: Default::Is("\"10s\""),
-        doc: "How long trouble lasts before somebody is told. What comes within half of that is one message.",
+        doc: "How long a problem must last before receivers are notified. Alerts that arrive within half of this time are grouped into one message.",
         example: "\"10s\"",
     },
     Field {
         key: "alerts.waiting",
         kind: Kind::Duration { min: seconds(1), max: hours(24) },
         default: Default::Is("\"1m\""),
-        doc: "How long something may wait (for a node, an object, another replica, a sync) before that is trouble.",
+        doc: "How long something may be pending (on a node, an object, another replica or a sync) before it counts as a problem.",
         example: "\"5m\"",
     },
     Field {
         key: "alerts.quiet",
         kind: Kind::Duration { min: seconds(1), max: hours(24) },
         default: Default::Is("\"1m\""),
-        doc: "How long everything has to be well before trouble is over, and the least time between two messages to a receiver.",
+        doc: "Time without problems before an alert resolves, and the minimum interval between two messages to a receiver.",
         example: "\"1m\"",
     },
     Field {
         key: "certificates.authority",
         kind: Kind::Duration { min: hours(24), max: hours(24 * 36_500) },
         default: Default::Is("\"3650d\""),
-        doc: "The cluster's authority. It is made once; a change does not touch an existing one.",
+        doc: "Lifetime of the cluster's CA certificate. Changing it does not affect an existing CA.",
         example: "\"3650d\"",
     },
     Field {
         key: "certificates.node",
         kind: Kind::Duration { min: hours(1), max: hours(24 * 3650) },
         default: Default::Is("\"90d\""),
-        doc: "Certificates of nodes. Not longer than the authority's.",
+        doc: "Lifetime of node certificates. Must not exceed that of the CA.",
         example: "\"90d\"",
     },
     Field {
         key: "certificates.user",
         kind: Kind::Duration { min: hours(1), max: hours(24 * 3650) },
         default: Default::Is("\"365d\""),
-        doc: "Certificates of users. Not longer than the authority's.",
+        doc: "Lifetime of user certificates. Must not exceed that of the CA.",
         example: "\"365d\"",
     },
     Field {
         key: "store.snapshot_every",
         kind: Kind::Integer { min: 100, max: 10_000_000 },
         default: Default::Is("10000"),
-        doc: "Log entries between two snapshots. Fewer: faster start, more writing.",
+        doc: "Number of log entries between snapshots. A lower value means faster starts but more disk writes.",
         example: "10000",
     },
     Field {
         key: "store.keep_revisions",
         kind: Kind::Integer { min: 100, max: 10_000_000 },
         default: Default::Is("10000"),
-        doc: "Revisions that stay readable, so that watches and event streams can resume.",
+        doc: "Number of past revisions kept so that watches and event streams can resume.",
         example: "10000",
     },
     Field {
         key: "contexts.dir",
         kind: Kind::Path,
         default: Default::ContextsDir,
-        doc: "Directory the admin context is written to (mode 0600) when the node starts.",
+        doc: "Directory to which the node writes the admin context (mode 0600) at start.",
         example: "\"/root/.smrctl/contexts\"",
     },
 ];
 
-/// The field of a key.
+/// Returns the field for a key.
 pub(crate) fn find(key: &str) -> Option<&'static Field> {
     FIELDS.iter().find(|field| field.key == key)
 }
 
-/// Whether a key is a table.
+/// Returns whether a key is a table.
 pub(crate) fn is_section(key: &str) -> bool {
     SECTIONS.iter().any(|section| section.key == key)
 }
 
-/// The last parts of all keys and tables directly in `table`; the tables of the file for `""`.
+/// Returns the names of the keys and tables directly in `table`. `""` is the top level.
 pub(crate) fn children(table: &str) -> Vec<&'static str> {
     let keys = FIELDS.iter().map(|field| field.key);
     let tables = SECTIONS.iter().map(|section| section.key);

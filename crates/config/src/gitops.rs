@@ -1,34 +1,33 @@
-//! `[gitops]` and `[packs]`: the repository that the cluster is made from, who tells of new commits, and whose packs
-//! are taken.
+//! `[gitops]` and `[packs]`: the cluster's main repository, webhooks and trusted pack signers.
 
 use std::{net::SocketAddr, path::PathBuf, time::Duration};
 
 use crate::setting::Settings;
 
-/// `[gitops]`: the repository that the cluster is made from.
+/// `[gitops]`: the cluster's main Git repository.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Gitops {
-    /// Its address; nothing is applied without one.
+    /// The repository URL. Without one, nothing is applied.
     pub repository: Option<String>,
     /// Branch, tag or commit.
     pub revision: String,
-    /// Directory in it.
+    /// Directory within the repository.
     pub directory: String,
-    /// User over HTTPS.
+    /// User name for HTTPS.
     pub user: Option<String>,
     /// File with that user's password or token.
     pub password_file: Option<PathBuf>,
     /// File with a private key for SSH.
     pub key_file: Option<PathBuf>,
-    /// File with the age key that encrypted files are read with.
+    /// File with the age key for decrypting files.
     pub age_key_file: Option<PathBuf>,
-    /// Most bytes that are fetched of a repository at once.
+    /// Maximum size of a single fetch in bytes.
     pub fetch_limit: u64,
-    /// Longest time for that.
+    /// Timeout for a single fetch.
     pub fetch_timeout: Duration,
-    /// Where Git servers tell of new commits.
+    /// Listen addresses for webhooks from Git servers.
     pub webhook_listen: Vec<SocketAddr>,
-    /// File with the secret that they sign with.
+    /// File with the secret that webhooks are signed with.
     pub webhook_secret_file: Option<PathBuf>,
 }
 
@@ -52,10 +51,10 @@ impl Gitops {
     }
 }
 
-/// `[packs]`: whose packs are taken.
+/// `[packs]`: the signature policy for packs.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Packs {
-    /// Files with the public keys, one of which has to have signed a pack; any pack is taken when there is none.
+    /// Public key files, one of which must have signed a pack. If empty, any pack is accepted.
     pub signed_by: Vec<PathBuf>,
 }
 

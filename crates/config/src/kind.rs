@@ -1,8 +1,8 @@
-//! What the values of `smr.toml` are: their kinds, and what holds without one.
+//! The kinds of values in `smr.toml`, and their defaults.
 
 use std::time::Duration;
 
-/// What a value must be.
+/// The type and constraints of a value.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(crate) enum Kind {
     /// A DNS label.
@@ -37,7 +37,7 @@ pub(crate) enum Kind {
     Paths,
     /// `unix://` with an absolute path.
     Socket,
-    /// IP addresses with a port; whether there may be none.
+    /// IP addresses with a port. `empty` allows an empty list.
     Addresses {
         empty: bool,
     },
@@ -57,18 +57,18 @@ pub(crate) enum Kind {
     Text,
     /// Names with text values.
     Labels,
-    /// Tables that each say how somebody is told of alerts.
+    /// Alert receiver tables.
     Receivers,
 }
 
-/// What holds when the key is absent.
+/// The value of a key that is not set.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Default {
-    /// This, in TOML.
+    /// This TOML value.
     Is(&'static str),
-    /// Nothing.
+    /// No value.
     Unset,
-    /// The first label of the machine's name.
+    /// The first label of the host name.
     Hostname,
     /// `~/.smrctl/contexts`.
     ContextsDir,

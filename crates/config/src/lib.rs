@@ -1,8 +1,8 @@
-//! `smr.toml`, the one configuration of a node: typed, documented, every key with a default, and
-//! every mistake reported at once with file, line, column, key, value and what is allowed.
+//! `smr.toml`, the configuration file of a node. Every key is typed, documented and has a default.
+//! All errors are reported at once, with file, line, column, key, value and the allowed values.
 //!
-//! One table of fields (`field`) is the source of the parser's checks, the defaults, the rendered
-//! files, the JSON Schema and `docs/smr-toml.md`.
+//! A single table of fields (`field`) drives the parser's checks, the defaults, the rendered files,
+//! the JSON Schema and `docs/smr-toml.md`.
 
 mod alerts;
 mod amend;

@@ -1,5 +1,4 @@
-//! `[overlay]`, `[dns]` and `[etcd]`: the network between containers, names, and the view of it that
-//! other programs read.
+//! `[overlay]`, `[dns]` and `[etcd]`: the container network, name resolution and the etcd API.
 
 use std::{
     net::{IpAddr, SocketAddr},
@@ -10,39 +9,40 @@ use ipnet::Ipv4Net;
 
 use crate::setting::Settings;
 
-/// `[overlay]`: the network `cluster` between containers of all nodes.
+/// `[overlay]`: the network `cluster`, which connects the containers of all nodes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Overlay {
-    /// Whether this node takes part in it.
+    /// Whether this node takes part in the overlay.
     pub enabled: bool,
-    /// Range the nodes' subnets are cut from, unless the cluster has one already.
+    /// Range from which node subnets are allocated, unless the cluster already has one.
     pub cidr: Ipv4Net,
-    /// Whether the range was set: the cluster's must be the same then.
+    /// Whether the range was set explicitly. It must then match the cluster's.
     pub is_cidr_set: bool,
-    /// Prefix length of one node's subnet, unless the cluster has one already.
+    /// Prefix length of a node's subnet, unless the cluster already has one.
     pub subnet_len: u8,
-    /// Whether the length was set: the cluster's must be the same then.
+    /// Whether the length was set explicitly. It must then match the cluster's.
     pub is_subnet_len_set: bool,
-    /// How packets get from one node to another.
+    /// The backend that carries packets between nodes.
     pub backend: Backend,
     /// UDP port of the encrypted packets.
     pub port: u16,
-    /// Whether the port was set: it does not make way for a published one then.
+    /// Whether the port was set explicitly. It then never moves aside for a published port.
     pub is_port_set: bool,
-    /// Name of the host's interface. The bridge is called `br-` and this.
+    /// Name of the host interface. The bridge has the same name prefixed with `br-`.
     pub interface: String,
-    /// Largest packet of a container, bytes; found out unless set.
+    /// MTU for containers. Detected automatically if unset.
     pub mtu: Option<u16>,
-    /// Whether the kernel and the network card may split encrypted packets.
+    /// Whether the kernel and the network card may segment encrypted packets.
     pub offload: bool,
-    /// Where other nodes send encrypted packets; the host of `cluster.address` unless set.
+    /// Address that other nodes send encrypted packets to. Defaults to the host of
+    /// `cluster.address`.
     pub public_address: Option<IpAddr>,
-    /// Age at which the node changes its WireGuard key, give or take; nothing for never.
+    /// Approximate age at which the node rotates its WireGuard key. `None` means never.
     pub key_rotation: Option<Duration>,
 }
 
 impl Overlay {
-    /// Name of the bridge that containers are on.
+    /// Returns the name of the container bridge.
     pub fn bridge(&self) -> String {
         format!("br-{}", self.interface)
     }
@@ -51,18 +51,18 @@ impl Overlay {
 /// `overlay.backend`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Backend {
-    /// WireGuard in this process.
+    /// Userspace WireGuard.
     Wireguard,
-    /// WireGuard of the kernel.
+    /// Kernel WireGuard.
     WireguardKernel,
-    /// VXLAN of the kernel: not encrypted.
+    /// Kernel VXLAN, not encrypted.
     Vxlan,
-    /// Packets travel as they are, by routes: not encrypted.
+    /// Plain routing without encapsulation, not encrypted.
     HostGw,
 }
 
 impl Backend {
-    /// The backend of a word in the file; `none` is the former word for `host-gw`.
+    /// Parses a backend name. `none` is the legacy name of `host-gw`.
     pub(crate) fn parse(word: &str) -> Option<Self> {
         Some(match word {
             "wireguard" => Self::Wireguard,
@@ -73,12 +73,13 @@ impl Backend {
         })
     }
 
-    /// The word in the answers of the control API, where programs know the former one.
+    /// Returns the name used in control API responses, which keep the legacy name for
+    /// compatibility.
     pub fn released(self) -> &'static str {
         if self == Self::HostGw { "none" } else { self.as_str() }
     }
 
-    /// The word, as in the file.
+    /// Returns the name used in the file.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Wireguard => "wireguard",
@@ -89,29 +90,29 @@ impl Backend {
     }
 }
 
-/// `[dns]`: the resolver of containers.
+/// `[dns]`: the resolver for containers.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Dns {
-    /// Whether there is one.
+    /// Whether the resolver runs.
     pub enabled: bool,
-    /// Its port, on the addresses of bridges.
+    /// The port it listens on, at the bridge addresses.
     pub port: u16,
-    /// Whether the port was set: it does not make way for a published one then.
+    /// Whether the port was set explicitly. It then never moves aside for a published port.
     pub is_port_set: bool,
-    /// Where other names are asked for; the host's own resolvers when empty.
+    /// Upstream resolvers for other names. If empty, the host's resolvers are used.
     pub upstreams: Vec<SocketAddr>,
-    /// Memory for answers, bytes.
+    /// Cache size in bytes.
     pub cache_size: u64,
-    /// Last label of the names of replicas.
+    /// Last label of replica names.
     pub domain: String,
 }
 
-/// `[etcd]`: the network and `custom` objects for programs that speak to etcd.
+/// `[etcd]`: the network and `custom` objects, exposed to etcd clients.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Etcd {
-    /// Whether it answers.
+    /// Whether the etcd API is served.
     pub enabled: bool,
-    /// Where it answers programs of this machine.
+    /// Listen addresses for local clients.
     pub listen: Vec<SocketAddr>,
     /// Whether containers may read `custom` objects at `node.private:2379`.
     pub containers: bool,

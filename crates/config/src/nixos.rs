@@ -1,4 +1,4 @@
-//! The keys as data for the options of the NixOS module, `nix/options.json`.
+//! Generates `nix/options.json`, the data for the options of the NixOS module.
 
 use serde_json::{Map, Value, json};
 
@@ -8,7 +8,7 @@ use crate::{
     schema::schema,
 };
 
-/// All keys with what an option needs: what the JSON Schema says of them, their type in words, and an example.
+/// Returns all keys as NixOS options, each with its JSON Schema, a type description and an example.
 pub fn nixos_options() -> Value {
     let schema = schema();
     let options: Map<String, Value> =
@@ -21,7 +21,7 @@ fn option(field: &Field, schema: &Value) -> Value {
     let mut option = schema.pointer(&place).cloned().unwrap_or_default();
     option["words"] = json!(type_of(field.kind));
     option["example"] = example(field);
-    // Nix has values for paths; a string would not do for a folder beside the configuration.
+    // Nix has a path type; a string could not refer to a directory next to the configuration.
     if field.kind == Kind::Path {
         option["format"] = json!("path");
     }

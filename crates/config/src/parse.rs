@@ -1,5 +1,5 @@
-//! From text to settings: syntax, then every key against the table of fields, then what must
-//! hold between keys.
+//! Parses text into settings. Checks the syntax, then each key against the field table, then the
+//! rules between keys.
 
 use toml::{
     Spanned,
@@ -14,15 +14,15 @@ use crate::{
     value::{bare_key, quote},
 };
 
-/// What the parser says about a key that is set twice.
+/// The TOML parser's message for a duplicate key.
 const DUPLICATE: &str = "duplicate key";
 
-/// Reads a file over `settings`.
+/// Parses a file and applies its keys to `settings`.
 pub(crate) fn file(text: &str, name: &str, settings: &mut Settings) -> Result<(), ConfigErrors> {
     let document = Document { text, name };
     let (table, errors) = DeTable::parse_recoverable(text);
     let mut problems: Vec<Problem> = errors.iter().map(|err| document.syntax(err)).collect();
-    // After any other error of syntax the rest may be read wrongly; say only what is certain.
+    // After any other syntax error the rest may be misparsed, so report only the syntax errors.
     if errors.iter().any(|err| err.message() != DUPLICATE) {
         return ConfigErrors::check(problems);
     }
@@ -31,7 +31,7 @@ pub(crate) fn file(text: &str, name: &str, settings: &mut Settings) -> Result<()
     ConfigErrors::check(problems)
 }
 
-/// Sets single keys over `settings`.
+/// Applies individual overrides to `settings`.
 pub(crate) fn overrides(
     overrides: &[Override],
     settings: &mut Settings,
@@ -75,7 +75,7 @@ struct Document<'a> {
 }
 
 impl Document<'_> {
-    /// Line and column, in characters and from 1, of a byte offset.
+    /// Converts a byte offset to a one-based line and character column.
     fn position(&self, offset: usize) -> (usize, usize) {
         let mut offset = offset.min(self.text.len());
         while !self.text.is_char_boundary(offset) {
@@ -110,7 +110,7 @@ impl Document<'_> {
         Problem { position: Some(self.position(at)), ..Problem::new(self.name, message) }
     }
 
-    /// The line around an offset, and where it begins.
+    /// Returns the start and text of the line that contains an offset.
     fn line(&self, offset: usize) -> (usize, &str) {
         let (before, behind) = self.text.split_at_checked(offset).unwrap_or((self.text, ""));
         let start = before.rfind('\n').map_or(0, |newline| newline + 1);
@@ -169,8 +169,8 @@ fn walk(
     }
 }
 
-/// What to say about an unknown key: a name like it beside it, the table it belongs in, or what
-/// there is.
+/// Builds the message for an unknown key. Suggests a similar key, or the table it belongs in, or
+/// else lists the valid keys.
 fn unknown(table: &str, name: &str) -> String {
     let siblings = field::children(table);
     if let Some(near) = nearest(name, siblings.iter().copied()) {
@@ -193,8 +193,8 @@ fn nearest<'a>(name: &str, known: impl Iterator<Item = &'a str>) -> Option<&'a s
         .map(|(_, candidate)| candidate)
 }
 
-/// What the user typed for a flag, as TOML of the field's kind. Where it is none, the text itself
-/// is checked and reported.
+/// Converts a flag value to TOML of the field's kind. If the result is not valid TOML, the caller
+/// validates and reports the raw text.
 fn as_toml(kind: Kind, text: &str) -> String {
     let trimmed = text.trim();
     match kind {

@@ -7,7 +7,7 @@ use crate::{
     units::{format_duration, format_size},
 };
 
-/// The reference page as Markdown.
+/// Returns the reference page as Markdown.
 pub fn reference_markdown() -> String {
     let mut page = String::from(
         "# smr.toml\n\n\
@@ -49,7 +49,7 @@ fn default_of(field: &Field) -> String {
     }
 }
 
-/// A kind in words.
+/// Describes a kind in words.
 pub(crate) fn type_of(kind: Kind) -> String {
     match kind {
         Kind::Label => "name: 1 to 63 lower-case letters, digits and `-`".to_owned(),

@@ -1,4 +1,4 @@
-//! Configurations as text: the effective file and a starter file.
+//! Renders the effective configuration and a starter file as TOML.
 
 use crate::{
     Config,
@@ -10,8 +10,8 @@ use crate::{
 const WIDTH: usize = 96;
 
 impl Config {
-    /// The effective configuration as a file: every key with its value, and what it means. Keys
-    /// without a value are shown as comments.
+    /// Renders every key with its effective value and description. Keys without a value are
+    /// commented out.
     pub fn render_defaults(&self) -> String {
         let mut text = String::new();
         for section in SECTIONS {
@@ -30,7 +30,7 @@ impl Config {
         text
     }
 
-    /// The keys that were set, by file or override, as a file.
+    /// Renders only the keys that were set by the file or by an override.
     pub fn render(&self) -> String {
         let mut text = String::new();
         for section in SECTIONS {
@@ -52,7 +52,7 @@ impl Config {
     }
 }
 
-/// A file to start from: every key as a comment, with its default or an example.
+/// Renders a starter file in which every key is commented out, with its default or an example.
 pub fn init_text() -> String {
     let mut text =
         "# Configuration of smr. Every key has a default; an empty file is a node that is \
@@ -84,7 +84,7 @@ fn header(text: &mut String, doc: &str, key: &str) {
     text.push_str(&format!("[{key}]\n"));
 }
 
-/// `doc` in comment lines of at most `WIDTH` characters.
+/// Appends `doc` as comment lines of at most `WIDTH` characters.
 fn comment(text: &mut String, doc: &str) {
     let mut line = String::from("#");
     for word in doc.split_whitespace() {

@@ -9,7 +9,7 @@ use crate::{
     section::SECTIONS,
 };
 
-/// The JSON Schema (2020-12) of `smr.toml`.
+/// Returns the JSON Schema (2020-12) of `smr.toml`.
 pub fn schema() -> Value {
     json!({
         "$schema": "https://json-schema.org/draft/2020-12/schema",
@@ -21,7 +21,7 @@ pub fn schema() -> Value {
     })
 }
 
-/// The tables directly in `parent`, each with its keys.
+/// Returns the schemas of the tables directly in `parent`.
 fn tables(parent: &str) -> Map<String, Value> {
     let mut properties = Map::new();
     for section in SECTIONS {

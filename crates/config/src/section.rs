@@ -7,7 +7,7 @@ pub(crate) struct Section {
     pub(crate) doc: &'static str,
 }
 
-/// All tables, in the order they are written in.
+/// All tables, in output order.
 pub(crate) const SECTIONS: &[Section] = &[
     Section { key: "node", doc: "Who this node is." },
     Section {

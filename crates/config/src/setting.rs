@@ -1,4 +1,4 @@
-//! The values of all keys with where they came from.
+//! The values of all keys, with their origins.
 
 use std::{collections::BTreeMap, net::SocketAddr, path::Path, time::Duration};
 
@@ -10,7 +10,7 @@ use crate::{
     value::Value,
 };
 
-/// Where a value came from.
+/// The origin of a value.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Origin {
     Default,
@@ -19,12 +19,12 @@ pub(crate) enum Origin {
         line: usize,
         column: usize,
     },
-    /// A flag or a variable.
+    /// A flag or an environment variable.
     Override(String),
 }
 
 impl Origin {
-    /// A problem of the value with this origin.
+    /// Creates a problem located at this origin.
     pub(crate) fn problem(&self, key: String, message: String) -> Problem {
         let (origin, position) = match self {
             Self::Default => ("defaults".to_owned(), None),
@@ -136,7 +136,7 @@ impl Settings {
         .expect(KIND)
     }
 
-    /// Nothing where the text is no duration but `off`.
+    /// Returns the duration, or `None` if the value is `off`.
     pub(crate) fn age(&self, key: &str) -> Option<Duration> {
         match self.get(key).expect(KIND).value {
             Value::Duration(value) => Some(value),
@@ -144,7 +144,7 @@ impl Settings {
         }
     }
 
-    /// Whether the value is other than by default: somebody wrote it.
+    /// Returns whether the key was set explicitly.
     pub(crate) fn is_written(&self, key: &str) -> bool {
         self.get(key).is_some_and(|setting| setting.origin != Origin::Default)
     }
@@ -167,7 +167,8 @@ fn default_of(field: &Field, host: &Host) -> Option<Value> {
     }
 }
 
-/// The first label of a host name, as a DNS label; `node` if nothing of it can be used.
+/// Converts the first label of a host name to a DNS label. Falls back to `node` if nothing is
+/// usable.
 fn label_of(hostname: &str) -> String {
     let first = hostname.split('.').next().unwrap_or_default().to_ascii_lowercase();
     let label: String =

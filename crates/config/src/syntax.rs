@@ -1,10 +1,10 @@
-//! What is wrong with a line that is not TOML, where it is one of the usual slips.
+//! Specific messages for common TOML syntax errors.
 
 use toml::de::DeValue;
 
 use crate::value::quote;
 
-/// A slip: its offset in the line, and what to write.
+/// Detects a common error in a line, and returns its offset and a suggested fix.
 pub(crate) fn slip(line: &str) -> Option<(usize, String)> {
     if let Some((at, c)) = line.char_indices().find(|(_, c)| is_unseen(*c))
         && !line[..at].contains(['"', '\'', '#'])
@@ -22,7 +22,7 @@ pub(crate) fn slip(line: &str) -> Option<(usize, String)> {
     Some((at, format!("text needs quotes; write {} = {quoted}", key.trim())))
 }
 
-/// The value with quotes where they are missing; `None` if that does not make a value of it.
+/// Adds missing quotes to a value. Returns `None` if that does not make it valid.
 fn in_quotes(value: &str) -> Option<String> {
     let is_value = |text: &str| DeValue::parse(text).is_ok();
     if value.is_empty() || value.starts_with(['"', '\'', '{']) || is_value(value) {
@@ -38,7 +38,7 @@ fn in_quotes(value: &str) -> Option<String> {
     (!value.starts_with('[')).then(|| bare(value))
 }
 
-/// The text in quotes of TOML, without the typographic ones that it may have.
+/// Quotes text for TOML, stripping any typographic quotes.
 fn bare(text: &str) -> String {
     quote(
         text.trim_matches(|c| {

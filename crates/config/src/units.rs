@@ -13,7 +13,7 @@ const DURATION_UNITS: [(&str, u64); 6] = [
     ("ms", 1),
 ];
 
-/// `30s`, `1h30m`, `90d`; `None` for anything else, and for more than fits.
+/// Parses `30s`, `1h30m` or `90d`. Returns `None` for other input and on overflow.
 pub(crate) fn parse_duration(text: &str) -> Option<Duration> {
     let mut rest = text;
     let mut total: u64 = 0;
@@ -23,7 +23,7 @@ pub(crate) fn parse_duration(text: &str) -> Option<Duration> {
         let end = after.find(|c: char| c.is_ascii_digit()).unwrap_or(after.len());
         let (unit, after) = after.split_at(end);
         let factor = factor_of(unit, &DURATION_UNITS)?;
-        // From large to small, each unit once.
+        // Units must go from large to small, each at most once.
         if factor >= last {
             return None;
         }
@@ -34,13 +34,13 @@ pub(crate) fn parse_duration(text: &str) -> Option<Duration> {
     (last != u64::MAX).then(|| Duration::from_millis(total))
 }
 
-/// The largest unit that needs no fraction: `90d`, `36h`, `1500ms`.
+/// Formats a duration in the largest unit that needs no fraction: `90d`, `36h`, `1500ms`.
 pub(crate) fn format_duration(duration: Duration) -> String {
     let millis = duration.as_millis() as u64;
     if millis == 0 {
         return "0s".to_owned();
     }
-    // Weeks are read but not written: 365 days are no number of weeks, 364 should not look odd.
+    // Weeks are parsed but never written, so that `364d` is not formatted differently from `365d`.
     let (unit, factor) = DURATION_UNITS[1..]
         .iter()
         .find(|(_, factor)| millis.is_multiple_of(*factor))
@@ -48,14 +48,14 @@ pub(crate) fn format_duration(duration: Duration) -> String {
     format!("{}{unit}", millis / factor)
 }
 
-/// A size as in definitions, where `MB` and `M` are `MiB`; `None` for anything else, and for a number
-/// without unit.
+/// Parses a size as in definitions, where `MB` and `M` mean `MiB`. Returns `None` for other input,
+/// including a number without a unit.
 pub(crate) fn parse_size(text: &str) -> Option<u64> {
     let has_unit = text.ends_with(|c: char| c.is_ascii_alphabetic());
     text.parse::<Bytes>().ok().filter(|_| has_unit).map(|bytes| bytes.0)
 }
 
-/// The largest unit that needs no fraction.
+/// Formats a size in the largest unit that needs no fraction.
 pub(crate) fn format_size(bytes: u64) -> String {
     let text = Bytes(bytes).to_string();
     if text.ends_with('B') { text } else { text + "B" }

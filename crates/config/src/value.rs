@@ -1,4 +1,4 @@
-//! Checked values and their TOML.
+//! Validated values and their TOML formatting.
 
 use std::{collections::BTreeMap, net::SocketAddr, time::Duration};
 
@@ -23,7 +23,7 @@ pub(crate) enum Value {
 }
 
 impl Value {
-    /// The value as TOML on one line.
+    /// Formats the value as single-line TOML.
     pub(crate) fn to_toml(&self) -> String {
         let list = |items: Vec<String>| format!("[{}]", items.join(", "));
         match self {
@@ -42,14 +42,14 @@ impl Value {
     }
 }
 
-/// Names with texts as a table on one line.
+/// Formats a string map as an inline table.
 pub(crate) fn inline_table(map: &BTreeMap<String, String>) -> String {
     let pairs: Vec<String> =
         map.iter().map(|(k, v)| format!("{} = {}", bare_key(k), quote(v))).collect();
     format!("{{ {} }}", pairs.join(", "))
 }
 
-/// Text as a TOML string.
+/// Quotes text as a TOML string.
 pub(crate) fn quote(text: &str) -> String {
     let mut quoted = String::with_capacity(text.len() + 2);
     quoted.push('"');
@@ -67,7 +67,7 @@ pub(crate) fn quote(text: &str) -> String {
     quoted
 }
 
-/// A key, quoted if TOML needs it.
+/// Formats a key, quoting it if TOML requires that.
 pub(crate) fn bare_key(key: &str) -> String {
     let is_bare =
         !key.is_empty() && key.chars().all(|c| c.is_ascii_alphanumeric() || c == '_' || c == '-');

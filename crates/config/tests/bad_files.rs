@@ -1,4 +1,4 @@
-//! What an operator reads for each mistake, word by word.
+//! The exact message for each configuration error.
 
 use smr_config::{Config, Host, Override};
 

@@ -1,4 +1,4 @@
-//! Defaults, rendered files and what must hold for any text.
+//! Defaults, rendered files, and properties that hold for any input.
 
 use std::time::Duration;
 

@@ -1,4 +1,5 @@
-//! The options of the NixOS module are the keys of `smr.toml`. `SMR_REGENERATE=1` writes them.
+//! Checks that the NixOS module's options match the keys of `smr.toml`. `SMR_REGENERATE=1`
+//! regenerates them.
 
 use std::path::Path;
 

@@ -1,4 +1,4 @@
-//! The committed reference page is the generated one. `SMR_REGENERATE=1` writes it.
+//! Checks that the committed reference page is up to date. `SMR_REGENERATE=1` regenerates it.
 
 use std::path::Path;
 
