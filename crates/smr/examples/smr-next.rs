@@ -1,4 +1,4 @@
-//! The same program as another version, for tests of upgrades and of clusters of two versions.
+//! The same binary with a different version, for tests of upgrades and mixed-version clusters.
 
 use std::process::ExitCode;
 

@@ -1,4 +1,4 @@
-//! The program: `smr`, also known as `smrctl` and `smrmgr`. The binary adds its version.
+//! The entry point of `smr`, `smrctl` and `smrmgr`. The binary supplies the version.
 
 mod malloc_trim;
 
@@ -6,7 +6,7 @@ use std::{io::Write as _, process::ExitCode};
 
 use smr_cli::{Hooks, Survey, SurveyedMember, VolumesAfter};
 
-/// Runs the program, of this version, with the arguments of the process.
+/// Runs the program with the process's arguments, reporting itself as `version`.
 pub fn run(version: &'static str) -> ExitCode {
     smr_wire::set_program_version(version);
     let starts_node = std::env::args_os().nth(1).is_some_and(|command| command == "start");
@@ -16,9 +16,9 @@ pub fn run(version: &'static str) -> ExitCode {
             ExitCode::FAILURE
         });
     }
-    // First of all: if this version is on trial, whatever goes wrong below leads back to the former one.
+    // Do this first: if this version is on trial, any failure below rolls back to the previous one.
     let trial = smr_node::Trial::begin();
-    // Every TLS library below takes the process-wide provider; there is one.
+    // All TLS libraries use this process-wide crypto provider.
     let _ = rustls::crypto::ring::default_provider().install_default();
     let hooks = Hooks {
         start: |config| {

@@ -4,7 +4,7 @@ mod nss;
 
 use std::process::ExitCode;
 
-/// Who builds a version of their own names it in `SMR_BUILD_VERSION`: `0.1.0-rack.7` for example.
+/// The version. Custom builds can override it with `SMR_BUILD_VERSION`, such as `0.1.0-rack.7`.
 const VERSION: &str = match option_env!("SMR_BUILD_VERSION") {
     Some(version) => version,
     None => env!("CARGO_PKG_VERSION"),

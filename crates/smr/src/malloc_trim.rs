@@ -1,11 +1,11 @@
-//! Memory that the node has used once goes back to the machine.
+//! Returns freed heap memory to the operating system.
 
-/// How often. What is given back and needed again costs a little each time.
+/// Trim interval. Trimming has a small cost whenever the memory is needed again.
 #[cfg(all(target_os = "linux", target_env = "gnu"))]
 const EVERY: std::time::Duration = std::time::Duration::from_secs(30);
 
-/// Gives back what is free, again and again, as long as the process lives. The C library keeps most of it otherwise: a
-/// hundred megabytes of objects that were removed long ago would still be taken.
+/// Starts a thread that periodically releases free memory. Otherwise glibc keeps most of it, for
+/// example a hundred megabytes for objects that were deleted long ago.
 #[cfg(all(target_os = "linux", target_env = "gnu"))]
 #[expect(unsafe_code, reason = "only the C library itself can be told, and no library offers it")]
 pub(crate) fn start() {
@@ -18,14 +18,15 @@ pub(crate) fn start() {
     let give_back = || {
         loop {
             std::thread::sleep(EVERY);
-            // SAFETY: it takes no pointer, locks what it changes, and touches only what nobody uses.
+            // SAFETY: `malloc_trim` takes no pointers, locks what it changes and only touches free
+            // memory.
             unsafe { malloc_trim(0) };
         }
     };
-    // Without it the node works all the same.
+    // The node also works without this thread.
     let _ = std::thread::Builder::new().name("memory".to_owned()).spawn(give_back);
 }
 
-/// Other C libraries do that by themselves.
+/// Does nothing: other C libraries release memory on their own.
 #[cfg(not(all(target_os = "linux", target_env = "gnu")))]
 pub(crate) fn start() {}

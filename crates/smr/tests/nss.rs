@@ -1,8 +1,8 @@
-//! The static program and the machine's C library.
+//! Tests that the static binary ignores the host's NSS plug-ins.
 
 use std::{path::PathBuf, process::Command};
 
-/// Sources of names that nothing is asked behind.
+/// An `nsswitch.conf` whose first source ends every lookup.
 const PLUGINS: &str = "hosts: elsewhere [UNAVAIL=return NOTFOUND=return] files dns\n";
 
 #[test]
@@ -30,7 +30,7 @@ fn a_static_program_asks_no_plugin_for_names() {
         .args([&program, &sources])
         .output()
         .unwrap();
-    // `getent` goes by the file, and finds nothing.
+    // `getent` obeys the file and finds nothing.
     let text = String::from_utf8_lossy(&ran.stdout).into_owned();
     assert_eq!(text, "localhost is known\n", "{}", String::from_utf8_lossy(&ran.stderr));
 }
