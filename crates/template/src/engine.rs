@@ -16,26 +16,27 @@ use crate::scan::{Scanned, position};
 use crate::tree::{self, Call, Facts, Problem};
 use crate::{Checked, Context, Lookup, Rendered, Variables, value};
 
-/// Largest rendered text in bytes.
+/// Maximum size of the rendered text in bytes.
 pub const MAX_OUTPUT: usize = 8 << 20;
-/// Most objects that one text may look up under computed names.
+/// Maximum number of computed lookups in one template.
 pub const MAX_LOOKUPS: usize = 256;
 
-/// Work that one rendering may do: bytes that functions read and build, plus [`STEP_COST`] per step.
+/// Work budget of one rendering: the bytes that functions read and build, plus [`STEP_COST`] per
+/// step.
 const FUEL: u64 = 64 << 20;
 /// Cost of executing one expression or calling one function.
 const STEP_COST: u64 = 64;
-/// Cost of an item of a list or dict that a function returns: about the memory it takes.
+/// Cost of each list or dict item that a function returns, roughly its memory use.
 const ITEM_COST: u64 = 64;
 /// Name of the top-level template; cannot clash with one that the text defines.
 const MAIN: &str = "@main";
 
-/// A template that may be executed.
+/// A parsed and validated template.
 pub(crate) struct Parsed {
     tree: ListNode,
     defines: Vec<DefineNode>,
     facts: Facts,
-    /// What [`crate::check`] reports.
+    /// The result that [`crate::check`] reports.
     pub(crate) checked: Checked,
 }
 
@@ -46,8 +47,8 @@ pub(crate) fn parse(text: &str, scanned: &Scanned, lookup_allowed: bool) -> Resu
         let message = "this character has no meaning in any text; remove it".to_owned();
         return Err(at(text, (offset, ErrorKind::Syntax { message }.into())));
     }
-    // The parser indexes its tokens; our scan rejects what is known to confuse it, and a panic that
-    // is left becomes a syntax error instead of taking the node down.
+    // The parser indexes its tokens and can panic. The scanner rejects the known causes; any
+    // remaining panic becomes a syntax error instead of crashing the node.
     let parsed =
         catch_unwind(|| Parser::new(&scanned.source, &scanned.left, &scanned.right)?.parse())
             .unwrap_or_else(|_| Err(TemplateError::Exec("the expression cannot be parsed".into())));
@@ -73,7 +74,7 @@ fn at(text: &str, (offset, kind): Problem) -> Error {
     Error::new(line, column, kind)
 }
 
-/// The parser's message with the delimiters as the user wrote them.
+/// Converts a parser error, restoring the delimiters that the user wrote.
 fn syntax_error(error: &TemplateError, scanned: &Scanned) -> Error {
     let (line, column, message) = match error {
         TemplateError::Parse { line, col, message, .. }
@@ -149,13 +150,13 @@ pub(crate) fn render(
         }
     }
     let template = assemble(tree, defines, &facts, &run);
-    // The engine's functions must be free to outlive the context, so they cannot hold `lookup`.
-    // A computed reference therefore stops the execution, is resolved here, and the template,
-    // which is deterministic, starts again.
+    // The engine's functions may outlive the context, so they cannot borrow `lookup`. A computed
+    // reference therefore aborts the execution and is resolved here. The template is deterministic
+    // and is simply run again.
     for _ in 0..=MAX_LOOKUPS {
         let origin = run.pack.is_some().then(|| Origin::new(&scanned.source, run.clone()));
         let mut output = Output { origin, ..Output::default() };
-        // The engine catches panics of functions only; the rest is contained here, see `parse`.
+        // The engine only catches panics in functions. Catch the others here, as `parse` does.
         let result = catch_unwind(AssertUnwindSafe(|| {
             template.execute_template_fmt(&mut output, MAIN, &root)
         }))
@@ -215,10 +216,10 @@ fn assemble(tree: ListNode, defines: Vec<DefineNode>, facts: &Facts, run: &Arc<R
     template.add_parse_tree(MAIN, tree)
 }
 
-/// What is shared between the calls of one rendering.
+/// State shared between the calls of one rendering.
 struct Run {
     environment: Environment,
-    /// In packs: what their variables mean.
+    /// The typed values of the pack's variables. Only set for packs.
     pack: Option<Pack>,
     root: Value,
     state: Mutex<State>,
@@ -226,14 +227,14 @@ struct Run {
 
 #[derive(Default)]
 struct State {
-    /// Offset of what is being executed.
+    /// Source offset of the node being executed.
     position: usize,
-    /// Whether that is text outside of expressions.
+    /// Whether that node is literal text rather than an expression.
     in_text: bool,
     fuel: u64,
     /// The failure behind the error that the engine reports.
     failure: Option<Problem>,
-    /// A computed reference that has to be resolved before starting again.
+    /// A computed reference that must be resolved before the next run.
     wanted: Option<Reference>,
     resolved: BTreeMap<Reference, Result<String, LookupError>>,
     used: BTreeSet<Reference>,
@@ -249,7 +250,7 @@ impl Run {
         self.state().resolved.insert(reference.clone(), result);
     }
 
-    /// Remembers the failure; the engine's error only carries it out.
+    /// Records the failure and returns an empty engine error that only aborts the execution.
     fn fail(&self, kind: ErrorKind) -> TemplateError {
         let mut state = self.state();
         let position = state.position;
@@ -361,8 +362,8 @@ impl Run {
     }
 }
 
-/// The error without the text that is not a reference. Literal references were checked before, so
-/// the text was computed and may be a value.
+/// Redacts the text of an invalid reference. Literal references were checked earlier, so this text
+/// was computed and may contain a secret value.
 fn anonymous(error: LookupError) -> LookupError {
     let computed = || "(computed)".to_owned();
     match error {
@@ -383,8 +384,8 @@ fn arity(function: &functions::Function, got: usize) -> String {
     }
 }
 
-/// Turns an error of the engine into ours. Its free-form messages may quote values, so only those
-/// that are known not to are passed on.
+/// Converts an engine error. Its free-form messages may quote values, so only those known to be
+/// safe are passed on.
 fn explain(error: &TemplateError, state: &State, facts: &Facts, full: bool) -> Problem {
     const SAFE: [&str; 13] = [
         "incompatible types for comparison",
@@ -442,14 +443,14 @@ fn explain(error: &TemplateError, state: &State, facts: &Facts, full: bool) -> P
 struct Output {
     text: String,
     full: bool,
-    /// In packs: from which line of the template each line is.
+    /// Maps output lines to template lines. Only set for packs.
     origin: Option<Origin>,
 }
 
-/// Follows the lines of a template through its rendering.
+/// A tracker that maps output lines to template lines during rendering.
 struct Origin {
     source: Arc<str>,
-    /// Offsets at which lines of the source begin.
+    /// Start offsets of the source lines.
     starts: Vec<usize>,
     run: Arc<Run>,
     lines: pack::Lines,
@@ -462,14 +463,14 @@ impl Origin {
         Self { source: source.into(), starts, run, lines: pack::Lines::default() }
     }
 
-    /// Notes where a part comes from that is written at an offset of the output.
+    /// Records the source line of `part`, which is written at `offset` in the output.
     fn note(&mut self, offset: usize, part: &str) {
         let (mut position, in_text) = {
             let state = self.run.state();
             (state.position, state.in_text)
         };
         if in_text {
-            // White space that was trimmed off is in the source still.
+            // Trimmed whitespace is still present in the source, so skip it.
             let rest = self.source.get(position..).unwrap_or_default();
             if !rest.starts_with(part) {
                 position += rest.len() - rest.trim_start().len();

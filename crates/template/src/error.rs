@@ -1,7 +1,7 @@
-//! What can go wrong with a template, and where.
+//! Template errors and their positions.
 //!
-//! Messages name functions, keys and references but never a value: a template can hold a decoded
-//! secret at any point of its evaluation.
+//! Messages name functions, keys and references but never a value, because a template can hold a
+//! decoded secret at any point of its evaluation.
 
 use std::fmt;
 
@@ -20,23 +20,23 @@ impl Error {
         Self { line, column, kind: kind.into() }
     }
 
-    /// Line within the text, from 1.
+    /// Returns the one-based line number.
     pub fn line(&self) -> usize {
         self.line
     }
 
-    /// Column within the line in characters, from 1.
+    /// Returns the one-based column in characters.
     pub fn column(&self) -> usize {
         self.column
     }
 
-    /// What went wrong.
+    /// Returns the kind of error.
     pub fn kind(&self) -> &ErrorKind {
         &self.kind
     }
 
-    /// The reference of the object that has to exist first, if that is what is missing: the replica
-    /// waits instead of failing.
+    /// Returns the reference of the missing object, if that is the cause. The replica then waits
+    /// instead of failing.
     pub fn missing_object(&self) -> Option<&Reference> {
         match self.kind() {
             ErrorKind::Lookup(error) => error.missing_object(),
@@ -61,18 +61,18 @@ impl std::error::Error for Error {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum ErrorKind {
-    /// The text is not a template: unclosed action, missing `end`, unknown token.
+    /// Invalid syntax, such as an unclosed action, a missing `end` or an unknown token.
     #[error("{message}")]
     Syntax {
-        /// What was found and what was expected.
+        /// A description of the found and the expected input.
         message: String,
     },
-    /// A function that the language does not have, or not here (`lookup` in a pack).
+    /// A function that does not exist, or is not available here (`lookup` in a pack).
     #[error("unknown function `{name}`{hint}")]
     UnknownFunction {
         /// The name as written.
         name: String,
-        /// Empty, or a sentence fragment that says what to write instead.
+        /// A sentence fragment that suggests an alternative, or an empty string.
         hint: String,
     },
     /// A `.name` that no variable defines.
@@ -93,45 +93,45 @@ pub enum ErrorKind {
         /// The name as written.
         name: String,
     },
-    /// A function was called with arguments that it cannot take.
+    /// A function was called with invalid arguments.
     #[error("`{function}`: {message}")]
     BadArgument {
         /// The function as written.
         function: String,
-        /// What is wrong with the arguments; never contains their values.
+        /// The problem with the arguments. Never contains their values.
         message: String,
     },
     /// A `lookup` failed.
     #[error(transparent)]
     Lookup(#[from] LookupError),
-    /// The template asks for more work, memory or output than one template may.
+    /// The template exceeds its budget of work, memory or output.
     #[error("template is too expensive: {message}")]
     Budget {
-        /// Which limit was exceeded.
+        /// The limit that was exceeded.
         message: String,
     },
     /// An operation on a value of the wrong type outside of any function.
     #[error("cannot evaluate: {message}")]
     Evaluation {
-        /// What was attempted; never contains values.
+        /// The attempted operation. Never contains values.
         message: String,
     },
 }
 
-/// Why `lookup "..."` has no result.
+/// The reason a `lookup "..."` failed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum LookupError {
     /// The object does not exist (yet). Callers wait for it.
     #[error("lookup: object `{}` does not exist", .reference.object_path())]
     MissingObject {
-        /// What was looked up.
+        /// The requested reference.
         reference: Reference,
     },
-    /// The object exists, but not this key of its data.
+    /// The object exists, but its data lacks the key.
     #[error("lookup: missing field `{}` in `{}`", .reference.key(), .reference.object_path())]
     MissingKey {
-        /// What was looked up.
+        /// The requested reference.
         reference: Reference,
     },
     /// A kind that cannot be looked up.
@@ -143,15 +143,16 @@ pub enum LookupError {
         /// The reference as written.
         text: String,
     },
-    /// Text that is not a reference.
+    /// The text is not a valid reference.
     #[error("invalid lookup `{text}`: {reason}")]
     Invalid {
         /// The reference as written.
         text: String,
-        /// What is wrong with it.
+        /// The reason it is invalid.
         reason: &'static str,
     },
-    /// A configuration value that looks up a value that looks up a value.
+    /// Lookups are nested too deeply: a looked-up configuration value looks up a value that also
+    /// uses `lookup`.
     #[error(
         "lookup of `{reference}` nests too deep: a looked up value may itself look up only plain values"
     )]
@@ -159,26 +160,26 @@ pub enum LookupError {
         /// The reference at which the limit was reached.
         reference: Reference,
     },
-    /// The looked up value is itself a template, and that one failed.
+    /// The looked-up value is itself a template, which failed.
     #[error("lookup: value of `{reference}` is itself a template that fails")]
     Inner {
-        /// What was looked up.
+        /// The requested reference.
         reference: Reference,
-        /// The failure inside of the looked up value.
+        /// The error in the looked-up value.
         source: Box<Error>,
     },
-    /// The store cannot answer now; the caller may try again.
+    /// The store is temporarily unavailable. The caller may retry.
     #[error("lookup: `{reference}` cannot be read now: {reason}")]
     Unavailable {
-        /// What was looked up.
+        /// The requested reference.
         reference: Reference,
-        /// Why; must not contain values.
+        /// The cause. Must not contain values.
         reason: Box<str>,
     },
 }
 
 impl LookupError {
-    /// The object to wait for, also when it is missing inside of a looked up value.
+    /// Returns the missing object to wait for, including one missing in a nested lookup.
     pub fn missing_object(&self) -> Option<&Reference> {
         match self {
             Self::MissingObject { reference } => Some(reference),

@@ -14,13 +14,13 @@ use gotmpl::Value;
 
 pub(crate) use self::convert::encode;
 
-/// Largest value that one call may build, in bytes.
+/// Maximum size of a value built by one call, in bytes.
 pub(crate) const MAX_VALUE: usize = 8 << 20;
 
-/// Most items that one call may split a string into.
+/// Maximum number of items that one call may split a string into.
 const MAX_ITEMS: usize = 1 << 18;
 
-/// Why a function has no result.
+/// The reason a function failed.
 #[derive(Debug)]
 pub(crate) enum Failure {
     /// The arguments are wrong. The message must not contain their values.
@@ -32,7 +32,7 @@ pub(crate) enum Failure {
 /// Result of a function.
 pub(crate) type Outcome = Result<Value, Failure>;
 
-/// What functions see besides their arguments.
+/// The inputs of functions other than their arguments.
 pub(crate) struct Environment {
     /// The time of the rendering.
     pub(crate) now: jiff::Timestamp,
@@ -43,13 +43,13 @@ pub(crate) struct Environment {
 pub(crate) struct Function {
     /// Name in templates.
     pub(crate) name: &'static str,
-    /// Fewest arguments.
+    /// Minimum number of arguments.
     pub(crate) least: usize,
-    /// Most arguments.
+    /// Maximum number of arguments.
     pub(crate) most: usize,
     /// Whether the work grows with the square of the longest argument instead of its length.
     pub(crate) quadratic: bool,
-    /// The implementation; the number of arguments was checked.
+    /// The implementation. The argument count is checked before the call.
     pub(crate) run: fn(&Environment, &[Value]) -> Outcome,
 }
 
@@ -69,7 +69,7 @@ const fn at_least(
     Function { name, least, most: usize::MAX, quadratic: false, run }
 }
 
-/// Every function except those of Go's template engine and `lookup`.
+/// Returns all functions except `lookup` and the built-ins of the Go template engine.
 pub(crate) fn all() -> impl Iterator<Item = &'static Function> {
     [
         strings::FUNCTIONS,
@@ -85,7 +85,7 @@ pub(crate) fn all() -> impl Iterator<Item = &'static Function> {
     .flatten()
 }
 
-/// The function of that name.
+/// Finds a function by name.
 pub(crate) fn find(name: &str) -> Option<&'static Function> {
     all().find(|function| function.name == name)
 }
@@ -94,7 +94,7 @@ fn argument(message: impl Into<String>) -> Failure {
     Failure::Argument(message.into())
 }
 
-/// Argument `index` as a string.
+/// Returns argument `index` as a string.
 fn text(arguments: &[Value], index: usize) -> Result<&str, Failure> {
     match &arguments[index] {
         Value::String(text) => Ok(text),
@@ -102,7 +102,7 @@ fn text(arguments: &[Value], index: usize) -> Result<&str, Failure> {
     }
 }
 
-/// Argument `index` as a whole number.
+/// Returns argument `index` as an integer.
 fn whole(arguments: &[Value], index: usize) -> Result<i64, Failure> {
     match &arguments[index] {
         Value::Int(number) => Ok(*number),
@@ -117,7 +117,7 @@ fn wrong_type(index: usize, expected: &str, found: &Value) -> Failure {
     argument(format!("argument {} must be {expected}, not {}", index + 1, found.type_name()))
 }
 
-/// A list of strings, unless there are more than [`MAX_ITEMS`].
+/// Builds a list of strings. Fails if there are more than [`MAX_ITEMS`].
 fn strings<'a>(parts: impl Iterator<Item = &'a str>) -> Outcome {
     let parts: Vec<Value> = parts.take(MAX_ITEMS + 1).map(Value::from).collect();
     if parts.len() > MAX_ITEMS {
@@ -130,7 +130,7 @@ fn string(text: impl Into<String>) -> Outcome {
     Ok(Value::from(text.into()))
 }
 
-/// Text under construction that refuses to exceed [`MAX_VALUE`].
+/// A string builder limited to [`MAX_VALUE`] bytes.
 #[derive(Default)]
 struct Text(String);
 

@@ -1,10 +1,11 @@
 //! The object template language: Go `text/template` with the product's functions.
 //!
 //! Two renderers share the language. Objects are rendered on the node with `((` `))`, flat
-//! variables and [`Lookup`]; packs are rendered by the client with `{{` `}}`, nested variables, whose
-//! names match whatever their letter case, and no lookup. Text without the delimiter is returned unchanged without being parsed.
+//! variables and [`Lookup`]. Packs are rendered by the client with `{{` `}}`, nested
+//! case-insensitive variables and no lookup. Text without the delimiter is returned unchanged
+//! without being parsed.
 //!
-//! Differences from Go, all on purpose:
+//! Deliberate differences from Go:
 //!
 //! * **`$((` is shell arithmetic**: on the object side `$((` and everything up to its balanced
 //!   `))` is literal text (without a balanced end only the three characters are). Write a dollar
@@ -19,11 +20,11 @@
 //! * **A function that panics, and every budget that is exceeded, is an error** with the position
 //!   of the expression.
 //!
-//! Texts of a pack's variables are put into its definitions as the YAML that reads as the same text;
-//! numbers and booleans keep the spelling in which they are written.
+//! String variables of a pack are quoted where needed, so that YAML reads back the same string.
+//! Numbers and booleans keep their original spelling.
 //!
-//! The crate reads no clock, the time is part of the [`Context`]; and no file, except that
-//! `dateInZone` with the name of a zone reads the host's zone database.
+//! The crate reads no clock: the time comes from the [`Context`]. It reads no files, except that
+//! `dateInZone` with a zone name reads the host's time zone database.
 //!
 //! ```
 //! use std::collections::BTreeMap;
@@ -52,7 +53,7 @@ pub use engine::{MAX_LOOKUPS, MAX_OUTPUT};
 pub use error::{Error, ErrorKind, LookupError};
 pub use reference::{DEFAULT_PREFIX, ObjectKind, Reference};
 
-/// Which pair of delimiters starts and ends an expression.
+/// The pair of delimiters around an expression.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Delimiters {
     /// `((` and `))`: objects, rendered on the node.
@@ -82,26 +83,26 @@ impl<'a> From<&'a smr_model::Variables> for Variables<'a> {
     }
 }
 
-/// Everything an expression can see.
+/// The inputs available to expressions.
 #[derive(Clone, Copy)]
 pub struct Context<'a> {
     /// The root value.
     pub variables: Variables<'a>,
-    /// Answers `lookup`; without it `lookup` is an unknown function.
+    /// The resolver for `lookup`. Without it, `lookup` is an unknown function.
     pub lookup: Option<&'a dyn Lookup>,
-    /// What `now` returns.
+    /// The value of `now`.
     pub now: jiff::Timestamp,
 }
 
-/// Answers `lookup "secret/mysql/password:password"`.
+/// A resolver for calls such as `lookup "secret/mysql/password:password"`.
 pub trait Lookup {
-    /// The value behind `reference`, which is always a [`Reference::Object`]: runtime references
-    /// are answered from [`Context::variables`].
+    /// Returns the value of `reference`, which is always a [`Reference::Object`]. Runtime
+    /// references are resolved from [`Context::variables`].
     ///
-    /// May be called for literal references of branches that are not taken; an error is reported
-    /// only when the template needs the value. A configuration value that
-    /// [is a template](is_template) is rendered by the implementation, which also decides how deep
-    /// that may nest ([`LookupError::TooDeep`], [`LookupError::Inner`]).
+    /// May be called for literal references in branches that are not taken; an error is reported
+    /// only when the template needs the value. A configuration value that [is a
+    /// template](is_template) is rendered by the implementation, which also limits the nesting
+    /// ([`LookupError::TooDeep`], [`LookupError::Inner`]).
     fn lookup(&self, reference: &Reference) -> Result<String, LookupError>;
 }
 
@@ -110,16 +111,16 @@ pub trait Lookup {
 pub struct Rendered {
     /// The text with every expression replaced by its value.
     pub text: String,
-    /// Objects whose values the text depends on: the replica follows their changes.
+    /// The object values that the text depends on. The replica tracks their changes.
     pub lookups: BTreeSet<Reference>,
-    /// Of a definition of a pack: for each line the one of the template that it is from. Empty when
-    /// they are the same.
+    /// For packs, the template line of each output line. Empty if the lines are the same.
     pub lines: Vec<u32>,
-    /// What it cost: bytes that were read and built, and steps. One text has a limit of its own; who renders many adds them up.
+    /// The work spent, in bytes read and built plus steps. The limit applies per template, so a
+    /// caller that renders many should add these up.
     pub work: u64,
 }
 
-/// Without the text: it may hold decoded secrets.
+/// Omits the text, which may contain decoded secrets.
 impl std::fmt::Debug for Rendered {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Rendered").field("lookups", &self.lookups).finish_non_exhaustive()
@@ -129,12 +130,13 @@ impl std::fmt::Debug for Rendered {
 /// The result of [`check`].
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Checked {
-    /// Objects that literal `lookup` calls name, whether or not their branch will be taken.
+    /// Objects named by literal `lookup` calls, whether or not their branch is taken.
     pub lookups: BTreeSet<Reference>,
-    /// First path element of every `.name` outside of `range`, `with` and `define`: variables
-    /// that the text uses. Useful to order values that depend on one another.
+    /// The variables that the text uses: the first element of every `.name` outside `range`, `with`
+    /// and `define`. Useful for ordering values that depend on one another.
     pub variables: BTreeSet<String>,
-    /// All of them with the names behind: `["web", "tag"]` for `.web.tag`; empty for `.` itself.
+    /// The full paths of those variables: `["web", "tag"]` for `.web.tag`, and empty for `.`
+    /// itself.
     pub paths: BTreeSet<Vec<String>>,
 }
 
@@ -169,7 +171,8 @@ pub fn check(text: &str, delimiters: Delimiters, lookup_allowed: bool) -> Result
     }
 }
 
-/// Whether [`render`] would parse `text`: it has an opening delimiter that is not shell arithmetic.
+/// Returns whether [`render`] would parse `text`, that is, whether it has an opening delimiter that
+/// is not shell arithmetic.
 pub fn is_template(text: &str, delimiters: Delimiters) -> bool {
     !matches!(scan::scan(text, delimiters), Ok(None))
 }

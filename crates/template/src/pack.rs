@@ -1,10 +1,12 @@
-//! Variables of a pack on their way through a template.
+//! Tracks the values of pack variables through a template.
 //!
-//! A definition is YAML, and what a variable holds is text that must stay as it is written: `1.10`
-//! no number, `pass #1` without a comment. So texts of variables carry marks, by which [`place`]
-//! finds them in the rendered definition and quotes them where they need it. What the template itself
-//! says has no marks and stays YAML. Marks are gone wherever a template calculates, compares or
-//! decides: there a variable is the number or boolean that YAML takes it for.
+//! A definition is YAML, so plain text substitution can change a value: `1.10` would become a
+//! number, and `pass #1` would lose its end to a comment. Values of variables are therefore wrapped
+//! in marker characters. After rendering, [`place`] finds the markers and quotes the values where
+//! needed. The template's own text has no markers and stays YAML.
+//!
+//! Markers are removed in arithmetic, comparisons and conditions. There, a variable is the number
+//! or boolean that YAML would parse it as.
 
 mod place;
 
@@ -20,40 +22,39 @@ use crate::error::ErrorKind;
 use crate::functions::encode;
 use crate::value::from_json;
 
-/// Before a text.
+/// Start marker of a string.
 const TEXT: char = '\u{fdd0}';
-/// Before a scalar that means something else than a text, and is written in another way than that
-/// would be: `1.10`, `0644`, `yes`.
+/// Start marker of a non-string scalar whose spelling is not canonical: `1.10`, `0644`, `yes`.
 const PLAIN: char = '\u{fdd1}';
-/// Before a list or mapping, in JSON and, after [`ELSE`], as Go prints it.
+/// Start marker of a list or mapping, given as JSON and, after [`ELSE`], as Go prints it.
 const DATA: char = '\u{fdd2}';
-/// Between the two forms: the second is for places inside of a text.
+/// Separator between those two forms. The second one is used inside strings.
 const ELSE: char = '\u{fdd3}';
-/// After each of them.
+/// End marker of any marked value.
 const END: char = '\u{fdd4}';
 
-/// Functions that are called for packs only; none can be written in a template.
+/// Internal functions that the tree rewrite inserts for packs.
 pub(crate) mod own {
-    /// `.name.name` of its first argument.
+    /// Evaluates `.name.name` on its first argument.
     pub(crate) const FIELD: &str = "@field";
-    /// The same for computed names: Go's `index`.
+    /// Replaces Go's `index`, for computed names.
     pub(crate) const INDEX: &str = "index";
-    /// What a condition decides by.
+    /// Converts a value for use as a condition.
     pub(crate) const TRUTH: &str = "@truth";
-    /// What is printed.
+    /// Converts a value for printing.
     pub(crate) const PRINTED: &str = "@printed";
 }
 
-/// Functions that hand on what they are given, or put it together.
+/// Functions that pass their arguments through or combine them, keeping the markers.
 const PASSING: [&str; 21] = [
     "append", "coalesce", "compact", "default", "dict", "first", "get", "hasKey", "initial",
     "join", "keys", "last", "list", "prepend", "rest", "reverse", "set", "ternary", "uniq",
     "unset", "values",
 ];
-/// Functions whose arguments are numbers, or whatever they mean.
+/// Functions that take the typed values of their arguments, mostly numbers.
 const CALCULATING: [&str; 11] =
     ["add", "div", "empty", "max", "min", "mod", "mul", "sub", "toFloat64", "toInt", "toInt64"];
-/// Functions of texts only: numbers count as what is written.
+/// Functions that only take strings. Numbers are passed as written.
 const OF_TEXTS: [&str; 20] = [
     "b64enc",
     "base",
@@ -76,8 +77,8 @@ const OF_TEXTS: [&str; 20] = [
     "upper",
     "urlquery",
 ];
-/// Functions that make another text of a variable. The others write YAML or something that goes
-/// anywhere: `quote`, `toJson`, `indent`.
+/// Functions whose result is marked as a variable's value again. The others, such as `quote`,
+/// `toJson` and `indent`, produce YAML or text that is safe anywhere.
 const CHANGING: [&str; 22] = [
     "b64dec",
     "base",
@@ -103,12 +104,12 @@ const CHANGING: [&str; 22] = [
     "upper",
 ];
 
-/// Whether a text has characters that marks are made of.
+/// Returns whether text contains marker characters.
 pub(crate) fn has_marks(text: &str) -> bool {
     text.contains(is_mark)
 }
 
-/// Whether a character is one of those.
+/// Returns whether a character is a marker.
 pub(crate) fn is_mark(character: char) -> bool {
     (TEXT..=END).contains(&character)
 }
@@ -121,14 +122,14 @@ fn without_marks(text: &str) -> String {
     text.chars().filter(|character| !is_mark(*character)).collect()
 }
 
-/// What the scalars mean that have [`PLAIN`] before them.
+/// The typed values of the scalars marked with [`PLAIN`].
 #[derive(Default)]
 pub(crate) struct Pack {
     meanings: BTreeMap<String, Value>,
 }
 
 impl Pack {
-    /// The root value of a template, and what is needed to work with it.
+    /// Returns the pack state and the template's root value.
     pub(crate) fn new(variables: &Variables) -> (Self, Value) {
         let mut pack = Self::default();
         let root = pack.map(variables);
@@ -162,7 +163,7 @@ impl Pack {
         }
     }
 
-    /// The number, boolean or text that a value means.
+    /// Returns the number, boolean or string that a possibly marked value stands for.
     fn meaning(&self, value: &Value) -> Value {
         let Value::String(text) = value else { return value.clone() };
         let plain = text.strip_prefix(PLAIN).and_then(|text| text.strip_suffix(END));
@@ -172,7 +173,7 @@ impl Pack {
         }
     }
 
-    /// Answers the functions of [`own`]; `None` for all others.
+    /// Runs one of the functions in [`own`]. Returns `None` for any other function.
     pub(crate) fn call(
         &self,
         function: &str,
@@ -219,7 +220,7 @@ impl Pack {
         }
     }
 
-    /// An argument of a function of Go's engine.
+    /// Converts an argument for a built-in function of the Go engine.
     pub(crate) fn of_engine(&self, function: &str, value: &Value) -> Value {
         match function {
             "print" | "println" if matches!(value, Value::Nil) => Value::from(""),
@@ -230,7 +231,7 @@ impl Pack {
         }
     }
 
-    /// The arguments as a function takes them.
+    /// Converts the arguments to the form that `function` expects.
     pub(crate) fn arguments(&self, function: &str, given: &[Value]) -> Vec<Value> {
         let each = |convert: &dyn Fn(usize, &Value) -> Value| {
             given.iter().enumerate().map(|(index, value)| convert(index, value)).collect()
@@ -257,7 +258,8 @@ impl Pack {
         }
     }
 
-    /// Arguments of `printf`: texts keep their marks where nothing pads or quotes them.
+    /// Converts the arguments of `printf`. Strings keep their markers unless they are padded or
+    /// quoted.
     fn formatted(&self, given: &[Value]) -> Vec<Value> {
         let Some((format, values)) = given.split_first() else { return Vec::new() };
         let format = bare(format);
@@ -271,7 +273,7 @@ impl Pack {
         arguments
     }
 
-    /// A value for JSON: numbers keep their digits where JSON has them too.
+    /// Converts a value for JSON encoding. Numbers keep their spelling if it is valid JSON.
     fn data(&self, value: &Value) -> Value {
         match value {
             Value::List(items) => Value::List(items.iter().map(|item| self.data(item)).collect()),
@@ -291,9 +293,9 @@ impl Pack {
     }
 }
 
-/// The result of a function that was `given` these arguments.
+/// Marks the result of a function if it is derived from marked arguments.
 pub(crate) fn result(function: &str, given: &[Value], result: Value) -> Value {
-    // A line end of the template's own: it lays the text out, as `indent` does.
+    // A newline from the template itself means that the call does layout, as `indent` does.
     let lays_out = |value: &Value| match value {
         Value::String(text) => text.contains('\n') && !has_marks(text),
         _ => false,
@@ -303,12 +305,12 @@ pub(crate) fn result(function: &str, given: &[Value], result: Value) -> Value {
     if is_text { mark_all(result) } else { result }
 }
 
-/// Whether a boolean of YAML 1.1 is more likely a code, such as that of a country: `NO`.
+/// Returns whether a YAML 1.1 boolean is more likely a code, such as the country code `NO`.
 fn is_code(text: &str) -> bool {
     text.len() < 3 && !matches!(text, "no" | "No" | "on" | "On")
 }
 
-/// JSON text in which numbers of [`Pack::data`] are texts still.
+/// Unquotes the numbers that [`Pack::data`] left as marked strings in JSON text.
 pub(crate) fn numbers(json: String) -> String {
     if !json.contains(PLAIN) {
         return json;
@@ -316,7 +318,7 @@ pub(crate) fn numbers(json: String) -> String {
     json.replace(&format!("\"{PLAIN}"), "").replace(&format!("{END}\""), "")
 }
 
-/// A text without marks; everything else as it is.
+/// Strips the markers from a string. Other values are unchanged.
 fn bare(value: &Value) -> Value {
     match value {
         Value::String(text) if has_marks(text) => Value::from(without_marks(text)),
@@ -324,7 +326,7 @@ fn bare(value: &Value) -> Value {
     }
 }
 
-/// The text of a scalar; lists and mappings as they are.
+/// Converts a scalar to an unmarked string. Lists and mappings are unchanged.
 fn scalar(value: &Value) -> Value {
     match value {
         Value::Nil => Value::from(""),
@@ -354,7 +356,7 @@ fn mark_all(value: Value) -> Value {
     }
 }
 
-/// `.name` of a value. Names of variables match whatever their letter case.
+/// Evaluates `.name` on a value. Variable names are case-insensitive.
 fn field(value: Value, name: &Value) -> Result<Value, ErrorKind> {
     let name = name.as_str().unwrap_or_default();
     match (&value, entry(&value, name)) {
@@ -376,7 +378,7 @@ fn entry<'a>(value: &'a Value, name: &str) -> Option<&'a Value> {
     })
 }
 
-/// A name as the mapping has it, if it has it in other letters.
+/// Returns the mapping's own spelling of a key that differs only in case.
 fn spelled(value: &Value, name: Value) -> Value {
     let (Value::Map(entries), Some(wanted)) = (value, name.as_str()) else { return name };
     if entries.contains_key(wanted) {
@@ -387,7 +389,7 @@ fn spelled(value: &Value, name: Value) -> Value {
     found.map_or(name, Value::String)
 }
 
-/// The verbs of a format by argument, each with whether it stands alone: `%s`, but not `%-8s`.
+/// Returns the format verb for each argument, and whether it has no flags: `%s`, but not `%-8s`.
 fn verbs(format: &str) -> Vec<(char, bool)> {
     let mut verbs = Vec::new();
     let mut rest = format.chars().peekable();

@@ -1,14 +1,14 @@
-//! The argument of `lookup`: which key of which object.
+//! The argument of `lookup`, which names an object and one of its keys.
 
 use std::fmt;
 use std::str::FromStr;
 
 use crate::error::LookupError;
 
-/// Prefix and version of objects that do not name their own.
+/// The default prefix and version of objects.
 pub const DEFAULT_PREFIX: &str = "simplecontainer.io/v1";
 
-/// Spelling of the default prefix in older documents; the same namespace.
+/// An alias of the default prefix, used in older documents.
 const PREFIX_ALIAS: &str = "simplecontainers.io/v1";
 
 /// Kinds whose data can be looked up.
@@ -21,7 +21,7 @@ pub enum ObjectKind {
 }
 
 impl ObjectKind {
-    /// The kind as written in keys and documents.
+    /// Returns the kind as written in keys and documents.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Secret => "secret",
@@ -43,7 +43,7 @@ pub enum Reference {
     Object {
         /// Prefix with version, for example `simplecontainer.io/v1`.
         prefix: String,
-        /// Which kind of object.
+        /// The kind of the object.
         kind: ObjectKind,
         /// `meta.group` of the object.
         group: String,
@@ -60,14 +60,14 @@ pub enum Reference {
 }
 
 impl Reference {
-    /// The data key or the variable name.
+    /// Returns the data key or the variable name.
     pub fn key(&self) -> &str {
         match self {
             Self::Object { key, .. } | Self::Runtime { key } => key,
         }
     }
 
-    /// The full path of the object without the data key; `runtime/container/configuration` for
+    /// Returns the full object path without the data key, or `runtime/container/configuration` for
     /// variables.
     pub fn object_path(&self) -> String {
         match self {
@@ -79,7 +79,7 @@ impl Reference {
     }
 }
 
-/// The short form where there is one: it parses back to the same reference.
+/// Uses the short form where possible. The output parses back to the same reference.
 impl fmt::Display for Reference {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {

@@ -1,40 +1,40 @@
-//! Finds the expressions of a text before the parser sees it.
+//! Locates the expressions in a text before it is parsed.
 //!
-//! The parser below takes any pair of delimiters but stops an expression at the first closing one,
-//! accepts blocks without `end`, and recurses on `else if`. So expressions are located and their
-//! structure is checked here, and their delimiters are replaced by a pair of control characters of
-//! the same length: every byte offset stays what it was in the text.
+//! The underlying parser accepts any pair of delimiters, but it ends an expression at the first
+//! closing one, accepts blocks without `end`, and recurses on `else if`. This module therefore
+//! locates the expressions and checks their structure first. It replaces their delimiters with
+//! control characters of the same length, so all byte offsets are preserved.
 
 use crate::Delimiters;
 use crate::error::{Error, ErrorKind};
 
-/// Longest text that is parsed, in bytes.
+/// Maximum input size in bytes.
 const MAX_INPUT: usize = 8 << 20;
-/// Deepest nesting of blocks, `else if`s included.
+/// Maximum nesting depth of blocks, including `else if` chains.
 const MAX_BLOCKS: usize = 64;
-/// Deepest nesting of parentheses inside of one expression.
+/// Maximum nesting depth of parentheses in one expression.
 const MAX_PARENTHESES: usize = 24;
 
 /// A text with at least one expression, ready for the parser.
 pub(crate) struct Scanned {
     /// The text with unambiguous delimiters; same length as the original.
     pub(crate) source: String,
-    /// Stands for the opening delimiter.
+    /// The substitute for the opening delimiter.
     pub(crate) left: String,
-    /// Stands for the closing delimiter.
+    /// The substitute for the closing delimiter.
     pub(crate) right: String,
-    /// What the user wrote for `left` and `right`.
+    /// The original delimiters that `left` and `right` replace.
     pub(crate) written: (&'static str, &'static str),
 }
 
 impl Scanned {
-    /// Whether the text is a definition of a pack.
+    /// Returns whether the text uses pack delimiters.
     pub(crate) fn of_pack(&self) -> bool {
         self.written.0 == "{{"
     }
 }
 
-/// Line and column, both from 1, of a byte offset.
+/// Converts a byte offset to a one-based line and column.
 pub(crate) fn position(text: &str, offset: usize) -> (usize, usize) {
     let mut end = offset.min(text.len());
     while !text.is_char_boundary(end) {
@@ -85,7 +85,7 @@ pub(crate) fn scan(text: &str, delimiters: Delimiters) -> Result<Option<Scanned>
     Ok(Some(Scanned { source, left, right, written }))
 }
 
-/// Two control characters, two bytes each, that the text does not use.
+/// Picks two 2-byte control characters that do not occur in the text.
 fn spare_pair(text: &str) -> Option<(String, String)> {
     let mut spare = ('\u{80}'..='\u{9f}')
         .filter(|candidate| *candidate != '\u{85}' && !text.contains(*candidate));
@@ -97,7 +97,7 @@ fn syntax(text: &str, offset: usize, message: impl Into<String>) -> Error {
     Error::new(line, column, ErrorKind::Syntax { message: message.into() })
 }
 
-/// A change of the text that keeps its length.
+/// A length-preserving edit of the text.
 enum Edit {
     Left(usize),
     Right(usize),
@@ -105,12 +105,12 @@ enum Edit {
     Comment(usize, usize),
 }
 
-/// A block that waits for its `end`.
+/// An open block that has no `end` yet.
 struct Block {
     keyword: &'static str,
     offset: usize,
     has_else: bool,
-    /// How many `else if` and `else with` were seen: each is one more level for the parser.
+    /// Number of `else if` and `else with` links. Each adds a level of recursion in the parser.
     links: usize,
 }
 
@@ -146,7 +146,7 @@ impl Scanner<'_> {
         syntax(self.text, offset, message)
     }
 
-    /// Scans the expression whose delimiter is at `open`; returns the offset behind it.
+    /// Scans the expression that opens at `open` and returns the offset after it.
     fn expression(&mut self, open: usize) -> Result<usize, Error> {
         let bytes = self.text.as_bytes();
         let mut start = open + 2;
@@ -189,7 +189,7 @@ impl Scanner<'_> {
         Ok(close + 2)
     }
 
-    /// Offset of the delimiter that closes the expression opened at `open`.
+    /// Returns the offset of the delimiter that closes the expression opened at `open`.
     fn closing(&self, open: usize, start: usize) -> Result<usize, Error> {
         let bytes = self.text.as_bytes();
         let mut depth = 0;
@@ -226,7 +226,7 @@ impl Scanner<'_> {
         Err(self.error(open, format!("`{}` is not closed by `{}`", self.left, self.right)))
     }
 
-    /// Offset of the quote that ends the literal which starts at `at`.
+    /// Returns the offset of the quote that ends the literal starting at `at`.
     fn quoted(&self, at: usize) -> Result<usize, Error> {
         let bytes = self.text.as_bytes();
         let mut end = at + 1;
@@ -240,7 +240,7 @@ impl Scanner<'_> {
         }
     }
 
-    /// Tracks blocks: what opens, continues and ends them.
+    /// Tracks the keywords that open, continue and end blocks.
     fn structure(&mut self, offset: usize, expression: &str) -> Result<(), Error> {
         let mut words = expression.split_ascii_whitespace();
         let first = words.next().unwrap_or_default();
@@ -299,7 +299,7 @@ impl Scanner<'_> {
     }
 }
 
-/// Offset behind the parenthesis that closes the two at `open`, if there is one.
+/// Returns the offset after the parenthesis that balances the two at `open`, if there is one.
 fn balanced_end(text: &str, open: usize) -> Option<usize> {
     let mut depth = 0_usize;
     for (offset, byte) in text.bytes().enumerate().skip(open) {

@@ -1,5 +1,5 @@
-//! What is done to a parsed template before it runs: names are checked, calls are bound to their
-//! position, and steps are counted.
+//! Rewrites a parsed template before it runs: checks names, binds calls to their positions and
+//! inserts step counting.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -13,34 +13,34 @@ use crate::error::{ErrorKind, LookupError};
 use crate::pack::own;
 use crate::reference::Reference;
 
-/// Function that counts a step and remembers the position. Cannot be written in a template.
+/// Internal function that counts a step and records the position. Templates cannot call it.
 pub(crate) const STEP: &str = "@step";
-/// The same before text outside of expressions, which is no step.
+/// Internal function that records the position of literal text without counting a step.
 pub(crate) const TEXT: &str = "@text";
 /// Variable that takes the result of [`STEP`], so that nothing is printed.
 const STEP_RESULT: &str = "$@";
-/// Functions that the engine evaluates lazily by their name.
+/// Functions that the engine recognises by name and evaluates lazily.
 const LAZY: [&str; 2] = ["and", "or"];
-/// Functions of the engine that are not replaced: their arguments pass through a guard instead.
+/// Engine built-ins that are not replaced. Their arguments pass through a guard instead.
 pub(crate) const BUILTINS: [&str; 15] = [
     "call", "eq", "ge", "gt", "html", "index", "js", "le", "len", "lt", "ne", "not", "print",
     "println", "slice",
 ];
 
-/// A function call of the template.
+/// A function call in the template.
 #[derive(Clone)]
 pub(crate) struct Call {
-    /// Name under which the engine knows this very call.
+    /// The unique name under which this call is registered with the engine.
     pub(crate) bound: String,
     /// The function as written.
     pub(crate) function: String,
-    /// Where it is written.
+    /// The source offset of the call.
     pub(crate) offset: usize,
-    /// True when the engine's own function does the work and this only inspects one argument.
+    /// Whether this call only inspects an argument of an engine built-in.
     pub(crate) guard: bool,
 }
 
-/// Everything learned from the tree.
+/// The facts collected from the tree.
 #[derive(Default)]
 pub(crate) struct Facts {
     pub(crate) calls: Vec<Call>,
@@ -80,12 +80,12 @@ struct Walker<'a> {
     scopes: Vec<Vec<SmolStr>>,
     /// Whether `.` is the root value here.
     at_root: bool,
-    /// Whether values may be marked texts of a pack's variables.
+    /// Whether values may be marked pack variables.
     of_pack: bool,
 }
 
 impl Walker<'_> {
-    /// A body with a scope of its own that sees no outer variables.
+    /// Walks a body in a new scope that cannot see outer variables.
     fn body(&mut self, list: &mut ListNode) -> Result<(), Problem> {
         self.scopes = vec![vec![SmolStr::new_static("$")]];
         self.list(list)
@@ -107,7 +107,7 @@ impl Walker<'_> {
         Ok(())
     }
 
-    /// Rewrites a node; its position if it does something.
+    /// Rewrites a node. Returns its position if it counts as a step.
     fn node(&mut self, node: &mut Node) -> Result<Option<Pos>, Problem> {
         match node {
             Node::Text(_) => return Ok(None),
@@ -164,7 +164,7 @@ impl Walker<'_> {
         Ok(())
     }
 
-    /// Sends what comes out of a pipe through a function that is there for packs.
+    /// In packs, appends an internal function to a pipeline.
     fn then(&mut self, pipe: &mut PipeNode, function: &str) {
         if self.of_pack {
             let bound = self.bind(function, pipe.pos);
@@ -193,7 +193,7 @@ impl Walker<'_> {
         Ok(())
     }
 
-    /// `lookup "..."` and `"..." | lookup`.
+    /// Collects the references of `lookup "..."` and `"..." | lookup`.
     fn literal_lookups(&mut self, pipe: &PipeNode) -> Result<(), Problem> {
         let mut piped: Option<&Expr> = None;
         for command in &pipe.commands {
@@ -222,7 +222,7 @@ impl Walker<'_> {
         Ok(())
     }
 
-    /// Rewrites a command; the guard for its piped argument if it needs one.
+    /// Rewrites a command. Returns a guard for its piped argument if it needs one.
     fn command(
         &mut self,
         command: &mut CommandNode,
@@ -244,7 +244,7 @@ impl Walker<'_> {
         }
         let Some((pos, name)) = function else { return Ok(None) };
         if self.of_pack && LAZY.contains(&name.as_str()) {
-            // All but the last argument are conditions, and results where they decide.
+            // All arguments but the last are conditions, and the deciding one is also the result.
             let conditions = command.args.len().saturating_sub(if piped { 1 } else { 2 });
             for argument in command.args.iter_mut().skip(1).take(conditions) {
                 let bound = self.bind(own::TRUTH, argument.pos());
@@ -272,7 +272,7 @@ impl Walker<'_> {
         bound
     }
 
-    /// The name of a function of ours for the call at a position.
+    /// Registers a call to one of this crate's functions and returns its unique name.
     fn bind(&mut self, function: &str, pos: Pos) -> String {
         let bound = format!("{function}@{}", pos.offset);
         self.facts.calls.push(Call {
@@ -284,7 +284,7 @@ impl Walker<'_> {
         bound
     }
 
-    /// Whether a function of the engine is one of ours in packs.
+    /// Returns whether packs replace this engine built-in.
     fn replaces(&self, name: &str) -> bool {
         self.of_pack && name == own::INDEX
     }
@@ -333,7 +333,7 @@ impl Walker<'_> {
             Expr::Chain(pos, inner, fields) => {
                 self.fields(*pos, fields);
                 self.expression(inner)?;
-                // A function with fields takes the arguments behind it, and stays what it is.
+                // A function with fields takes the following arguments, so it is not rewritten.
                 if self.of_pack && !matches!(**inner, Expr::Identifier(..)) {
                     let (pos, fields) = (*pos, std::mem::take(fields));
                     let inner = std::mem::replace(&mut **inner, Expr::Nil(pos));
@@ -350,7 +350,7 @@ impl Walker<'_> {
         Ok(())
     }
 
-    /// `.a.b` of a value as a call of [`own::FIELD`].
+    /// Rewrites `.a.b` on a value as a call to [`own::FIELD`].
     fn field_call(&mut self, pos: Pos, value: Expr, fields: &[SmolStr]) -> Expr {
         let bound = self.bind(own::FIELD, pos);
         let mut call = guard_command(pos, &bound, Some(value));
@@ -370,7 +370,7 @@ impl Walker<'_> {
     }
 }
 
-/// `$@ := @step <offset>`.
+/// Builds the action `$@ := @step <offset>`.
 fn step(pos: Pos, function: &'static str) -> Node {
     let offset = i64::try_from(pos.offset).unwrap_or(i64::MAX);
     Node::Action(ActionNode {
@@ -390,7 +390,7 @@ fn step(pos: Pos, function: &'static str) -> Node {
     })
 }
 
-/// Puts a call of a function with one argument in the place of that argument.
+/// Wraps an argument in a call to `bound`.
 fn replace_by_call(argument: &mut Expr, bound: &str) {
     let pos = argument.pos();
     let inner = std::mem::replace(argument, Expr::Nil(pos));

@@ -1,4 +1,4 @@
-//! Values between JSON, the variables and the template engine.
+//! Conversions between JSON, variables and template engine values.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -6,10 +6,10 @@ use std::sync::Arc;
 use gotmpl::Value;
 use serde_json::Value as Json;
 
-/// Deepest nesting of lists and dicts inside of one value.
+/// Maximum nesting depth of lists and dicts in one value.
 const MAX_DEPTH: usize = 64;
 
-/// The root value of a template in an object.
+/// Builds the root value for an object template.
 pub(crate) fn root(variables: &BTreeMap<String, String>) -> Value {
     let entries: BTreeMap<Arc<str>, Value> = variables
         .iter()
@@ -18,7 +18,7 @@ pub(crate) fn root(variables: &BTreeMap<String, String>) -> Value {
     Value::Map(Arc::new(entries))
 }
 
-/// Converts JSON; whole numbers stay whole.
+/// Converts from JSON, keeping integers as integers.
 pub(crate) fn from_json(json: &Json) -> Value {
     match json {
         Json::Null => Value::Nil,
@@ -39,7 +39,7 @@ pub(crate) fn from_json(json: &Json) -> Value {
     }
 }
 
-/// Converts to JSON; `None` for what JSON cannot hold (functions, infinite numbers).
+/// Converts to JSON. Returns `None` for values that JSON cannot hold (functions, infinite numbers).
 pub(crate) fn to_json(value: &Value) -> Option<Json> {
     Some(match value {
         Value::Nil => Json::Null,
@@ -59,9 +59,10 @@ pub(crate) fn to_json(value: &Value) -> Option<Json> {
     })
 }
 
-/// Approximate size of `value` when printed, or `None` when it exceeds `limit` or nests too deep.
+/// Returns the approximate printed size of `value`, or `None` if it exceeds `limit` or nests too
+/// deeply.
 ///
-/// Shared parts count as often as they would be printed, which is what makes a small value
+/// Shared parts are counted each time they would be printed, because sharing can make a small value
 /// expensive.
 pub(crate) fn size(value: &Value, limit: u64) -> Option<u64> {
     fn add(value: &Value, left: &mut u64, depth: usize) -> Option<()> {

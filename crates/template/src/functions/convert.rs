@@ -60,7 +60,8 @@ fn to_float(_: &Environment, arguments: &[Value]) -> Outcome {
     }
 }
 
-/// Go's `json.Marshal`: keys sorted, and `<`, `>`, `&` escaped so that the text can stand in HTML.
+/// Encodes like Go's `json.Marshal`: keys are sorted, and `<`, `>` and `&` are escaped for use in
+/// HTML.
 pub(crate) fn encode(value: &Value, pretty: bool) -> Result<String, Failure> {
     let json = to_json(value).ok_or_else(|| argument("the value has no JSON form"))?;
     let encoded =
@@ -69,7 +70,7 @@ pub(crate) fn encode(value: &Value, pretty: bool) -> Result<String, Failure> {
     if !encoded.contains(['<', '>', '&', '\u{2028}', '\u{2029}']) {
         return Ok(encoded);
     }
-    // These characters occur inside of JSON strings only.
+    // These characters can only occur inside JSON strings.
     let mut escaped = String::with_capacity(encoded.len() + 64);
     for character in encoded.chars() {
         match character {

@@ -1,4 +1,4 @@
-//! `printf`, which the engine implements but does not bound.
+//! `printf` with a size limit, which the engine's own implementation lacks.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,13 +10,13 @@ use crate::value::size;
 
 pub(super) const FUNCTIONS: &[Function] = &[at_least("printf", 1, printf)];
 
-/// Widest field the engine pads to.
+/// Maximum field width that the engine pads to.
 const MAX_WIDTH: usize = u16::MAX as usize;
-/// More than any number prints without a width.
+/// Upper bound on the length of a number printed without a width.
 const NUMBER: usize = 512;
 
-/// Formats through a template of one expression, after estimating the size of the result: widths,
-/// and `%[1]s` in a row, multiply it.
+/// Formats through a single-expression template. Estimates the result size first, because widths
+/// and repeated `%[1]s` can multiply it.
 fn printf(_: &Environment, arguments: &[Value]) -> Outcome {
     let format = text(arguments, 0)?;
     let verbs = format.bytes().filter(|byte| *byte == b'%').count();
@@ -46,7 +46,7 @@ fn printf(_: &Environment, arguments: &[Value]) -> Outcome {
     string(formatted)
 }
 
-/// The widest field that the format can ask for.
+/// Returns the maximum field width that the format can request.
 fn width(format: &str, arguments: &[Value]) -> usize {
     let written = format
         .split(|character: char| !character.is_ascii_digit())

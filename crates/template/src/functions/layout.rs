@@ -19,7 +19,7 @@ const MONTHS: [&str; 12] = [
 const DAYS: [&str; 7] =
     ["Monday", "Tuesday", "Wednesday", "Thursday", "Friday", "Saturday", "Sunday"];
 
-/// Plain elements, longest first where one starts with another.
+/// Layout elements. Where one is a prefix of another, the longer one comes first.
 const ELEMENTS: [(&str, Element); 36] = [
     ("January", Element::LongMonth),
     ("Jan", Element::Month),
@@ -59,7 +59,7 @@ const ELEMENTS: [(&str, Element); 36] = [
     (",0", Element::Fraction { separator: ',', trim: false }),
 ];
 
-/// A part of a layout that is replaced.
+/// A placeholder in a layout.
 #[derive(Clone, Copy)]
 enum Element {
     LongMonth,
@@ -67,9 +67,9 @@ enum Element {
     MonthNumber(bool),
     LongWeekday,
     Weekday,
-    /// The padding to two characters, if any.
+    /// The day of the month, optionally padded to two characters with the given one.
     Day(Option<char>),
-    /// The padding to three characters.
+    /// The day of the year, padded to three characters with the given one.
     YearDay(char),
     Year,
     ShortYear,
@@ -84,7 +84,7 @@ enum Element {
         fields: usize,
         zulu: bool,
     },
-    /// Its length follows from how often the digit repeats.
+    /// Fractional seconds, with as many digits as the layout has.
     Fraction {
         separator: char,
         trim: bool,
@@ -107,7 +107,7 @@ pub(super) fn format(layout: &str, time: &Zoned) -> String {
     result
 }
 
-/// The element at the start of `rest` and its length.
+/// Returns the element at the start of `rest` and its length.
 fn element(rest: &str) -> Option<(Element, usize)> {
     // `_2006` is an underscore and a year.
     if rest.starts_with("_2006") {
@@ -125,7 +125,7 @@ fn element(rest: &str) -> Option<(Element, usize)> {
     }
 }
 
-/// A fraction is a run of one digit that no other digit follows.
+/// Matches a fraction: a run of one digit that is not followed by another digit.
 fn fraction(rest: &str, element: Element) -> Option<(Element, usize)> {
     let digits = &rest.as_bytes()[1..];
     let length = digits.iter().take_while(|byte| **byte == digits[0]).count();
@@ -167,7 +167,7 @@ fn write(result: &mut String, element: Element, length: usize, time: &Zoned) {
         Element::Offset { zulu: true, .. } if time.offset().seconds() == 0 => "Z".to_owned(),
         Element::Offset { colons, fields, .. } => offset(time, colons, fields),
         Element::Fraction { separator, trim } => {
-            // Go stops at nanoseconds and fills up with nothing.
+            // Like Go, stop at nanoseconds and do not pad further.
             let digits = format!("{:09}", time.subsec_nanosecond());
             let digits = &digits[..(length - 1).min(9)];
             let digits = if trim { digits.trim_end_matches('0') } else { digits };

@@ -35,7 +35,7 @@ pub(super) const FUNCTIONS: &[Function] = &[
     exactly("uniq", 1, |_, a| {
         let mut seen = BTreeSet::new();
         let items = list(a, 0)?.iter();
-        // The debug form tells types apart, as equality does.
+        // The debug format distinguishes types, as equality does.
         Ok(made(items.filter(|item| seen.insert(format!("{item:?}"))).cloned().collect()))
     }),
     exactly("compact", 1, |_, a| {

@@ -1,4 +1,4 @@
-//! Whole numbers, defaults and choices.
+//! Integer arithmetic, defaults and conditionals.
 
 use gotmpl::Value;
 
@@ -26,7 +26,7 @@ pub(super) const FUNCTIONS: &[Function] = &[
     exactly("ternary", 3, ternary),
 ];
 
-/// What `default`, `coalesce` and `compact` skip.
+/// Returns whether `default`, `coalesce` and `compact` skip this value.
 pub(super) fn blank(value: &Value) -> bool {
     match value {
         Value::Nil => true,

@@ -32,7 +32,7 @@ fn ext(path: &str) -> &str {
     file.rfind('.').map_or("", |dot| &file[dot..])
 }
 
-/// The shortest equivalent path.
+/// Returns the shortest equivalent path.
 fn clean(path: &str) -> String {
     let rooted = path.starts_with('/');
     let mut kept: Vec<&str> = Vec::new();

@@ -8,7 +8,7 @@ use super::{
     strings, text, whole,
 };
 
-/// Largest compiled expression in bytes.
+/// Maximum size of a compiled expression in bytes.
 const MAX_COMPILED: usize = 1 << 20;
 
 pub(super) const FUNCTIONS: &[Function] = &[
@@ -18,7 +18,8 @@ pub(super) const FUNCTIONS: &[Function] = &[
     every_match("regexSplit", split),
 ];
 
-/// Every match may look at the rest of the text before it ends.
+/// Declares a function that iterates over all matches. Its cost is quadratic, because each match
+/// may scan the rest of the text.
 const fn every_match(name: &'static str, run: fn(&Environment, &[Value]) -> Outcome) -> Function {
     Function { name, least: 3, most: 3, quadratic: true, run }
 }
@@ -31,7 +32,7 @@ fn compile(arguments: &[Value]) -> Result<Regex, Failure> {
         .map_err(|_| argument("argument 1 is not a regular expression, or a too large one"))
 }
 
-/// `n` of Go's regexp functions: negative means all.
+/// Reads the `n` argument of Go's regexp functions, where a negative value means all.
 fn count(arguments: &[Value], index: usize) -> Result<usize, Failure> {
     Ok(usize::try_from(whole(arguments, index)?).unwrap_or(usize::MAX))
 }
@@ -62,7 +63,7 @@ fn replace_all(_: &Environment, arguments: &[Value]) -> Outcome {
     replaced.finish()
 }
 
-/// Go's `Regexp.Split`: an empty match at the very start splits nothing off.
+/// Splits like Go's `Regexp.Split`: an empty match at the start produces no item.
 fn split(_: &Environment, arguments: &[Value]) -> Outcome {
     let (pattern, limit) = (compile(arguments)?, count(arguments, 2)?);
     let subject = text(arguments, 1)?;

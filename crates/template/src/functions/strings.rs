@@ -94,7 +94,7 @@ fn replace(subject: &str, old: &str, new: &str, count: i64) -> Outcome {
     replaced.finish()
 }
 
-/// A Go string literal in double quotes.
+/// Quotes text as a Go string literal.
 pub(super) fn quote(subject: &str) -> String {
     let mut quoted = String::with_capacity(subject.len() + 2);
     quoted.push('"');

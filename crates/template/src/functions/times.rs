@@ -10,7 +10,7 @@ use jiff::{Timestamp, Zoned};
 use super::layout::format;
 use super::{Failure, Function, Outcome, argument, exactly, string, text, wrong_type};
 
-/// How Go prints a time.
+/// The layout in which Go prints a time.
 const GO_FORM: &str = "2006-01-02 15:04:05.999999999 -0700 MST";
 
 pub(super) const FUNCTIONS: &[Function] = &[
@@ -44,7 +44,7 @@ fn time(arguments: &[Value], index: usize) -> Result<Zoned, Failure> {
     }
 }
 
-/// Go's or RFC 3339's text form.
+/// Parses a time in Go's format or in RFC 3339.
 fn parse(text: &str) -> Option<Zoned> {
     let mut parts = text.split_ascii_whitespace();
     let first = parts.next()?;
@@ -64,7 +64,7 @@ fn parse(text: &str) -> Option<Zoned> {
     civil.to_zoned(zone).ok()
 }
 
-/// `+02:00`, `-0730` or `+02`.
+/// Parses a fixed offset: `+02:00`, `-0730` or `+02`.
 fn fixed(text: &str) -> Option<TimeZone> {
     let (sign, digits) = match text.split_at_checked(1)? {
         ("+", digits) => (1, digits),
@@ -87,7 +87,7 @@ fn fixed(text: &str) -> Option<TimeZone> {
     Some(TimeZone::fixed(Offset::from_seconds(sign * seconds).ok()?))
 }
 
-/// `UTC`, a fixed offset, or a name of the zone database where the host has one.
+/// Resolves `UTC`, a fixed offset, or a zone name if the host has a time zone database.
 fn zone(name: &str) -> Result<TimeZone, Failure> {
     if matches!(name, "" | "UTC" | "Local" | "Z") {
         return Ok(TimeZone::UTC);

@@ -1,16 +1,16 @@
-//! Puts texts of variables into a rendered definition, so that YAML reads them as the texts they are.
+//! Quotes the values of variables in a rendered definition, so that YAML reads them back unchanged.
 //!
-//! Only as much of YAML is understood here as tells where a text is: in a scalar with or without
-//! quotes, in a block, in a comment. Everything without marks is copied as it is.
+//! This parses only enough YAML to tell whether a value is in a plain or quoted scalar, a block
+//! scalar or a comment. Unmarked text is copied verbatim.
 
 use super::{DATA, ELSE, END, PLAIN, TEXT, is_mark};
 
-/// From lines of a rendered text to those of its template.
+/// A map from offsets in the rendered text to template lines.
 #[derive(Default)]
 pub(crate) struct Lines(Vec<(usize, u32)>);
 
 impl Lines {
-    /// Says from which line of the template the rendered text is from `offset` on.
+    /// Records that the rendered text from `offset` onwards comes from template line `line`.
     pub(crate) fn note(&mut self, offset: usize, line: u32) {
         match self.0.last_mut() {
             Some(last) if last.0 == offset => last.1 = line,
@@ -24,7 +24,7 @@ impl Lines {
     }
 }
 
-/// The definition without marks, and for each of its lines the one of the template.
+/// Returns the definition without markers, and the template line of each of its lines.
 pub(crate) fn place(raw: &str, lines: &Lines) -> (String, Vec<u32>) {
     let mut placer = Placer {
         raw,
@@ -37,7 +37,7 @@ pub(crate) fn place(raw: &str, lines: &Lines) -> (String, Vec<u32>) {
         parent: -1,
     };
     placer.run();
-    // A mark in a place where no text can be, such as behind `|`.
+    // Strip markers left where no value can be, such as directly after `|`.
     let out =
         if super::has_marks(&placer.out) { super::without_marks(&placer.out) } else { placer.out };
     (out, placer.origins)
@@ -49,15 +49,15 @@ struct Placer<'a> {
     at: usize,
     out: String,
     origins: Vec<u32>,
-    /// How many brackets are open.
+    /// Nesting depth of flow brackets.
     flow: usize,
     /// Column of the last scalar, which may turn out to be a key.
     node: isize,
-    /// Column of the key or `-` around the next scalar: what is deeper belongs to it.
+    /// Column of the key or `-` that encloses the next scalar. Deeper lines belong to it.
     parent: isize,
 }
 
-/// A part of a scalar: the template's own, or that of a variable with its mark.
+/// A part of a scalar: literal template text, or a variable's value with its marker.
 type Part<'a> = (Option<char>, &'a str);
 
 impl<'a> Placer<'a> {
@@ -104,27 +104,28 @@ impl<'a> Placer<'a> {
         }
     }
 
-    /// Column of an offset in characters, from 0.
+    /// Returns the zero-based character column of an offset.
     fn column(&self, at: usize) -> isize {
         let start = self.raw[..at].rfind('\n').map_or(0, |end| end + 1);
         self.raw[start..at].chars().count().cast_signed()
     }
 
-    /// Notes where a scalar begins. Between brackets no column matters, and lines may be long.
+    /// Records the column where a scalar begins. Skipped in flow context, where columns do not
+    /// matter and lines may be long.
     fn begin(&mut self) {
         if self.flow == 0 {
             self.node = self.column(self.at);
         }
     }
 
-    /// Takes text of the template as it is.
+    /// Copies template text verbatim.
     fn copy(&mut self, length: usize) {
         let end = self.at + length;
         self.push(&self.raw[self.at..end], Some(self.at));
         self.at = end;
     }
 
-    /// Writes text that begins at this offset, or else is that of the variable here.
+    /// Writes text that came from offset `from`, or else from the variable at the current position.
     fn push(&mut self, text: &str, from: Option<usize>) {
         self.out.push_str(text);
         for (index, _) in text.match_indices('\n') {
@@ -132,7 +133,7 @@ impl<'a> Placer<'a> {
         }
     }
 
-    /// The marked text at an offset and where it ends.
+    /// Returns the marker, text and end offset of the marked value at an offset.
     fn marked(&self, at: usize) -> Option<(char, &'a str, usize)> {
         let rest = &self.raw[at..];
         let mark = rest.chars().next().filter(|character| is_mark(*character))?;
@@ -142,7 +143,7 @@ impl<'a> Placer<'a> {
         Some((mark, &inner[..length], end.min(self.raw.len())))
     }
 
-    /// The parts of what is between two offsets.
+    /// Splits the range between two offsets into parts.
     fn parts(&self, mut from: usize, to: usize) -> Vec<Part<'a>> {
         let mut parts = Vec::new();
         while from < to {
@@ -158,7 +159,7 @@ impl<'a> Placer<'a> {
         parts
     }
 
-    /// A scalar without quotes, which gets some if it would be read as something else.
+    /// Handles a plain scalar, quoting it if YAML would misread it.
     fn plain(&mut self) {
         self.begin();
         let (mut at, mut end) = (self.at, self.at);
@@ -185,7 +186,7 @@ impl<'a> Placer<'a> {
         }
         let parts = self.parts(self.at, end);
         match parts.as_slice() {
-            // Nothing but a character that cannot begin a scalar: YAML's to refuse.
+            // This character cannot begin a scalar. Leave it for the YAML parser to reject.
             [] => return self.copy(self.raw[self.at..].chars().next().map_or(0, char::len_utf8)),
             [(None, _)] => return self.copy(end - self.at),
             [(Some(DATA), _)] => {
@@ -206,7 +207,7 @@ impl<'a> Placer<'a> {
         self.at = end;
     }
 
-    /// Where a scalar without quotes goes on after a line end, if it does.
+    /// Returns the offset at which a plain scalar continues after a newline, if it does.
     fn continuation(&self, at: usize) -> Option<usize> {
         let rest = &self.raw[at..];
         let next = at + rest.find(|c: char| !c.is_whitespace())?;
@@ -214,7 +215,7 @@ impl<'a> Placer<'a> {
         (deeper && !self.raw[next..].starts_with('#')).then_some(next)
     }
 
-    /// A scalar in quotes.
+    /// Handles a quoted scalar.
     fn quoted(&mut self, quote: char) {
         self.begin();
         let start = self.at + 1;
@@ -258,7 +259,7 @@ impl<'a> Placer<'a> {
         self.at = closed;
     }
 
-    /// In double quotes, which hold every text.
+    /// Writes the parts in double quotes, which can represent any string.
     fn write_quoted(&mut self, parts: &[Part<'_>], own: impl Fn(&str) -> String) {
         let text = parts.iter().map(|(mark, text)| match mark {
             Some(_) => escaped(text, false),
@@ -271,7 +272,7 @@ impl<'a> Placer<'a> {
     fn comment(&mut self) {
         let length = self.raw[self.at..].find('\n').unwrap_or(self.raw.len() - self.at);
         let mut end = self.at + length;
-        // A line end in a text of a variable ends no comment of the template.
+        // A newline in a variable's value must not end the template's comment.
         while let Some((_, _, next)) = self.last_marked_over(end) {
             let rest = &self.raw[next..];
             end = next + rest.find('\n').unwrap_or(rest.len());
@@ -285,13 +286,14 @@ impl<'a> Placer<'a> {
         self.at = end;
     }
 
-    /// The marked text between here and `end` that goes on behind it.
+    /// Returns the marked value that starts between the current position and `end` and extends past
+    /// `end`.
     fn last_marked_over(&self, end: usize) -> Option<(char, &'a str, usize)> {
         let start = self.raw[self.at..end].rfind([TEXT, PLAIN, DATA])? + self.at;
         self.marked(start).filter(|(_, _, next)| *next > end)
     }
 
-    /// A text after `|` or `>`: every line of it is as deep as its first one.
+    /// Handles a block scalar (`|` or `>`), indenting every line of a value to the block's depth.
     fn block(&mut self) {
         let header = self.raw[self.at..].find('\n').map_or(self.raw.len() - self.at, |end| end + 1);
         let digit = self.raw[self.at..self.at + header].chars().find_map(|c| c.to_digit(10));
@@ -330,12 +332,12 @@ impl<'a> Placer<'a> {
     }
 }
 
-/// What is written inside of a text.
+/// Returns the form of a marked value that is used inside a string.
 fn inside(marked: &str) -> &str {
     marked.split_once(ELSE).map_or(marked, |(_, printed)| printed)
 }
 
-/// Whether an indicator before this stands alone.
+/// Returns whether an indicator followed by `after` stands alone.
 fn is_apart(after: &str) -> bool {
     after.is_empty() || after.starts_with([' ', '\t', '\n'])
 }
@@ -344,8 +346,8 @@ fn is_flow(character: char) -> bool {
     matches!(character, ',' | '[' | ']' | '{' | '}')
 }
 
-/// Whether YAML reads a text without quotes as the same. A text that looks like a number may stay as
-/// it is: fields of texts take its digits, and others want the number.
+/// Returns whether YAML reads the text unchanged without quotes. Text that looks like a number may
+/// stay unquoted: string fields keep its digits, and other fields need the number.
 fn is_plain(text: &str, in_flow: bool, is_text: bool) -> bool {
     const FIRST: [char; 16] =
         ['#', '&', '*', '!', '|', '>', '\'', '"', '%', '@', '`', '[', ']', '{', '}', ','];
@@ -363,7 +365,8 @@ fn is_plain(text: &str, in_flow: bool, is_text: bool) -> bool {
     !nothing && !structure && !invisible
 }
 
-/// A text between double quotes. Line ends of the template fold there as they do without quotes.
+/// Escapes text for double quotes. With `folds`, newlines stay literal so that they fold as in a
+/// plain scalar.
 fn escaped(text: &str, folds: bool) -> String {
     let mut escaped = String::with_capacity(text.len());
     for character in text.chars() {

@@ -3,7 +3,7 @@
 use super::render;
 use smr_template::{Delimiters, ErrorKind, check};
 
-/// Expression and what it prints.
+/// Asserts the output of each expression.
 fn table(rows: &[(&str, &str)]) {
     for (expression, expected) in rows {
         let text = format!("(( {expression} ))");
@@ -14,7 +14,7 @@ fn table(rows: &[(&str, &str)]) {
     }
 }
 
-/// Expression and part of the message of the error it causes.
+/// Asserts that each expression fails with a message that contains the given part.
 fn failures(rows: &[(&str, &str)]) {
     for (expression, part) in rows {
         let text = format!("(( {expression} ))");

@@ -63,7 +63,7 @@ fn shell_arithmetic_is_literal() {
     assert_eq!(render("$((1+1)) (( .index )) $((2))").unwrap(), "$((1+1)) 1 $((2))");
     assert_eq!(render("(( \"$\" ))(( .index ))").unwrap(), "$1");
     assert_eq!(render("(( \"((\" )) i++ ))").unwrap(), "(( i++ ))");
-    // Only the object side: a pack passes it through and may still use `${{`.
+    // This applies to objects only: a pack passes `$((` through and may still use `${{`.
     assert_eq!(pack("$((1)) ${{ .a }}", &json!({"a": 1})).unwrap(), "$((1)) $1");
 }
 

@@ -1,4 +1,4 @@
-//! `lookup`, and that its values stay out of errors.
+//! Tests of `lookup`, including that its values stay out of errors.
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -114,7 +114,7 @@ fn each_object_is_read_once() {
     assert_eq!((rendered.text.len(), counting.0.get()), (50, 1));
 }
 
-/// A computed reference is named all the same: it is the object to create.
+/// A missing computed reference is still named, because it is the object to create.
 #[test]
 fn computed_references_are_named_when_missing() {
     let text = "(( lookup (printf \"secret/%s/x:y\" .name) ))";

@@ -1,4 +1,4 @@
-//! The template language as its callers see it.
+//! Tests of the template language through its public API.
 
 mod functions;
 mod hostile;

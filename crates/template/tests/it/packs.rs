@@ -1,4 +1,4 @@
-//! Variables of packs in definitions: they arrive as they are written.
+//! Tests that pack variables reach definitions exactly as written.
 
 use serde_json::{Value, json};
 use smr_template::{Context, Delimiters, Error, Rendered};
@@ -17,7 +17,7 @@ fn rendered(text: &str, variables: &str) -> String {
     render(text, variables).unwrap_or_else(|error| panic!("{text}: {error}")).text
 }
 
-/// What a configuration holds whose data are rendered from `text`.
+/// Returns the spec of a configuration whose data is rendered from `text`.
 fn spec(text: &str, variables: &str) -> Value {
     let lines = text.lines().map(|line| format!("    {line}\n")).collect::<Vec<_>>().concat();
     let head = "kind: configuration\nmeta: {group: g, name: n}\nspec:\n  data:\n";

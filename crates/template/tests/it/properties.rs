@@ -1,11 +1,11 @@
-//! What holds for every text.
+//! Properties that hold for any input.
 
 use proptest::prelude::*;
 use smr_template::{Context, Delimiters, check, is_template, render};
 
 use super::{Objects, now, variables};
 
-/// Text that looks like a template now and then.
+/// Generates text that sometimes looks like a template.
 fn templates() -> impl Strategy<Value = String> {
     let piece = prop_oneof![
         prop::sample::select(vec![
@@ -78,7 +78,7 @@ fn templates() -> impl Strategy<Value = String> {
     prop::collection::vec(spaced, 0..40).prop_map(|pieces| pieces.concat())
 }
 
-/// Expressions that mostly parse, so that execution is reached.
+/// Generates expressions that mostly parse, so that they reach execution.
 fn expressions() -> impl Strategy<Value = String> {
     let atom = prop::sample::select(vec![
         ".",
@@ -188,7 +188,7 @@ proptest! {
         for delimiters in [Delimiters::Object, Delimiters::Pack] {
             let first = outcome(&text, delimiters);
             prop_assert_eq!(&first, &outcome(&text, delimiters));
-            // What check refuses, render refuses, and with the same words.
+            // Input that `check` rejects must fail in `render` with the same message.
             if let Err(error) = check(&text, delimiters, true) {
                 prop_assert_eq!(first, Err(error.to_string()));
             } else if !is_template(&text, delimiters) {
