@@ -1,4 +1,4 @@
-// What can be done to things, each with its effect and the command that does the same.
+// User actions, each with a description of its effect and the equivalent command.
 
 import { question, now } from "./dialog.js";
 import { h } from "./dom.js";
@@ -13,7 +13,7 @@ const part = encodeURIComponent;
 /** @param {number} count @param {string} what */
 const several = (count, what) => `${count} ${what}${count === 1 ? "" : "s"}`;
 
-/** How a change reaches the replicas. @param {Workload} work */
+/** Describes how a rollout proceeds. @param {Workload} work */
 const rolling = (work) => `${several(work.replicas.length, "replica")}, ${work.object?.definition.spec.update?.parallelism ?? 1} at a time`;
 
 /** @param {Workload} work */
@@ -51,9 +51,9 @@ export function scale(work) {
   });
 }
 
-/** Back to a former definition. @param {Workload} work @param {number} generation @param {string} [message] */
+/** Rolls back to a previous definition. @param {Workload} work @param {number} generation @param {string} [message] */
 export function goBack(work, generation, message) {
-  // What somebody has paused stays so for every definition, the former one too.
+  // A paused rollout stays paused, even for a rollback.
   const isPaused = work.rollout?.state === "paused";
   const resume = () => api(`rollouts/${part(work.group)}/${part(work.name)}/resume`, { method: "POST" });
   question({
@@ -71,12 +71,12 @@ export function goBack(work, generation, message) {
   });
 }
 
-/** `pause`, `resume` or `promote`: nothing that could not be taken back. @param {Workload} work @param {string} action */
+/** Runs `pause`, `resume` or `promote` without confirmation, since each is reversible. @param {Workload} work @param {string} action */
 export const rollout = (work, action) => now(() => api(`rollouts/${part(work.group)}/${part(work.name)}/${action}`, { method: "POST" }));
 
 /** @param {string} kind @param {string} group @param {string} name @param {number} [replicas] */
 export function remove(kind, group, name, replicas = 0) {
-  // Of these, what is inside goes too.
+  // Deleting these kinds also destroys their contents.
   const loses = kind === "volume" || kind === "secret" || kind === "certkey";
   const effect = kind === "volume" ? "The volume is removed from all nodes, AND THE DATA IN IT."
     : kind === "containers" ? `Its ${several(replicas, "container")} are stopped and removed. Volumes and the data in them stay.`
@@ -96,7 +96,7 @@ export function remove(kind, group, name, replicas = 0) {
   });
 }
 
-/** Applies what a repository says. @param {Api.GitopsView} view */
+/** Syncs a repository. @param {Api.GitopsView} view */
 export function sync(view) {
   const { group, name } = view.key;
   const objects = (view.status.objects ?? []).filter((it) => ["missing", "drifted", "extra"].includes(it.state));
@@ -164,7 +164,7 @@ export function runCommand(group, replica) {
   });
 }
 
-/** Buttons about a workload: those that its user may use. @param {Workload} work */
+/** Returns the workload's buttons that the user may use. @param {Workload} work */
 export const workloadActions = (work) => !work.object ? null : [
   link(to("containers", work.group, work.name, "logs"), "Logs"),
   may("change") && [

@@ -1,11 +1,11 @@
-// Addresses of pages: context, then what is shown, in the words of the command line. Everything that was
-// chosen is in them, so that a link shows others the same.
+// Page URLs: the context, then the resource as named on the command line. All selections are part of
+// the URL, so that a link shows others the same view.
 
 /**
  * @typedef {{context: string, page: string, kind?: string, group?: string, name?: string, view: string, query: Record<string, string>}} Address
  */
 
-/** Pages with a name of their own. */
+/** The named top-level pages. */
 export const PAGES = ["workloads", "objects", "gitops", "nodes", "network", "events", "settings"];
 
 /** @param {string} path @param {string} [search] @returns {Address} */
@@ -21,10 +21,10 @@ export function read(path, search = "") {
   return { context, page, view: "", query };
 }
 
-/** The path of a page; parts that are names are escaped. @param {string} context @param {...string} parts */
+/** Builds the path of a page, escaping each part. @param {string} context @param {...string} parts */
 export const path = (context, ...parts) => `/${[context, ...parts].filter(Boolean).map(encodeURIComponent).join("/")}`;
 
-/** A path with what was chosen; what is empty is left out. @param {string} path @param {Record<string, any>} query */
+/** Appends the non-empty selections as a query. @param {string} path @param {Record<string, any>} query */
 export function withQuery(path, query) {
   const chosen = Object.entries(query).filter(([, value]) => value !== "" && value !== undefined && value !== false);
   const text = new URLSearchParams(chosen.map(([name, value]) => [name, String(value)])).toString();

@@ -1,4 +1,4 @@
-// The frame around every page: signing in, where one is, what is live.
+// The application shell: sign-in, navigation and connection status.
 
 import { read } from "./address.js";
 import { dialog } from "./dialog.js";
@@ -46,7 +46,7 @@ const known = derived(["objects", "replicas", "rollouts", "nodes", "gitops"], ()
   return { workloads: all, needs: needs(all, lists.nodes, lists.gitops, now), now };
 });
 
-/** Opens the context of the address. */
+/** Opens the context named in the URL. */
 async function start() {
   const { context } = read(location.pathname);
   opening = context;
@@ -56,7 +56,7 @@ async function start() {
     await signIn();
     const isFirst = !session.context && context !== "";
     const opened = openSession(context);
-    // Of another cluster nothing may be seen before actions go there too.
+    // When switching clusters, show no data until actions also target the new one.
     if (isFirst) connect(context);
     await opened;
     if (!context) history.replaceState(null, "", to());
@@ -81,7 +81,7 @@ function draw() {
     render(app, [h("main", { class: "gate" }, refused && gate(refused))]);
     return;
   }
-  // What waits becomes trouble by time alone.
+  // Recompute periodically, because pending replicas become problems over time.
   const all = known(String(Math.floor(Date.now() / 5000)));
   const page = PAGES[address.page];
   render(app, [
@@ -146,7 +146,7 @@ const gate = (refused) => [
 
 const unknown = () => [h("h1", null, "There is no such page"), h("p", null, h("a", { href: to() }, "To the overview"))];
 
-/** Tells a screen reader what changed, now and then. @param {import("./model.js").Need[]} all */
+/** Announces changes to screen readers, with rate limiting. @param {import("./model.js").Need[]} all */
 function speak(all) {
   if (Date.now() - said < 10_000) return;
   const bad = all.filter((need) => need.level === "bad").length;
@@ -168,7 +168,7 @@ document.addEventListener("click", (event) => {
 });
 addEventListener("popstate", changed);
 addEventListener("hashchange", () => location.hash.startsWith("#in=") && start());
-// Another tab was signed in.
+// Another tab has signed in.
 addEventListener("storage", (event) => event.key === "smr.token" && token() && start());
 narrow.addEventListener("change", changed);
 setInterval(changed, 5000);

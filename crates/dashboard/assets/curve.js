@@ -1,12 +1,12 @@
-// What was used during the last minutes, as the points of a small line. Pure functions.
+// Recent resource usage as sparkline points. Pure functions.
 
 /** @typedef {{time: string, cpuMillis: number, memory: number}} Sample */
 
-/** Values are five seconds apart, and five minutes of them are kept. */
+/** Samples are five seconds apart, and five minutes are kept. */
 const STEP = 5000;
 const STEPS = 60;
 
-/** A replica that says nothing for longer than this uses nothing. */
+/** A replica with no sample for more than this many steps counts as zero. */
 const GAP = 3;
 
 const stepOf = (/** @type {Sample} */ sample) => Math.floor(Date.parse(sample.time) / STEP);
@@ -14,14 +14,14 @@ const stepOf = (/** @type {Sample} */ sample) => Math.floor(Date.parse(sample.ti
 /** @type {WeakMap<Sample[], number[]>} */
 const known = new WeakMap();
 
-/** The steps of samples, read once: a page has thousands of them, and each is drawn twice. @param {Sample[]} samples */
+/** Returns the steps of samples, cached because a page has thousands and draws each twice. @param {Sample[]} samples */
 function stepsOf(samples) {
   let steps = known.get(samples);
   if (!steps) known.set(samples, (steps = samples.map(stepOf)));
   return steps;
 }
 
-/** What several use together, at each time that one of them tells of. @param {Sample[][]} all @returns {Sample[]} */
+/** Sums several series at every time for which any has a sample. @param {Sample[][]} all @returns {Sample[]} */
 export function together(all) {
   const steps = [...new Set(all.flat().map(stepOf))].sort((one, other) => one - other);
   const places = all.map(() => -1);
@@ -39,7 +39,7 @@ export function together(all) {
 }
 
 /**
- * The points of a line, the newest value at the right end; what is `most` is at the top.
+ * Returns the points of a line, with the newest value on the right and `most` at the top.
  * @param {Sample[]} samples @param {"cpuMillis" | "memory"} what @param {number} most @param {number} width @param {number} height
  */
 export function points(samples, what, most, width, height) {
@@ -58,5 +58,5 @@ export function points(samples, what, most, width, height) {
 
 const tenth = (/** @type {number} */ value) => Math.round(value * 10) / 10;
 
-/** Processors as people say it. @param {number} millis */
+/** Formats millicores as a number of CPUs. @param {number} millis */
 export const processors = (millis) => (millis < 10_000 ? (millis / 1000).toFixed(millis < 100 ? 2 : 1) : String(Math.round(millis / 1000)));

@@ -1,4 +1,4 @@
-// Questions before something happens: what it does, the same as a command, and a way out.
+// Confirmation dialogs, which show an action's effect and equivalent command and let the user cancel.
 
 import { h } from "./dom.js";
 import { command, problem } from "./parts.js";
@@ -25,7 +25,7 @@ export function close() {
   changed();
 }
 
-/** Does something at once, and tells only when it fails. @param {() => Promise<unknown>} run */
+/** Runs an action without confirmation, and opens a dialog only if it fails. @param {() => Promise<unknown>} run */
 export async function now(run) {
   try {
     await run();
@@ -53,7 +53,7 @@ async function act() {
   changed();
 }
 
-/** The dialog, if one is open. */
+/** Renders the open dialog, if any. */
 export function dialog() {
   const asked = open;
   if (!asked) return null;

@@ -1,5 +1,5 @@
-// Elements as data. A page is a function that says what is to be seen; `render` changes only what differs
-// from what is there, so that focus, selection and scrolling stay. Text is only ever set as text.
+// A small virtual DOM. A page is a function that returns elements as data; `render` patches only the
+// differences, which preserves focus, selection and scrolling. Text is never interpreted as HTML.
 
 /**
  * @typedef {{tag: string, key?: string, props: Record<string, any>, children: Item[], dom?: any, done?: any}} Item
@@ -7,10 +7,10 @@
  */
 
 /**
- * Says that an element is to be there.
+ * Creates a virtual element.
  * @param {string} tag
- * @param {Record<string, any> | null} [props] `key` names it among its siblings; `mount` gets the element
- *   once and manages what is in it, and may return what to do at its end
+ * @param {Record<string, any> | null} [props] `key` identifies it among its siblings; `mount` receives the element
+ *   once and manages its content, and may return a cleanup function
  * @param {...Child} children
  * @returns {Item}
  */
@@ -24,28 +24,28 @@ const shown = (/** @type {any} */ child) => child !== null && child !== undefine
 const item = (/** @type {any} */ child) =>
   typeof child === "object" ? child : { tag: "", props: { text: String(child) }, children: [] };
 
-/** Elements of drawings. */
+/** SVG element names. */
 const DRAWN = new Set(["svg", "polyline"]);
 
 /** @type {Array<() => void>} */
 let mounts = [];
 
 /**
- * Shows items in an element.
+ * Renders items into an element.
  * @param {HTMLElement & {shown?: Item[]}} place
  * @param {Child[]} children
  */
 export function render(place, children) {
   const focused = /** @type {HTMLElement | null} */ (document.activeElement);
   const next = h("", null, children).children;
-  // What the file of the page has there is only for the time until now.
+  // Remove the placeholder content of the HTML file on the first render.
   if (!place.shown) place.replaceChildren();
   patchAll(place, place.shown ?? [], next);
   place.shown = next;
   const waiting = mounts;
   mounts = [];
   waiting.forEach((mount) => mount());
-  // An element that was moved has lost it.
+  // Moving an element drops its focus, so restore it.
   if (focused && focused !== document.activeElement && focused.isConnected && document.activeElement === document.body) {
     focused.focus({ preventScroll: true });
   }
@@ -147,10 +147,10 @@ function set(dom, name, value) {
   else dom.setAttribute(name, value === true ? "" : String(value));
 }
 
-/** Whether a link leads to a page, and does not run anything. @param {unknown} address */
+/** Returns whether a link only navigates and cannot run a script. @param {unknown} address */
 export const isSafe = (address) => typeof address === "string" && /^(https?:\/\/|\/(?!\/)|#)/i.test(address);
 
-/** How long ago something was, or how far away it is. @param {string} time @param {number} now */
+/** Formats the distance to a past or future time. @param {string} time @param {number} now */
 export function age(time, now) {
   const seconds = Math.max(0, Math.round(Math.abs(now - Date.parse(time)) / 1000));
   if (seconds < 100) return `${seconds} s`;
@@ -168,7 +168,7 @@ function tick(dom) {
 
 setInterval(() => document.querySelectorAll("time[datetime]").forEach(tick), 1000);
 
-// Writing out a date takes longer than making a row, so it is done for those that are pointed at.
+// Formatting a date costs more than building a row, so do it only on hover.
 addEventListener("pointerover", ({ target }) => {
   const time = target instanceof Element && target.closest("time[datetime]:not([title])");
   if (time) time.setAttribute("title", new Date(time.getAttribute("datetime") ?? "").toLocaleString());

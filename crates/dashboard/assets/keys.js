@@ -1,4 +1,4 @@
-// The keyboard: every page can be used without a mouse.
+// Keyboard navigation: every page can be used without a mouse.
 
 import { question } from "./dialog.js";
 import { h } from "./dom.js";

@@ -1,17 +1,17 @@
-// Many lines of text, in order, without slowing the page down. It manages its part of the page by itself.
+// A log view that keeps many lines in order without slowing the page down. It manages its own DOM.
 
-/** Lines that are kept. */
+/** Maximum number of lines kept. */
 const MOST = 20_000;
-/** Lines in a block: the browser lays out only the blocks that are seen. */
+/** Lines per block. The browser lays out only the visible blocks. */
 const BLOCK = 200;
 
 /** @typedef {{time: string, replica: string, origin: number, text: string, row?: HTMLElement}} Line */
 
-/** Terminal sequences say nothing here. @param {string} text */
+/** Strips terminal escape sequences. @param {string} text */
 export const plain = (text) =>
   text.replace(/\u001b\[[0-9;?]*[ -/]*[@-~]|\u001b\][^\u0007\u001b]*(\u0007|\u001b\\)?|\u001b[@-Z\\-_]/g, "").replace(/[\u0000-\u0008\u000b-\u001f\u007f]/g, "");
 
-/** What people type into a search: an expression, or a text if it is none. @param {string} find */
+/** Compiles a search. Input that is not a valid regex is matched literally. @param {string} find */
 export function pattern(find) {
   if (!find) return null;
   try {
@@ -22,7 +22,7 @@ export function pattern(find) {
 }
 
 export class LogView {
-  /** @param {HTMLElement} place @param {() => void} told called when there is something to say about it */
+  /** @param {HTMLElement} place @param {() => void} told called when the view's status changes */
   constructor(place, told) {
     this.place = place;
     this.told = told;
@@ -59,7 +59,7 @@ export class LogView {
       const line = { time, replica, origin, text: plain(text) };
       this.show(line);
       let at = this.lines.length;
-      // Of a slow node, older lines may come later.
+      // Older lines from a slow node may arrive late.
       while (at > 0 && this.lines[at - 1].time > time) at--;
       const before = this.lines[at - 1];
       const row = /** @type {HTMLElement} */ (/** @type {Line} */ (line).row);
@@ -91,7 +91,7 @@ export class LogView {
     this.place.scrollTop = this.place.scrollHeight;
   }
 
-  /** @param {string} find @param {boolean} only show nothing else */
+  /** @param {string} find @param {boolean} only hide lines that do not match */
   search(find, only) {
     this.find = pattern(find);
     this.only = only;
@@ -99,7 +99,7 @@ export class LogView {
     if (this.follows) this.toEnd();
   }
 
-  /** How many lines were found. */
+  /** The number of matching lines. */
   get found() {
     return this.find ? this.lines.filter((line) => line.row?.classList.contains("found")).length : 0;
   }
@@ -125,7 +125,7 @@ export class LogView {
     row.replaceChildren(time, span("who", line.replica), text);
   }
 
-  /** Everything as a file has it. */
+  /** All lines as plain text. */
   get text() {
     return this.lines.map((line) => `${line.time} ${line.replica} ${line.text}\n`).join("");
   }

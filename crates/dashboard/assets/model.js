@@ -1,4 +1,4 @@
-// What statuses mean to people: levels, workloads, and what needs somebody. Pure functions.
+// Derives severity levels, workloads and problems from statuses. Pure functions.
 
 /**
  * @typedef {"bad" | "warn" | "busy" | "good"} Level
@@ -10,10 +10,10 @@
  * @typedef {{generation: number, rollout?: Api.Rollout | null}} Change
  */
 
-/** States in which nothing gets better by itself. */
+/** States that do not resolve on their own. */
 const TROUBLE = ["depends_failed", "init_failed", "readiness_failed", "backoff", "daemon_failure", "failed"];
 
-/** After this long, waiting is trouble. */
+/** Waiting longer than this counts as a problem. */
 const PATIENCE = 60_000;
 
 const ORDER = { bad: 0, warn: 1, busy: 2, good: 3 };
@@ -30,19 +30,19 @@ export function levelOf(status, now) {
   return now - Date.parse(status.since) > PATIENCE ? "bad" : "busy";
 }
 
-/** The state to show: that of a node that is down may be outdated. @param {Api.ReplicaStatus} status */
+/** Returns the state to show. The state from a down node may be stale. @param {Api.ReplicaStatus} status */
 export const stateOf = (status) => (status.nodeDown ? "node_down" : status.state);
 
-/** The word for a state: as it is, with spaces. @param {string} state */
+/** Formats a state for display, with spaces. @param {string} state */
 export const word = (state) => (state === "insync" ? "in sync" : String(state).replaceAll("_", " "));
 
-/** `group-name-index` is called `name-index` where the group is known. @param {Api.ReplicaStatus} status */
+/** Shortens `group-name-index` to `name-index`, for use where the group is known. @param {Api.ReplicaStatus} status */
 export const shortName = (status) => `${status.key.name}-${status.key.index}`;
 
 /** @param {Api.ReplicaStatus} status */
 export const fullName = (status) => `${status.key.group}-${status.key.name}-${status.key.index}`;
 
-/** Why a replica is in its state. @param {Api.ReplicaStatus} status */
+/** Returns the reason for a replica's state. @param {Api.ReplicaStatus} status */
 export function reasonOf(status) {
   const exit = status.exitCode !== undefined && status.state !== "running" ? `ended with exit code ${status.exitCode}` : "";
   return status.reason?.message || exit || (status.warnings ?? [])[0] || "";
@@ -55,7 +55,7 @@ export function imageOf(definition) {
 }
 
 /**
- * Puts `web10` behind `web9`. (A collator does too, and takes longer to make than all rows of a page.)
+ * Sorts `web10` after `web9`. (Creating a collator would take longer than building all rows.)
  * @param {string} one @param {string} other
  */
 export function natural(one, other) {
@@ -69,7 +69,7 @@ export function natural(one, other) {
 }
 
 /**
- * Objects with their replicas, by group and name.
+ * Joins objects with their replicas, sorted by group and name.
  * @param {Map<string, Api.Object>} objects @param {Map<string, Api.ReplicaStatus>} replicas @param {Map<string, Change>} rollouts @param {number} now
  * @returns {Workload[]}
  */
@@ -99,7 +99,7 @@ export function workloads(objects, replicas, rollouts, now) {
       level: worst(levels),
       image: object ? imageOf(object.definition) : (list[0]?.image ?? ""),
       generation: object?.generation ?? 0,
-      // One without a generation has not begun, and will have the newest.
+      // A replica without a generation has not started yet and will get the newest.
       changed: list.filter((status) => !status.generation || status.generation >= (object?.generation ?? 0)).length,
       nodes: [...new Set(list.map((status) => status.node).filter(Boolean))].sort(natural),
     };
@@ -108,7 +108,7 @@ export function workloads(objects, replicas, rollouts, now) {
 }
 
 /**
- * The same list, with the workloads of before where nothing about them has changed.
+ * Returns the list with unchanged workloads replaced by their previous instances.
  * @param {Workload[]} before @param {Workload[]} all
  */
 export function reuse(before, all) {
@@ -121,7 +121,7 @@ export function reuse(before, all) {
   });
 }
 
-/** Numbers as people write them: 1 to 3, 7. @param {number[]} numbers */
+/** Formats numbers as ranges: 1 to 3, 7. @param {number[]} numbers */
 export function ranges(numbers) {
   const parts = [];
   for (let at = 0; at < numbers.length; at++) {
@@ -133,7 +133,7 @@ export function ranges(numbers) {
 }
 
 /**
- * What somebody has to look at, the worst first.
+ * Returns the problems that need attention, worst first.
  * @param {Workload[]} all @param {Map<string, Api.NodeView>} nodes @param {Map<string, Api.GitopsView>} gitops @param {number} now
  * @returns {Need[]}
  */
@@ -141,7 +141,7 @@ export function needs(all, nodes, gitops, now) {
   /** @type {Need[]} */
   const found = [];
   for (const work of all) {
-    // Replicas with the same trouble are one thing to look at.
+    // Group replicas with the same problem into one entry.
     /** @type {Map<string, Api.ReplicaStatus[]>} */
     const alike = new Map();
     for (const status of work.replicas.filter((status) => levelOf(status, now) === "bad")) {
@@ -193,13 +193,13 @@ export function gitopsLevel(state) {
 }
 
 /**
- * Repositories with their objects in one list, each below the one that has applied it.
+ * Flattens repositories and their objects into a tree, each below the repository that applied it.
  * @param {Map<string, Api.GitopsView>} views by group and name
  * @returns {Branch[]}
  */
 export function gitopsTree(views) {
   const nameOf = (/** @type {Api.ObjectKey} */ { group, name }) => `${group}/${name}`;
-  /** Who has applied a repository; one that has applied itself is at the top. @type {Map<string, string>} */
+  /** The owner of each repository. One that applied itself is a root. @type {Map<string, string>} */
   const owners = new Map();
   for (const [owner, view] of views) {
     for (const { key, state } of view.status.objects ?? []) {
@@ -222,12 +222,12 @@ export function gitopsTree(views) {
     }
   };
   for (const name of views.keys()) if (!owners.has(name)) add(name, [], undefined);
-  // Two that have applied each other are below nobody.
+  // Repositories that applied each other have no root.
   for (const name of views.keys()) if (!seen.has(name)) add(name, [], undefined);
   return all;
 }
 
-/** The branches that are wanted, and those above them. @param {Branch[]} all @param {(branch: Branch) => boolean} wanted */
+/** Returns the matching branches and their ancestors. @param {Branch[]} all @param {(branch: Branch) => boolean} wanted */
 export function withAbove(all, wanted) {
   /** @type {Branch[]} */
   const found = [];
@@ -246,7 +246,7 @@ export function nodeState(node) {
   return { level: "good", state: "ready", text: "", since };
 }
 
-/** Whether each word is somewhere in the texts. @param {string} find @param {...(string | undefined)} texts */
+/** Returns whether every word occurs in the texts. @param {string} find @param {...(string | undefined)} texts */
 export function matches(find, ...texts) {
   const all = texts.join(" ").toLowerCase();
   return find.toLowerCase().split(/\s+/).every((word) => all.includes(word));
@@ -260,14 +260,14 @@ export function size(bytes) {
   return `${bytes < 10 && unit ? bytes.toFixed(1) : Math.round(bytes)} ${units[unit]}`;
 }
 
-/** A value in a line. @param {unknown} value */
+/** Formats a value on one line. @param {unknown} value */
 export const brief = (value) => {
   const text = value === undefined ? "nothing" : typeof value === "string" ? `"${value}"` : JSON.stringify(value);
   return text.length > 200 ? `${text.slice(0, 200)}...` : text;
 };
 
 /**
- * Why a page that is signed in gets no data; empty while it does, or still connects.
+ * Explains why a signed-in page gets no data. Returns "" while it is live or still connecting.
  * @param {{live: boolean, hasOpened: boolean, at: number, retry: number}} stream @param {boolean} atNode
  */
 export function streamProblem({ live, hasOpened, at, retry }, atNode) {

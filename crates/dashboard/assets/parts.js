@@ -1,4 +1,4 @@
-// Parts that pages are made of.
+// Shared UI components.
 
 import { path, withQuery } from "./address.js";
 import { h } from "./dom.js";
@@ -10,21 +10,21 @@ import { changed } from "./store.js";
 
 const SIGNS = { bad: "\u00d7", warn: "!", busy: "~", good: "\u2713" };
 
-/** A state with a sign and a word, never a colour alone. @param {Level} level @param {string} state */
+/** Renders a state with a symbol and a word, never by colour alone. @param {Level} level @param {string} state */
 export const pill = (level, state) =>
   h("span", { class: `pill ${level}` }, h("span", { class: "sign", "aria-hidden": "true" }, SIGNS[level]), word(state));
 
-/** The address of something in this cluster. @param {...string} parts */
+/** Returns the URL of a page in the current cluster. @param {...string} parts */
 export const to = (...parts) => path(session.context, ...parts);
 
 /** @param {string} href @param {...Child} children */
 export const link = (href, ...children) => h("a", { href }, children);
 
-/** The name of an object, which leads to it. @param {string} kind @param {string} group @param {string} name */
+/** Renders an object's name as a link. @param {string} kind @param {string} group @param {string} name */
 export const objectLink = (kind, group, name) =>
   h("a", { href: to(kind, group, name), class: "name" }, h("span", { class: "dim" }, `${group}/`), name);
 
-/** How long ago. @param {string | null | undefined} time */
+/** Renders a relative time. @param {string | null | undefined} time */
 export const ago = (time) => time && h("time", { time });
 
 /** @param {string} text @param {() => void} onclick @param {{class?: string, label?: string, disabled?: boolean, title?: string}} [more] */
@@ -33,7 +33,7 @@ export function button(text, onclick, more = {}) {
   return h("button", { type: "button", onclick, "aria-label": label, ...rest }, text);
 }
 
-/** A command to be copied. @param {string} text */
+/** Renders a command with a copy button. @param {string} text */
 export function command(text) {
   const copy = (/** @type {any} */ event) => {
     navigator.clipboard.writeText(text).then(() => {
@@ -44,7 +44,7 @@ export function command(text) {
   return h("div", { class: "command" }, h("code", null, text), h("button", { type: "button", onclick: copy, "aria-label": `Copy ${text}` }, "Copy"));
 }
 
-/** A refusal with what to do next, and every single mistake. @param {any} failure */
+/** Renders an error with its hint and details. @param {any} failure */
 export const problem = (failure) =>
   h("div", { class: "problem", role: "alert" },
     h("strong", null, failure.message),
@@ -52,19 +52,19 @@ export const problem = (failure) =>
     failure.details?.length > 0 && h("ul", null, failure.details.map((/** @type {any} */ it) =>
       h("li", null, [it.line > 0 && `line ${it.line}: `, it.path && h("code", null, it.path), it.path && ": ", it.message, it.hint && `; ${it.hint}`]))));
 
-/** What is shown of an answer that may not be there yet. @param {{data?: any, error?: any}} answer @param {(data: any) => Child} show */
+/** Renders a response that may still be loading. @param {{data?: any, error?: any}} answer @param {(data: any) => Child} show */
 export const answered = (answer, show) => [
   answer.error && problem(answer.error),
   answer.data !== undefined ? show(answer.data) : !answer.error && h("p", { class: "dim" }, "Loading..."),
 ];
 
-/** Goes to another page. @param {string} address */
+/** Navigates to another page. @param {string} address */
 export function go(address) {
   history.pushState(null, "", address);
   changed();
 }
 
-/** Changes what was chosen in the address. @param {Record<string, any>} change */
+/** Updates the selections in the URL. @param {Record<string, any>} change */
 export function choose(change) {
   const query = { ...Object.fromEntries(new URLSearchParams(location.search)), ...change };
   history.replaceState(null, "", withQuery(location.pathname, query));
@@ -85,23 +85,23 @@ export const select = (label, name, value, options) =>
 export const check = (label, name, checked) =>
   h("label", { class: "check" }, h("input", { type: "checkbox", checked, onchange: (/** @type {any} */ event) => choose({ [name]: event.target.checked ? "1" : "" }) }), label);
 
-/** A filter that finds nothing says how much it hides. @param {number} hidden @param {string} what */
+/** Renders an empty result, with the number of items that the filter hides. @param {number} hidden @param {string} what */
 export const nothing = (hidden, what) =>
   h("div", { class: "empty" }, hidden > 0
     ? [h("p", null, `Nothing found; ${hidden} ${what} are hidden by what was chosen above.`), button("Show all", () => { history.replaceState(null, "", location.pathname); changed(); })]
     : h("p", null, `There are no ${what}.`));
 
-/** Rows as they were drawn, by what they show. @type {WeakMap<object, {depends: string, item: any}>} */
+/** Cached rows, keyed by their data. @type {WeakMap<object, {depends: string, item: any}>} */
 const drawn = new WeakMap();
 
 /**
- * A table whose rows become cards on a phone.
+ * Renders a table whose rows become cards on a phone.
  * @template T
  * @param {string} label
  * @param {{title: string, width?: string, class?: string}[]} columns
  * @param {T[]} rows
  * @param {(row: T) => {key: string, level?: Level, cells: Child[], below?: Child}} show
- * @param {(row: T) => string} [depends] what a row depends on besides itself; with it, only changed rows are made anew
+ * @param {(row: T) => string} [depends] a row's other dependencies; if given, only changed rows are rebuilt
  */
 export function table(label, columns, rows, show, depends) {
   const cols = columns.map((column) => column.width ?? "minmax(0,1fr)").join(" ");
@@ -124,7 +124,7 @@ export function table(label, columns, rows, show, depends) {
     drawn.set(/** @type {object} */ (row), { depends: now, item });
     return item;
   };
-  // The browser lays out only the blocks that are seen.
+  // The browser lays out only the visible blocks.
   const blocks = [];
   for (let at = 0; at < rows.length; at += 50) {
     blocks.push(h("div", { key: String(at), class: "block", role: "rowgroup" }, rows.slice(at, at + 50).map(depends ? kept : line)));
@@ -134,20 +134,20 @@ export function table(label, columns, rows, show, depends) {
     blocks);
 }
 
-/** One square for each replica. @param {Api.ReplicaStatus[]} replicas @param {(status: Api.ReplicaStatus) => Level} level */
+/** Renders one square per replica. @param {Api.ReplicaStatus[]} replicas @param {(status: Api.ReplicaStatus) => Level} level */
 export const squares = (replicas, level) =>
   replicas.length > 1 && h("span", { class: "squares", "aria-hidden": "true" }, replicas.slice(0, 60).map((status) => h("i", { class: level(status) })), replicas.length > 60 && ` +${replicas.length - 60}`);
 
-/** @param {number} part @param {string} text @param {boolean} [runsOut] whether there is little left when it is full */
+/** @param {number} part @param {string} text @param {boolean} [runsOut] whether to highlight a nearly full bar */
 export const bar = (part, text, runsOut) =>
   h("span", { class: "bar" }, h("span", { class: `track ${runsOut && part > 0.9 ? "full" : ""}`, "aria-hidden": "true" }, h("i", { style: { width: `${Math.min(100, Math.round(part * 100))}%` } })), text);
 
-/** @param {string} current @param {[string, string][]} all what follows the address, and its title @param {string[]} parts */
+/** @param {string} current @param {[string, string][]} all URL suffixes with their titles @param {string[]} parts */
 export const tabs = (current, all, parts) =>
   h("nav", { class: "tabs", "aria-label": "Views" }, all.map(([view, title]) =>
     h("a", { key: view, href: to(...parts, view), "aria-current": view === current ? "page" : undefined }, title)));
 
-/** A changed field. @param {Api.FieldChange} change @param {(value: unknown) => string} brief */
+/** Renders a changed field. @param {Api.FieldChange} change @param {(value: unknown) => string} brief */
 export const field = (change, brief) =>
   h("div", { class: "field" }, h("code", null, change.path), " ",
     h("del", null, brief(change.old)), h("span", { class: "dim" }, " to "), h("ins", null, brief(change.new)));

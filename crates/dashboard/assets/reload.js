@@ -1,5 +1,5 @@
-// In the page itself, ahead of the modules. Browsers give up on files when a network card comes or goes, and each container has
-// one. Without one of its modules the page would stay empty, so it is loaded again.
+// Inlined in the page, before the modules. Browsers abort downloads when a network interface appears or disappears, which
+// happens for every container. A missing module would leave the page empty, so it is reloaded.
 
 addEventListener("error", ({ target }) => {
   if (!(target instanceof HTMLScriptElement)) return;

@@ -1,18 +1,18 @@
-// Who is signed in, and requests in that name. The token is in the storage of this origin and is sent by
-// hand, so no other page can use it.
+// The session and its requests. The token is kept in this origin's storage and sent explicitly, so no
+// other site can use it.
 
 const TOKEN = "smr.token";
 
-/** Tells this page from others that have the same link. */
+/** Distinguishes this page from others opened with the same link. */
 const page = crypto.randomUUID();
 
-/** Pauses between tries: browsers give up on requests when a network card comes or goes, and each container has one. */
+/** Retry delays. Browsers abort requests when a network interface appears or disappears, as with every container. */
 const PAUSES = [100, 400, 1500];
 
-/** Who serves this page: a node does it over TLS, `smrctl dashboard` without. */
+/** Whether a node serves this page. Nodes use TLS; `smrctl dashboard` does not. */
 export const atNode = location.protocol === "https:";
 
-/** What makes a link for this browser. */
+/** The command that creates a sign-in link for this browser. */
 export const linkCommand = atNode ? `smrctl dashboard --at ${location.host}` : "smrctl dashboard";
 
 const GONE = atNode
@@ -31,7 +31,7 @@ export const token = () => localStorage.getItem(TOKEN) ?? "";
 
 export const signOut = () => localStorage.removeItem(TOKEN);
 
-/** Exchanges the code of a link, if there is one in the address, and takes it out of it. */
+/** Exchanges the code in the URL, if any, for a token, and removes it from the URL. */
 export async function signIn() {
   const code = new URLSearchParams(location.hash.slice(1)).get("in");
   if (!code) return;
@@ -40,14 +40,14 @@ export async function signIn() {
   history.replaceState(null, "", location.pathname + location.search);
 }
 
-/** Finds out who one is at a cluster; "-" is the first one. @param {string} context */
+/** Loads the session for a context. "-" means the first one. @param {string} context */
 export async function openSession(context) {
   session = await send(`/-/session/${encodeURIComponent(context || "-")}`, {});
 }
 
 /**
- * Asks the control API.
- * @param {string} path what follows `/api/v1/`
+ * Sends a request to the control API.
+ * @param {string} path the path after `/api/v1/`
  * @param {{method?: string, body?: string, type?: string, accept?: string}} [options]
  */
 export const api = (path, options = {}) => send(`/-/api/${encodeURIComponent(session.context)}/${path}`, options);
@@ -59,7 +59,7 @@ export const exec = (group, replica, command) =>
     body: JSON.stringify({ command }),
   });
 
-/** Whether the user's role allows it. @param {"change" | "admin"} what */
+/** Returns whether the user's role allows an action. @param {"change" | "admin"} what */
 export const may = (what) =>
   !session.readOnly && (session.role === "admin" || (what === "change" && session.role === "operator"));
 
@@ -69,7 +69,7 @@ async function send(path, { method = "GET", body, type = "application/json", acc
   const headers = { authorization: `Bearer ${token()}` };
   if (body !== undefined) headers["content-type"] = type;
   if (accept) headers.accept = accept;
-  // A change has a name, by which it is made once, however often it is asked for.
+  // The idempotency key ensures that a retried change is applied only once.
   if (method !== "GET") headers["idempotency-key"] = crypto.randomUUID();
   const pauses = [...PAUSES];
   /** @type {Response | undefined} */

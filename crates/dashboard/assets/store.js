@@ -1,10 +1,10 @@
-// What is known of the cluster: lists that a stream keeps up to date, and answers to questions.
+// The client-side cluster state: lists updated by the stream, and cached responses.
 
 import { api, token } from "./session.js";
 
 /** @typedef {import("./session.js").Failure} Failure */
 
-/** Events that are kept. */
+/** Number of events kept. */
 const EVENTS = 500;
 
 /**
@@ -15,7 +15,7 @@ const EVENTS = 500;
 /** @type {Lists} */
 export const lists = /** @type {any} */ ({});
 
-/** How often each list has changed. @type {Record<string, number>} */
+/** A change counter for each list. @type {Record<string, number>} */
 export const versions = {};
 
 /** @type {{live: boolean, hasOpened: boolean, at: number, refused: Failure | null, retry: number}} */
@@ -30,7 +30,7 @@ let logListener = (/** @type {any} */ _batch) => {};
 let wantedLogs = null;
 /** @type {WebSocket | null} */
 let socket = null;
-/** A connection that waits for who one is. @type {WebSocket | null} */
+/** A connection opened ahead of sign-in. @type {WebSocket | null} */
 let early = null;
 let context = "";
 let place = { epoch: "", version: /** @type {number | undefined} */ (undefined) };
@@ -45,10 +45,10 @@ function forget() {
   }
 }
 
-/** Says what to do when something is new. @param {() => void} callback */
+/** Sets the callback for state changes. @param {() => void} callback */
 export const onChange = (callback) => (listener = callback);
 
-/** Has the page drawn once, however much is new. */
+/** Schedules one redraw, however many changes arrive. */
 export function changed() {
   if (drawing) return;
   drawing = true;
@@ -58,18 +58,18 @@ export function changed() {
   });
 }
 
-/** What the relay says of the cluster. */
+/** Returns the relay's connection status. */
 export const link = () => lists.link.get("") ?? { synced: false, problem: null };
 
 const dial = () => new WebSocket(`${location.origin.replace(/^http/, "ws")}/-/stream`);
 
-/** Begins a connection, which takes a while in browsers, before it is known who one is. */
+/** Opens the connection before sign-in completes, because browsers are slow to connect. */
 export function prepare() {
   early?.close();
   early = dial();
 }
 
-/** Follows a cluster, instead of the one before. @param {string} wanted */
+/** Follows a cluster, replacing the previous one. @param {string} wanted */
 export function connect(wanted) {
   context = wanted;
   const old = socket;
@@ -138,7 +138,7 @@ function take({ epoch, version, reset, items }) {
 }
 
 /**
- * Reads logs, instead of those before; `null` ends it.
+ * Subscribes to logs, replacing the previous subscription. `null` unsubscribes.
  * @param {any} wanted @param {(batch: any) => void} [callback]
  */
 export function readLogs(wanted, callback = () => {}) {
@@ -148,7 +148,7 @@ export function readLogs(wanted, callback = () => {}) {
 }
 
 /**
- * The answer to a question, asked when it is first needed and again for another version.
+ * Returns a cached response, fetched on first use and again whenever `version` changes.
  * @param {string} path @param {unknown} [version] @param {{accept?: string}} [options]
  */
 export function ask(path, version = 0, options = {}) {
@@ -179,13 +179,13 @@ export function ask(path, version = 0, options = {}) {
   return mine;
 }
 
-/** Has everything asked again: something was changed here. */
+/** Invalidates all cached responses after a change made from this page. */
 export function outdated() {
   for (const known of answers.values()) known.version = undefined;
   changed();
 }
 
-/** Makes something of lists, anew only when one of them changed. @template T @param {string[]} names @param {() => T} make */
+/** Memoises a value derived from lists, recomputing it only when one of them changes. @template T @param {string[]} names @param {() => T} make */
 export function derived(names, make) {
   let seen = "";
   /** @type {T} */

@@ -1,5 +1,5 @@
-// What nodes and workloads use of processors and memory. It is read only while somebody asks, which a page that
-// shows it does every few seconds.
+// CPU and memory usage of nodes and workloads. Nodes only sample it while it is being requested, so a
+// page that shows it polls every few seconds.
 
 import { points, processors, together } from "./curve.js";
 import { h } from "./dom.js";
@@ -8,29 +8,29 @@ import { ask, lists } from "./store.js";
 
 /** @typedef {import("./curve.js").Sample} Sample */
 
-/** Milliseconds for 50 nodes; more nodes are read less often, so that a page at rest costs no more. */
+/** Poll interval in milliseconds per 50 nodes, so that an idle page costs no more in a larger cluster. */
 const EVERY = 5000;
 
-/** How much less often at most: after a minute without a question nodes count no more. */
+/** Maximum slowdown factor. Nodes stop sampling after a minute without a request. */
 const RARELY = 6;
 const [WIDTH, HEIGHT] = [72, 18];
 
-/** What is known. @param {string} of @param {number} every how often it is asked anew */
+/** Returns the cached usage. @param {string} of @param {number} every the poll interval */
 const known = (of, every) => ask(`usage?history=true&of=${of}`, Math.floor(Date.now() / every)).data;
 
-/** When the use of a node was last told: what its row depends on. @param {any} node */
+/** Returns the time of a node's latest sample, on which its row depends. @param {any} node */
 export const usedAt = (node) => samplesOf(node).at(-1)?.time ?? "";
 
 /** @param {any} node @returns {Sample[]} */
 const samplesOf = (node) => known("nodes", EVERY * Math.min(RARELY, Math.max(1, Math.ceil(lists.nodes.size / 50))))?.nodes.find((/** @type {any} */ it) => it.node === node.name)?.samples ?? [];
 
-/** What is used of a node; nothing while that is not known. @param {any} node */
+/** Renders a node's usage, or nothing while it is unknown. @param {any} node */
 export function usedOfNode(node) {
   const samples = samplesOf(node);
   return samples.length > 0 && both(samples, node.cpus * 1000, node.memory);
 }
 
-/** What a workload uses, beside what it is promised. @param {import("./model.js").Workload} work */
+/** Renders a workload's usage next to its reservation. @param {import("./model.js").Workload} work */
 export function usedByWorkload(work) {
   const names = new Set(work.replicas.map((status) => `containers/${work.group}/${fullName(status)}`));
   const found = (known(`${encodeURIComponent(work.group)}/${encodeURIComponent(work.name)}`, EVERY)?.replicas ?? []).filter((/** @type {any} */ it) => names.has(it.replica));
@@ -44,7 +44,7 @@ export function usedByWorkload(work) {
     h("span", { class: "dim" }, reserved ? `reserved: ${reserved}` : "nothing is reserved"));
 }
 
-/** @param {Sample[]} samples @param {number} cpu @param {number} memory what is at the top of each line */
+/** @param {Sample[]} samples @param {number} cpu @param {number} memory the maximum of each line */
 function both(samples, cpu, memory) {
   const last = samples[samples.length - 1];
   return [
@@ -53,7 +53,7 @@ function both(samples, cpu, memory) {
   ];
 }
 
-/** The last minutes as a line, and the newest value. @param {string} name @param {string} places @param {string} text */
+/** Renders a sparkline of the last minutes, and the latest value. @param {string} name @param {string} places @param {string} text */
 const line = (name, places, text) =>
   h("span", { key: name, class: "used", title: "the last 5 minutes", style: { display: "inline-flex", "align-items": "center", gap: ".4rem", "white-space": "nowrap" } },
     h("svg", { "aria-hidden": "true", width: WIDTH, height: HEIGHT, viewBox: `0 -1 ${WIDTH} ${HEIGHT + 2}`, style: { color: "var(--main)" } },

@@ -1,10 +1,10 @@
-// Why a replica is not on which node.
+// Explains for each node why a replica is not placed on it.
 
 import { h } from "./dom.js";
 import { answered, pill } from "./parts.js";
 import { ask } from "./store.js";
 
-/** @param {string} group @param {string} name of an object or replica @param {unknown} version asked again for another one */
+/** @param {string} group @param {string} name of an object or replica @param {unknown} version refetched when it changes */
 export function why(group, name, version) {
   const answer = ask(`explain/${encodeURIComponent(group)}/${encodeURIComponent(name)}`, version);
   return h("div", { class: "why" }, answered(answer, (/** @type {Api.PlacementExplanation} */ data) => {

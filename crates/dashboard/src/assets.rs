@@ -1,4 +1,4 @@
-//! The pages themselves: plain files in `assets/`, put into the binary as they are.
+//! The static files in `assets/`, embedded in the binary unmodified.
 
 use std::{borrow::Cow, io::Write as _, sync::OnceLock};
 
@@ -48,27 +48,27 @@ const FILES: &[(&str, &[u8])] = embedded![
     "why.js",
 ];
 
-/// What is in the page itself: its tag in the file of the page, the element, and its own file.
+/// Files that are inlined into the page: the tag to replace, the element name and the file.
 const INLINE: [(&str, &str, &str); 2] = [
     ("<script src=\"/-/assets/reload.js\"></script>", "script", "reload.js"),
     ("<link rel=\"stylesheet\" href=\"/-/assets/style.css\">", "style", "style.css"),
 ];
 
-/// A file that is text.
+/// Returns an embedded file as text.
 fn text(name: &str) -> &'static str {
     let content = FILES.iter().find(|(known, _)| *known == name).map(|(_, content)| *content);
     str::from_utf8(content.unwrap_or_default()).unwrap_or_default()
 }
 
-/// A file as it is sent.
+/// A compressed file.
 struct Packed {
     gzip: Vec<u8>,
-    /// Another one for another content.
+    /// The `ETag`, derived from the content.
     tag: String,
 }
 
-/// A file by its path below `assets/`. Below the digest of all files it never changes, so a browser asks for it once;
-/// the files of another version are not there.
+/// Serves a file by its path in `assets/`. Paths prefixed with the digest of all files are
+/// immutable, so a browser fetches them only once. Digests of other versions are not found.
 pub(crate) fn respond(path: &str, headers: &HeaderMap) -> Response {
     let below_digest = path.strip_prefix(digest()).and_then(|rest| rest.strip_prefix('/'));
     let name = below_digest.unwrap_or(path);
@@ -105,15 +105,15 @@ pub(crate) fn respond(path: &str, headers: &HeaderMap) -> Response {
 
 fn read(name: &str) -> Option<Cow<'static, [u8]>> {
     let (_, embedded) = FILES.iter().find(|(known, _)| *known == name)?;
-    // For working on pages: a reload shows what was changed.
+    // During development, read from disk so that a reload shows changes.
     if let Some(folder) = working_copy() {
         return std::fs::read(std::path::Path::new(&folder).join(name)).ok().map(Cow::Owned);
     }
     Some(sent(name, embedded))
 }
 
-/// A file as browsers get it: the page asks for the others below their digest. It has the script in it that mends a page
-/// without them, and the style, so that it is painted as soon as it is there.
+/// Returns a file as it is served. The page gets digest-prefixed asset URLs, an inlined script that
+/// recovers from missing assets, and the inlined style so that it paints immediately.
 fn sent(name: &str, embedded: &'static [u8]) -> Cow<'static, [u8]> {
     if name != "index.html" {
         return Cow::Borrowed(embedded);
@@ -126,7 +126,7 @@ fn sent(name: &str, embedded: &'static [u8]) -> Cow<'static, [u8]> {
     Cow::Owned(page.into_bytes())
 }
 
-/// The script and the style in the page, as a policy names what is taken.
+/// Returns the CSP hash sources of the inlined script and style.
 pub(crate) fn inline() -> &'static [String; 2] {
     static SOURCES: OnceLock<[String; 2]> = OnceLock::new();
     SOURCES.get_or_init(|| {
@@ -137,7 +137,7 @@ pub(crate) fn inline() -> &'static [String; 2] {
     })
 }
 
-/// Names the content of all files together.
+/// Returns a digest of all files.
 fn digest() -> &'static str {
     static DIGEST: OnceLock<String> = OnceLock::new();
     DIGEST.get_or_init(|| {
@@ -160,7 +160,7 @@ fn packed(name: &str) -> Option<&'static Packed> {
     if working_copy().is_some() {
         return None;
     }
-    // Each when it is first asked for: the page does not wait for the others.
+    // Compress each file on first use, so that the page does not wait for the others.
     let at = FILES.iter().position(|(known, _)| *known == name)?;
     Some(PACKED[at].get_or_init(|| pack(&sent(name, FILES[at].1))))
 }
@@ -207,7 +207,7 @@ mod tests {
         for (tag, name, file) in INLINE {
             let content = text(file);
             assert!(!content.is_empty(), "no {file}");
-            // As it is in its file, or it would not be what the policy names.
+            // The content must be inlined unchanged, or it would not match the CSP hash.
             assert!(page.contains(&format!("<{name}>{content}</{name}>")), "no {name}");
             assert!(!page.contains(tag) && !content.contains("</"), "{name}");
         }

@@ -1,4 +1,5 @@
-//! How often codes of links may be tried: they cannot be guessed, but each one is looked up in the cluster.
+//! Rate limiting of sign-in codes. The codes cannot be guessed, but each attempt costs a lookup in
+//! the cluster.
 
 use std::{
     collections::HashMap,
@@ -9,18 +10,18 @@ use std::{
 
 use smr_wire::{ApiError, Code};
 
-/// Wrong codes from one network in [`WINDOW`].
+/// Maximum number of invalid codes from one network within [`WINDOW`].
 const MOST: u32 = 10;
 const WINDOW: Duration = Duration::from_mins(1);
-/// Networks that are remembered.
+/// Maximum number of tracked networks.
 const NETWORKS: usize = 4096;
 
-/// Codes that were tried lately and were not good, by the network they came from.
+/// Recent failed attempts, by source network.
 #[derive(Default)]
 pub(crate) struct Attempts(Mutex<HashMap<IpAddr, (Instant, u32)>>);
 
 impl Attempts {
-    /// Counts a code before it is looked up, so that many at once are no way around this.
+    /// Counts an attempt before the lookup, so that concurrent requests cannot bypass the limit.
     pub(crate) fn count(&self, from: IpAddr, now: Instant) -> Result<(), ApiError> {
         let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let network = smr_listener::network(from);
@@ -45,7 +46,7 @@ impl Attempts {
         Ok(())
     }
 
-    /// The code was good, or nobody could say whether it was.
+    /// Uncounts an attempt whose code was valid or could not be checked.
     pub(crate) fn forgive(&self, from: IpAddr) {
         let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some((_, count)) = known.get_mut(&smr_listener::network(from)) {

@@ -1,4 +1,4 @@
-//! Who gets in: a code that is good once, and the token it is exchanged for.
+//! Authentication on loopback: a one-time code is exchanged for a token.
 
 use std::{
     collections::VecDeque,
@@ -12,17 +12,17 @@ use ring::{
 };
 use smr_wire::{ApiError, Code};
 
-/// How long a link is good. Whoever reads it in a terminal far away sets up a tunnel first.
+/// Lifetime of a link. It allows a remote user enough time to set up a tunnel.
 pub(crate) const LINK: Duration = Duration::from_mins(5);
 
-/// Codes that are remembered, to tell a used one from a wrong one.
+/// Number of codes remembered, to distinguish a used code from an invalid one.
 const REMEMBERED: usize = 64;
 
-/// What to do without being let in.
+/// The hint for a failed sign-in.
 const HINT: &str =
     "press Enter where `smrctl dashboard` runs, or start it again, and open the new link";
 
-/// Codes and the token of one process.
+/// The one-time codes and the token of one process.
 pub(crate) struct Gate {
     token: String,
     codes: Mutex<VecDeque<OneTimeCode>>,
@@ -31,7 +31,7 @@ pub(crate) struct Gate {
 struct OneTimeCode {
     text: String,
     until: Instant,
-    /// The page that has used it. It may ask again, for the answer may have been lost.
+    /// The page that used the code. It may retry, because the response may have been lost.
     used_by: Option<String>,
 }
 
@@ -40,7 +40,7 @@ impl Gate {
         Self { token: random(), codes: Mutex::default() }
     }
 
-    /// A new code.
+    /// Issues a new code.
     pub(crate) fn code(&self, now: Instant) -> String {
         let text = random();
         let mut codes = self.codes.lock().unwrap_or_else(PoisonError::into_inner);
@@ -51,7 +51,8 @@ impl Gate {
         text
     }
 
-    /// The token, for a code that no other page has used. `page` is a random text of the one that asks.
+    /// Exchanges a code that no other page has used for the token. `page` is a random id of the
+    /// requesting page.
     pub(crate) fn exchange(&self, code: &str, page: &str, now: Instant) -> Result<&str, ApiError> {
         let refused = |why: &str| ApiError::new(Code::Unauthenticated, why).hint(HINT);
         let mut codes = self.codes.lock().unwrap_or_else(PoisonError::into_inner);
@@ -73,7 +74,7 @@ impl Gate {
         same(&self.token, token)
     }
 
-    /// Whether a request carries the token.
+    /// Checks that a request carries the token.
     pub(crate) fn check(&self, authorization: Option<&str>) -> Result<(), ApiError> {
         let token = authorization.and_then(|value| value.strip_prefix("Bearer "));
         match token {
@@ -84,19 +85,19 @@ impl Gate {
     }
 }
 
-/// An answer to a page without the right token.
+/// Creates the error for a missing or invalid token.
 fn refusal(why: &str) -> ApiError {
     ApiError::new(Code::Unauthenticated, why).hint(HINT)
 }
 
-/// 256 random bits.
+/// Returns 256 random bits in hex.
 fn random() -> String {
     let mut bytes = [0; 32];
     SystemRandom::new().fill(&mut bytes).expect("the system has randomness");
     hex::encode(bytes)
 }
 
-/// Compares without telling by the time it takes where two texts differ.
+/// Compares digests, so that timing does not reveal where the strings differ.
 fn same(one: &str, other: &str) -> bool {
     digest(&SHA256, one.as_bytes()).as_ref() == digest(&SHA256, other.as_bytes()).as_ref()
 }

@@ -1,4 +1,5 @@
-//! What there is in a cluster and how it changes: one watch of everything, or what an older node has instead.
+//! Tracks cluster state with one combined watch, or with separate watches and polling on older
+//! nodes.
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 
@@ -12,7 +13,7 @@ use crate::{
     upstream::{QUESTIONS, RETRY, ask, escape},
 };
 
-/// Revisions from which watches go on.
+/// The revisions from which the watches resume.
 #[derive(Default)]
 pub(crate) struct Places {
     all: Option<u64>,
@@ -20,11 +21,12 @@ pub(crate) struct Places {
     replicas: Option<u64>,
 }
 
-/// Takes in everything for ever.
+/// Follows all changes. Never returns.
 pub(crate) async fn follow(relay: &Relay, places: &mut Places) {
     loop {
         watch(relay, &Watched::ALL, &mut places.all).await;
-        // It is an older node. When a stream of it ends, it may be another node that answers, or another program.
+        // The node is too old for the combined watch. When a fallback stream ends, try again: a
+        // different node or version may respond by then.
         places.all = None;
         tokio::select! {
             () = watch(relay, &[Watched::Objects], &mut places.objects) => {}
@@ -34,8 +36,8 @@ pub(crate) async fn follow(relay: &Relay, places: &mut Places) {
     }
 }
 
-/// Takes in a watch; `from` is where to go on. Of everything it ends when the node does not know how, of a part
-/// when there is no answer any more.
+/// Consumes a watch, resuming at `from`. A combined watch returns if the node does not support it.
+/// A single watch returns when it fails.
 async fn watch(relay: &Relay, what: &[Watched], from: &mut Option<u64>) {
     let mut stale = false;
     loop {
@@ -53,9 +55,9 @@ async fn watch(relay: &Relay, what: &[Watched], from: &mut Option<u64>) {
             Err(error) => error,
         };
         match error.code {
-            // Too much was missed: everything comes anew.
+            // The revision was compacted, so start over with the full state.
             Code::Compacted if from.is_some() => *from = None,
-            // The node's own copy is better than nothing, and goes on when there is a quorum again.
+            // Fall back to the node's local copy, which catches up when the quorum returns.
             Code::NoQuorum | Code::NoLeader if !stale => stale = true,
             _ => {
                 relay.update(|state| state.link_all(what, Some(&error), false));
@@ -69,19 +71,19 @@ async fn watch(relay: &Relay, what: &[Watched], from: &mut Option<u64>) {
     }
 }
 
-/// Takes in a stream until it breaks; returns why.
+/// Consumes a stream until it fails, and returns the error.
 async fn take_in(
     relay: &Relay,
     what: &[Watched],
     mut stream: Stream<StreamItem>,
     from: &mut Option<u64>,
 ) -> ApiError {
-    // What was there when the stream began; whatever else is known is gone.
+    // The keys of the initial state. Any other cached entry has been deleted.
     let mut present = from.is_none().then(HashMap::new);
     if present.is_none() {
         relay.update(|state| state.link_all(what, None, true));
     }
-    // What arrived at the same time is one change to pages.
+    // Apply all items that are already available as one update.
     while let Some(first) = stream.next().await {
         let mut next = Some(first);
         let broken = relay.update(|state| {
@@ -103,7 +105,7 @@ async fn take_in(
                             Some(present) => {
                                 present.entry(of).or_insert_with(HashSet::new).insert(key);
                             }
-                            // More of this revision may be on its way.
+                            // More events of this revision may follow.
                             None => *from = (*from).max(Some(revision)),
                         }
                     }
@@ -124,7 +126,7 @@ async fn take_in(
     ApiError::new(Code::Unavailable, "the cluster ended the stream of changes")
 }
 
-/// Asks an older node every now and then for what it has no watch of.
+/// Polls an older node for the data that it cannot watch.
 async fn questions(relay: &Relay) {
     let mut rounds = tokio::time::interval(QUESTIONS);
     rounds.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
@@ -139,7 +141,7 @@ async fn questions(relay: &Relay) {
             }
             Err(error) => state.link(Source::Nodes, Some(error), false),
         });
-        // Once more after the last replica was changed, to see the end of it.
+        // Poll once more after the last replica is updated, to see the rollout finish.
         let now = relay.changing();
         for (group, name) in now.union(&before) {
             let path = format!("rollouts/{}/{}", escape(group), escape(name));
@@ -162,8 +164,7 @@ fn list(what: Watched) -> List {
 }
 
 impl State {
-    /// Takes in a change, about `alone` unless it says what it is about; returns what it is about, and its key
-    /// there.
+    /// Applies an event and returns its subject and key. The subject defaults to `alone`.
     fn take(&mut self, event: WatchEvent, alone: Watched) -> (Watched, String) {
         let WatchEvent { what, key, object, replica, rollout, id, node, .. } = event;
         let what = what.unwrap_or(alone);
@@ -180,7 +181,7 @@ impl State {
                 self.table.put(List::Rollouts, &key, &value.to_string());
             }
             (.., Some(mut node)) => {
-                // It is another one with each write, and pages do not show it.
+                // The lag changes with every write, and the pages do not show it.
                 node.lag = None;
                 let value = serde_json::to_string(&node).expect("wire types are JSON");
                 self.table.put(List::Nodes, &key, &value);
@@ -190,7 +191,7 @@ impl State {
         (what, key)
     }
 
-    /// Forgets what is not there any more.
+    /// Removes the entries that no longer exist.
     fn keep_only(&mut self, what: Watched, present: &HashMap<Watched, HashSet<String>>) {
         let none = HashSet::new();
         let present = present.get(&what).unwrap_or(&none);

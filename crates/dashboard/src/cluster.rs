@@ -1,4 +1,4 @@
-//! What the dashboard needs of a cluster, whoever brings it.
+//! The dashboard's interface to a cluster, implemented by the host program.
 
 use std::sync::Arc;
 
@@ -8,71 +8,72 @@ use futures_util::stream::BoxStream;
 use http::Method;
 use smr_wire::{ApiError, EventQuery, LogQuery, StreamItem, WatchQuery};
 
-/// Something that arrives bit by bit. It ends after an error.
+/// A stream of items that ends after an error.
 pub type Stream<T> = BoxStream<'static, Result<T, ApiError>>;
 
 /// A request to the control API, made by a page.
 #[derive(Debug, Clone)]
 pub struct Request {
-    /// Its method.
+    /// The HTTP method.
     pub method: Method,
-    /// Path and query, from `/api/v1/` on.
+    /// Path and query, starting with `/api/v1/`.
     pub path: String,
-    /// What the body is, if there is one.
+    /// The content type, if there is a body.
     pub content_type: Option<String>,
     /// The body.
     pub body: Bytes,
 }
 
 impl Request {
-    /// A request that only reads.
+    /// Creates a `GET` request.
     pub fn get(path: impl Into<String>) -> Self {
         Self { method: Method::GET, path: path.into(), content_type: None, body: Bytes::new() }
     }
 }
 
-/// What the control API answered; a refusal is an answer too.
+/// A response from the control API, which may have an error status.
 #[derive(Debug, Clone)]
 pub struct Answer {
     /// HTTP status.
     pub status: u16,
-    /// What the body is.
+    /// The content type of the body.
     pub content_type: String,
     /// The body.
     pub body: Bytes,
 }
 
-/// A piece of a log, not necessarily whole lines.
+/// A chunk of a log, not necessarily whole lines.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LogChunk {
     /// Whether it was written to standard error.
     pub stderr: bool,
-    /// What was written.
+    /// The output.
     pub data: Bytes,
 }
 
-/// What a command that runs in a container says.
+/// The output of a command in a container.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum RunOutput {
-    /// It wrote something.
+    /// Bytes that the command wrote.
     Chunk(LogChunk),
-    /// It ended with this code.
+    /// The exit code.
     Exit(i64),
 }
 
-/// A cluster as one user may use it.
+/// A cluster, accessed with the permissions of one user.
 #[async_trait]
 pub trait Cluster: Send + Sync + 'static {
-    /// Asks the control API. An error means that there was no answer.
+    /// Sends a request to the control API. An error means that there was no response.
     async fn request(&self, request: Request) -> Result<Answer, ApiError>;
 
-    /// The present state and its changes; `stale` asks the node's own copy, which needs no quorum.
+    /// Streams the current state, followed by changes. `stale` reads the node's local copy, which
+    /// needs no quorum.
     async fn watch(&self, query: WatchQuery, stale: bool) -> Result<Stream<StreamItem>, ApiError>;
 
-    /// Events, and those to come.
+    /// Streams events and follows new ones.
     async fn events(&self, query: EventQuery, stale: bool) -> Result<Stream<StreamItem>, ApiError>;
 
-    /// The log of a replica, by its generated name.
+    /// Streams the log of a replica, given its generated name.
     async fn logs(
         &self,
         group: &str,
@@ -80,7 +81,7 @@ pub trait Cluster: Send + Sync + 'static {
         query: LogQuery,
     ) -> Result<Stream<LogChunk>, ApiError>;
 
-    /// Runs a command in the container of a replica, without input and terminal.
+    /// Runs a command in the container of a replica, without input or a terminal.
     async fn exec(
         &self,
         group: &str,
@@ -89,26 +90,26 @@ pub trait Cluster: Send + Sync + 'static {
     ) -> Result<Stream<RunOutput>, ApiError>;
 }
 
-/// A cluster with what is known of the user it is used by.
+/// A cluster with the identity of its user.
 #[derive(Clone)]
 pub struct Opened {
     /// The cluster.
     pub cluster: Arc<dyn Cluster>,
-    /// Where its control API is.
+    /// The address of the control API.
     pub api: String,
     /// Name of the user.
     pub user: String,
     /// `viewer`, `operator` or `admin`.
     pub role: String,
-    /// When the user's certificate ends.
+    /// Expiry time of the user's certificate.
     pub expires: jiff::Timestamp,
 }
 
-/// The clusters that can be looked at, by the name that the user has given them.
+/// The clusters available to a user, by context name.
 pub trait Contexts: Send + Sync + 'static {
-    /// Their names.
+    /// Lists the context names.
     fn names(&self) -> Result<Vec<String>, ApiError>;
 
-    /// One of them.
+    /// Opens the cluster of a context.
     fn open(&self, name: &str) -> Result<Opened, ApiError>;
 }

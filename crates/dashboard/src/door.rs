@@ -1,5 +1,5 @@
-//! Who comes in, and to which clusters: by the door of one user on loopback, or by that of a node, for
-//! everybody who was given a link.
+//! Access control for the two serving modes: on loopback for one user, or at a node for anyone with
+//! a link.
 
 use std::{
     net::IpAddr,
@@ -20,49 +20,49 @@ use crate::{
     names::Names,
 };
 
-/// A stream asks this often whether its page is still signed in.
+/// Interval at which a stream checks that its page is still signed in.
 const CHECK: Duration = Duration::from_secs(1);
 
-/// What to do without being let in at a node.
+/// The hint for a failed sign-in at a node.
 const HINT: &str = "make a link with `smrctl dashboard --at` and open it in this browser";
 
-/// The node that serves pages to other machines.
+/// A node that serves the dashboard to remote browsers.
 #[async_trait]
 pub trait ServingNode: Send + Sync + 'static {
-    /// The names under which browsers reach it now.
+    /// Returns the host names at which browsers currently reach the node.
     fn names(&self) -> Arc<Names>;
 
-    /// What the cluster is called in addresses of pages; `-` asks for the name that this node uses.
+    /// Resolves the cluster's name in page URLs. `-` stands for the name that this node uses.
     fn context(&self, asked: &str) -> Result<String, ApiError>;
 
-    /// Takes the code of a link, which is good for no other page from then on, for a token.
+    /// Exchanges the code of a link for a token. No other page can use the code afterwards.
     async fn sign_in(&self, code: &str, page: &str) -> Result<String, ApiError>;
 
-    /// Who has a token. It has to be good at this moment.
+    /// Returns the identity behind a token, which must currently be valid.
     fn pass(&self, token: &str) -> Result<Pass, ApiError>;
 
-    /// The cluster as somebody may use it.
+    /// Opens the cluster with the permissions of `pass`.
     fn open(&self, pass: &Pass) -> Result<Opened, ApiError>;
 }
 
-/// How one gets in.
+/// The serving mode, which determines how users sign in.
 pub(crate) enum Door {
-    /// On loopback, to the clusters of whoever has started it.
+    /// On loopback, with the clusters of the user who started the dashboard.
     Own { gate: Arc<Gate>, contexts: Box<dyn Contexts>, read_only: bool },
-    /// At a node, to its cluster.
+    /// At a node, with that node's cluster.
     Node { node: Box<dyn ServingNode>, attempts: Attempts },
 }
 
-/// Who a request is from.
+/// The authenticated sender of a request.
 pub(crate) enum Guest {
-    /// Whoever has started the dashboard.
+    /// The user who started the dashboard.
     Owner,
-    /// Somebody whose link has signed this browser in.
+    /// A user whose link signed this browser in.
     User(Pass),
 }
 
 impl Door {
-    /// Which names are ours for somebody who has connected to the address `at`.
+    /// Returns the accepted host names for a connection to address `at`.
     pub(crate) fn site(&self, at: IpAddr) -> Site {
         match self {
             Self::Own { .. } => Site::Loopback,
@@ -70,7 +70,7 @@ impl Door {
         }
     }
 
-    /// The token, for the code of a link.
+    /// Exchanges the code of a link for a token.
     pub(crate) async fn exchange(
         &self,
         code: &str,
@@ -91,7 +91,7 @@ impl Door {
         }
     }
 
-    /// Who sends this `Authorization`.
+    /// Authenticates an `Authorization` header.
     pub(crate) fn guest(&self, authorization: Option<&str>) -> Result<Guest, ApiError> {
         match self {
             Self::Own { gate, .. } => gate.check(authorization).map(|()| Guest::Owner),
@@ -103,7 +103,7 @@ impl Door {
         }
     }
 
-    /// Waits until a guest is one no more.
+    /// Waits until the guest's token is no longer valid.
     pub(crate) async fn ended(&self, guest: &Guest, authorization: &str) -> ApiError {
         if matches!(guest, Guest::Owner) {
             return std::future::pending().await;
@@ -118,7 +118,7 @@ impl Door {
         }
     }
 
-    /// The context that a page asks for, and all there are. `-` is the first one.
+    /// Returns the requested context and all available ones. `-` means the first one.
     pub(crate) fn contexts(&self, asked: String) -> Result<(String, Vec<String>), ApiError> {
         match self {
             Self::Own { contexts, .. } => {
@@ -133,7 +133,7 @@ impl Door {
         }
     }
 
-    /// A cluster as the guest may use it.
+    /// Opens a cluster with the guest's permissions.
     pub(crate) fn open(&self, guest: &Guest, context: &str) -> Result<Opened, ApiError> {
         match (self, guest) {
             (Self::Own { contexts, .. }, _) => contexts.open(context),
@@ -145,7 +145,7 @@ impl Door {
         }
     }
 
-    /// Why the guest changes nothing, if that is so.
+    /// Returns the reason why the guest may not make changes, if any.
     pub(crate) fn read_only(&self, guest: &Guest) -> Option<&'static str> {
         match (self, guest) {
             (Self::Own { read_only, .. }, _) => {
@@ -164,7 +164,7 @@ fn unsigned() -> ApiError {
 }
 
 impl Guest {
-    /// What is followed of a cluster once for all pages that may see the same.
+    /// Returns the key of the relay that is shared by all pages with the same permissions.
     pub(crate) fn view(&self, context: &str) -> String {
         match self {
             Self::Owner => context.to_owned(),

@@ -1,12 +1,12 @@
-//! What pages may ask of the control API: what they show and offer, and nothing else.
+//! The allowlist of control API requests that pages may make.
 //!
-//! Backups, tokens, users, authorities, settings, programs and confidential values are not listed, so no
-//! page gets them, whoever the user is.
+//! Backups, tokens, users, CAs, settings, binaries and confidential values are not listed, so no
+//! page can access them, regardless of the user's role.
 
 use http::Method;
 use smr_wire::{ApiError, Code};
 
-/// A route with the parameters that pages use.
+/// An allowed route and its allowed query parameters.
 struct Rule {
     method: Method,
     path: &'static str,
@@ -41,8 +41,8 @@ const RULES: &[Rule] = &[
     rule(Method::PATCH, "nodes/*", &[]),
 ];
 
-/// Whether a page may make this request; `path` is what follows `/api/v1/`, as it was sent. `read_only` says why
-/// nothing may be changed, if that is so.
+/// Checks that a page may make this request. `path` is the raw path after `/api/v1/`. If
+/// `read_only` is set, changes are rejected with that reason.
 pub(crate) fn check(
     method: &Method,
     path: &str,
@@ -56,7 +56,7 @@ pub(crate) fn check(
     };
     let names = query.unwrap_or_default().split('&').filter(|pair| !pair.is_empty());
     for name in names.map(|pair| pair.split('=').next().unwrap_or_default()) {
-        // An escaped name is none of those listed.
+        // A percent-encoded name never matches the list.
         if !rule.parameters.contains(&name) {
             return refused(format!("pages may not use the parameter `{name}`; use `smrctl`"));
         }
@@ -69,7 +69,7 @@ pub(crate) fn check(
     }
 }
 
-/// Whether each part of a path is what the rule has there; `*` is one name.
+/// Returns whether a path matches a rule. `*` matches one name.
 fn fits(rule: &str, path: &str) -> bool {
     let (mut wanted, mut parts) = (rule.split('/'), path.split('/'));
     loop {
@@ -82,7 +82,8 @@ fn fits(rule: &str, path: &str) -> bool {
     }
 }
 
-/// Whether a part stays one when the path is put together again: URL parsers take dots for directories, escaped or not.
+/// Returns whether a segment is safe to put back into a path. URL parsers resolve dot segments,
+/// even percent-encoded ones.
 fn is_name(part: &str) -> bool {
     let plain = part.to_ascii_lowercase().replace("%2e", ".");
     !part.contains(['\\', '?', '#']) && !matches!(plain.as_str(), "" | "." | "..")

@@ -1,4 +1,5 @@
-//! Pages for other machines: TLS, and limits on everything strangers control.
+//! The listener for remote browsers, with TLS and limits on everything that unauthenticated clients
+//! control.
 
 use std::{net::SocketAddr, sync::Arc, time::Duration};
 
@@ -16,7 +17,8 @@ use crate::{
     server::{Dashboard, Visitor},
 };
 
-/// Everybody may connect here, and a browser needs one connection for its stream and a few for the rest.
+/// Connection limits. Anyone can connect, and a browser needs one connection for its stream and a
+/// few for other requests.
 const LIMITS: Limits = Limits {
     pending: 512,
     handshakes: 64,
@@ -25,20 +27,20 @@ const LIMITS: Limits = Limits {
     handshake_timeout: PATIENCE,
     connections: 512,
 };
-/// Longest time for a handshake, and for the headers of a request.
+/// Timeout for a handshake, and for the headers of a request.
 const PATIENCE: Duration = Duration::from_secs(10);
-/// How long requests may go on when the node stops.
+/// How long requests may continue when the node shuts down.
 const GRACE: Duration = Duration::from_secs(2);
 
-/// The dashboard of a node, being served.
+/// The running dashboard server of a node.
 pub struct Front(Listener);
 
 impl Front {
-    /// Listens and serves. `tls` is asked for each connection, so that a renewed certificate is used from the next
-    /// one on.
+    /// Starts serving. `tls` is consulted for each connection, so a renewed certificate takes
+    /// effect with the next one.
     ///
     /// # Errors
-    /// An address that cannot be listened on; nothing is left listening then.
+    /// When an address cannot be bound. No listener is left open in that case.
     pub fn start(
         node: impl ServingNode,
         version: String,
@@ -54,12 +56,12 @@ impl Front {
         })))
     }
 
-    /// Where it listens, with the ports that the system chose for port 0.
+    /// Returns the listen addresses, with the actual ports in place of port 0.
     pub fn addresses(&self) -> &[SocketAddr] {
         self.0.addresses()
     }
 
-    /// Accepts nothing more, and ends what is left.
+    /// Stops accepting connections and closes the remaining ones.
     pub async fn shutdown(self) {
         self.0.shutdown(GRACE).await;
     }

@@ -1,6 +1,6 @@
-//! What every request has to pass, and the policies that every answer carries.
+//! The checks on every request, and the security headers on every response.
 //!
-//! All of it is decided by pure functions over names and headers; [`crate::server`] applies them.
+//! These are pure functions of names and headers; [`crate::server`] applies them.
 
 use std::{net::IpAddr, sync::Arc};
 
@@ -12,12 +12,12 @@ use crate::{
     names::{Names, without_port},
 };
 
-/// Where everything is that is no page: nothing there can be the name of a context.
+/// The prefix of all routes other than pages. It cannot clash with a context name.
 pub(crate) const OWN: &str = "/-/";
 
-/// The WebSocket of pages.
+/// The path of the WebSocket.
 pub(crate) const STREAM: &str = "/-/stream";
-/// Scripts and styles, which hold no data.
+/// The prefix of scripts and styles, which contain no cluster data.
 const ASSETS: &str = "/-/assets/";
 
 const PROXY_HINT: &str = "a proxy has to serve HTTPS under a name that `dashboard.names` has, and should pass on the \
@@ -25,16 +25,17 @@ const PROXY_HINT: &str = "a proxy has to serve HTTPS under a name that `dashboar
 
 const FETCH_SITE: HeaderName = HeaderName::from_static("sec-fetch-site");
 
-/// Where pages are served.
+/// The place where pages are served.
 pub(crate) enum Site {
     /// On loopback, without TLS.
     Loopback,
-    /// At a node, with TLS. `at` is the address that was connected to.
+    /// At a node, with TLS. `at` is the address that the client connected to.
     Node { names: Arc<Names>, at: IpAddr },
 }
 
 impl Site {
-    /// Whether a `Host` header names it. The port may be that of a tunnel.
+    /// Returns whether a `Host` header names this site. The port is ignored, because it may belong
+    /// to a tunnel.
     fn is_ours(&self, host: &str) -> bool {
         match self {
             Self::Loopback => without_port(host).is_some_and(|name| {
@@ -44,7 +45,7 @@ impl Site {
         }
     }
 
-    /// How addresses of pages and of their streams begin.
+    /// Returns the URL schemes of pages and of their streams.
     fn schemes(&self) -> [&'static str; 2] {
         match self {
             Self::Loopback => ["http://", "ws://"],
@@ -62,7 +63,7 @@ impl Site {
     }
 }
 
-/// The name by which a browser asks. HTTP/2 has it in the address.
+/// Returns the requested host. HTTP/2 carries it in the URI.
 pub(crate) fn host<'a>(uri: &'a Uri, headers: &'a HeaderMap) -> &'a str {
     match (headers.get(header::HOST), uri.authority()) {
         (Some(host), _) => host.to_str().unwrap_or("?"),
@@ -71,11 +72,11 @@ pub(crate) fn host<'a>(uri: &'a Uri, headers: &'a HeaderMap) -> &'a str {
     }
 }
 
-/// Refuses what did not come from a page of ours, by a name of ours.
+/// Rejects requests for an unknown host or from another origin.
 pub(crate) fn check(site: &Site, uri: &Uri, headers: &HeaderMap) -> Result<(), ApiError> {
     let text = |name: HeaderName| headers.get(name).map(|value| value.to_str().unwrap_or("?"));
     let host = host(uri, headers);
-    // A name that an attacker's DNS points here is not ours (DNS rebinding).
+    // Reject names that an attacker's DNS points here (DNS rebinding).
     if !site.is_ours(host) {
         let message = format!("the dashboard does not answer as `{host}`");
         return Err(forbidden(message).hint(site.hint()));
@@ -91,7 +92,7 @@ pub(crate) fn check(site: &Site, uri: &Uri, headers: &HeaderMap) -> Result<(), A
             Site::Node { .. } => return Err(refusal.hint(PROXY_HINT)),
         }
     }
-    // Others may link to our pages, which hold nothing, and may not use anything else.
+    // Other sites may link to the pages, which contain no data, but may not use any other route.
     if uri.path().starts_with(OWN)
         && let Some(site) = text(FETCH_SITE)
         && !matches!(site, "same-origin" | "none")
@@ -101,17 +102,19 @@ pub(crate) fn check(site: &Site, uri: &Uri, headers: &HeaderMap) -> Result<(), A
     Ok(())
 }
 
-/// Whether a request whose `Origin` differs from its `Host` is from our own page, through a proxy that changed `Host`.
+/// Returns whether a request whose `Origin` differs from its `Host` comes from our own page,
+/// through a proxy that changed `Host`.
 ///
-/// A name of the node is not enough, since containers publish their pages on its other ports: the browser has to
-/// confirm that page and request have one origin.
+/// Matching a name of the node is not enough, because containers publish their own pages on its
+/// other ports. The browser must confirm that the request is same-origin.
 fn is_proxied(site: &Site, origin: &str, path: &str, fetch_site: Option<&str>) -> bool {
     let is_ours = origin.strip_prefix("https://").is_some_and(|host| site.is_ours(host));
     match fetch_site {
-        // Under an unknown name the page needs its scripts to show why it is refused.
+        // Under an unknown name, the page still needs its scripts to explain the rejection.
         Some("same-origin") => is_ours || path.starts_with(ASSETS),
         Some(_) => false,
-        // Not all browsers send the header with a WebSocket handshake. The stream gives nothing without the token.
+        // Some browsers omit the header in a WebSocket handshake. The stream sends nothing without
+        // the token.
         None => is_ours && path == STREAM,
     }
 }
@@ -120,11 +123,11 @@ fn forbidden(message: String) -> ApiError {
     ApiError::new(Code::Forbidden, message)
 }
 
-/// The policies under which a browser shows our pages. `host` has passed [`check`].
+/// Returns the security headers for a response. `host` must have passed [`check`].
 pub(crate) fn policies(site: &Site, host: &str) -> [(HeaderName, HeaderValue); 7] {
     let [_, stream] = site.schemes();
     let [script, style] = assets::inline();
-    // Older versions of Safari do not count a websocket among `'self'`.
+    // Older Safari versions do not match WebSocket URLs against `'self'`.
     let content = format!(
         "default-src 'none'; script-src 'self' {script}; style-src 'self' {style}; img-src 'self'; \
          connect-src 'self' {stream}{host}; base-uri 'none'; form-action 'none'; \

@@ -1,8 +1,9 @@
-//! Changes that a page asks for twice are made once.
+//! Idempotency for changes that a page retries.
 //!
-//! A browser gives up on what it waits for when its network changes, as that of a phone does on the way. A page then does not
-//! know whether its change was made. So it names every change with an `idempotency-key`, asks again, and gets the answer to
-//! the first request. That one is carried out to its end, whoever still waits for it.
+//! A browser aborts pending requests when its network changes, which is common on phones. The page
+//! then cannot tell whether its change was applied. It therefore sends an `idempotency-key` with
+//! every change, and a retry receives the response to the first request. The first request always
+//! runs to completion, even if its client is gone.
 
 use std::{
     collections::HashMap,
@@ -21,18 +22,19 @@ use http::{HeaderMap, HeaderName, HeaderValue, header, request::Parts, response}
 use smr_wire::{ApiError, Code};
 use tokio::sync::watch;
 
-/// What names a change, and the dashboard that it was first asked of; only a page that asks again says the latter.
+/// Headers that identify a change and the dashboard process it was first sent to. Only retries send
+/// the latter.
 const KEY: HeaderName = HeaderName::from_static("idempotency-key");
 const EPOCH: HeaderName = HeaderName::from_static("smr-epoch");
 
-/// Longest name of a change.
+/// Maximum length of an idempotency key.
 const NAME: usize = 64;
-/// A page has given up long before.
+/// How long responses are kept. Pages stop retrying long before that.
 const KEPT: Duration = Duration::from_secs(30);
-/// Changes at a time, and those whose answers are kept; a page makes one at a time.
+/// Maximum number of changes in progress or cached. A page makes only one at a time.
 const MOST: usize = 1000;
 
-/// An answer that can be given again.
+/// A cached response.
 #[derive(Debug, Clone)]
 struct Answer {
     given: Instant,
@@ -43,17 +45,18 @@ struct Answer {
 type Waiting = watch::Receiver<Option<Answer>>;
 type Making = watch::Sender<Option<Answer>>;
 
-/// The answers to changes that were asked for lately, by the names of these.
+/// The responses to recent changes, by cache key.
 #[derive(Debug, Default)]
 pub(crate) struct Answers(Mutex<HashMap<String, Waiting>>);
 
 impl Answers {
-    /// The answer to the change of this name. Of a new one there is also the place to put it: the change is to be made.
+    /// Looks up the response to a change. For a new change, also returns the sender: the caller
+    /// must then run the request.
     fn find(&self, name: String, now: Instant) -> Result<(Waiting, Option<Making>), ApiError> {
         let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         known.retain(|_, answer| match &*answer.borrow() {
             Some(answer) => now.duration_since(answer.given) < KEPT,
-            // Whoever makes it holds the other end.
+            // A change in progress still has its sender.
             None => answer.has_changed().is_ok(),
         });
         if let Some(answer) = known.get(&name) {
@@ -69,19 +72,22 @@ impl Answers {
     }
 }
 
-/// The name of the change that a request is for, if it has one. That of somebody else is another one, whatever its key.
+/// Returns the cache key of a request that has an idempotency key. It includes the token, so users
+/// cannot collide.
 fn name(parts: &Parts) -> Option<String> {
     let text = |name| parts.headers.get(name).and_then(|value: &HeaderValue| value.to_str().ok());
     let key = text(KEY).filter(|key| !key.is_empty() && key.len() <= NAME)?;
     Some(format!("{key} {} {} {}", parts.method, parts.uri, text(header::AUTHORIZATION)?))
 }
 
-/// Whether it was asked for before, at a dashboard that has ended since: then nobody knows whether it was made.
+/// Returns whether this is a retry of a request sent to an earlier dashboard process, whose outcome
+/// is unknown.
 fn is_lost(headers: &HeaderMap, epoch: &str) -> bool {
     headers.get(EPOCH).is_some_and(|first| first.as_bytes() != epoch.as_bytes())
 }
 
-/// Makes a change, or waits for the answer if it is being made or was. `limit` is the most that a body may have.
+/// Runs a change, or returns the response of an earlier or concurrent attempt. `limit` is the
+/// maximum body size.
 pub(crate) async fn answer(
     answers: &Answers,
     epoch: &str,
@@ -93,7 +99,7 @@ pub(crate) async fn answer(
     let Some(name) = name(&parts) else {
         return Ok(next.run(Request::from_parts(parts, body)).await);
     };
-    // Whole before anything is done with it: the browser may be gone in the middle.
+    // Read the whole body first, because the browser may disconnect partway.
     let Ok(body) = to_bytes(body, limit).await else {
         let message = format!("the request did not come whole, or has more than {limit} bytes");
         return Err(ApiError::new(Code::BadRequest, message));

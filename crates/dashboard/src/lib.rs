@@ -1,13 +1,15 @@
-//! The dashboard: live pages of a cluster in a browser.
+//! The dashboard: a live view of a cluster in a browser.
 //!
-//! Start reading at [`Dashboard`]. `door` says who gets in, `forward` what pages may ask of the control
-//! API, `relay` follows a cluster once for all pages, `socket` sends a page what changed, `logs` puts the
-//! lines of many replicas in order, `assets` are the pages themselves. `smrctl dashboard` serves them on
-//! loopback and brings the user's [`Contexts`]; a node serves them to other machines ([`Front`]) and brings
-//! itself ([`ServingNode`]). Both have a [`Cluster`] behind them.
+//! Start reading at [`Dashboard`]. `door` authenticates users, `forward` lists the control API
+//! requests that pages may make, `relay` follows a cluster once for all pages, `socket` sends
+//! changes to a page, `logs` merges the logs of replicas, and `assets` holds the static files.
 //!
-//! What always holds: nothing of a cluster leaves without the token; a page gets no more of the control
-//! API than `forward` lists; nothing is asked of a cluster while no page is open or about to be.
+//! `smrctl dashboard` serves the pages on loopback and supplies the user's [`Contexts`]. A node
+//! serves them to remote browsers ([`Front`]) and implements [`ServingNode`]. Both provide a
+//! [`Cluster`].
+//!
+//! Invariants: no cluster data is sent without the token; a page can reach only the control API
+//! routes listed in `forward`; the cluster is not queried unless a page is open or about to open.
 
 mod assets;
 mod attempts;

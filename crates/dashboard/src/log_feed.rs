@@ -1,4 +1,5 @@
-//! The logs of some replicas, followed for one page: through restarts, and with what became of the containers.
+//! Follows the logs of several replicas for one page, across restarts and with notes on how
+//! containers exited.
 
 use std::{
     sync::{Arc, Mutex, PoisonError},
@@ -18,46 +19,46 @@ use crate::{
     relay::Relay,
 };
 
-/// Replicas that are followed at the same time.
+/// Maximum number of replicas followed at once.
 const MOST: usize = 50;
-/// How long news of a container may come later than the end of its log.
+/// How long to wait for a status update after a log ends.
 const NEWS: Duration = Duration::from_secs(3);
-/// Pause before a log that could not be read is tried again.
+/// Delay before retrying a log that could not be read.
 const RETRY: Duration = Duration::from_secs(2);
 
-/// What a page wants to read.
+/// A page's request for logs.
 #[derive(Debug, Clone, Deserialize)]
 pub(crate) struct Wanted {
-    /// Number by which the page knows the answers.
+    /// The id by which the page matches responses.
     pub(crate) id: u64,
     group: String,
-    /// Generated names.
+    /// Generated replica names.
     replicas: Vec<String>,
-    /// Only the last lines of each.
+    /// Number of trailing lines to read per replica.
     #[serde(default)]
     tail: Option<u64>,
-    /// Only what was written after this: seconds since 1970.
+    /// Start time, in Unix seconds.
     #[serde(default)]
     since: Option<i64>,
-    /// Only lines in which this is found.
+    /// A pattern that lines must match.
     #[serde(default)]
     find: Option<String>,
-    /// Go on with what is written from now on.
+    /// Whether to follow new output.
     #[serde(default)]
     follow: bool,
 }
 
-/// Lines for a page.
+/// A batch of lines for a page.
 #[derive(Debug)]
 pub(crate) struct Batch {
     pub(crate) lines: Vec<Line>,
-    /// Lines that were left out before these.
+    /// Number of lines dropped before this batch.
     pub(crate) dropped: u64,
-    /// Whether nothing will follow.
+    /// Whether this is the last batch.
     pub(crate) done: bool,
 }
 
-/// Logs on their way to a page; they end with this.
+/// The running log readers of a page. Dropping it stops them.
 pub(crate) struct LogFeed {
     shared: Arc<Shared>,
     _tasks: JoinSet<()>,
@@ -91,7 +92,7 @@ impl LogFeed {
         Self { shared, _tasks: tasks }
     }
 
-    /// The next lines. Nothing is lost when this is given up.
+    /// Returns the next batch. This is cancel-safe.
     pub(crate) async fn next(&self) -> Batch {
         loop {
             let (due, running) = {
@@ -122,22 +123,22 @@ impl Shared {
     }
 }
 
-/// A search as people type it: an expression, or a text if it is none.
+/// Compiles a case-insensitive search. Input that is not a valid regex is matched literally.
 fn pattern(find: &str) -> Regex {
     let build = |text: &str| RegexBuilder::new(text).case_insensitive(true).build();
     build(find).or_else(|_| build(&regex::escape(find))).expect("an escaped text is an expression")
 }
 
-/// Reads the log of one replica.
+/// The reader of one replica's log.
 struct Reader {
     relay: Arc<Relay>,
     wanted: Arc<Wanted>,
     find: Option<Regex>,
     name: Arc<str>,
     shared: Arc<Shared>,
-    /// Time of the last line, after which to go on.
+    /// Timestamp of the last line, from which to resume.
     last: String,
-    /// What was said last about the replica.
+    /// The last note sent about the replica.
     note: String,
 }
 
@@ -148,7 +149,7 @@ impl Drop for Reader {
     }
 }
 
-/// Tells one run of a container from another.
+/// Returns a value that identifies one run of a container.
 fn run_of(status: Option<&ReplicaStatus>) -> Option<(Option<Timestamp>, String)> {
     status.map(|status| (status.started_at, status.container_id.clone()))
 }
@@ -158,7 +159,7 @@ impl Reader {
         let known = self.wait(|status| status.is_some());
         let _ = tokio::time::timeout(NEWS, known).await;
         let status = self.status();
-        // What the last container wrote before it died is often what one is looking for.
+        // The previous container's last output is often the interesting part.
         if status.as_ref().is_some_and(|status| status.restarts > 0 || status.quick_deaths > 0) {
             let previous = LogQuery { previous: true, ..self.query(true, None) };
             let _ = self.read(previous).await;
@@ -179,7 +180,7 @@ impl Reader {
                             || run_of(status) != run
                     });
                     if tokio::time::timeout(NEWS, ended).await.is_err() {
-                        // It goes on running: only the stream was cut.
+                        // The container is still running; only the stream was interrupted.
                         continue;
                     }
                     let Some(status) = self.status() else { return self.note("removed") };
@@ -232,7 +233,7 @@ impl Reader {
     async fn read(&mut self, query: LogQuery) -> Result<(), ApiError> {
         let cluster = self.relay.cluster();
         let mut log = match cluster.logs(&self.wanted.group, &self.name, query.clone()).await {
-            // An older node sends all lines, and those that are wanted are found here.
+            // An older node cannot filter, so request all lines and filter here.
             Err(error) if error.code == Code::BadRequest && query.find.is_some() => {
                 let all = LogQuery { find: None, ..query };
                 cluster.logs(&self.wanted.group, &self.name, all).await?
@@ -240,7 +241,8 @@ impl Reader {
             log => log?,
         };
         let mut splitter = Splitter::default();
-        // The log is asked for by the second, and lines of that second are there already.
+        // `since` has one-second resolution, so skip the lines of that second that were already
+        // sent.
         let before = std::mem::take(&mut self.last);
         self.last.clone_from(&before);
         while let Some(chunk) = log.next().await {
@@ -266,7 +268,7 @@ impl Reader {
         }
     }
 
-    /// Says something about the replica, once.
+    /// Sends a note about the replica, unless it repeats the last one.
     fn note(&mut self, text: &str) {
         if self.note != text {
             text.clone_into(&mut self.note);
@@ -281,7 +283,7 @@ impl Reader {
     }
 }
 
-/// What became of a container whose log has ended.
+/// Describes the state of a container whose log has ended.
 fn ending(status: &ReplicaStatus) -> String {
     let exit = status.exit_code.map(|code| format!("ended with exit code {code}"));
     let why = status.reason.as_ref().map(|reason| format!("{}: {}", status.state, reason.message));

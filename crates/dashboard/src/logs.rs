@@ -1,4 +1,4 @@
-//! Lines of many logs in the order in which they were written.
+//! Merges the lines of several logs in timestamp order.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -6,41 +6,41 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// How long a line waits for older ones of other replicas.
+/// How long a line is held so that older lines of other replicas can arrive.
 const HELD: Duration = Duration::from_millis(300);
-/// Lines that wait for a slow page; older ones are counted and dropped.
+/// Maximum number of lines buffered for a slow page. Older ones are dropped and counted.
 const WAITING: usize = 10_000;
-/// Longest line that is sent.
+/// Maximum line length. Longer lines are truncated.
 const LENGTH: usize = 16 << 10;
 
-/// Where a line comes from. Pages know the numbers.
+/// The origin of a line. The pages depend on these numbers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Origin {
     Stdout = 0,
     Stderr = 1,
-    /// Not written by the container, but about it.
+    /// A note about the container rather than its output.
     Note = 2,
 }
 
 /// A line of a log.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Line {
-    /// RFC 3339 with nine digits, so that the order of texts is that of times.
+    /// RFC 3339 with nine fractional digits, so that string order equals time order.
     pub(crate) time: String,
-    /// Generated name.
+    /// The generated replica name.
     pub(crate) replica: Arc<str>,
     pub(crate) origin: Origin,
     pub(crate) text: String,
 }
 
-/// Cuts the pieces of one replica's log into lines, each stream for itself.
+/// A splitter that turns one replica's log chunks into lines, separately for each stream.
 #[derive(Debug, Default)]
 pub(crate) struct Splitter {
     rest: [Vec<u8>; 2],
 }
 
 impl Splitter {
-    /// Adds a piece; returns time and text of each line that is complete.
+    /// Adds a chunk and returns the timestamp and text of each complete line.
     pub(crate) fn push(&mut self, stderr: bool, piece: &[u8]) -> Vec<(Option<String>, String)> {
         let rest = &mut self.rest[usize::from(stderr)];
         rest.extend_from_slice(piece);
@@ -50,7 +50,7 @@ impl Splitter {
         lines[..end].split(|byte| *byte == b'\n').map(dated).collect()
     }
 
-    /// What was written without the end of a line.
+    /// Returns the remaining output that has no newline.
     pub(crate) fn finish(&mut self) -> Vec<(bool, (Option<String>, String))> {
         let streams = [false, true].into_iter().zip(&mut self.rest);
         let left = streams.filter(|(_, rest)| !rest.is_empty());
@@ -58,7 +58,7 @@ impl Splitter {
     }
 }
 
-/// Takes the engine's time stamp off a line.
+/// Splits the engine's timestamp off a line.
 fn dated(line: &[u8]) -> (Option<String>, String) {
     let cut = line.len() > LENGTH;
     let mut text = String::from_utf8_lossy(&line[..line.len().min(LENGTH)]).into_owned();
@@ -74,7 +74,7 @@ fn dated(line: &[u8]) -> (Option<String>, String) {
     }
 }
 
-/// Puts lines in order: each is held back for a moment, in which older ones may arrive.
+/// A reorder buffer that holds each line briefly so that older ones can still arrive.
 #[derive(Debug, Default)]
 pub(crate) struct Merge {
     held: BTreeMap<(String, u64), Line>,
@@ -93,18 +93,18 @@ impl Merge {
             self.held.pop_first();
             self.dropped += 1;
         }
-        // Places of dropped lines are left behind; there are never many more than lines.
+        // Dropped lines leave stale entries behind. Prune them to bound the queue.
         if self.arrived.len() > 2 * WAITING {
             self.arrived.retain(|(_, place)| self.held.contains_key(place));
         }
     }
 
-    /// When there will be something to take.
+    /// Returns when the next line is due.
     pub(crate) fn due(&self) -> Option<Instant> {
         self.arrived.front().map(|(arrived, _)| *arrived + HELD)
     }
 
-    /// The lines whose turn it is, oldest first, and how many were dropped before them.
+    /// Takes the lines that are due, oldest first, and the number dropped before them.
     pub(crate) fn take(&mut self, now: Instant) -> (Vec<Line>, u64) {
         let mut last = None;
         while let Some((arrived, place)) = self.arrived.front()

@@ -1,26 +1,26 @@
-//! Under which names browsers may ask a node for pages.
+//! The host names at which a node accepts dashboard requests.
 
 use std::net::IpAddr;
 
-/// DNS names, `*.` allowed in front, and addresses.
+/// A set of IP addresses and DNS names, which may start with `*.`.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Names(Vec<String>);
 
 impl Names {
-    /// These names, whatever their case.
+    /// Creates a case-insensitive set of names.
     pub fn new(names: impl IntoIterator<Item = String>) -> Self {
         Self(names.into_iter().map(|name| name.to_ascii_lowercase()).collect())
     }
 
-    /// One that leads to a single machine and can stand in an address.
+    /// Returns the first name that is not a wildcard, for use in a URL.
     pub fn first(&self) -> Option<&str> {
         self.0.iter().map(String::as_str).find(|name| !name.starts_with("*."))
     }
 
-    /// Whether a host, without a port, is one of them.
+    /// Returns whether a host without a port matches one of the names.
     fn have(&self, host: &str) -> bool {
         let host = host.to_ascii_lowercase();
-        // As in certificates, a star is one part of a name.
+        // As in certificates, a wildcard matches exactly one label.
         let parent = host.split_once('.').filter(|(first, _)| *first != "*").map(|(_, rest)| rest);
         self.0.iter().any(|name| match name.strip_prefix("*.") {
             Some(name) => parent == Some(name),
@@ -28,8 +28,9 @@ impl Names {
         })
     }
 
-    /// Whether a `Host` header names this node; the port may be that of somebody in between. `at` is the address
-    /// that was connected to: nobody's DNS can make a name of his lead here by it.
+    /// Returns whether a `Host` header names this node. The port is ignored, because it may belong
+    /// to a proxy. `at`, the address that the client connected to, is always accepted: DNS
+    /// rebinding needs a name.
     pub(crate) fn admit(&self, header: &str, at: IpAddr) -> bool {
         let Some(host) = without_port(header) else { return false };
         let inside = host.strip_prefix('[').and_then(|rest| rest.strip_suffix(']'));
@@ -43,7 +44,7 @@ impl Names {
     }
 }
 
-/// The host of a `Host` header, if its port is one.
+/// Strips the port from a `Host` header. Returns `None` if the port is invalid.
 pub(crate) fn without_port(header: &str) -> Option<&str> {
     match header.rsplit_once(':') {
         Some((host, port)) if !port.ends_with(']') => {

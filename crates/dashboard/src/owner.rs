@@ -1,24 +1,24 @@
-//! Whose the other end of a connection over loopback is.
+//! Identifies the local user at the other end of a loopback connection.
 //!
-//! Everybody on a machine can connect to its loopback. The kernel lists whose sockets are; where it does
-//! not say, the token is what is left to keep others out.
+//! Any local user can connect to loopback. The kernel lists the owner of each socket. Where it does
+//! not, only the token keeps other users out.
 
 use std::{fmt::Write as _, net::SocketAddr};
 
-/// The user who has the other end open, if the kernel says so.
+/// Returns the uid that owns the client socket, if the kernel reports it.
 pub(crate) fn user(client: SocketAddr, server: SocketAddr) -> Option<u32> {
     let list = if client.is_ipv4() { "/proc/net/tcp" } else { "/proc/net/tcp6" };
     find(&std::fs::read_to_string(list).ok()?, client, server)
 }
 
-/// The user this process runs as.
+/// Returns the uid of this process.
 pub(crate) fn own() -> Option<u32> {
     use std::os::unix::fs::MetadataExt as _;
     std::fs::metadata("/proc/self").ok().map(|own| own.uid())
 }
 
-/// Looks for the socket whose own address is the client's. One that its process has closed has no inode, and is listed
-/// as root's, whoever had it.
+/// Finds the owner of the client's socket. Closed sockets are skipped: they have no inode and are
+/// always listed as root's.
 fn find(list: &str, client: SocketAddr, server: SocketAddr) -> Option<u32> {
     let (client, server) = (listed(client), listed(server));
     list.lines().find_map(|line| {
@@ -31,7 +31,7 @@ fn find(list: &str, client: SocketAddr, server: SocketAddr) -> Option<u32> {
     })
 }
 
-/// An address as the kernel writes it: words in the order of the processor, then the port.
+/// Formats an address as in `/proc/net/tcp`: words in native byte order, then the port.
 fn listed(address: SocketAddr) -> String {
     let octets = match address {
         SocketAddr::V4(v4) => v4.ip().octets().to_vec(),

@@ -1,4 +1,4 @@
-//! A cluster behind its control API, wherever that is.
+//! A `Cluster` backed by a control API client, local or remote.
 
 use async_trait::async_trait;
 use futures_util::{StreamExt as _, stream};
@@ -7,10 +7,11 @@ use smr_wire::{ApiError, Code, EventQuery, ExecQuery, LogQuery, StreamItem, Watc
 
 use crate::cluster::{Answer, Cluster, LogChunk, Request, RunOutput, Stream};
 
-/// A cluster by its control API.
+/// A cluster reached through its control API.
 pub struct Reached(pub Client);
 
-/// The cluster's own refusal, or why there was none.
+/// Converts a client error to an API error. Any error not sent by the cluster becomes
+/// `Unavailable`.
 pub fn answered(error: ClientError) -> ApiError {
     match error {
         ClientError::Api(error) => *error,
@@ -73,7 +74,7 @@ impl Cluster for Reached {
             Ok(ExecOutput::Exit(code)) => Ok(RunOutput::Exit(code)),
             Err(error) => Err(answered(error)),
         });
-        // The command ends when nobody holds its input any more.
+        // Keep the input alive, because dropping it ends the command.
         let held = stream::unfold((output, input), |(mut output, input)| async move {
             output.next().await.map(|said| (said, (output, input)))
         });

@@ -1,4 +1,4 @@
-//! One cluster for any number of pages: what is known of it, and who wants to know.
+//! A cache of one cluster's state, shared by any number of pages.
 
 use std::{
     collections::{BTreeSet, HashMap, VecDeque},
@@ -19,16 +19,16 @@ use crate::{
     upstream,
 };
 
-/// How long a page that was announced may take to open.
+/// How long to follow the cluster for a page that is expected to open.
 const EXPECTED: Duration = Duration::from_secs(5);
 
-/// Events that are kept for pages.
+/// Number of events kept for pages.
 const EVENTS: usize = 500;
 
-/// What is known of one cluster.
+/// The cached state of one cluster.
 pub(crate) struct Relay {
     cluster: Arc<dyn Cluster>,
-    /// Tells the versions of this process from those of another one.
+    /// An id that distinguishes this relay's versions from those of another relay or process.
     epoch: String,
     state: Mutex<State>,
     version: watch::Sender<u64>,
@@ -43,12 +43,12 @@ pub(crate) struct State {
     /// Generations of `containers` objects by group and name.
     pub(crate) generations: HashMap<(String, String), u64>,
     events: VecDeque<String>,
-    /// What each source lacks, and whether it has told everything once.
+    /// The current error of each source, and whether it has completed its initial sync.
     problems: [Option<ApiError>; 5],
     synced: [bool; 5],
 }
 
-/// Where news come from.
+/// A source of updates.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Source {
     Objects,
@@ -59,7 +59,7 @@ pub(crate) enum Source {
 }
 
 impl Relay {
-    /// Begins to follow a cluster as soon as there is a page.
+    /// Creates a relay that follows the cluster once a page is open.
     pub(crate) fn start(cluster: Arc<dyn Cluster>, epoch: String) -> Arc<Self> {
         let relay = Arc::new(Self {
             cluster,
@@ -76,12 +76,12 @@ impl Relay {
         &*self.cluster
     }
 
-    /// How many pages are open.
+    /// Subscribes to the number of open pages.
     pub(crate) fn pages(&self) -> watch::Receiver<usize> {
         self.pages.subscribe()
     }
 
-    /// A new page, which knows everything up to `version` of `epoch`, if it was here before.
+    /// Registers a page. A reconnecting page passes the `epoch` and `version` that it saw last.
     pub(crate) fn open(self: &Arc<Self>, epoch: &str, version: Option<u64>) -> Page {
         self.pages.send_modify(|pages| *pages += 1);
         let seen = version.filter(|_| epoch == self.epoch);
@@ -90,7 +90,8 @@ impl Relay {
         Page { relay: Arc::clone(self), seen, changed }
     }
 
-    /// Follows the cluster for the page that is about to open, so that the cluster answers while the browser still reads.
+    /// Starts following the cluster for a page that is about to open, so that data arrives while
+    /// the browser loads.
     pub(crate) fn expect_page(self: &Arc<Self>) {
         let page = self.open("", None);
         tokio::spawn(async move {
@@ -99,7 +100,7 @@ impl Relay {
         });
     }
 
-    /// Changes what is known, and tells pages if something is new.
+    /// Updates the state and notifies the pages if anything changed.
     pub(crate) fn update<T>(&self, change: impl FnOnce(&mut State) -> T) -> T {
         let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
         let result = change(&mut state);
@@ -109,13 +110,13 @@ impl Relay {
         result
     }
 
-    /// The status of a replica, by its generated name.
+    /// Returns the status of a replica, given its generated name.
     pub(crate) fn replica(&self, group: &str, name: &str) -> Option<ReplicaStatus> {
         let state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
         state.replicas.get(&format!("{group}/{name}")).cloned()
     }
 
-    /// Waits until a replica is in a state that `is_it` is content with.
+    /// Waits until the replica's status satisfies `is_it`.
     pub(crate) async fn wait(
         &self,
         group: &str,
@@ -130,7 +131,7 @@ impl Relay {
         }
     }
 
-    /// The workloads that are being changed.
+    /// Returns the workloads with a rollout in progress.
     pub(crate) fn changing(&self) -> BTreeSet<(String, String)> {
         let state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
         rollouts::changing(&state.generations, state.replicas.values())
@@ -166,7 +167,7 @@ impl State {
         }
     }
 
-    /// Something was removed from the cluster.
+    /// Removes an entry that was deleted from the cluster.
     pub(crate) fn remove(&mut self, list: List, key: &str) {
         if list == List::Objects
             && let Some((group, name)) = key.split_once('/')
@@ -180,7 +181,7 @@ impl State {
         self.table.remove(list, key);
     }
 
-    /// Notes whether a source answers, and whether all of its present state was told.
+    /// Records a source's error, and whether it has completed its initial sync.
     pub(crate) fn link(&mut self, source: Source, problem: Option<ApiError>, synced: bool) {
         self.problems[source as usize] = problem;
         self.synced[source as usize] |= synced;
@@ -194,7 +195,7 @@ fn json(value: &impl serde::Serialize) -> String {
     serde_json::to_string(value).expect("wire types are JSON")
 }
 
-/// An open page: how much it was told.
+/// An open page and the last version sent to it.
 pub(crate) struct Page {
     relay: Arc<Relay>,
     seen: Option<u64>,
@@ -202,19 +203,19 @@ pub(crate) struct Page {
 }
 
 impl Page {
-    /// Waits until there is something new.
+    /// Waits until the state changes.
     pub(crate) async fn changed(&mut self) {
-        // It only fails when the relay is gone, which this page holds.
+        // This only fails when the relay is dropped, and this page keeps it alive.
         let _ = self.changed.changed().await;
     }
 
-    /// Whether everything there is was told once.
+    /// Returns whether all sources have completed their initial sync.
     pub(crate) fn is_complete(&self) -> bool {
         let state = self.relay.state.lock().unwrap_or_else(PoisonError::into_inner);
         state.synced.iter().all(|done| *done)
     }
 
-    /// What is new, as a message; none if nothing is.
+    /// Returns a message with the unsent changes, if there are any.
     pub(crate) fn news(&mut self) -> Option<String> {
         let state = self.relay.state.lock().unwrap_or_else(PoisonError::into_inner);
         let changes = state.table.since(self.seen);

@@ -1,13 +1,13 @@
-//! Which workloads are being changed: only of these is the rollout worth a question to an older node.
+//! Finds the workloads with a rollout in progress, so that only those are polled on older nodes.
 
 use std::collections::{BTreeSet, HashMap};
 
 use smr_model::ReplicaStatus;
 
-/// Questions in a round at most.
+/// Maximum number of rollouts polled per round.
 const MOST: usize = 20;
 
-/// Workloads with a replica that does not have the newest definition.
+/// Returns the workloads that have a replica at an older generation.
 pub(crate) fn changing<'a>(
     generations: &HashMap<(String, String), u64>,
     replicas: impl Iterator<Item = &'a ReplicaStatus>,
@@ -15,7 +15,7 @@ pub(crate) fn changing<'a>(
     let mut found = BTreeSet::new();
     for status in replicas {
         let name = (status.key.group.clone(), status.key.name.clone());
-        // Before its node says anything, a replica has no generation: it is new, not old.
+        // A replica has generation 0 until its node reports. It is new, not outdated.
         let old = generations.get(&name).is_some_and(|newest| status.generation < *newest);
         if old && status.generation > 0 {
             found.insert(name);

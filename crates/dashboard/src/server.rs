@@ -1,4 +1,4 @@
-//! The web server: sign-in, pages, the stream, and requests that go on to the cluster.
+//! The web server: sign-in, pages, the stream and requests forwarded to the cluster.
 
 use std::{
     collections::HashMap,
@@ -42,43 +42,43 @@ use crate::{
     socket,
 };
 
-/// Largest body of a request: what a node takes.
+/// Maximum request body size, matching what a node accepts.
 const BODY: usize = 16 << 20;
-/// Largest body of somebody who is not signed in: a code.
+/// Maximum body size of an unauthenticated sign-in request.
 const CODE: usize = 4 << 10;
-/// What a command may say, and how long it may take.
+/// Output limit and timeout for a command.
 const OUTPUT: usize = 256 << 10;
 const COMMAND: Duration = Duration::from_mins(1);
 
-/// What the user wants.
+/// Dashboard options.
 #[derive(Debug, Clone, Default)]
 pub struct Options {
-    /// Let nothing through but reading.
+    /// Whether to reject all changes.
     pub read_only: bool,
-    /// Version of the program.
+    /// Version of the binary.
     pub version: String,
 }
 
-/// A dashboard: for all clusters of a user, or for the cluster of a node.
+/// A dashboard for all clusters of a user, or for the cluster of a node.
 pub struct Dashboard {
     door: Door,
     gate: Arc<Gate>,
     version: String,
     epoch: String,
-    /// Relays that were started: each has versions of its own.
+    /// Number of relays started. Each has its own version sequence.
     started: AtomicU64,
     open: Mutex<HashMap<String, (Opened, Arc<Relay>)>>,
     answers: idempotency::Answers,
 }
 
-/// Who has connected.
+/// Information about a connection.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Visitor {
-    /// The user of this machine, as far as the kernel says.
+    /// The local uid, if the kernel reports it.
     pub(crate) user: Option<u32>,
     /// Address of the browser.
     pub(crate) from: IpAddr,
-    /// Address that it has connected to.
+    /// Address that the browser connected to.
     pub(crate) at: IpAddr,
 }
 
@@ -94,7 +94,7 @@ impl Connected<IncomingStream<'_, TcpListener>> for Visitor {
 }
 
 impl Dashboard {
-    /// A dashboard with a token of its own.
+    /// Creates a loopback dashboard with its own token.
     pub fn new(contexts: impl Contexts, options: Options) -> Arc<Self> {
         let (gate, contexts) = (Arc::new(Gate::new()), Box::new(contexts));
         let read_only = options.read_only;
@@ -102,7 +102,7 @@ impl Dashboard {
         Self::behind(door, gate, options.version)
     }
 
-    /// The dashboard of a node, whose cluster makes the links.
+    /// Creates the dashboard of a node, whose links are issued by the cluster.
     pub(crate) fn at_node(node: impl ServingNode, version: String) -> Arc<Self> {
         let door = Door::Node { node: Box::new(node), attempts: Attempts::default() };
         Self::behind(door, Arc::new(Gate::new()), version)
@@ -121,15 +121,16 @@ impl Dashboard {
         })
     }
 
-    /// Says that a browser is about to open a page of this context: the cluster answers while the browser starts.
+    /// Announces that a browser is about to open this context, so that data is fetched while it
+    /// starts.
     pub fn expect_page(&self, context: &str) {
-        // What is wrong with it, the page says.
+        // The page itself reports any error.
         if let Ok(relay) = self.relay(&Guest::Owner, context) {
             relay.expect_page();
         }
     }
 
-    /// A link to a page, good once, for 5 minutes. `page` begins with the name of a context.
+    /// Creates a single-use link to a page, valid for 5 minutes. `page` begins with a context name.
     pub fn link(&self, address: SocketAddr, page: &str) -> String {
         format!("http://{address}/{page}#in={}", self.gate.code(Instant::now()))
     }
@@ -143,7 +144,7 @@ impl Dashboard {
         axum::serve(listener, router.into_make_service_with_connect_info::<Visitor>()).await
     }
 
-    /// All pages, for requests that come with a [`Visitor`].
+    /// Builds the router. Requests must carry a [`Visitor`].
     pub(crate) fn router(self: Arc<Self>) -> Router {
         let once = middleware::from_fn_with_state(Arc::clone(&self), idempotent);
         Router::new()
@@ -163,7 +164,7 @@ impl Dashboard {
         &self.door
     }
 
-    /// What is known of the cluster of a context.
+    /// Returns the relay for a context.
     pub(crate) fn relay(&self, guest: &Guest, context: &str) -> Result<Arc<Relay>, ApiError> {
         self.opened(guest, context).map(|(_, relay)| relay)
     }
@@ -175,7 +176,7 @@ impl Dashboard {
             return Ok(known.clone());
         }
         let opened = self.door.open(guest, context)?;
-        // Those that no page has open any more: at a node there is one for each certificate and role.
+        // Drop relays without open pages. At a node there is one per certificate and role.
         open.retain(|_, (_, relay)| Arc::strong_count(relay) > 1);
         let started = self.started.fetch_add(1, Ordering::Relaxed);
         let epoch = format!("{}-{started}", self.epoch);
@@ -185,7 +186,7 @@ impl Dashboard {
     }
 }
 
-/// A refusal as the control API words it.
+/// An error response in the format of the control API.
 struct Refusal(ApiError);
 
 impl From<ApiError> for Refusal {
@@ -208,7 +209,7 @@ fn json_response(value: &Value) -> Response {
     (headers, value.to_string()).into_response()
 }
 
-/// What every request passes; see [`guard`].
+/// Checks every request and adds the security headers; see [`guard`].
 async fn guarded(
     State(dashboard): State<Arc<Dashboard>>,
     ConnectInfo(visitor): ConnectInfo<Visitor>,
@@ -231,7 +232,7 @@ async fn guarded(
     response
 }
 
-/// Lets in whom this process belongs to, and root.
+/// Admits only the owner of this process and root, if the uid is known.
 fn welcome(user: Option<u32>) -> Result<(), ApiError> {
     match (user, owner::own()) {
         (Some(user), Some(own)) if user != own && user != 0 => {
@@ -263,7 +264,8 @@ fn read_json<T: serde::de::DeserializeOwned>(body: &[u8]) -> Result<T, ApiError>
     serde_json::from_slice(body).map_err(|err| ApiError::new(Code::BadRequest, err.to_string()))
 }
 
-/// Who a request is from. Read before its body, so that strangers send none.
+/// An extractor for the authenticated guest. It runs before the body is read, so unauthenticated
+/// clients cannot upload one.
 struct SignedIn(Guest);
 
 impl FromRequestParts<Arc<Dashboard>> for SignedIn {
@@ -279,14 +281,14 @@ impl FromRequestParts<Arc<Dashboard>> for SignedIn {
     }
 }
 
-/// Lets through what changes something once, however often it is asked for.
+/// Runs a change only once, however often it is retried.
 async fn idempotent(
     State(dashboard): State<Arc<Dashboard>>,
     request: HttpRequest,
     next: Next,
 ) -> Response {
     let value = request.headers().get(header::AUTHORIZATION).and_then(|value| value.to_str().ok());
-    // Of strangers nothing is read; the request itself refuses them.
+    // Do not read the body of an unauthenticated request; the handler rejects it.
     if dashboard.door.guest(value).is_err() {
         return next.run(request).await;
     }
@@ -294,7 +296,8 @@ async fn idempotent(
     made.unwrap_or_else(|error| Refusal(error).into_response())
 }
 
-/// Who the user is at a cluster, and which others there are. The context `-` is the first one.
+/// Returns the user's identity in a cluster, and the available contexts. `-` means the first
+/// context.
 async fn session(
     State(dashboard): State<Arc<Dashboard>>,
     SignedIn(guest): SignedIn,
@@ -303,7 +306,7 @@ async fn session(
     let (context, contexts) = dashboard.door.contexts(context)?;
     let (opened, relay) = dashboard.opened(&guest, &context)?;
     relay.expect_page();
-    // Pages that may see the same share a cluster, and each has an end of its own.
+    // Pages with the same permissions share a cluster, but each session has its own expiry.
     let expires = match &guest {
         Guest::Owner => opened.expires,
         Guest::User(pass) => pass.until,
@@ -322,11 +325,11 @@ async fn session(
 }
 
 async fn stream(State(dashboard): State<Arc<Dashboard>>, upgrade: WebSocketUpgrade) -> Response {
-    // The first message carries the token; browsers cannot add headers here.
+    // The first message carries the token, because browsers cannot set WebSocket headers.
     upgrade.max_message_size(1 << 20).on_upgrade(|socket| socket::serve(socket, dashboard))
 }
 
-/// Hands a request on to the cluster.
+/// Forwards a request to the cluster.
 async fn api(
     State(dashboard): State<Arc<Dashboard>>,
     SignedIn(guest): SignedIn,
@@ -336,7 +339,7 @@ async fn api(
     headers: HeaderMap,
     body: Bytes,
 ) -> Result<Response, Refusal> {
-    // As it was sent: names in it stay escaped.
+    // Use the raw path, so that names stay percent-encoded.
     let path = uri.path().splitn(5, '/').nth(4).unwrap_or_default();
     forward::check(&method, path, uri.query(), dashboard.door.read_only(&guest))?;
     let (opened, _) = dashboard.opened(&guest, &context)?;
@@ -370,7 +373,7 @@ struct Run {
     command: Vec<String>,
 }
 
-/// Runs a command in a container, and answers with what it said.
+/// Runs a command in a container and responds with its output.
 async fn exec(
     State(dashboard): State<Arc<Dashboard>>,
     SignedIn(guest): SignedIn,
@@ -410,7 +413,7 @@ async fn asset(Path(path): Path<String>, headers: HeaderMap) -> Response {
     assets::respond(&path, &headers)
 }
 
-/// Every other address is one of the page, which reads it itself.
+/// Serves the page for all other paths, which it routes on the client side.
 async fn page(uri: Uri, headers: HeaderMap) -> Response {
     if uri.path().starts_with(guard::OWN) {
         return StatusCode::NOT_FOUND.into_response();

@@ -1,4 +1,4 @@
-//! The stream of one page: what changed, and the logs it reads.
+//! The WebSocket of one page, which carries state changes and logs.
 
 use std::{sync::Arc, time::Duration};
 
@@ -15,13 +15,13 @@ use crate::{
     server::Dashboard,
 };
 
-/// Changes are gathered for so long.
+/// Interval over which changes are batched.
 const GATHER: Duration = Duration::from_millis(100);
-/// And for so long while a page still waits for its first picture of everything.
+/// The shorter batch interval used until the initial sync completes.
 const GATHER_FIRST: Duration = Duration::from_millis(10);
-/// A page that says nothing at first is none of ours.
+/// Timeout for a page's first message.
 const HELLO: Duration = Duration::from_secs(10);
-/// A page hears something at least this often.
+/// Keepalive interval.
 const ALIVE: Duration = Duration::from_secs(15);
 
 /// The first message of a page.
@@ -29,21 +29,21 @@ const ALIVE: Duration = Duration::from_secs(15);
 struct Hello {
     token: String,
     context: String,
-    /// Where it was before its connection broke.
+    /// The page's position before its connection broke.
     #[serde(default)]
     epoch: String,
     #[serde(default)]
     version: Option<u64>,
 }
 
-/// Every further message.
+/// Any later message of a page.
 #[derive(Deserialize)]
 struct Wish {
-    /// Logs to read, instead of those before.
+    /// The logs to read, replacing the previous request.
     logs: Option<Wanted>,
 }
 
-/// Serves a page until it goes.
+/// Serves a page until it disconnects.
 pub(crate) async fn serve(mut socket: WebSocket, dashboard: Arc<Dashboard>) {
     let error = match greet(&mut socket, &dashboard).await {
         Ok(Some(Greeted { hello, authorization, guest, relay })) => {
@@ -77,7 +77,7 @@ async fn greet(socket: &mut WebSocket, dashboard: &Dashboard) -> Result<Option<G
     Ok(Some(Greeted { hello, authorization, guest, relay }))
 }
 
-/// Ends when the page is gone, for then nothing can be sent to it, or is signed in no more.
+/// Sends updates until the page disconnects or its session ends.
 async fn talk(
     mut socket: WebSocket,
     hello: &Hello,

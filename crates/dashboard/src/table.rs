@@ -1,17 +1,17 @@
-//! What pages know, in its newest form, with the order in which it changed.
+//! The latest value of every entry, ordered by last change.
 //!
-//! A page remembers up to which change it was told. However slow it is, it then gets each thing once, as
-//! it is now; nothing queues up for it.
+//! Each page remembers the last version it was sent. However slow it is, it then receives each
+//! changed entry once, with its current value, so nothing queues up per page.
 
 use std::{
     collections::{BTreeMap, HashMap, HashSet},
     sync::Arc,
 };
 
-/// Deletions that are remembered; a page that missed more begins anew.
+/// Maximum number of tombstones. A page that misses more is sent the full state.
 const GONE: usize = 5000;
 
-/// The lists of a page.
+/// A list of entries that pages display.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(crate) enum List {
     Link,
@@ -42,44 +42,44 @@ type Key = (List, Arc<str>);
 #[derive(Debug)]
 struct Entry {
     version: u64,
-    /// `[list, key, value]` as JSON; the value is null when the thing is gone.
+    /// `[list, key, value]` as JSON. The value is null for a deleted entry.
     line: Arc<str>,
     gone: bool,
 }
 
-/// All lists.
+/// The entries of all lists.
 #[derive(Debug, Default)]
 pub(crate) struct Table {
     entries: HashMap<Key, Entry>,
     order: BTreeMap<u64, Key>,
     version: u64,
     gone: usize,
-    /// Deletions up to this version were forgotten.
+    /// Tombstones up to this version were discarded.
     floor: u64,
 }
 
-/// What a page has not been told yet.
+/// The changes not yet sent to a page.
 #[derive(Debug, PartialEq)]
 pub(crate) struct Changes {
-    /// Whether it is everything, and what the page had does not count any more.
+    /// Whether this is the full state, which replaces everything the page has.
     pub(crate) reset: bool,
     pub(crate) version: u64,
     pub(crate) lines: Vec<Arc<str>>,
 }
 
 impl Table {
-    /// The last change.
+    /// Returns the version of the last change.
     pub(crate) fn version(&self) -> u64 {
         self.version
     }
 
-    /// Takes in how something is now.
+    /// Sets the current value of an entry.
     pub(crate) fn put(&mut self, list: List, key: &str, value: &str) {
         let name = serde_json::Value::from(key);
         self.write(list, key, format!("[\"{}\",{name},{value}]", list.name()), false);
     }
 
-    /// Something is gone.
+    /// Deletes an entry, leaving a tombstone.
     pub(crate) fn remove(&mut self, list: List, key: &str) {
         if self.entries.get(&(list, key.into())).is_none_or(|entry| entry.gone) {
             return;
@@ -91,7 +91,7 @@ impl Table {
         }
     }
 
-    /// Forgets something old without telling pages, which keep no more than this either.
+    /// Evicts an old entry without notifying pages, which apply the same limit themselves.
     pub(crate) fn forget(&mut self, list: List, key: &str) {
         if let Some(entry) = self.entries.remove(&(list, key.into())) {
             self.order.remove(&entry.version);
@@ -99,7 +99,7 @@ impl Table {
         }
     }
 
-    /// Removes everything from a list but these.
+    /// Deletes all entries of a list except `keys`.
     pub(crate) fn retain(&mut self, list: List, keys: &HashSet<String>) {
         let here = self.entries.iter().filter(|((of, _), entry)| *of == list && !entry.gone);
         let extra: Vec<Arc<str>> = here
@@ -111,7 +111,8 @@ impl Table {
         }
     }
 
-    /// What changed after a version; everything for a page that knows nothing, or missed too much.
+    /// Returns the changes after `version`, or the full state for a new page or one that is too far
+    /// behind.
     pub(crate) fn since(&self, version: Option<u64>) -> Changes {
         let known = version.filter(|known| *known >= self.floor && *known <= self.version);
         let after = self.order.range(known.map_or(0, |known| known + 1)..);

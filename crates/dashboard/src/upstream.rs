@@ -1,4 +1,4 @@
-//! Follows a cluster while a page is open: changes, events, and questions where there is no watch.
+//! Follows a cluster while a page is open: watches changes and events, and polls the rest.
 
 use std::{collections::HashSet, sync::Weak, time::Duration};
 
@@ -14,16 +14,16 @@ use crate::{
     table::List,
 };
 
-/// How often is asked what cannot be watched.
+/// Poll interval for data that cannot be watched.
 pub(crate) const QUESTIONS: Duration = Duration::from_secs(2);
-/// Pause before a stream that broke is opened again.
+/// Delay before reopening a failed stream.
 pub(crate) const RETRY: Duration = Duration::from_secs(1);
-/// A reloaded page is back sooner than this.
+/// How long to keep following after the last page closes, which covers a reload.
 const LINGER: Duration = Duration::from_secs(10);
-/// Past events that are asked for.
+/// Number of past events to request.
 const EVENTS: usize = 300;
 
-/// Follows whenever there are pages. Ends when nobody has the relay any more.
+/// Follows the cluster whenever pages are open. Returns when the relay is dropped.
 pub(crate) async fn run(relay: Weak<Relay>, mut pages: watch::Receiver<usize>) {
     let (mut places, mut from) = (Places::default(), None);
     while pages.wait_for(|pages| *pages > 0).await.is_ok() {
@@ -41,7 +41,7 @@ pub(crate) async fn run(relay: Weak<Relay>, mut pages: watch::Receiver<usize>) {
     }
 }
 
-/// Returns when there has been no page for a while.
+/// Returns when no page has been open for a while.
 async fn deserted(pages: &mut watch::Receiver<usize>) {
     loop {
         if pages.wait_for(|pages| *pages == 0).await.is_err() {
@@ -54,7 +54,7 @@ async fn deserted(pages: &mut watch::Receiver<usize>) {
     }
 }
 
-/// Takes in events for ever.
+/// Follows events. Never returns.
 async fn events(relay: &Relay, from: &mut Option<u64>) {
     let mut stale = false;
     loop {
@@ -91,7 +91,7 @@ async fn events(relay: &Relay, from: &mut Option<u64>) {
     }
 }
 
-/// Asks every now and then for what cannot be watched.
+/// Polls the repositories, which cannot be watched.
 async fn repositories(relay: &Relay) {
     let mut rounds = tokio::time::interval(QUESTIONS);
     rounds.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -106,7 +106,7 @@ async fn repositories(relay: &Relay) {
                 });
                 state.link(Source::Repositories, problem, true);
             }
-            // A node that does not know of repositories has none.
+            // A node without GitOps support has no repositories.
             Err(error) if error.code == Code::NotFound => {
                 state.link(Source::Repositories, None, true);
             }
@@ -115,7 +115,8 @@ async fn repositories(relay: &Relay) {
     }
 }
 
-/// An answer of the control API; without a quorum that of the node's own copy, and what is the matter.
+/// Queries the control API. Without a quorum, reads the node's local copy and also returns the
+/// quorum error.
 pub(crate) async fn ask(relay: &Relay, path: &str) -> Result<(Value, Option<ApiError>), ApiError> {
     match get(relay, path).await {
         Err(error) if matches!(error.code, Code::NoQuorum | Code::NoLeader) => {
@@ -135,7 +136,7 @@ async fn get(relay: &Relay, path: &str) -> Result<Value, ApiError> {
     serde_json::from_slice(&answer.body).map_err(|_| strange())
 }
 
-/// A name as a part of a path.
+/// Percent-encodes a name as a path segment.
 pub(crate) fn escape(name: &str) -> String {
     let mut text = String::new();
     for byte in name.bytes() {
@@ -148,7 +149,7 @@ pub(crate) fn escape(name: &str) -> String {
 }
 
 impl crate::relay::State {
-    /// Replaces a list by the items of an answer.
+    /// Replaces a list with the items of a response.
     pub(crate) fn replace(
         &mut self,
         list: List,

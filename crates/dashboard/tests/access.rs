@@ -1,4 +1,4 @@
-//! Who gets what from the dashboard: requests as browsers, other pages and other programs make them.
+//! Access control tests, with requests as made by browsers, other sites and other programs.
 
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
@@ -102,7 +102,7 @@ async fn nothing_of_the_cluster_is_seen_without_signing_in() {
         Vec::<String>::new(),
         "nothing was asked of the cluster either"
     );
-    // Pages hold nothing of the cluster.
+    // Pages contain no cluster data.
     assert_eq!(rig.status("/played/containers/shop/web", &[]).await, 200);
     assert_eq!(rig.status("/-/assets/app.js", &[]).await, 200);
     assert_eq!(rig.status("/-/assets/../Cargo.toml", &[]).await, 404);
@@ -114,7 +114,7 @@ async fn strangers_send_no_more_than_a_code() {
     let rig = rig(false).await;
     let long = "x".repeat(8 << 10);
     assert_eq!(rig.ask(Method::POST, "/-/sign-in", &[], &long).await.status(), 413);
-    // The answer is there before the body.
+    // The response arrives before the body is sent.
     for path in ["/-/api/played/apply", "/-/exec/played/shop/shop-web-1"] {
         let address = rig.address;
         let request =
@@ -147,7 +147,7 @@ async fn a_change_that_is_asked_for_twice_is_made_once() {
         (answer.status().as_u16(), answer.text().await.unwrap())
     };
 
-    // A browser that gives up before it has an answer.
+    // A browser that disconnects before the response.
     let request = format!(
         "POST {path} HTTP/1.1\r\nhost: {}\r\nauthorization: {token}\r\nidempotency-key: a\r\ncontent-length: 0\r\n\r\n",
         rig.address
@@ -280,7 +280,7 @@ async fn told(cluster: Played) {
     let mut items = Vec::new();
     let mut place = json!({});
     let replicas = |items: &[Value]| items.iter().filter(|item| item[0] == "replicas").count();
-    // All there is: 16 replicas, 2 workloads, 3 nodes, 2 repositories.
+    // The full state: 16 replicas, 2 workloads, 3 nodes, 2 repositories.
     while replicas(&items) < 16
         || !items.iter().any(|item| item[0] == "link" && item[2]["synced"] == true)
     {
@@ -298,7 +298,7 @@ async fn told(cluster: Played) {
     }
     drop(socket);
 
-    // Back again, it is told only what it missed.
+    // After reconnecting, the page receives only the changes it missed.
     rig.cluster.change(3);
     let mut socket = greet(token, place).await;
     let mut later = Vec::new();
@@ -312,7 +312,7 @@ async fn told(cluster: Played) {
     }
     assert_eq!((replicas(&later), &later.last().unwrap()[2]["restarts"]), (1, &json!(1)));
 
-    // Logs of two replicas, in the order of their times.
+    // Logs of two replicas, in timestamp order.
     let wanted = json!({"logs": {"id": 7, "group": "shop", "replicas": ["shop-web-1", "shop-web-2"], "follow": false}});
     socket.send(Message::text(wanted.to_string())).await.unwrap();
     let (mut lines, mut done) = (Vec::new(), false);
@@ -328,7 +328,7 @@ async fn told(cluster: Played) {
     assert!(lines.is_sorted_by_key(|line| line[0].as_str().unwrap().to_owned()));
 }
 
-/// A node with one user, whose browser may read.
+/// A fake node with one user, whose browser has read access.
 #[derive(Clone)]
 struct Node {
     cluster: Played,
@@ -372,7 +372,7 @@ impl ServingNode for Node {
     }
 }
 
-/// A node that serves pages to browsers that trust its certificate.
+/// Starts a node's dashboard and a client that trusts its certificate.
 async fn node(role: Role) -> (Node, Front, Client) {
     let _ = rustls::crypto::ring::default_provider().install_default();
     let (day, now) = (Duration::from_hours(24), Timestamp::now());
@@ -427,7 +427,7 @@ async fn a_node_signs_in_by_links_and_lets_nobody_do_more_than_he_may() {
     );
     assert!(requests.iter().all(|request| request.starts_with("GET ")), "{requests:?}");
 
-    // Other names, and pages of others.
+    // Other host names and other origins.
     let named = |host: &str| http.get(&path).bearer_auth("token").header("host", host);
     assert_eq!(status(named("node-1.example.com")).await, 200);
     assert_eq!(status(named("evil.example")).await, 403, "DNS rebinding");
@@ -435,7 +435,7 @@ async fn a_node_signs_in_by_links_and_lets_nobody_do_more_than_he_may() {
     assert_eq!(status(from("https://evil.example")).await, 403);
     assert_eq!(status(from(&url(""))).await, 200);
 
-    // Whose certificate is revoked is out at once.
+    // Revoking the certificate ends the session immediately.
     node.revoked.store(true, Ordering::Relaxed);
     assert_eq!(status(http.get(&path).bearer_auth("token")).await, 401);
     front.shutdown().await;

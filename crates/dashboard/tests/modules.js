@@ -1,4 +1,4 @@
-// Tests of modules that need no page; `modules.rs` runs them.
+// Tests of the modules that need no DOM; `modules.rs` runs them.
 
 import assert from "node:assert/strict";
 import { test } from "node:test";
@@ -78,7 +78,7 @@ test("what a repository has applied is below it, at any depth", () => {
   const shown = (all) => all.map(({ depth, kind, name }) => `${"  ".repeat(depth)}${kind} ${name.slice(2)}`);
   const all = gitopsTree(new Map([
     view("shop", object("containers", "web", "drifted"), object("secret", "login")),
-    // It has applied itself, too, and does not own `other`.
+    // It has also applied itself, and does not own `other`.
     view("apps", object("gitops", "apps"), object("gitops", "shop"), object("gitops", "other", "not_owner"), object("gitops", "absent", "missing")),
     view("other"),
   ]));
@@ -87,7 +87,7 @@ test("what a repository has applied is below it, at any depth", () => {
   assert.equal(new Set(all.map((branch) => branch.key)).size, all.length, "each has a key of its own");
   const found = withAbove(all, (branch) => branch.object?.state === "drifted");
   assert.deepEqual(shown(found), ["gitops apps", "  gitops shop", "    containers web"]);
-  // Two that have applied each other are seen, each once.
+  // Repositories that applied each other are each shown once.
   const circle = gitopsTree(new Map([view("a", object("gitops", "b")), view("b", object("gitops", "a"))]));
   assert.deepEqual(shown(circle), ["gitops a", "  gitops b", "    gitops a"]);
 });

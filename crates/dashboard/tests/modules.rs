@@ -1,10 +1,11 @@
-//! The parts of the pages that need no page, run by Node.js where it is installed.
+//! Tests of the JavaScript modules that need no DOM, run with Node.js if it is installed.
 
 use std::{fs, path::Path, process::Command};
 
 #[test]
 fn all_modules_are_fetched_at_once() {
-    // Otherwise each is fetched when one that needs it has been read, and the first page waits for five rounds.
+    // Otherwise each module is fetched only after its importer, and the first page waits for five
+    // round trips.
     let assets = Path::new("assets");
     let page = fs::read_to_string(assets.join("index.html")).unwrap();
     for folder in ["", "pages/"] {
@@ -24,7 +25,7 @@ fn modules_do_what_they_say() {
         return;
     }
     let crate_dir = Path::new(".");
-    // Node.js takes a file for a module by what lies beside it.
+    // Node.js treats a file as a module based on the adjacent `package.json`.
     let dir = tempfile::tempdir().unwrap();
     fs::write(dir.path().join("package.json"), "{\"type\":\"module\"}").unwrap();
     for name in ["address.js", "curve.js", "log.js", "model.js"] {

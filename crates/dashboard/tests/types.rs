@@ -1,15 +1,16 @@
-//! The modules of the pages use fields that the control API has: `types/api.d.ts` is made of its description, and
-//! TypeScript's compiler holds the modules against it, where it is installed.
+//! Checks that the JavaScript modules use only fields that the control API has. `types/api.d.ts` is
+//! generated from the OpenAPI document, and the TypeScript compiler checks the modules against it
+//! if it is installed.
 
 use std::{collections::BTreeMap, fmt::Write as _, fs, path::Path, process::Command};
 
 use regex::Regex;
 use serde_json::Value;
 
-/// The text of `types/api.d.ts`.
+/// Generates the text of `types/api.d.ts`.
 fn declarations(description: &Value) -> String {
     let schemas = description["components"]["schemas"].as_object();
-    // Sorted, whatever order the map has.
+    // Sort the schemas, regardless of the map's order.
     let schemas: BTreeMap<_, _> = schemas.into_iter().flatten().collect();
     let mut text =
         "// Made of docs/openapi.json by `cargo xtask generate`.\n\ndeclare namespace Api {\n"
@@ -39,7 +40,7 @@ fn fields(schema: &Value) -> Vec<String> {
     all.into_iter().map(field).collect()
 }
 
-/// A schema as a type.
+/// Converts a schema to a TypeScript type.
 fn expression(schema: &Value) -> String {
     let any_of = |all: &Vec<Value>, to: fn(&Value) -> String| {
         all.iter().map(to).collect::<Vec<_>>().join(" | ")
@@ -102,7 +103,8 @@ fn pages_use_fields_that_the_api_has() {
         eprintln!("skipped: modules of pages are checked with `tsc`");
         return;
     }
-    // Debian's compiler takes what follows `@` for a type only at the begin of a comment, so a copy has them there.
+    // Debian's compiler only recognises `@` tags at the start of a comment, so check a copy that
+    // has them there.
     let text_before = Regex::new(r"/\*\* [^@*]* @").unwrap();
     let crate_dir = Path::new(".");
     let copy = tempfile::tempdir().unwrap();

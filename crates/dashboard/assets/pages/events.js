@@ -1,4 +1,4 @@
-// What happened, newest first.
+// The events page, newest first.
 
 import { h } from "../dom.js";
 import { matches, word } from "../model.js";
@@ -8,16 +8,16 @@ import { lists } from "../store.js";
 const BAD = ["depends_failed", "init_failed", "readiness_failed", "backoff", "daemon_failure", "failed", "dead", "node_down", "rollout_paused"];
 const GOOD = ["running", "completed", "applied", "changed", "insync", "node_ready", "readiness_ready", "rollout_completed"];
 
-/** On the way from one state that matters to the next. */
+/** Event types of intermediate states. */
 const STEPS = ["created", "clean", "prepare", "depends_checking", "depends_solved", "init", "start", "readiness_check", "readiness_ready", "kill", "restarting"];
 
 /** @param {Api.Event} event */
 export const isStep = (event) => STEPS.includes(event.type);
 
-/** The workload of an event: of a replica, the one it belongs to. @param {Api.Event} event */
+/** Returns the subject of an event. For a replica, that is its workload. @param {Api.Event} event */
 function subject({ object: { kind, group, name } }) {
   const status = kind === "containers" && !lists.objects.has(`${group}/${name}`) && lists.replicas.get(`${group}/${name}`);
-  // Of a replica that is gone, the name says enough.
+  // For a deleted replica, derive the workload from its name.
   const [, base] = kind === "containers" && name.startsWith(`${group}-`) ? name.slice(group.length + 1).match(/^(.+)-\d+$/) ?? [] : [];
   const known = status ? status.key.name : base && lists.objects.has(`${group}/${base}`) ? base : name;
   return { kind, group, name: known, replica: known === name ? "" : name.slice(group.length + 1) };

@@ -1,4 +1,4 @@
-// Repositories as one tree: what each says, what the cluster has, and what a sync would change.
+// Repositories as a tree: desired state, cluster state and what a sync would change.
 
 import { refresh, remove, sync } from "../actions.js";
 import { h } from "../dom.js";
@@ -52,7 +52,7 @@ function one(all, key, query, known) {
   ];
 }
 
-/** All levels at once. @param {string} label @param {Branch[]} all @param {Record<string, string>} query @param {Known} known */
+/** Renders all levels of the tree. @param {string} label @param {Branch[]} all @param {Record<string, string>} query @param {Known} known */
 function tree(label, all, { find: text = "", differs = "" }, known) {
   const top = Math.min(...all.map((branch) => branch.depth));
   const found = !text && !differs ? all : withAbove(all, ({ name, kind, object, view }) =>
@@ -80,7 +80,7 @@ const acts = (view) => may("change") && [button("Look now", () => refresh(view))
 /** @param {Api.FieldChange[] | undefined} all */
 const fields = (all) => (all ?? []).map((change) => field(change, brief));
 
-/** The row of a repository, which may be an object of another one. @param {Api.GitopsView} view @param {Api.GitopsObject | undefined} object @param {Child} place */
+/** Renders the row of a repository, which may itself be an object of another. @param {Api.GitopsView} view @param {Api.GitopsObject | undefined} object @param {Child} place */
 function repository(view, object, place) {
   const { state = "created", commit, mistakes = [], reason } = view.status;
   const level = gitopsLevel(state);
@@ -95,7 +95,7 @@ function repository(view, object, place) {
   };
 }
 
-/** The row of any other object. @param {Api.GitopsObject} object @param {import("../model.js").Workload | undefined} work @param {Child} place */
+/** Renders the row of any other object. @param {Api.GitopsObject} object @param {import("../model.js").Workload | undefined} work @param {Child} place */
 const compared = (object, work, place) => ({
   level: LEVELS[object.state],
   cells: [

@@ -1,4 +1,4 @@
-// The logs of all replicas of a workload in one view, in the order in which they were written.
+// The logs of all replicas of a workload, merged in timestamp order.
 
 import { h } from "../dom.js";
 import { LogView } from "../log.js";
@@ -6,9 +6,9 @@ import { fullName, shortName } from "../model.js";
 import { button, check, choose, find, select } from "../parts.js";
 import { changed, readLogs } from "../store.js";
 
-/** Lines in all that are read at first. */
+/** Total number of lines loaded initially. */
 const FIRST = 2000;
-/** Replicas whose logs are read at the same time. */
+/** Maximum number of replicas whose logs are read at once. */
 const MOST = 50;
 
 /** @type {LogView | null} */
@@ -74,7 +74,7 @@ export function logs({ query }, work) {
       now && now.lines.length === 0 && "Nothing was written yet."));
 }
 
-/** @param {LogView} now @param {string} group @param {string[]} replicas @param {string} since @param {string} [find] everything in which this is found */
+/** @param {LogView} now @param {string} group @param {string[]} replicas @param {string} since @param {string} [find] read all lines that match this pattern */
 function read(now, group, replicas, since, find) {
   now.clear();
   searched = find !== undefined;

@@ -1,4 +1,4 @@
-// The network between containers, as the node that is asked has it, and the way of a packet.
+// The container network as seen by the contacted node, and packet traces.
 
 import { h } from "../dom.js";
 import { size } from "../model.js";

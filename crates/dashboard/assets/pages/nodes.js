@@ -1,4 +1,4 @@
-// Nodes: whether they work, what is reserved of them, what runs there.
+// Nodes with their health, reserved resources and replicas.
 
 import { nodeAvailability } from "../actions.js";
 import { h } from "../dom.js";

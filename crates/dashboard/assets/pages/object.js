@@ -1,4 +1,4 @@
-// One object: its definition, and an editor that says what a change would do before it is made.
+// An object's definition, with an editor that previews the effect of a change.
 
 import { remove } from "../actions.js";
 import { h } from "../dom.js";
@@ -7,7 +7,7 @@ import { answered, button, choose, command, field, link, problem, to } from "../
 import { api, may } from "../session.js";
 import { ask, changed, outdated, versions } from "../store.js";
 
-/** What is being edited. @type {{of: string, text: string, was: string, result?: Api.ApplyResponse, plan?: Api.PlacementPlan, error?: any, busy: boolean, timer?: any}} */
+/** The current edit. @type {{of: string, text: string, was: string, result?: Api.ApplyResponse, plan?: Api.PlacementPlan, error?: any, busy: boolean, timer?: any}} */
 let draft = { of: "", text: "", was: "", busy: false };
 
 /** @param {import("../address.js").Address} address */
@@ -65,7 +65,7 @@ export function editor(of, text, cancel) {
 
 const YAML = { method: "POST", type: "application/yaml" };
 
-/** Asks what would change. */
+/** Previews the change with a dry run. */
 async function tryOut() {
   const { text } = draft;
   try {

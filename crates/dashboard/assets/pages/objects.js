@@ -13,7 +13,7 @@ const EXAMPLE = "kind: containers\nmeta: {group: demo, name: web}\nspec:\n  imag
 export function objects({ query }) {
   const { find: text = "", kind = "", group = "" } = query;
   if (query.new && may("change")) return [h("h1", null, "New objects"), editor("new", EXAMPLE, () => link(to("objects"), "Cancel"))];
-  // Whatever is applied or deleted is an event.
+  // Every apply and delete produces an event, which triggers a refetch.
   const answer = ask("objects?names=true", versions.events);
   return [
     h("div", { class: "title" }, h("h1", null, "Objects"), may("change") && link(`${to("objects")}?new=1`, "New")),

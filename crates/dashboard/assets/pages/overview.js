@@ -1,4 +1,4 @@
-// The first page: what is broken and why, and what was done last.
+// The start page: current problems with their reasons, and recent changes.
 
 import { goBack, rollout } from "../actions.js";
 import { h } from "../dom.js";
@@ -73,7 +73,7 @@ const cluster = (all) => h("section", { "aria-labelledby": "cluster" },
       h("span", { class: "dim" }, `${node.replicas} replicas${node.leader ? ", leads" : ""}`));
   })), all.length > 12 && link(to("nodes"), `${all.length - 12} more`));
 
-/** What replicas have reserved of a node. @param {Api.NodeView} node */
+/** Renders the resources that replicas have reserved on a node. @param {Api.NodeView} node */
 export function usage({ cpus = 0, memory = 0, requestedCpuMillis = 0, requestedMemory = 0, reservedCpuMillis = 0, reservedMemory = 0 }) {
   return [
     bar(requestedCpuMillis / Math.max(1, cpus * 1000 - reservedCpuMillis), `${requestedCpuMillis / 1000} of ${cpus} processors`, true),
@@ -85,7 +85,7 @@ const latest = () => h("section", { "aria-labelledby": "latest" },
   h("h2", { id: "latest" }, link(to("events"), "Latest")),
   h("div", { class: "events" }, [...lists.events.values()].filter((event) => !isStep(event)).slice(-10).reverse().map(eventLine)));
 
-/** Nothing was applied yet. */
+/** Renders the empty state of a new cluster. */
 const first = () => h("section", { class: "first" },
   h("h2", null, "Nothing runs here yet"),
   h("p", null, "Describe a container in a file, and apply it:"),

@@ -1,4 +1,4 @@
-// How it looks, and who is signed in.
+// Appearance settings and the signed-in user.
 
 import { h } from "../dom.js";
 import { areOn, switchKeys } from "../keys.js";
@@ -8,7 +8,7 @@ import { changed } from "../store.js";
 
 const THEME = "smr.theme";
 
-/** `light`, `dark`, or what the system has. */
+/** Applies the `light`, `dark` or system theme. */
 export function applyTheme() {
   document.documentElement.dataset.theme = localStorage.getItem(THEME) ?? "system";
 }

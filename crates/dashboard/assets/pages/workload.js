@@ -1,4 +1,4 @@
-// One workload: its replicas and why they are as they are, its changes, and the way back.
+// One workload: its replicas with their reasons, its history and rollback.
 
 import { goBack, remove, restart, restartReplica, rollout, runCommand, scale } from "../actions.js";
 import { h } from "../dom.js";
@@ -53,17 +53,17 @@ export function workload(address, known) {
   ];
 }
 
-/** The virtual addresses, one in each network. @param {Workload} work */
+/** Renders the virtual addresses, one per network. @param {Workload} work */
 function serviceAddresses(work) {
   if (!work.object) return null;
   const path = `objects/containers/${encodeURIComponent(work.group)}/${encodeURIComponent(work.name)}`;
-  // They come a moment after the object, and nothing tells of that.
+  // Poll, because addresses are assigned shortly after the object is created, without an event.
   const { data } = ask(path, `${work.object.revision} ${Math.floor(Date.now() / 15_000)}`);
   const addresses = Object.entries(/** @type {Api.Object | undefined} */ (data)?.serviceAddresses ?? {});
   return addresses.length > 0 && h("p", { class: "dim facts-line" }, "Service address ", addresses.map(([network, address], at) => [at > 0 && ", ", h("span", { class: "address" }, address), ` on ${network}`]));
 }
 
-/** How far a change is. @param {Workload} work */
+/** Renders the progress of a rollout. @param {Workload} work */
 function progress(work) {
   const { rollout: now, replicas: { length } } = work;
   const going = now && ["updating", "canary", "paused", "rolling_back"].includes(now.state) && now.to <= work.generation;
@@ -113,7 +113,7 @@ function replicas(work, open) {
       ],
       below: isOpen && why(work.group, name, status.since),
     };
-  // What an open row shows comes from an answer, which changes by itself.
+  // Always redraw an expanded row, because its content comes from a separate request.
   }, (status) => (open === fullName(status) ? String(Math.random()) : `${levelOf(status, Date.now())} ${work.generation}`)), placement];
 }
 

@@ -1,4 +1,4 @@
-// Everything that runs, over all hosts, by group.
+// All workloads on all nodes, by group.
 
 import { workloadActions } from "../actions.js";
 import { h } from "../dom.js";
@@ -28,7 +28,7 @@ export function workloads({ query }, known) {
     const keys = by === "node" ? (work.nodes.length ? work.nodes : ["no node"]) : by === "image" ? [work.image] : by === "none" ? [""] : [work.group];
     for (const key of keys) groups.set(key, [...(groups.get(key) ?? []), work]);
   }
-  // With very many, groups start closed.
+  // With many workloads, groups start collapsed.
   const many = known.workloads.length > 500;
   return [
     h("h1", null, "Workloads"),

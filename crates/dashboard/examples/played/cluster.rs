@@ -1,4 +1,4 @@
-//! A cluster that is only played: nodes, workloads with some trouble, logs, and texts that try to be scripts.
+//! A simulated cluster with nodes, partly failing workloads, logs and script injection attempts.
 
 #![allow(clippy::unwrap_used, reason = "whoever plays a cluster fails by panicking")]
 
@@ -18,19 +18,19 @@ use smr_wire::{
 };
 use tokio::sync::broadcast;
 
-/// What must never run, wherever it stands.
+/// An XSS payload that must never run, wherever it is displayed.
 pub(crate) const HOSTILE: &str =
     "<img src=x onerror=\"document.title='run'\"><script>document.title='run'</script>";
 
-/// Replicas of one workload.
+/// Number of replicas per workload.
 const EACH: u32 = 8;
 
-/// The cluster; clones share it.
+/// The simulated cluster. Clones share their state.
 #[derive(Clone)]
 pub(crate) struct Played(Arc<Inner>);
 
 struct Inner {
-    /// Whether its nodes are those of an earlier release, which cannot watch everything at once.
+    /// Whether the nodes run an earlier release, which has no combined watch.
     older: bool,
     nodes: u32,
     replicas: Mutex<Vec<ReplicaStatus>>,
@@ -38,19 +38,20 @@ struct Inner {
     requests: Mutex<Vec<String>>,
 }
 
-/// So long before the cluster began to be played: what does not change stays the same.
+/// Returns a time relative to the start of the simulation, so that unchanged data stays identical.
 fn ago(seconds: i64) -> Timestamp {
     static BEGIN: LazyLock<Timestamp> = LazyLock::new(Timestamp::now);
     *BEGIN - SignedDuration::from_secs(seconds)
 }
 
 impl Played {
-    /// A cluster of this size. One workload of it crashes, one waits for memory, one is named by a script.
+    /// Creates a cluster of this size. One workload crashes, one waits for memory and one displays
+    /// the XSS payload.
     pub(crate) fn new(nodes: u32, replicas: u32) -> Self {
         Self::of(false, nodes, replicas)
     }
 
-    /// One of an earlier release, if `older`.
+    /// Creates a cluster that simulates an earlier release if `older` is set.
     pub(crate) fn of(older: bool, nodes: u32, replicas: u32) -> Self {
         let replicas = (0..replicas).map(|number| replica(number, nodes)).collect();
         let news = broadcast::Sender::new(4096);
@@ -72,19 +73,19 @@ impl Played {
         status.restarts += 1;
         status.since = Timestamp::now();
         let revision = 1000 + number as u64;
-        // Without a watcher nobody hears it.
+        // Sending fails if there is no watcher, which is fine.
         let replica = Some(status.clone());
         let event = WatchEvent { replica, ..WatchEvent::new(WatchKind::Put, revision) };
         let _ = self.0.news.send(event);
     }
 
-    /// What was asked of the control API.
+    /// Returns the requests made to the control API.
     #[allow(dead_code, reason = "for tests")]
     pub(crate) fn requests(&self) -> Vec<String> {
         self.0.requests.lock().unwrap().clone()
     }
 
-    /// What is used: every 5 seconds a little more or less.
+    /// Returns usage data that varies slightly every 5 seconds.
     fn usage(&self, query: &str) -> Value {
         let samples = |cpu: u64, memory: u64| {
             let now = Timestamp::now().as_second() / 5;
@@ -119,7 +120,7 @@ impl Played {
     }
 }
 
-/// Group and name of a workload.
+/// Returns the group and name of a workload.
 fn name(work: u32) -> (String, String) {
     let groups = ["shop", "monitor", "mail", "build"];
     let names = ["web", "db", "cache", "worker", "api", "queue"];
@@ -250,7 +251,7 @@ impl Played {
     }
 }
 
-/// The repository that has applied the other one.
+/// Returns the parent repository, which applied the other one.
 fn repositories() -> Value {
     let commit =
         json!({"id": "77aa20c0c0ffee", "author": "alice", "time": ago(9200), "subject": "Begin"});

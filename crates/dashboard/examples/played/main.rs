@@ -1,7 +1,8 @@
-//! The dashboard of a cluster that is only played: for working on pages, and for measuring them.
+//! The dashboard of a simulated cluster, for developing and measuring the pages.
 //!
-//! `cargo run -p smr-dashboard --example played -- [NODES] [REPLICAS] [CHANGES PER SECOND]` prints a link, and one more for
-//! each line on standard input. `SMR_DASHBOARD_ASSETS=crates/dashboard/assets` shows changed pages after a reload.
+//! `cargo run -p smr-dashboard --example played -- [NODES] [REPLICAS] [CHANGES PER SECOND]` prints
+//! a link, and another for each line on standard input. With
+//! `SMR_DASHBOARD_ASSETS=crates/dashboard/assets`, a reload shows edited pages.
 #![allow(clippy::print_stdout, reason = "it is a program")]
 
 mod cluster;
