@@ -1,41 +1,41 @@
-//! Changes of a text that leave every line where it was.
+//! Text edits that preserve line numbers.
 
 use std::ops::Range;
 
 use zeroize::Zeroizing;
 
-/// What is written instead of a part of the text.
+/// A replacement for a span of the text.
 pub(crate) struct Change {
     span: Range<usize>,
     text: Zeroizing<String>,
-    /// Whether the change begins with the `-` in front of the part.
+    /// Whether the `-` before the span is also replaced.
     with_dash: bool,
 }
 
 impl Change {
-    /// Another value.
+    /// Replaces a value.
     pub(crate) fn replace(span: Range<usize>, text: Zeroizing<String>) -> Self {
         Self { span, text, with_dash: false }
     }
 
-    /// Nothing instead of an entry. In braces and brackets the comma behind it goes, too: up to the
-    /// `next` one. Elsewhere a comment takes its place, for a text in a block may end right before it,
-    /// and empty lines would become part of that text.
+    /// Removes an entry. In flow style, the following comma is removed too, up to the `next` entry.
+    /// In block style the entry becomes a comment, because blank lines would become part of a
+    /// preceding block scalar.
     pub(crate) fn remove(span: Range<usize>, next: Option<usize>, flow: bool) -> Self {
         let end = next.filter(|_| flow).unwrap_or(span.end);
         let text = if flow { "" } else { "#" };
         Self::replace(span.start..end, text.to_owned().into())
     }
 
-    /// Nothing instead of an item of a list.
+    /// Removes a list item.
     pub(crate) fn remove_item(span: Range<usize>, next: Option<usize>, flow: bool) -> Self {
         Self { with_dash: !flow, ..Self::remove(span, next, flow) }
     }
 }
 
-/// The changed text. Changes are in the order of the text.
+/// Applies the changes, which must be in text order.
 pub(crate) fn apply(text: &str, changes: &[Change]) -> Zeroizing<String> {
-    // As long as it can get: growing would leave copies behind.
+    // Allocate the maximum size up front: reallocating would leave plaintext copies in memory.
     let added: usize = changes.iter().map(|change| change.text.len()).sum();
     let mut changed = Zeroizing::new(String::with_capacity(text.len() + added));
     let mut done = 0;
@@ -47,7 +47,7 @@ pub(crate) fn apply(text: &str, changes: &[Change]) -> Zeroizing<String> {
         if let Some((lines, rest)) = text[change.span.clone()].rsplit_once('\n') {
             changed.extend(lines.chars().filter(|c| matches!(c, '\n' | '\r')));
             changed.push('\n');
-            // The indentation of what comes next.
+            // Keep the indentation of the following content.
             if rest.trim_matches(' ').is_empty() {
                 changed.push_str(rest);
             }

@@ -1,44 +1,44 @@
-//! Why a file cannot be decrypted, and what to do.
+//! Decryption and key errors.
 
-/// Why a file cannot be decrypted. Nothing of its values is shown.
+/// The reason a file cannot be decrypted. Messages never contain its values.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
-    /// A text that is neither YAML nor JSON.
+    /// The text is neither YAML nor JSON.
     #[error("not valid YAML on line {line}")]
     Syntax {
-        /// The line, from 1.
+        /// The one-based line number.
         line: usize,
-        /// What is wrong with it.
+        /// The parser error.
         source: Box<dyn std::error::Error + Send + Sync>,
     },
     /// An alias, which SOPS never writes.
     #[error("an alias is on line {line}; write the value itself, with `sops edit`")]
     Alias {
-        /// The line, from 1.
+        /// The one-based line number.
         line: usize,
     },
     /// A key that is a list, a mapping or binary.
     #[error("a key on line {line} is not a text")]
     Key {
-        /// The line, from 1.
+        /// The one-based line number.
         line: usize,
     },
-    /// A text whose first document has no `sops` mapping.
+    /// The first document has no `sops` mapping.
     #[error("the first document has no `sops` mapping; encrypt the file as a whole with `sops`")]
     NotEncrypted,
-    /// A part of the `sops` mapping that is missing or damaged.
+    /// A field of the `sops` mapping is missing or damaged.
     #[error(
         "`sops.{field}` is missing or damaged (the mapping is on line {line}); restore the file, \
          or encrypt it again"
     )]
     Header {
-        /// The name of the part.
+        /// The name of the field.
         field: &'static str,
-        /// The line of the mapping, from 1.
+        /// The one-based line number of the mapping.
         line: usize,
     },
-    /// A file for others.
+    /// The file is not encrypted for any of the given keys.
     #[error(
         "encrypted for {}, and the keys here are {}; add one of them to `.sops.yaml` and run \
          `sops updatekeys`",
@@ -46,49 +46,49 @@ pub enum Error {
         list(ours)
     )]
     NotForUs {
-        /// Those who can decrypt it.
+        /// The recipients of the file.
         recipients: Vec<String>,
-        /// The public halves of the keys that were given.
+        /// The public keys of the given identities.
         ours: Vec<String>,
     },
-    /// A file that only other services can decrypt.
+    /// The file can only be decrypted with key services other than `age`.
     #[error(
         "can be decrypted with {} only, and here with `age`; add an `age` recipient to \
          `.sops.yaml` and run `sops updatekeys`",
         services.join(", ")
     )]
     OtherServices {
-        /// Their names.
+        /// The names of the services.
         services: Vec<&'static str>,
     },
-    /// A file that needs keys of several groups at once.
+    /// The file needs keys from several key groups.
     #[error("needs keys of several groups at once; put all keys into one group of `.sops.yaml`")]
     KeyGroups,
-    /// A value that is not what was encrypted there: altered, moved or damaged.
+    /// A value failed authentication: it was altered, moved or damaged.
     #[error(
         "the value of `{path}` on line {line} was altered, moved or damaged; restore it, and \
          change it with `sops edit` only"
     )]
     Value {
-        /// Names and numbers that lead to the value.
+        /// The path of the value.
         path: String,
-        /// The line, from 1.
+        /// The one-based line number.
         line: usize,
     },
-    /// A value in plain text where the file wants an encrypted one.
+    /// A value is in plain text although the file's rule requires encryption.
     #[error("the value of `{path}` on line {line} is not encrypted; set it with `sops edit`")]
     NotSealed {
-        /// Names and numbers that lead to the value.
+        /// The path of the value.
         path: String,
-        /// The line, from 1.
+        /// The one-based line number.
         line: usize,
     },
-    /// A value of a type that is not known.
+    /// A value has an unknown type.
     #[error("the value of `{path}` on line {line} has the type `{kind}`, which is not supported")]
     Type {
-        /// Names and numbers that lead to the value.
+        /// The path of the value.
         path: String,
-        /// The line, from 1.
+        /// The one-based line number.
         line: usize,
         /// The type.
         kind: String,
@@ -96,18 +96,18 @@ pub enum Error {
     /// A line that is neither a variable nor a comment.
     #[error("line {line} has no `=`; restore it, and change the file with `sops edit` only")]
     Line {
-        /// The line, from 1.
+        /// The one-based line number.
         line: usize,
     },
-    /// Bytes where only a text can be.
+    /// A value is binary where only text is allowed.
     #[error("the value of `{path}` on line {line} is no text; encrypt it in base64")]
     Binary {
-        /// Names and numbers that lead to the value.
+        /// The path of the value.
         path: String,
-        /// The line, from 1.
+        /// The one-based line number.
         line: usize,
     },
-    /// Values that were added, removed, reordered or altered.
+    /// Values were added, removed, reordered or altered.
     #[error(
         "the file was altered after it was encrypted; restore it, and change it with `sops edit` \
          only"
@@ -115,23 +115,23 @@ pub enum Error {
     Altered,
 }
 
-/// Why keys cannot be read. Nothing of the text is shown.
+/// The reason keys cannot be parsed. Messages never quote the text.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum KeyError {
-    /// A line that is no key.
+    /// A line is not a key.
     #[error("line {line} is no key of `age`; it begins with `AGE-SECRET-KEY-1` and is one line")]
     Line {
-        /// The line, from 1.
+        /// The one-based line number.
         line: usize,
     },
-    /// A key for a device, for another program or of a newer kind.
+    /// A key is for a plugin, such as a hardware token, or is of a newer kind.
     #[error("the key on line {line} is not of the kind X25519; make one with `age-keygen`")]
     Kind {
-        /// The line, from 1.
+        /// The one-based line number.
         line: usize,
     },
-    /// A text without keys.
+    /// The text contains no keys.
     #[error("no key is in it; make one with `age-keygen`")]
     Empty,
 }

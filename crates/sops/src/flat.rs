@@ -1,8 +1,9 @@
-//! Files without nesting: variables (`KEY=VALUE`) and INI. They become the same tree as YAML, so one walk decrypts and
-//! checks all of them.
+//! Flat formats: dotenv (`KEY=VALUE`) and INI. They are parsed into the same tree as YAML, so one
+//! walk decrypts and verifies all formats.
 //!
-//! SOPS writes what it says about such a file at its end, in lines whose names hold the way to each value:
-//! `sops_age__list_0__map_enc=...`, in INI below `[sops]` without the first word.
+//! SOPS writes its metadata at the end of such a file, with the path of each value encoded in its
+//! name: `sops_age__list_0__map_enc=...`. In INI, these lines are in the `[sops]` section and have
+//! no `sops_` prefix.
 
 use std::{borrow::Cow, collections::BTreeMap, ops::Range};
 
@@ -15,22 +16,22 @@ use crate::{
     walk::HEADER,
 };
 
-/// How names of variables with the header begin.
+/// The prefix of header variables in dotenv files.
 const PREFIX: &str = "sops_";
-/// The section of INI for what stands before the first one.
+/// The INI section for entries before the first section header.
 const FIRST: &str = "DEFAULT";
 
-/// A file without nesting.
+/// A parsed dotenv or INI file.
 pub(crate) struct Flat<'a> {
     pub(crate) body: Node<'a>,
     pub(crate) header: Node<'a>,
-    /// Where the header begins, in bytes of the text; nothing else comes behind it.
+    /// Byte offset of the header, which extends to the end of the file.
     pub(crate) end: usize,
-    /// How a value is written; none when it is no text.
+    /// Formats a value for this file type. Returns `None` if it is not text.
     pub(crate) write: fn(&Value) -> Option<Zeroizing<String>>,
 }
 
-/// Whether a text is such a file.
+/// Returns whether the text is a SOPS dotenv or INI file.
 pub(crate) fn is_flat(text: &str) -> bool {
     is_variables(text) || is_ini(text)
 }
@@ -43,12 +44,12 @@ fn is_ini(text: &str) -> bool {
     text.lines().any(|line| line.trim() == "[sops]")
 }
 
-/// Reads a file without nesting.
+/// Parses a dotenv or INI file.
 pub(crate) fn read(text: &str) -> Result<Flat<'_>, Error> {
     if is_variables(text) { variables(text) } else { ini(text) }
 }
 
-/// The lines of a text with their numbers from 1 and where they are, without their ends.
+/// Iterates over lines with their one-based numbers and spans, excluding line endings.
 fn lines(text: &str) -> impl Iterator<Item = (usize, Range<usize>, &str)> {
     let mut at = 0;
     text.split('\n').enumerate().map(move |(index, line)| {
@@ -127,7 +128,7 @@ fn ini(text: &str) -> Result<Flat<'_>, Error> {
     Ok(Flat { body: map(body.collect(), 1), header: unflatten(header, line), end, write })
 }
 
-/// A value of INI without the quotes around it.
+/// Strips the quotes from an INI value.
 fn unquote(text: &str) -> &str {
     let inner = |quote: &str| {
         text.strip_prefix(quote)?.strip_suffix(quote).filter(|inner| !inner.contains(quote))
@@ -135,7 +136,7 @@ fn unquote(text: &str) -> &str {
     ["\"\"\"", "`", "\"", "'"].into_iter().find_map(inner).unwrap_or(text)
 }
 
-/// A value as INI has it, in quotes where something in it would mean something else.
+/// Quotes an INI value if it contains special characters.
 fn quote(text: &str) -> Zeroizing<String> {
     let quote = if text.contains('\n') {
         "\"\"\""
@@ -163,8 +164,8 @@ fn entry<'a>(
     Entry { key, start, value: Node { span, line, content } }
 }
 
-/// The header as the mapping that it was made of: `age__list_0__map_enc` is `enc` of the first item of `age`. More
-/// nesting has only what is not supported, whose name is enough.
+/// Rebuilds the nested header: `age__list_0__map_enc` is `enc` in the first item of `age`. Only
+/// unsupported features nest deeper, and their names are all that is needed.
 fn unflatten(pairs: Vec<(&str, String)>, line: usize) -> Node<'_> {
     let (mut entries, mut lists) = (Vec::new(), BTreeMap::<&str, BTreeMap<&str, Vec<_>>>::new());
     for (name, value) in pairs {

@@ -1,10 +1,10 @@
-//! What the `sops` mapping says: who can decrypt the file, what is encrypted, and how it is checked.
+//! The `sops` mapping: the file's recipients, which values are encrypted, and its MAC.
 
 use regex::Regex;
 
 use crate::{error::Error, tree::Node};
 
-/// Services other than `age` whose keys SOPS knows.
+/// Key services other than `age` that SOPS supports.
 const SERVICES: [(&str, &str); 6] = [
     ("kms", "AWS KMS"),
     ("gcp_kms", "Google Cloud KMS"),
@@ -16,22 +16,22 @@ const SERVICES: [(&str, &str); 6] = [
 
 /// The `sops` mapping.
 pub(crate) struct Header<'a> {
-    /// The line where it begins, from 1.
+    /// The one-based line on which it begins.
     pub(crate) line: usize,
-    /// Each recipient, and the key of the file encrypted for it.
+    /// Each recipient, with the file's data key encrypted for it.
     pub(crate) sealed_keys: Vec<(&'a str, &'a str)>,
-    /// Which values are encrypted.
+    /// The rule that selects the encrypted values.
     pub(crate) rule: Rule,
-    /// Whether values that are not encrypted are left out of the check.
+    /// Whether unencrypted values are excluded from the MAC.
     pub(crate) checks_sealed_only: bool,
-    /// The digest of all values, encrypted.
+    /// The encrypted digest of all values (the MAC).
     pub(crate) digest: &'a str,
-    /// When the file was written, which the digest is bound to.
+    /// The modification time, which the MAC is bound to.
     pub(crate) written_at: &'a str,
 }
 
 impl<'a> Header<'a> {
-    /// Reads the mapping.
+    /// Parses the mapping.
     pub(crate) fn read(node: &'a Node<'_>) -> Result<Self, Error> {
         let line = node.line;
         let text = |field: &'static str| {
@@ -52,7 +52,7 @@ impl<'a> Header<'a> {
 fn sealed_keys<'a>(node: &'a Node<'_>) -> Result<Vec<(&'a str, &'a str)>, Error> {
     let has = |field: &str| node.get(field).is_some_and(|list| !list.items().is_empty());
     let text = |item: &'a Node<'_>, field| item.get(field).and_then(Node::text).map(str::trim);
-    // Recipients are shown in messages, which are one line.
+    // Recipients appear in messages, which must stay on one line.
     let name = |item| text(item, "recipient").filter(|name| !name.contains(char::is_control));
     let pair = |item| Some((name(item)?, text(item, "enc")?));
     if has("age") {
@@ -71,18 +71,18 @@ fn sealed_keys<'a>(node: &'a Node<'_>) -> Result<Vec<(&'a str, &'a str)>, Error>
     })
 }
 
-/// Which values are encrypted: it depends on the keys that lead to them.
+/// The rule that selects encrypted values by the keys on their path.
 pub(crate) enum Rule {
-    /// All but those below a key that ends so.
+    /// All values except those below a key with this suffix.
     AllButSuffix(String),
-    /// Those below a key that ends so.
+    /// Values below a key with this suffix.
     Suffix(String),
-    /// All but those below a key that matches.
+    /// All values except those below a matching key.
     AllButMatching(Regex),
-    /// Those below a key that matches.
+    /// Values below a matching key.
     Matching(Regex),
-    /// It depends on comments. They are not part of the check, so whoever alters the file can alter
-    /// them too, and values may as well say themselves whether they are encrypted.
+    /// Values selected by comments. The MAC does not cover comments, so an attacker could alter
+    /// them too. It is therefore no weaker to go by whether a value looks encrypted.
     Comments,
 }
 
@@ -111,7 +111,7 @@ impl Rule {
                 "encrypted_regex" => Self::Matching(pattern(field, text)?),
                 _ => Self::Comments,
             };
-            // SOPS writes one at most.
+            // SOPS writes at most one rule.
             if found.replace(rule).is_some() {
                 return Err(Error::Header { field, line: node.line });
             }
@@ -119,7 +119,7 @@ impl Rule {
         Ok(found.unwrap_or_else(|| Self::AllButSuffix("_unencrypted".to_owned())))
     }
 
-    /// Whether a value is encrypted; `looks_sealed` is what it looks like.
+    /// Returns whether a value must be encrypted. `looks_sealed` is whether it appears to be.
     pub(crate) fn covers<'k>(
         &self,
         mut keys: impl Iterator<Item = &'k str>,

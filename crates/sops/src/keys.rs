@@ -1,4 +1,4 @@
-//! Keys of `age`: read from the text of an identity file, and used to open the keys of files.
+//! `age` identities, which are read from an identity file and decrypt the data keys of files.
 
 use std::fmt;
 
@@ -7,7 +7,7 @@ use zeroize::Zeroizing;
 
 use crate::error::KeyError;
 
-/// Secret keys that files can be encrypted for. They are wiped when dropped, and do not print.
+/// A set of secret keys. They are zeroised on drop and never printed.
 pub struct Keys(Vec<Key>);
 
 struct Key {
@@ -16,11 +16,11 @@ struct Key {
 }
 
 impl Keys {
-    /// Reads an identity file as `age-keygen` writes it: keys and comments, each on a line.
+    /// Parses an identity file as written by `age-keygen`, with one key or comment per line.
     ///
     /// # Errors
     ///
-    /// The first line that is no key; or there is none.
+    /// When a line is not a key, or the file has no keys.
     pub fn parse(text: &str) -> Result<Self, KeyError> {
         let mut keys = Vec::new();
         for (index, text) in text.lines().enumerate() {
@@ -39,20 +39,20 @@ impl Keys {
         if keys.is_empty() { Err(KeyError::Empty) } else { Ok(Self(keys)) }
     }
 
-    /// The public halves, `age1...`: what files are encrypted for.
+    /// Returns the public keys (`age1...`) that files are encrypted for.
     pub fn recipients(&self) -> impl Iterator<Item = &str> {
         self.0.iter().map(|key| key.recipient.as_str())
     }
 
-    /// Decrypts a text for `recipient`; `None` if that is none of these keys, and nothing inside if the
-    /// text is damaged.
+    /// Decrypts a text addressed to `recipient`. Returns `None` if there is no matching key, and
+    /// `Some(None)` if the text is damaged.
     pub(crate) fn open(&self, recipient: &str, text: &str) -> Option<Option<Zeroizing<Vec<u8>>>> {
         let key = self.0.iter().find(|key| key.recipient == recipient)?;
         Some(age::decrypt(&key.identity, text.as_bytes()).ok().map(Zeroizing::new))
     }
 }
 
-/// The public halves only.
+/// Prints only the public keys.
 impl fmt::Debug for Keys {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_list().entries(self.recipients()).finish()

@@ -1,15 +1,17 @@
-//! Files encrypted in the format of SOPS, with keys of age.
+//! Decrypts SOPS files with age keys.
 //!
-//! Start reading at [`decrypt`]. It changes the text itself: values are decrypted where they stand, and the
-//! `sops` mapping gives way to empty lines. So keys, their order, comments and line numbers stay as they are,
-//! and mistakes that are found in the definitions later can be placed in the file.
+//! Start reading at [`decrypt`]. It edits the text itself: values are decrypted in place, and the
+//! `sops` mapping is replaced by empty lines. Keys, their order, comments and line numbers are
+//! preserved, so later errors in the definitions point to the right place in the file.
 //!
-//! Not here: encrypting, for which there is the program `sops`; and keys of other services.
+//! Encryption (use the `sops` program) and other key services are out of scope.
 //!
-//! Invariants: no text is returned whose digest is wrong; no message shows a value; there is no I/O.
+//! Invariants: no text is returned unless its MAC is valid; no message shows a value; there is no
+//! I/O.
 //!
-//! What the format itself does not keep: numbers without quotes are encrypted by their value, so `0644` comes
-//! back as `420` and `1.0` as `1`, as from `sops` itself. Encrypted comments are left out, as nobody reads them here.
+//! The format is lossy: unquoted numbers are encrypted by value, so `0644` decrypts to `420` and
+//! `1.0` to `1`, as with `sops` itself. Encrypted comments are dropped, because nothing here uses
+//! them.
 
 mod change;
 mod error;
@@ -34,12 +36,12 @@ use seal::{DataKey, Opened};
 use tree::{Content, Node};
 use walk::{HEADER, Walk};
 
-/// Whether a text is a file of SOPS: something in it is encrypted, and it says how.
+/// Returns whether the text is a SOPS file, with a header and at least one encrypted value.
 ///
-/// It is so without a digest, too: [`decrypt`] refuses such a file, and taken for a plain one its encrypted
-/// values would be used as they are.
+/// A file without a MAC also counts, so that [`decrypt`] rejects it. Otherwise its encrypted values
+/// would be used as plain text.
 pub fn is_encrypted(text: &str) -> bool {
-    // Nearly all files are told apart without being parsed.
+    // These substring checks rule out nearly all files without parsing.
     text.contains(HEADER)
         && text.contains(seal::BEGIN)
         && (flat::is_flat(text)
@@ -49,7 +51,8 @@ pub fn is_encrypted(text: &str) -> bool {
             }))
 }
 
-/// Whether a whole encrypted value is anywhere in a text: nobody has a use for it before it is decrypted.
+/// Returns whether the text contains a complete encrypted value, which is useless until it is
+/// decrypted.
 pub fn has_encrypted_value(text: &str) -> bool {
     static VALUE: LazyLock<Regex> = LazyLock::new(|| {
         let value = r"ENC\[AES256_GCM,data:[^,\]\s]*,iv:[^,\]\s]+,tag:[^,\]\s]+,type:[a-z]+\]";
@@ -58,7 +61,7 @@ pub fn has_encrypted_value(text: &str) -> bool {
     text.contains(seal::BEGIN) && VALUE.is_match(text)
 }
 
-/// Decrypts a file of SOPS. The result has the same values on the same lines.
+/// Decrypts a SOPS file. Every value stays on its original line.
 ///
 /// # Errors
 ///
@@ -67,11 +70,11 @@ pub fn decrypt(text: &str, keys: &Keys) -> Result<Zeroizing<String>, Error> {
     decrypt_file("file.yaml", text, keys).map(|(text, _)| text)
 }
 
-/// As [`decrypt`], and beside the text every value that was encrypted: whoever says something about the text has to know
-/// what not to say.
+/// Works like [`decrypt`], and also returns every decrypted value so that the caller can redact
+/// them from messages.
 ///
-/// The name decides one thing, as it does for `sops`: a JSON file that has nothing but `data` is the envelope of a file
-/// of another kind, unless it is called `.json` or `.yaml`.
+/// As in `sops`, the name matters in one case: a JSON file that contains only `data` is an envelope
+/// for a file of another type, unless its name ends in `.json`, `.yaml` or `.yml`.
 ///
 /// # Errors
 ///
@@ -113,7 +116,7 @@ pub fn decrypt_file(
     Ok((without_comments(change::apply(text, &changes)), values))
 }
 
-/// The only value of a JSON file that holds a file of another kind.
+/// Returns the `data` value if the JSON file is an envelope for a file of another type.
 fn envelope<'a, 'b>(name: &str, documents: &'a [Node<'b>]) -> Option<&'a Node<'b>> {
     let name = name.to_ascii_lowercase();
     let [root] = documents else { return None };
@@ -123,7 +126,7 @@ fn envelope<'a, 'b>(name: &str, documents: &'a [Node<'b>]) -> Option<&'a Node<'b
     data.text().is_some_and(seal::is_sealed).then_some(data)
 }
 
-/// Comments are encrypted too. Nobody misses them here, and nothing encrypted may be left.
+/// Strips encrypted comments. They are not needed, and no ciphertext may remain.
 fn without_comments(text: Zeroizing<String>) -> Zeroizing<String> {
     static COMMENT: LazyLock<Regex> = LazyLock::new(|| {
         let comment = r"([#;][ \t]*)ENC\[AES256_GCM,[^\]\n]*,type:comment\]";
@@ -135,7 +138,7 @@ fn without_comments(text: Zeroizing<String>) -> Zeroizing<String> {
     }
 }
 
-/// The key of the file, from the first of its recipients that is one of ours.
+/// Decrypts the file's data key, using the first recipient for which there is a key.
 fn data_key(header: &Header<'_>, keys: &Keys) -> Result<DataKey, Error> {
     let mut opened = header.sealed_keys.iter().filter_map(|(to, text)| keys.open(to, text));
     let Some(bytes) = opened.next() else {

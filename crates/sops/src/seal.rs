@@ -6,41 +6,41 @@ use zeroize::Zeroizing;
 
 use crate::value::Value;
 
-/// How encrypted values begin.
+/// The prefix of encrypted values.
 pub(crate) const BEGIN: &str = "ENC[AES256_GCM,";
 
-/// Whether a text looks like an encrypted value.
+/// Returns whether the text looks like an encrypted value.
 pub(crate) fn is_sealed(text: &str) -> bool {
     text.starts_with(BEGIN)
 }
 
-/// The key of a file, which all its values are encrypted with.
+/// The key with which all values of a file are encrypted.
 pub(crate) struct DataKey(AesGcm<Aes256, U32>);
 
-/// What an encrypted value turned out to be.
+/// The result of decrypting a value.
 pub(crate) enum Opened {
     /// A value.
     Value(Value),
-    /// A comment in a list, which is written as one of its values.
+    /// A comment in a list, which SOPS stores as a list item.
     Comment,
 }
 
-/// Why a value cannot be decrypted.
+/// The reason a value cannot be decrypted.
 #[derive(Debug)]
 pub(crate) enum Fault {
-    /// It is not what was encrypted at this place.
+    /// The value is malformed or fails authentication at this path.
     Damaged,
-    /// Its type is not known.
+    /// The value has an unknown type.
     Type(String),
 }
 
 impl DataKey {
-    /// The key of these bytes, if they are as many as it needs.
+    /// Creates a key. Returns `None` if the length is wrong.
     pub(crate) fn new(bytes: &[u8]) -> Option<Self> {
         AesGcm::new_from_slice(bytes).ok().map(Self)
     }
 
-    /// Decrypts a value; `place` is what it is bound to.
+    /// Decrypts a value. `place` is its additional authenticated data.
     pub(crate) fn open(&self, sealed: &str, place: &str) -> Result<Opened, Fault> {
         let (bytes, kind) = self.bytes(sealed, place).ok_or(Fault::Damaged)?;
         let text = std::str::from_utf8(&bytes).unwrap_or_default();
@@ -62,7 +62,7 @@ impl DataKey {
     }
 
     fn bytes<'a>(&self, sealed: &'a str, place: &str) -> Option<(Zeroizing<Vec<u8>>, &'a str)> {
-        // Written as a block, it has the end of its line.
+        // A block scalar has a trailing newline.
         let mut parts = sealed.strip_prefix(BEGIN)?.trim_end().strip_suffix(']')?.split(',');
         let mut part = |name: &str| parts.next()?.strip_prefix(name);
         let mut bytes = Zeroizing::new(STANDARD.decode(part("data:")?).ok()?);

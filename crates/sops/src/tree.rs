@@ -1,4 +1,4 @@
-//! From text to a tree whose values know where they are written.
+//! Parses text into a tree whose nodes carry their source spans.
 
 use std::{borrow::Cow, ops::Range};
 
@@ -8,27 +8,27 @@ use serde_saphyr::granit_parser::{
 
 use crate::error::Error;
 
-/// A value and where it is written.
+/// A value and its source position.
 pub(crate) struct Node<'a> {
-    /// Where, in bytes of the text.
+    /// The byte range in the text.
     pub(crate) span: Range<usize>,
-    /// The line where it begins, from 1.
+    /// The one-based line on which it begins.
     pub(crate) line: usize,
-    /// What it is.
+    /// The value itself.
     pub(crate) content: Content<'a>,
 }
 
-/// What a value is.
+/// The content of a node.
 pub(crate) enum Content<'a> {
-    /// A text in quotes or a block, or one that says that it is a text.
+    /// A quoted or block scalar, or one tagged as a string.
     Text(Cow<'a, str>),
-    /// Without quotes: a text, a number, a boolean or nothing.
+    /// A plain scalar: a string, number, boolean or null.
     Plain(Cow<'a, str>),
     /// Bytes in base64.
     Binary(Cow<'a, str>),
-    /// A list, and whether it is in brackets.
+    /// A list, and whether it is in flow style.
     List(Vec<Node<'a>>, bool),
-    /// A mapping in the order of the text, and whether it is in braces.
+    /// A mapping in source order, and whether it is in flow style.
     Map(Vec<Entry<'a>>, bool),
 }
 
@@ -36,20 +36,20 @@ pub(crate) enum Content<'a> {
 pub(crate) struct Entry<'a> {
     /// The key.
     pub(crate) key: Cow<'a, str>,
-    /// Where the key begins, in bytes of the text.
+    /// The byte offset of the key.
     pub(crate) start: usize,
     /// The value.
     pub(crate) value: Node<'a>,
 }
 
 impl<'a> Node<'a> {
-    /// The value of a key, if this is a mapping that has it.
+    /// Returns the value of a key, if this is a mapping that contains it.
     pub(crate) fn get(&self, key: &str) -> Option<&Node<'a>> {
         let Content::Map(entries, _) = &self.content else { return None };
         entries.iter().find(|entry| entry.key == key).map(|entry| &entry.value)
     }
 
-    /// The text of a value that is neither a list nor a mapping.
+    /// Returns the text of a string or plain scalar.
     pub(crate) fn text(&self) -> Option<&str> {
         match &self.content {
             Content::Text(text) | Content::Plain(text) => Some(text),
@@ -57,7 +57,7 @@ impl<'a> Node<'a> {
         }
     }
 
-    /// The values of a list; none if it is something else.
+    /// Returns the items of a list, or an empty slice for any other node.
     pub(crate) fn items(&self) -> &[Node<'a>] {
         match &self.content {
             Content::List(items, _) => items,
@@ -66,9 +66,9 @@ impl<'a> Node<'a> {
     }
 }
 
-/// Reads all documents; empty ones have an empty plain value.
+/// Parses all documents. An empty document is an empty plain scalar.
 pub(crate) fn read(text: &str) -> Result<Vec<Node<'_>>, Error> {
-    // Comments are not needed, and the parser accepts only so many of them in a row.
+    // Comments are not needed, and the parser limits how many may occur in a row.
     let options = options! { emit_comments: false };
     let mut reader = Reader { text, done: 0, open: Vec::new(), documents: Vec::new() };
     for step in Parser::new_from_str_with_options(text, options) {
@@ -82,7 +82,7 @@ fn syntax(error: ScanError) -> Error {
     Error::Syntax { line: error.marker().line(), source: Box::new(error) }
 }
 
-/// A list or mapping that is being read, and the key that waits for its value.
+/// A list or mapping being parsed, and the key whose value is pending.
 struct Open<'a> {
     node: Node<'a>,
     key: Option<(Cow<'a, str>, usize)>,
@@ -90,7 +90,7 @@ struct Open<'a> {
 
 struct Reader<'a> {
     text: &'a str,
-    /// Where the last event ended.
+    /// The end offset of the last event.
     done: usize,
     open: Vec<Open<'a>>,
     documents: Vec<Node<'a>>,
@@ -104,7 +104,7 @@ impl<'a> Reader<'a> {
         match event {
             Event::Scalar(text, style, _, tag) => {
                 if matches!(style, ScalarStyle::Literal | ScalarStyle::Folded) {
-                    // The parser tells where the first line of the text is, not its `|` or `>`.
+                    // The parser's span starts at the first content line, not at the `|` or `>`.
                     let before = self.text.get(done..span.start).unwrap_or_default();
                     span.start = block(before).map_or(span.start, |offset| done + offset);
                 }
@@ -131,7 +131,7 @@ impl<'a> Reader<'a> {
             }
             Event::SequenceEnd | Event::MappingEnd => {
                 let Some(Open { mut node, .. }) = self.open.pop() else { return Ok(()) };
-                // Without brackets the end is only noticed when something else begins.
+                // In block style, the end event is only emitted where the next node begins.
                 node.span.end = match &node.content {
                     Content::List(items, false) => items.last().map(|item| item.span.end),
                     Content::Map(entries, false) => entries.last().map(|it| it.value.span.end),
@@ -145,7 +145,7 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// Puts a complete value where it belongs.
+    /// Adds a completed node to its parent.
     fn complete(&mut self, node: Node<'a>) -> Result<(), Error> {
         let Some(Open { node: outer, key }) = self.open.last_mut() else {
             self.documents.push(node);
@@ -168,7 +168,7 @@ impl<'a> Reader<'a> {
     }
 }
 
-/// Where a text in a block begins: a `|` or `>` that is not in a comment.
+/// Finds the start of a block scalar: a `|` or `>` outside a comment.
 fn block(before: &str) -> Option<usize> {
     let mut begin = 0;
     for line in before.split_inclusive('\n') {

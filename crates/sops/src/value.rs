@@ -1,23 +1,23 @@
-//! Values as SOPS knows them: how they are counted into the digest, and how they are written.
+//! SOPS values: how they are hashed into the MAC and how they are formatted.
 
 use base64::{Engine, engine::general_purpose::STANDARD};
 use sha2::{Digest, Sha512};
 use zeroize::Zeroizing;
 
-/// A value that is not encrypted, or not any more.
+/// A plaintext value.
 pub(crate) enum Value {
-    /// A text, or bytes that are none.
+    /// A string or arbitrary bytes.
     Text(Zeroizing<Vec<u8>>),
-    /// A whole number.
+    /// An integer.
     Whole(i64),
-    /// Any other number.
+    /// A floating-point number.
     Fraction(f64),
     /// A boolean.
     Truth(bool),
 }
 
 impl Value {
-    /// What a value without quotes means to SOPS; `None` for nothing.
+    /// Interprets a plain scalar as SOPS does. Returns `None` for null.
     pub(crate) fn of_plain(text: &str) -> Option<Self> {
         Some(match text {
             "" | "~" | "null" | "Null" | "NULL" => return None,
@@ -30,7 +30,7 @@ impl Value {
         })
     }
 
-    /// A text.
+    /// Creates a string value.
     pub(crate) fn of_text(text: &str) -> Self {
         Self::Text(text.as_bytes().to_vec().into())
     }
@@ -48,7 +48,7 @@ impl Value {
         }
     }
 
-    /// The value if it is a text.
+    /// Returns the value if it is a UTF-8 string.
     pub(crate) fn text(&self) -> Option<&str> {
         match self {
             Self::Text(bytes) => std::str::from_utf8(bytes).ok(),
@@ -56,7 +56,7 @@ impl Value {
         }
     }
 
-    /// The value as people know it: a text without quotes.
+    /// Formats the value without quotes. Non-UTF-8 bytes are encoded as base64.
     pub(crate) fn plain(&self) -> Zeroizing<String> {
         match self {
             Self::Text(bytes) => match std::str::from_utf8(bytes) {
@@ -67,7 +67,7 @@ impl Value {
         }
     }
 
-    /// The value in YAML, on one line. Except for bytes that are no text it is JSON, too.
+    /// Formats the value as single-line YAML. Except for non-UTF-8 bytes, this is also valid JSON.
     pub(crate) fn written(&self) -> Zeroizing<String> {
         match self {
             Self::Text(bytes) => match std::str::from_utf8(bytes) {
@@ -87,7 +87,7 @@ impl Value {
     }
 }
 
-/// Numbers in the notations of YAML 1.1 and 1.2.
+/// Parses a number in any YAML 1.1 or 1.2 notation.
 fn number(text: &str) -> Option<Value> {
     if !text.starts_with(|c: char| c.is_ascii_digit() || matches!(c, '+' | '-' | '.')) {
         return None;
@@ -112,7 +112,7 @@ fn number(text: &str) -> Option<Value> {
     Some(Value::Fraction(number))
 }
 
-/// A text in quotes that YAML and JSON read alike.
+/// Quotes text so that YAML and JSON read it identically.
 fn quoted(text: &str) -> Zeroizing<String> {
     let is_special = |c: char| {
         c.is_control()
@@ -121,7 +121,7 @@ fn quoted(text: &str) -> Zeroizing<String> {
                 '"' | '\\' | '\u{2028}' | '\u{2029}' | '\u{feff}' | '\u{fffe}' | '\u{ffff}'
             )
     };
-    // As long as it can get: growing would leave copies behind.
+    // Allocate the maximum size up front: reallocating would leave plaintext copies in memory.
     let specials = text.chars().filter(|c| is_special(*c)).count();
     let mut quoted = Zeroizing::new(String::with_capacity(text.len() + 5 * specials + 2));
     quoted.push('"');

@@ -1,4 +1,5 @@
-//! Through all values of a file in their order: decrypts them, checks them, and notes what to write.
+//! Walks all values of a file in order, decrypting and verifying them and collecting the text
+//! edits.
 
 use base64::{Engine, engine::general_purpose::STANDARD};
 use sha2::{Digest, Sha256, Sha512};
@@ -13,29 +14,29 @@ use crate::{
     value::Value,
 };
 
-/// The key of a document that holds what SOPS says about it.
+/// The top-level key of the SOPS metadata.
 pub(crate) const HEADER: &str = "sops";
 
-/// What decrypting needs and what it has found so far.
+/// The state of a decryption pass.
 pub(crate) struct Walk<'a> {
     key: &'a DataKey,
     header: &'a Header<'a>,
     digest: Sha512,
     path: Vec<Step<'a>>,
     changes: Vec<Change>,
-    /// What was encrypted.
+    /// The decrypted values.
     values: Vec<Zeroizing<String>>,
-    /// How a value is written; none when the file cannot have it.
+    /// Formats a value. Returns `None` if the file type cannot represent it.
     write: fn(&Value) -> Option<Zeroizing<String>>,
 }
 
-/// A part of the way to a value.
+/// A segment of the path to a value.
 enum Step<'a> {
     Key(&'a str),
     Item(usize),
 }
 
-/// What a value turned out to be.
+/// The kind of a visited node.
 #[derive(PartialEq)]
 enum Found {
     Value,
@@ -43,7 +44,7 @@ enum Found {
 }
 
 impl<'a> Walk<'a> {
-    /// The beginning of a file.
+    /// Starts a walk over a file.
     pub(crate) fn new(
         key: &'a DataKey,
         header: &'a Header<'a>,
@@ -57,7 +58,7 @@ impl<'a> Walk<'a> {
         Self { key, header, digest, path, changes, values, write }
     }
 
-    /// Goes through a document and takes its `sops` mapping away.
+    /// Walks a document and removes its `sops` mapping.
     pub(crate) fn document(&mut self, root: &'a Node<'_>) -> Result<(), Error> {
         let (entries, flow) = match &root.content {
             Content::Map(entries, flow) => (entries, *flow),
@@ -68,7 +69,8 @@ impl<'a> Walk<'a> {
         for (index, entry) in entries.iter().enumerate() {
             if entry.key == HEADER {
                 let next = entries.get(index + 1).map(|next| next.start);
-                // The last entry takes the comma before it along: in JSON there must be none.
+                // For the last entry, also remove the preceding comma, because JSON forbids a
+                // trailing one.
                 let before = index.checked_sub(1).filter(|_| flow && next.is_none());
                 let start = before.map_or(entry.start, |before| entries[before].value.span.end);
                 let span = start..entry.value.span.end;
@@ -80,7 +82,7 @@ impl<'a> Walk<'a> {
         Ok(())
     }
 
-    /// What to change in the text, and what was encrypted, unless it was altered since.
+    /// Verifies the MAC, and returns the text edits and the decrypted values.
     pub(crate) fn finish(self) -> Result<(Vec<Change>, Vec<Zeroizing<String>>), Error> {
         let found = format!("{:X}", self.digest.finalize());
         match self.key.open(self.header.digest, self.header.written_at) {
@@ -135,7 +137,7 @@ impl<'a> Walk<'a> {
             return Ok(Found::Value);
         }
         if !sealed {
-            // Nothing and empty texts are not worth encrypting.
+            // SOPS does not encrypt null or empty strings.
             let is_empty = match &node.content {
                 Content::Plain(text) => Value::of_plain(text).is_none(),
                 _ => text.is_empty(),
@@ -157,7 +159,7 @@ impl<'a> Walk<'a> {
         }
     }
 
-    /// The keys that lead to the current value. Numbers of lists have no part in what SOPS does.
+    /// Returns the keys on the path to the current value. SOPS ignores list indexes.
     fn keys(&self) -> impl Iterator<Item = &'a str> {
         self.path.iter().filter_map(|step| match step {
             Step::Key(key) => Some(*key),
@@ -173,7 +175,7 @@ impl<'a> Walk<'a> {
         }
     }
 
-    /// The way to the current value for messages: `spec.envs[0]`.
+    /// Formats the path to the current value for messages: `spec.envs[0]`.
     fn shown(&self) -> String {
         let mut shown = String::new();
         for step in &self.path {
@@ -183,12 +185,12 @@ impl<'a> Walk<'a> {
                 Step::Item(index) => shown.push_str(&format!("[{index}]")),
             }
         }
-        // Messages are one line, whatever keys hold.
+        // Messages must stay on one line, whatever the keys contain.
         shown.replace(char::is_control, " ")
     }
 }
 
-/// A value that was never encrypted; `None` for nothing.
+/// Parses an unencrypted value. Returns `None` for null.
 fn plain(node: &Node<'_>) -> Result<Option<Value>, Fault> {
     Ok(match &node.content {
         Content::Plain(text) => Value::of_plain(text),

@@ -1,4 +1,4 @@
-//! A file that was changed without `sops` is refused, and the place is named where it can be.
+//! Tests that a file modified without `sops` is rejected, with the position where possible.
 
 use smr_sops::{Error, KeyError, Keys, decrypt, is_encrypted};
 
@@ -6,7 +6,7 @@ mod support;
 
 use support::{data, file, ours};
 
-/// The file with the first `from` replaced.
+/// Returns the file with the first `from` replaced.
 fn changed(name: &str, from: &str, to: &str) -> String {
     let text = file(name);
     assert!(text.contains(from), "`{from}` is not in `{name}`");
@@ -68,7 +68,7 @@ fn values_that_were_removed_or_swapped_are_noticed() {
 fn a_value_that_is_not_encrypted_is_protected_as_well() {
     let text = changed("definitions.yaml", "port: 8080", "port: 8081");
     assert!(matches!(refused(&text), Error::Altered));
-    // Unless whoever encrypted it chose otherwise.
+    // The exception is a file whose MAC covers only the encrypted values.
     let text = changed("some.yaml", "name: database", "name: cache");
     assert_eq!(data(&decrypt(&text, &ours()).expect("not checked"))[0]["meta"]["name"], "cache");
 }

@@ -1,4 +1,4 @@
-//! Files that the program `sops` wrote are read as it reads them.
+//! Tests that files written by `sops` decrypt as they do with `sops`.
 
 use smr_sops::{Error, Keys, decrypt, is_encrypted};
 
@@ -35,11 +35,12 @@ fn everything_stays_on_its_line() {
                 || is_header && before != "---" && before != "}";
             match before.split_once("ENC[") {
                 _ if is_header => assert!(matches!(after.trim(), "" | "#"), "{name}: {after}"),
-                // The last entry before the header has no comma any more: JSON wants none.
+                // The last entry before the header loses its comma, because JSON forbids a trailing
+                // one.
                 None => {
                     assert_eq!(before.trim_end_matches(','), after.trim_end_matches(','), "{name}")
                 }
-                // Comments are left out; in lists they are written as items.
+                // Comments are dropped. In lists, SOPS stores them as items.
                 Some((begin, _)) if after.trim() == "#" => {
                     assert!(begin.ends_with("- ") || begin.trim() == "#", "{name}");
                 }

@@ -1,4 +1,4 @@
-//! Variables, INI and files of other kinds, as `sops` writes them.
+//! Dotenv, INI and other file types, as written by `sops`.
 
 use smr_sops::{Error, decrypt_file, has_encrypted_value, is_encrypted};
 

@@ -1,4 +1,4 @@
-//! What other programs than `sops`, or other versions of it, make of such files.
+//! Variants of the format written by other programs or other `sops` versions.
 
 use std::time::{Duration, Instant};
 

@@ -1,4 +1,4 @@
-//! What the tests share: keys, files that `sops` 3.11 wrote, and a small encryptor for what it does not write.
+//! Shared test support: keys, files written by `sops` 3.11, and a small encryptor for other cases.
 
 #![allow(dead_code, reason = "each test uses a part")]
 
@@ -8,7 +8,7 @@ use serde_json::Value;
 use sha2::{Digest, Sha512};
 use smr_sops::Keys;
 
-/// The key of `some.yaml`.
+/// The data key of `some.yaml`.
 const DATA_KEY: [u8; 32] = [
     40, 46, 187, 148, 179, 96, 27, 242, 129, 34, 9, 15, 27, 38, 162, 191, 9, 1, 118, 250, 96, 112,
     113, 10, 36, 220, 53, 88, 245, 22, 188, 127,
@@ -28,12 +28,12 @@ pub(crate) fn file(name: &str) -> String {
     std::fs::read_to_string(format!("tests/files/{name}")).expect("a file of the tests")
 }
 
-/// All documents of a text.
+/// Parses all documents of a text.
 pub(crate) fn data(text: &str) -> Vec<Value> {
     serde_saphyr::from_multiple(text).unwrap_or_else(|error| panic!("{error}\n{text}"))
 }
 
-/// One value, encrypted for its place: `spec:password:`.
+/// Encrypts a value for a path such as `spec:password:`.
 pub(crate) fn seal(value: &[u8], kind: &str, place: &str) -> String {
     let nonce = [7; 32];
     let mut bytes = value.to_vec();
@@ -44,12 +44,12 @@ pub(crate) fn seal(value: &[u8], kind: &str, place: &str) -> String {
     format!("ENC[AES256_GCM,data:{data},iv:{nonce},tag:{tag},type:{kind}]")
 }
 
-/// A whole file: the body, and what is counted into its digest.
+/// Builds a file from its body and the bytes that its MAC covers.
 pub(crate) fn sealed(body: &str, counted: &[u8]) -> String {
     format!("{body}{}", header(counted))
 }
 
-/// The `sops` mapping alone.
+/// Builds only the `sops` mapping.
 pub(crate) fn header(counted: &[u8]) -> String {
     let age = file("some.yaml");
     let age =
@@ -59,7 +59,7 @@ pub(crate) fn header(counted: &[u8]) -> String {
     format!("sops:\n{age}    lastmodified: \"{WRITTEN_AT}\"\n    mac: {digest}\n")
 }
 
-/// What SOPS says about a file without nesting, with this before each name.
+/// Builds the header of a flat file, with `prefix` before each name.
 pub(crate) fn flat_header(prefix: &str, counted: &[u8]) -> String {
     let header = &data(&header(counted))[0]["sops"];
     let text = |value: &Value| value.as_str().expect("a text").replace('\n', "\\n");
@@ -76,7 +76,7 @@ pub(crate) fn flat_header(prefix: &str, counted: &[u8]) -> String {
     lines
 }
 
-/// A JSON file with one value.
+/// Builds a JSON file with one value.
 pub(crate) fn sealed_json(key: &str, value: &[u8]) -> String {
     let header = &data(&header(value))[0]["sops"];
     let value = seal(value, "str", &format!("{key}:"));
