@@ -1,4 +1,4 @@
-//! Compose files as definitions: how they are recognised, and their projects as texts.
+//! Detects Compose files and converts their projects to definitions.
 
 use std::{
     collections::BTreeMap,
@@ -12,29 +12,30 @@ use crate::{
     project_files::ProjectFiles, render::assignment,
 };
 
-/// What decides besides the files of a project.
+/// Options for reading a Compose project.
 #[derive(Debug, Clone, Default)]
 pub struct Compose {
-    /// Name of the project, before all others.
+    /// The project name, which overrides all other sources.
     pub project_name: Option<String>,
-    /// Name of the directory, if it is another one than that of the files; the last resort for the project's name.
+    /// A directory name to use instead of the actual one, as the last fallback for the project
+    /// name.
     pub directory_name: Option<String>,
-    /// Profiles whose services run.
+    /// The active profiles.
     pub profiles: Vec<String>,
-    /// Variables of the environment.
+    /// Environment variables.
     pub environment: BTreeMap<String, String>,
-    /// Whether the node that gets the definitions is on this machine.
+    /// Whether the target node is on this machine.
     pub local: bool,
-    /// Whether the files are third-party ones, of a repository, an archive or a pack: they can name no files outside of
-    /// the directory that is read.
+    /// Whether the files are untrusted (from a repository, archive or pack). They then cannot refer
+    /// to files outside the directory being read.
     pub closed: bool,
     /// Whether comments are kept.
     pub comments: bool,
-    /// How much a project may be. The same files have the same result on every node.
+    /// Limits on the size of a project. The same files give the same result on every node.
     pub budget: Budget,
 }
 
-/// Whether a text is a Compose file: it has services, and no kind.
+/// Returns whether the text is a Compose file: it has `services` and no `kind`.
 pub fn is_compose(text: &str) -> bool {
     let has = |name: &str| {
         text.lines().any(|line| {
@@ -47,7 +48,7 @@ pub fn is_compose(text: &str) -> bool {
     has("services") && !has("kind")
 }
 
-/// Whether a file is a Compose file, by its name or by what is in it.
+/// Returns whether a file is a Compose file, by its name or its content.
 pub fn is_compose_file(path: &Path) -> bool {
     let name = file::name(path);
     let is_named =
@@ -55,10 +56,10 @@ pub fn is_compose_file(path: &Path) -> bool {
     path.is_file() && (is_named || file::read_text(path).is_ok_and(|text| is_compose(&text)))
 }
 
-/// Whether a path is a Compose file, or a directory with one.
+/// Returns whether a path is a Compose file or a directory that contains one.
 pub fn is_project(path: &Path) -> bool {
     if path.is_dir() {
-        // A wrong `COMPOSE_FILE` is reported when the project is read.
+        // An invalid `COMPOSE_FILE` is reported when the project is read.
         let found = ProjectFiles::find(path, &[], &Compose::default(), None, &Ok);
         !found.is_ok_and(|files| files.paths.is_empty())
     } else {
@@ -66,10 +67,10 @@ pub fn is_project(path: &Path) -> bool {
     }
 }
 
-/// Reads the project of one or several Compose files; later ones override earlier ones.
+/// Reads a project from one or more Compose files. Later files override earlier ones.
 ///
 /// # Errors
-/// Mistakes in the files, with their places.
+/// Errors in the files, with their positions.
 pub fn read_project(
     paths: &[PathBuf],
     set: &[String],
@@ -80,12 +81,12 @@ pub fn read_project(
     read_project_in(folder.as_ref(), paths, set, compose, decrypt)
 }
 
-/// The directory of the first file: relative paths begin there.
+/// Returns the directory of the first file, which is the base of relative paths.
 fn parent(paths: &[PathBuf]) -> &Path {
     paths.first().and_then(|path| path.parent()).unwrap_or(Path::new(""))
 }
 
-/// As [`read_project`]; a third-party project reads files of the folder `only`.
+/// Works like [`read_project`], but confines an untrusted project to the directory `only`.
 pub(crate) fn read_project_in(
     only: Option<&Folder>,
     paths: &[PathBuf],
@@ -107,7 +108,7 @@ pub(crate) fn read_project_in(
     }
 }
 
-/// Reads the project of a text that has no files beside it.
+/// Reads a project from a standalone text that has no directory.
 ///
 /// # Errors
 /// As [`read_project`].
@@ -117,7 +118,7 @@ pub fn read_project_text(piece: Piece, set: &[String], compose: &Compose) -> Res
     project(&[path], set, compose, "", &memory)
 }
 
-/// What the reader of Compose files is told, for a project in a directory of this name.
+/// Builds the Compose loader's options for a project in a directory of this name.
 pub(crate) fn options(
     set: &[String],
     compose: &Compose,

@@ -1,4 +1,4 @@
-//! A directory: a pack, or plain definitions.
+//! Reads a directory that holds a pack, a Compose project or plain definitions.
 
 use std::path::Path;
 
@@ -11,52 +11,52 @@ use crate::{
     render::render,
 };
 
-/// Makes a readable text of one that may be encrypted.
+/// A function that decrypts a text if it is encrypted.
 pub type Decrypt<'d> = dyn Fn(Piece) -> Result<Piece, Error> + 'd;
 
-/// What was read.
+/// The result of reading definitions.
 #[derive(Debug, Default)]
 pub struct Found {
-    /// The texts, in byte order of the names of their files.
+    /// The texts, in byte order of their file names.
     pub pieces: Vec<Piece>,
-    /// What was probably not meant.
+    /// Warnings about likely errors.
     pub warnings: Vec<String>,
-    /// What is good to know.
+    /// Informational notes.
     pub notes: Vec<String>,
-    /// Kind and name of the object of each text, if the texts were made of a Compose file.
+    /// Kind and name of the object in each text, if the texts were converted from a Compose file.
     pub objects: Vec<(String, String)>,
     /// Names of `containers` objects of the Compose project whose profile is not active.
     pub inactive: Vec<String>,
 }
 
-/// Whether a directory has a `Pack.yaml`.
+/// Returns whether a directory has a `Pack.yaml`.
 pub fn is_pack(dir: &Path) -> bool {
     file::named(dir, "Pack").is_some()
 }
 
-/// Whether a file is one of the definitions of a pack.
+/// Returns whether a file is one of the definitions of a pack.
 pub fn is_in_pack(path: &Path) -> bool {
     let definitions = path.parent().filter(|dir| dir.ends_with("definitions"));
     let pack = definitions.and_then(Path::parent);
-    // Of `definitions/web.yaml` the pack is the current directory.
+    // For `definitions/web.yaml`, the pack is the current directory.
     let here = |dir: &Path| if dir.as_os_str().is_empty() { ".".into() } else { dir.to_owned() };
     pack.is_some_and(|dir| is_pack(&here(dir)))
 }
 
-/// Reads a pack, rendered with its variables and the assignments `set`, the project of a Compose file, or a plain
-/// directory of definitions as it is.
+/// Reads a directory. A pack is rendered with its variables and the assignments in `set`, a Compose
+/// project is converted, and plain definitions are returned unchanged.
 ///
 /// # Errors
-/// Half a pack, files that cannot be read, variables or templates that are wrong.
+/// An incomplete pack, unreadable files, or invalid variables or templates.
 pub fn read_dir(dir: &Path, set: &[String], now: jiff::Timestamp) -> Result<Found, Error> {
     read_encrypted_dir(dir, set, now, &Compose::default(), &|piece| Ok(piece))
 }
 
-/// As [`read_dir`], for files of which some are encrypted: `decrypt` gets the text of each before anything is done
-/// with it, so that nothing decrypted is ever on disk.
+/// Works like [`read_dir`] for files that may be encrypted. `decrypt` receives the text of each
+/// file first, so plaintext is never written to disk.
 ///
 /// # Errors
-/// As [`read_dir`], and whatever `decrypt` says.
+/// As [`read_dir`], and any error from `decrypt`.
 pub fn read_encrypted_dir(
     dir: &Path,
     set: &[String],

@@ -12,25 +12,25 @@ use smr_compose::{Entry, Files, Private};
 
 use crate::{Error, Piece, directory::Decrypt, folder::Folder};
 
-/// Largest file that is read. More is refused by what is done with it.
+/// Maximum size of a file to read. Later stages would reject anything larger.
 pub(crate) const LARGEST: u64 = 32 << 20;
 
-/// Why a third-party project cannot read a file.
+/// The error message for a file that an untrusted project may not read.
 const OUTSIDE: &str = "is outside of the directory of the project";
 
-/// Files of a directory and, unless it is closed, all others.
+/// File access for a project, confined to its directory if it is untrusted.
 pub(crate) struct Disk<'a> {
-    /// The directory with its absolute path, and as it was named.
+    /// The directory as an absolute path, and as the user gave it.
     named: (PathBuf, PathBuf),
-    /// The only folder whose files are read.
+    /// The directory to which reads are confined, if any.
     only: Option<&'a Folder>,
     decrypt: &'a Decrypt<'a>,
-    /// Why a file could not be decrypted.
+    /// The first decryption error.
     pub(crate) failure: RefCell<Option<Error>>,
 }
 
 impl<'a> Disk<'a> {
-    /// The files as seen from `dir`. `only` is the folder of a third-party project.
+    /// Creates file access relative to `dir`. `only` confines an untrusted project.
     pub(crate) fn new(
         dir: &Path,
         only: Option<&'a Folder>,
@@ -43,12 +43,12 @@ impl<'a> Disk<'a> {
         Ok(Self { named: (absolute, dir.to_owned()), only, decrypt, failure })
     }
 
-    /// The directory with its absolute path.
+    /// Returns the absolute path of the directory.
     pub(crate) fn dir(&self) -> &Path {
         &self.named.0
     }
 
-    /// Whether a path leads to a place that may be looked at.
+    /// Returns whether a path may be accessed.
     fn is_allowed(&self, path: &Path) -> bool {
         self.only.is_none_or(|only| only.has(path))
     }
@@ -70,7 +70,7 @@ impl Files for Disk<'_> {
                 return Ok(None);
             }
             Err(error) => return Err(format!("cannot be read: {error}")),
-            // The usual way to say that there are no variables.
+            // `/dev/null` is the usual way to specify no variables.
             Ok(metadata) if !metadata.is_file() && is_null_device(path) => Vec::new(),
             Ok(metadata) if !metadata.is_file() => return Err("is not a file".to_owned()),
             Ok(metadata) if metadata.len() > LARGEST => {
@@ -109,7 +109,7 @@ impl Files for Disk<'_> {
         }
         let mode = metadata.permissions().mode();
         let (owner, group) = (metadata.uid(), metadata.gid());
-        // Third-party files were unpacked here for a moment: their modes are ours.
+        // Untrusted files were unpacked temporarily, so their modes are ours, not the author's.
         let is_private = self.only.is_none() && mode & 0o004 == 0;
         let private = is_private.then_some(Private { owner, group, mode: mode & 0o777 });
         Entry::File { size: metadata.len(), executable: mode & 0o100 != 0, private }

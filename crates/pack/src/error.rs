@@ -1,38 +1,38 @@
-//! Why definitions cannot be read.
+//! Errors from reading definitions.
 
 use std::{io, path::PathBuf};
 
-/// Why definitions cannot be read.
+/// The reason definitions cannot be read.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
-    /// A pack without one of its parts.
+    /// A pack lacks a required file or directory.
     #[error("`{}` is missing; `{}` is not a pack", missing.display(), dir.display())]
     NotAPack {
         /// The directory.
         dir: PathBuf,
-        /// What is missing.
+        /// The missing path.
         missing: PathBuf,
     },
-    /// Variables that are wrong.
+    /// Invalid pack variables.
     #[error("mistakes in the variables of the pack: {}", issues.join("; "))]
     Variables {
-        /// The mistakes, one line each.
+        /// The errors, one line each.
         issues: Vec<String>,
     },
-    /// Mistakes in Compose files, or in what they name.
+    /// Errors in Compose files or in the files they refer to.
     #[error("{}", issues.join("; "))]
     Compose {
-        /// The mistakes, one line each.
+        /// The errors, one line each.
         issues: Vec<String>,
     },
-    /// Something that is no `KEY=VALUE`.
+    /// An assignment is not of the form `KEY=VALUE`.
     #[error("`{text}` is not an assignment")]
     Assignment {
-        /// What was given.
+        /// The assignment as given.
         text: String,
     },
-    /// More than any node takes.
+    /// The input is larger than any node accepts.
     #[error("`{what}` is larger than 1 GiB: this is no definition")]
     TooLarge {
         /// The file.
@@ -43,10 +43,10 @@ pub enum Error {
     Template {
         /// The file.
         file: String,
-        /// Why.
+        /// The cause.
         source: Box<smr_template::Error>,
     },
-    /// A pack whose files together cost more than one that is of use.
+    /// The files of a pack together exceed the rendering budget.
     #[error(
         "{file}: the definitions of the pack take too many steps or become more than 256 MiB; split the pack"
     )]
@@ -59,7 +59,7 @@ pub enum Error {
     Encrypted {
         /// The file.
         file: String,
-        /// Why.
+        /// The cause.
         why: String,
     },
     /// A file that cannot be read.
@@ -67,10 +67,10 @@ pub enum Error {
     Read {
         /// The file.
         path: PathBuf,
-        /// Why.
+        /// The cause.
         source: io::Error,
     },
-    /// Standard input that cannot be read.
+    /// Standard input could not be read.
     #[error("cannot read standard input")]
     Stdin(#[source] io::Error),
 }

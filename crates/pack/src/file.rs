@@ -1,4 +1,4 @@
-//! Files as texts, and which files of a directory are meant.
+//! Reads files as text, and selects the definition files in a directory.
 
 use std::{
     fs::{self, File},
@@ -10,13 +10,13 @@ use smr_model::{FileName, decode_text};
 
 use crate::{Error, Piece};
 
-/// Most that the largest `api.body_limit` lets through.
+/// Maximum input size, equal to the largest possible `api.body_limit`.
 const LARGEST: u64 = 1 << 30;
 
-/// Most files that are looked at to say which of them are left out.
+/// Maximum number of entries examined when looking for skipped files to warn about.
 const LOOKED_AT: usize = 1000;
 
-/// A file with definitions.
+/// Reads a file of definitions.
 ///
 /// # Errors
 /// As [`read_text`].
@@ -24,21 +24,21 @@ pub fn piece(path: &Path) -> Result<Piece, Error> {
     Ok(Piece::new(path.display().to_string(), read_text(path)?))
 }
 
-/// The text of a file, in whatever encoding it says it is.
+/// Reads a text file in the encoding that it declares.
 ///
 /// # Errors
-/// It cannot be read, is larger than 1 GiB, or is no text.
+/// When the file is unreadable, larger than 1 GiB, or not text.
 pub fn read_text(path: &Path) -> Result<String, Error> {
     let failed = |source| Error::Read { path: path.to_owned(), source };
     let file = File::open(path).map_err(failed)?;
-    // Before anything is read: what is so large is an image of a disk.
+    // Check the size before reading: such a large file is probably a disk image.
     if file.metadata().is_ok_and(|metadata| metadata.is_file() && metadata.len() > LARGEST) {
         return Err(Error::TooLarge { what: path.display().to_string() });
     }
     read(file, &path.display().to_string(), failed)
 }
 
-/// What is given on standard input.
+/// Reads definitions from standard input.
 ///
 /// # Errors
 /// As [`read_text`].
@@ -55,17 +55,17 @@ fn read(from: impl Read, name: &str, failed: impl Fn(io::Error) -> Error) -> Res
     decode_text(bytes).map_err(|why| failed(io::Error::new(io::ErrorKind::InvalidData, why)))
 }
 
-/// What a directory holds.
+/// The classified contents of a directory.
 #[derive(Debug, Default)]
 pub(crate) struct Listing {
     /// Files with definitions, in byte order of their names.
     pub definitions: Vec<PathBuf>,
-    /// Files that may be meant too, each with the reason why it is left out.
+    /// Skipped files that the user may have meant to include, each with the reason.
     pub left_out: Vec<(PathBuf, String)>,
 }
 
 impl Listing {
-    /// Lists a directory, which may be that of the definitions of a pack.
+    /// Lists a directory, which may be the `definitions` directory of a pack.
     pub(crate) fn of(dir: &Path, inside_pack: bool) -> Result<Self, Error> {
         let mut listing = Self::default();
         let mut inner = Vec::new();
@@ -77,7 +77,7 @@ impl Listing {
                     let reason = "its name does not end in `.yaml`, `.yml` or `.json`; rename it";
                     listing.left_out.push((path, reason.to_owned()));
                 }
-                // Hidden files are mostly those of file managers and editors.
+                // Most hidden files belong to file managers and editors, so check the content.
                 (false, FileName::Other) if is_hidden_definition(&path) => {
                     listing.definitions.push(path);
                 }
@@ -105,7 +105,7 @@ fn is_hidden_definition(path: &Path) -> bool {
     visible == Some(FileName::Definitions) && has_definitions(path)
 }
 
-/// The first file with definitions in a directory or below it.
+/// Finds the first file with definitions in a directory or its subdirectories.
 fn first_inside(dir: &Path) -> Option<PathBuf> {
     let mut open = vec![dir.to_owned()];
     let mut looked_at = 0;
@@ -127,7 +127,7 @@ fn first_inside(dir: &Path) -> Option<PathBuf> {
     None
 }
 
-/// Whether a file has a line that says a kind; others with the same ending are not ours.
+/// Returns whether a file has a `kind:` line. Other files with the same extension are unrelated.
 pub(crate) fn has_definitions(path: &Path) -> bool {
     read_text(path).is_ok_and(|text| {
         let mut lines =
@@ -139,7 +139,7 @@ pub(crate) fn has_definitions(path: &Path) -> bool {
     })
 }
 
-/// The paths in a directory, in byte order of their names.
+/// Lists the paths in a directory, in byte order of their names.
 fn entries(dir: &Path) -> Result<Vec<PathBuf>, Error> {
     let failed = |source| Error::Read { path: dir.to_owned(), source };
     let entries = fs::read_dir(dir).map_err(failed)?;
@@ -149,17 +149,17 @@ fn entries(dir: &Path) -> Result<Vec<PathBuf>, Error> {
     Ok(paths)
 }
 
-/// What is said of a file that may be meant and is left out.
+/// Formats the warning for a skipped file.
 pub(crate) fn left_out((path, reason): &(PathBuf, String)) -> String {
     format!("`{}` is left out: {reason}", path.display())
 }
 
-/// The last element of a path.
+/// Returns the last component of a path.
 pub(crate) fn name(path: &Path) -> String {
     path.file_name().map(|name| name.to_string_lossy().into_owned()).unwrap_or_default()
 }
 
-/// The file of a directory with this name, however its letters and its ending are written.
+/// Finds a YAML file by name, ignoring case and accepting `.yaml` or `.yml`.
 pub(crate) fn named(dir: &Path, wanted: &str) -> Option<PathBuf> {
     let exact = dir.join(format!("{wanted}.yaml"));
     if exact.exists() {

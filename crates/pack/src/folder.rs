@@ -1,4 +1,5 @@
-//! The folder of third-party files: a repository, an archive or a pack. No path in them makes us read anything outside of it.
+//! Confines untrusted files (from a repository, archive or pack) to their directory. No path in
+//! them can cause a read outside it.
 
 use std::{
     fs, io,
@@ -9,16 +10,16 @@ use smr_compose::resolve;
 
 use crate::{Error, Piece};
 
-/// A folder with third-party files.
+/// A directory of untrusted files.
 pub(crate) struct Folder {
-    /// Its absolute path, as it was named.
+    /// The absolute path as given.
     named: PathBuf,
-    /// Its path without links.
+    /// The canonical path, with symlinks resolved.
     real: PathBuf,
 }
 
 impl Folder {
-    /// The folder at `dir`, which the caller chose and no file in it.
+    /// Opens the directory `dir`, which must be chosen by the caller and not by any file in it.
     pub(crate) fn new(dir: &Path) -> Result<Self, Error> {
         let here = if dir.as_os_str().is_empty() { Path::new(".") } else { dir };
         let failed = |source| Error::Read { path: dir.to_owned(), source };
@@ -26,21 +27,21 @@ impl Folder {
         Ok(Self { named, real: fs::canonicalize(here).map_err(failed)? })
     }
 
-    /// Whether a path is in the folder, also where nothing is: a path outside gets the same answer whether or not there
-    /// is a file, so that nobody learns which files this machine has.
+    /// Returns whether a path, existing or not, is inside the directory. The result for an outside
+    /// path does not depend on whether it exists, so it reveals nothing about this machine's files.
     pub(crate) fn has(&self, path: &Path) -> bool {
         let Ok(absolute) = std::path::absolute(path) else { return false };
         let written = resolve(&absolute, ".");
         if !written.starts_with(&self.named) && !written.starts_with(&self.real) {
             return false;
         }
-        // Links decide as well: those of the path, or of the nearest directory above it that exists.
+        // Also resolve symlinks, in the path itself or in its nearest existing ancestor.
         let mut existing = absolute.ancestors().filter(|it| fs::symlink_metadata(it).is_ok());
         let real = existing.next().map(fs::canonicalize);
         real.is_some_and(|real| real.is_ok_and(|real| real.starts_with(&self.real)))
     }
 
-    /// Refuses a definition that was read through a link out of the folder.
+    /// Rejects a definition that was read through a symlink leading out of the directory.
     pub(crate) fn check(&self, piece: &Piece) -> Result<(), Error> {
         let path = PathBuf::from(&piece.file);
         if self.has(&path) {

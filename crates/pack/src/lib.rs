@@ -1,13 +1,15 @@
-//! Definitions in files: plain directories, Compose files, and packs, whose `{{ }}` are rendered with variables.
+//! Reads definitions from files: plain directories, Compose files, and packs, whose `{{ }}`
+//! expressions are rendered with variables.
 //!
-//! Start reading at [`read_dir`]. Whoever reads gets texts ([`Piece`]) and what to warn of; how that is told is
-//! its own business.
+//! Start reading at [`read_dir`]. The caller receives texts ([`Piece`]) and warnings, and decides
+//! how to report them.
 //!
-//! Not here: what definitions mean (`smr-model`), the template language (`smr-template`), what Compose files
-//! mean (`smr-compose`).
+//! Other crates define the meaning of definitions (`smr-model`), the template language
+//! (`smr-template`) and Compose semantics (`smr-compose`).
 //!
-//! Invariants: the same files give the same texts, whoever reads them; nothing larger than 1 GiB is read; third-party
-//! files ([`Compose::closed`]) read nothing outside of the folder that the caller named.
+//! Invariants: the same files give the same texts for every caller; nothing larger than 1 GiB is
+//! read; untrusted files ([`Compose::closed`]) cannot read anything outside the directory that the
+//! caller named.
 
 mod compose;
 mod directory;

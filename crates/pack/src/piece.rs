@@ -1,4 +1,4 @@
-//! A text with definitions, and where its lines are from.
+//! A text with definitions and its source map.
 
 use std::collections::BTreeMap;
 
@@ -8,25 +8,25 @@ use smr_model::{Parsed, SourceName, parse};
 /// A text with definitions.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Piece {
-    /// Name for messages.
+    /// The file name used in messages.
     pub file: String,
     /// YAML or JSON.
     pub text: String,
-    /// For each line the one of the file that it is from; empty when they are the same.
+    /// The source line of each line. Empty if they are the same.
     pub lines: Vec<u32>,
-    /// Columns of the file where values of a line begin, for lines that were made of something else.
+    /// For generated lines, the source column at which the value begins.
     pub columns: BTreeMap<usize, u32>,
-    /// Lines that are from other files than `file`.
+    /// The source files of lines that do not come from `file`.
     pub elsewhere: BTreeMap<usize, String>,
 }
 
 impl Piece {
-    /// A text as it is in its file.
+    /// Creates a piece from a file's unmodified text.
     pub fn new(file: String, text: String) -> Self {
         Self { file, text, ..Self::default() }
     }
 
-    /// A text of lines that were made of those of `file` and others.
+    /// Creates a piece from lines generated from `file` and possibly other files.
     pub(crate) fn of_lines(file: &str, lines: Vec<Line>) -> Self {
         let mut piece = Self::new(file.to_owned(), String::new());
         for (number, line) in (1..).zip(lines) {
@@ -44,7 +44,7 @@ impl Piece {
         piece
     }
 
-    /// Parses and validates the definitions. Issues have the places of the files that the text was made of.
+    /// Parses and validates the definitions. Issues carry positions in the source files.
     pub fn parse(&self) -> Parsed {
         let mut parsed = parse(&self.text, &SourceName::new(&self.file));
         for issue in &mut parsed.issues {
@@ -55,12 +55,12 @@ impl Piece {
         parsed
     }
 
-    /// The line of the file that a line of the text is from.
+    /// Maps a line of the text to its source line.
     pub fn line(&self, line: usize) -> usize {
         origin(&self.lines, line)
     }
 
-    /// The file, line and column that a place of the text is from.
+    /// Maps a position in the text to its source file, line and column.
     pub fn place(&self, line: usize, column: usize) -> (&str, usize, usize) {
         let file = self.elsewhere.get(&line).unwrap_or(&self.file);
         let column = self.columns.get(&line).map_or(column, |column| *column as usize);
@@ -68,7 +68,7 @@ impl Piece {
     }
 }
 
-/// The line of a file that line `line` of what was made of it is from.
+/// Maps a generated line to its source line, using the table `lines`.
 pub fn origin(lines: &[u32], line: usize) -> usize {
     let found = line.checked_sub(1).and_then(|index| lines.get(index));
     found.map_or(line, |line| *line as usize)

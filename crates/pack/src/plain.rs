@@ -1,4 +1,5 @@
-//! A plain directory whose files are in memory, as those of a commit are: no disk is needed to read them.
+//! Reads a plain directory whose files are in memory, such as those of a commit, without using the
+//! disk.
 
 use std::{
     io::{Error as IoError, ErrorKind},
@@ -10,11 +11,12 @@ use smr_model::{FileName, decode_text};
 
 use crate::{Error, Found, Piece, directory::Decrypt};
 
-/// Reads the files of `dir`, given by name and in the order of their names, as [`read_encrypted_dir`] would. `None` when
-/// they are more than definitions: a pack, the project of a Compose file, or names that need a remark.
+/// Reads the files of `dir`, given in name order, as [`read_encrypted_dir`] would. Returns `None`
+/// for anything but plain definitions: a pack, a Compose project, or file names that need a
+/// warning.
 ///
 /// # Errors
-/// A file is no text, and whatever `decrypt` says.
+/// When a file is not text, and any error from `decrypt`.
 ///
 /// [`read_encrypted_dir`]: crate::read_encrypted_dir
 pub fn read_plain_files<'f>(
@@ -48,7 +50,8 @@ pub fn read_plain_files<'f>(
 mod tests {
     use super::*;
 
-    /// What is read of these files in memory, after it was compared with what is read of them on a disk.
+    /// Reads the files in memory, asserts that reading them from disk gives the same result, and
+    /// counts the pieces.
     fn read(files: &[(&str, &str)]) -> Option<usize> {
         let dir = tempfile::tempdir().unwrap();
         for (name, text) in files {

@@ -1,4 +1,4 @@
-//! Which Compose files make a project: those of a directory, and those named one after the other.
+//! Determines which Compose files form a project, in a directory or in a list of arguments.
 
 use std::{
     collections::BTreeMap,
@@ -17,19 +17,20 @@ use crate::{
     is_compose_file,
 };
 
-/// The project of a directory.
+/// The Compose project of a directory.
 #[derive(Default)]
 pub(crate) struct ProjectFiles {
-    /// Its Compose files; none if the directory is no project.
+    /// The Compose files. Empty if the directory is not a project.
     pub(crate) paths: Vec<PathBuf>,
-    /// The directory's `.env`, if the first file is in another directory. It comes before the `.env` there.
+    /// Variables from the directory's `.env`, if the first file is in another directory. They take
+    /// precedence over the `.env` there.
     pub(crate) variables: BTreeMap<String, String>,
     pub(crate) warnings: Vec<String>,
 }
 
 impl ProjectFiles {
-    /// The files that the environment or `.env` name in `COMPOSE_FILE`, or those with the usual names. A third-party
-    /// project has to stay in its folder, `only`.
+    /// Finds the files listed in `COMPOSE_FILE` (from the environment or `.env`), or else those
+    /// with the default names. An untrusted project is confined to `only`.
     pub(crate) fn find(
         dir: &Path,
         set: &[String],
@@ -41,7 +42,8 @@ impl ProjectFiles {
         let usual = Self::with_usual_names(dir);
         let env = dir.join(".env");
         let disk = Disk::new(dir, only, decrypt)?;
-        // Beside plain definitions `.env` may belong to any other program, so it is parsed only if it names files.
+        // Next to plain definitions, `.env` may belong to another program, so parse it only if it
+        // sets `COMPOSE_FILE`.
         let line = if is_allowed(&env) { line_of_compose_file(&env) } else { None };
         let read_env = || {
             load_env(&disk.dir().join(".env"), &options(set, compose, "")?, &disk).map_err(
@@ -59,10 +61,10 @@ impl ProjectFiles {
         let list = |variables: &BTreeMap<String, String>| -> Option<Vec<PathBuf>> {
             let given = variables.get("COMPOSE_FILE")?.trim().trim_matches(['"', '\'']);
             let names = given.split(separator).filter(|name| !name.is_empty());
-            // With more than there may be, the project is refused when it is read.
+            // One file over the limit is enough for the loader to reject the project.
             Some(names.take(compose.budget.files + 1).map(|name| dir.join(name)).collect())
         };
-        // The user's shell variable may be about another project than this directory.
+        // The user's shell variable may refer to a different project.
         let from_shell = list(&compose.environment).filter(|paths| {
             if only.is_some() {
                 return paths.iter().all(|path| is_allowed(path) && path.is_file());
@@ -95,7 +97,7 @@ impl ProjectFiles {
         let mut files = Self { paths, ..Self::default() };
         if directory(&files.paths[0]) != disk.dir() {
             files.variables = read_env()?;
-            // Another name would give a project that is deployed already new, empty volumes.
+            // Honouring it would rename an already deployed project and give it new, empty volumes.
             if files.variables.remove("COMPOSE_PROJECT_NAME").is_some() {
                 files.warnings.push(format!(
                     "{}: `COMPOSE_PROJECT_NAME` counts only beside the first Compose file; write `name:` in `{}`",
@@ -125,7 +127,7 @@ impl ProjectFiles {
     }
 }
 
-/// The last line of a file that sets `COMPOSE_FILE`, even if other lines are not UTF-8.
+/// Returns the number of the last line that sets `COMPOSE_FILE`, even if other lines are not UTF-8.
 fn line_of_compose_file(env: &Path) -> Option<usize> {
     fs::metadata(env).ok().filter(|it| it.is_file() && it.len() <= crate::disk::LARGEST)?;
     let bytes = fs::read(env).ok()?;
@@ -137,15 +139,17 @@ fn line_of_compose_file(env: &Path) -> Option<usize> {
     (1..).zip(text.lines()).filter(|(_, line)| sets_it(line)).last().map(|(number, _)| number)
 }
 
-/// The absolute directory of a file.
+/// Returns the absolute directory of a file.
 fn directory(path: &Path) -> PathBuf {
     resolve(&std::path::absolute(path).unwrap_or_else(|_| path.to_owned()), "..")
 }
 
-/// Whether a Compose file continues the project of the files named before it, rather than beginning another.
+/// Returns whether a Compose file extends the project of the preceding files rather than starting a
+/// new one.
 ///
-/// One command may name several projects, and two of them may well have a service `db`. So a file of another directory
-/// needs more than that: it cannot stand alone, or it is below the first file and does not look like a project's main file.
+/// One command may name several projects, and two of them may each have a service `db`. For a file
+/// in another directory, a shared service name is therefore not enough. The file must also be
+/// unable to stand alone, or be below the first file's directory and not look like a main file.
 pub fn continues_project(earlier: &[&Path], path: &Path) -> bool {
     let Some(first) = earlier.first().filter(|it| is_compose_file(it) && is_compose_file(path))
     else {

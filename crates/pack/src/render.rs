@@ -15,8 +15,8 @@ use crate::{
 };
 
 const VARIABLES: &str = "variables";
-/// Most work for all definitions of a pack, in bytes that are read and built. Each file has a limit of its own, which thousands
-/// of small ones would reach together.
+/// Work budget for a whole pack, in bytes read and built. The per-file limit alone would not bound
+/// a pack with thousands of small files.
 const WORK: u64 = 256 << 20;
 
 /// Renders the definitions of a pack in byte order of their names.
@@ -58,7 +58,7 @@ fn render_within(
         );
         let rendered =
             smr_template::render(&piece.text, Delimiters::Pack, &context).map_err(failed)?;
-        // Each definition gets all variables.
+        // Every definition receives all variables, so charge their size each time.
         left = match left.checked_sub(rendered.work + size) {
             Some(left) => left,
             None => return Err(Error::TooMuchWork { file: piece.file }),
@@ -71,7 +71,7 @@ fn render_within(
     Ok(found)
 }
 
-/// The files that are rendered; says which are not and may be meant.
+/// Returns the files to render, and warns about skipped ones that may have been intended.
 fn files(
     definitions: &Path,
     variables: Option<&Path>,
@@ -80,7 +80,7 @@ fn files(
     let listing = Listing::of(definitions, true)?;
     let mut files = Vec::new();
     for path in listing.definitions {
-        // Files with another ending than `.yaml` may be there for other programs.
+        // Files with an extension other than `.yaml` may belong to other programs.
         let is_usual = path.extension().is_some_and(|extension| extension == "yaml");
         if Some(path.as_path()) != variables && (is_usual || has_definitions(&path)) {
             files.push(path);
@@ -90,7 +90,7 @@ fn files(
     Ok(files)
 }
 
-/// Reads variables; mistakes name places and show no lines of the file.
+/// Parses variables. Errors give positions but never quote the file.
 fn read_variables(path: &Path, text: &str) -> Result<Variables, Error> {
     let source = path.display().to_string().as_str().into();
     parse_variables(text, &source).map_err(|issues| Error::Variables {
@@ -98,14 +98,14 @@ fn read_variables(path: &Path, text: &str) -> Result<Variables, Error> {
     })
 }
 
-/// `KEY=VALUE`, with the elements of the key.
+/// Parses `KEY=VALUE`, splitting the key at dots.
 pub(crate) fn assignment(text: &str) -> Result<(Vec<&str>, &str), Error> {
     let wrong = || Error::Assignment { text: text.to_owned() };
     let (key, value) = text.split_once('=').ok_or_else(wrong)?;
     Ok((key.trim().split('.').map(str::trim).collect(), value.trim()))
 }
 
-/// Sets a variable, whatever its letter case in the file.
+/// Sets a variable, matching existing names case-insensitively.
 fn assign(variables: &mut Variables, key: &[&str], value: &str) {
     let Some((first, rest)) = key.split_first() else { return };
     let written = variables.keys().find(|name| same(name, first)).cloned();
@@ -131,12 +131,12 @@ fn same(one: &str, other: &str) -> bool {
 struct Used(BTreeSet<Vec<String>>);
 
 impl Used {
-    /// Whether a definition uses a variable, the mapping it is in, or something in it.
+    /// Returns whether a definition uses the variable, one of its parents or one of its children.
     fn has(&self, key: &[&str]) -> bool {
         self.0.iter().any(|path| path.iter().zip(key).all(|(one, other)| same(one, other)))
     }
 
-    /// Says so if an assignment is likely to mean something else than what it does.
+    /// Warns if an assignment probably does not do what the user intended.
     fn doubt(&self, key: &[&str], value: &str, written: &Variables, warnings: &mut Vec<String>) {
         let name = key.join(".");
         if !self.has(key) {

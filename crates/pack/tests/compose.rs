@@ -1,4 +1,4 @@
-//! Compose files on disk: which are found, what they may read, and where their lines are.
+//! Compose files on disk: discovery, file access limits and source positions.
 
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
@@ -46,7 +46,7 @@ fn a_directory_is_a_project_with_its_override_file_and_variables() {
     assert_eq!(found.warnings.len(), 1, "{:?}", found.warnings);
     assert!(found.warnings[0].contains("other.yaml` is left out"), "{:?}", found.warnings);
 
-    // Each line leads back to the file that it is from.
+    // Each line maps back to its source file.
     let web = found.pieces.last().unwrap();
     let line = |wanted: &str| 1 + web.text.lines().position(|it| it.contains(wanted)).unwrap();
     let main = shop.join("docker-compose.yml").display().to_string();
@@ -74,7 +74,7 @@ fn a_project_of_others_gets_no_files_of_this_machine() {
     assert!(text(&read(&shop, &closed).unwrap()).contains("a: own"));
 }
 
-/// The services of the web server, with a config made of a file.
+/// Returns the web server's services, with a config read from a file.
 fn config(file: &str) -> String {
     format!("{WEB}    configs: [a]\nconfigs:\n  a: {{file: {file}}}\n")
 }
@@ -91,7 +91,7 @@ fn a_project_of_others_does_not_choose_the_folder_that_it_may_read() {
     );
     write(&shop, &[("compose.yaml", &config(&taken)), ("inner/compose.yaml", WEB)]);
     let closed = Compose { closed: true, ..Compose::default() };
-    // A file above the project made all files below that one readable.
+    // Naming a file above the project must not make the files next to it readable.
     for named in [&*outside.display().to_string(), "../empty.yaml", "inner/../../empty.yaml"] {
         write(&shop, &[(".env", &format!("A=1\nCOMPOSE_FILE={named}:compose.yaml\n"))]);
         let refused = read(&shop, &closed).unwrap_err().to_string();
@@ -99,10 +99,10 @@ fn a_project_of_others_does_not_choose_the_folder_that_it_may_read() {
         assert!(refused.starts_with(&place), "{named}: {refused}");
         assert!(text(&read(&shop, &Compose::default()).unwrap()).contains("of this machine"));
     }
-    // So did another project, without any file of this one.
+    // Neither must naming only another project's file.
     write(&shop, &[(".env", "COMPOSE_FILE=../other/compose.yaml\n")]);
     assert!(read(&shop, &closed).is_err());
-    // Files of its own are its own, and the folder stays that of the caller.
+    // Files inside the project are allowed, and the boundary stays the caller's directory.
     write(&shop, &[(".env", "COMPOSE_FILE=inner/compose.yaml:more.yaml\n")]);
     write(&shop, &[("more.yaml", &config("./site.conf")), ("inner/site.conf", "own")]);
     assert!(text(&read(&shop, &closed).unwrap()).contains("a: own"));
@@ -110,7 +110,7 @@ fn a_project_of_others_does_not_choose_the_folder_that_it_may_read() {
     let refused = read(&shop, &closed).unwrap_err().to_string();
     assert!(refused.contains("outside of the directory"), "{refused}");
 
-    // The variable of the user's own shell is about another project.
+    // The user's shell variable refers to a different project.
     fs::remove_file(shop.join(".env")).unwrap();
     write(&shop, &[("compose.yaml", WEB)]);
     for named in [outside.display().to_string(), "compose.yaml:missing.yaml".to_owned()] {
@@ -153,7 +153,7 @@ fn no_field_of_a_project_of_others_leads_out() {
             projects.push(format!("{WEB}    volumes: ['./{file}:/x:ro']\n"));
         }
     }
-    // Whether there is a file is not said either.
+    // The error does not reveal whether a file exists.
     let missing = ["../missing", "up/missing", "./dangling", "./dangling/x", "/no/such/file"];
     projects.extend(missing.map(config));
     for project in projects {

@@ -1,4 +1,4 @@
-//! Projects of somebody else that were made to reach files beside their folder, read from a disk.
+//! Generated untrusted projects on disk that try to read files outside their directory.
 
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
@@ -17,7 +17,7 @@ mod generator;
 
 use generator::OUTSIDE;
 
-/// Everything that somebody can see of a directory that was read.
+/// Returns all observable output of reading a directory.
 fn shown(dir: &Path, compose: &Compose) -> String {
     let now = jiff::Timestamp::UNIX_EPOCH;
     match read_encrypted_dir(dir, &[], now, compose, &|piece| Ok(piece)) {
@@ -59,7 +59,7 @@ fn nothing_outside_of_the_folder_is_read_for_somebody_else() {
         let closed = Compose { closed: true, ..open.clone() };
         let text = shown(&folder, &closed);
         assert!(!text.contains(OUTSIDE), "{text}");
-        // The user's own project may read them, so this test looks for something that can be found.
+        // A trusted project may read them, which proves that this test can detect a leak.
         reached.fetch_add(usize::from(shown(&folder, &open).contains(OUTSIDE)), Ordering::Relaxed);
     });
     assert!(reached.into_inner() > 0);

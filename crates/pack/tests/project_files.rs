@@ -1,4 +1,4 @@
-//! Which files make a Compose project, and what happens when one of them cannot be read.
+//! Tests of which files form a Compose project, including unreadable ones.
 
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
@@ -21,7 +21,8 @@ fn directory(files: &[(&str, &str)]) -> TempDir {
     dir
 }
 
-/// Checks the warnings and definitions of a directory, or its error, with `COMPOSE_FILE` of the shell.
+/// Asserts a directory's warnings and definitions, or its error. `shell` is `COMPOSE_FILE` in the
+/// environment.
 #[track_caller]
 fn assert_reads(dir: &TempDir, shell: Option<&str>, expected: &str) {
     let environment =
@@ -99,7 +100,7 @@ fn an_env_file_that_is_not_utf_8_is_an_error() {
 
 #[test]
 fn an_unreadable_env_file_is_an_error_but_a_directory_or_the_null_device_is_not() {
-    // A link to itself is unreadable for root too.
+    // A symlink loop is unreadable even for root.
     for (target, expected) in [
         (".env", "error: .env: cannot be read"),
         ("venv", "user: nobody"),
