@@ -1,4 +1,4 @@
-//! The node as a member: which one it is, how it reaches the others, and what makes it stop being one.
+//! The node's cluster membership: its identity, its peer connections, registration and removal.
 
 use std::{
     sync::{Arc, OnceLock},
@@ -33,25 +33,25 @@ use crate::{
     transport::LatePeers,
 };
 
-/// Pause before something that failed is tried again.
+/// Delay before a retry.
 const RETRY: Duration = Duration::from_secs(1);
-/// A node that waits to be let in says so this often.
+/// Interval between log messages while a joining node waits for the cluster state.
 const REMINDER: Duration = Duration::from_secs(10);
-/// How long a node waits at its start for what the cluster says of it.
+/// How long startup waits for the result of the node's registration.
 const EARLY: Duration = Duration::from_secs(3);
-/// How long other nodes' requests may go on when the node stops.
+/// Grace period for peer requests at shutdown.
 const GRACE: Duration = Duration::from_secs(2);
 
-/// Set when this node must stop: it is not, or no longer, the member it takes itself for.
+/// Set when this node must stop because it is not, or is no longer, the member it claims to be.
 pub(crate) type Fatal = watch::Sender<Option<Doom>>;
 
-/// Who this node is: as it was told before, by joining, or as the founder of a cluster of its own.
+/// Determines this node's identity: loads its record, or else joins a cluster or founds a new one.
 pub(crate) async fn who(config: &Config) -> anyhow::Result<NodeRecord> {
     let data = &config.data.dir;
     let has_store = store_dir(config).exists();
     if let Some(record) = NodeRecord::load(data)? {
         match config.node.id.filter(|id| *id != record.id) {
-            // The cluster gives out ids; a node that was let in once must not be locked out by its own
+            // The cluster assigns IDs. A node that has joined must not be locked out by its own
             // configuration.
             Some(id) if record.joined => tracing::warn!(
                 configured = id,
@@ -96,14 +96,14 @@ pub(crate) struct Links {
     pub(crate) engine: Arc<OnceLock<watch::Receiver<EngineStatus>>>,
     pub(crate) images: Arc<OnceLock<OwnImages>>,
     pub(crate) names: Arc<OnceLock<Answered>>,
-    /// What other members say against this node.
+    /// Other members' claims that this node was removed or is a copy.
     pub(crate) claims: RemovalClaims,
     listener: Option<Listener>,
-    /// Ends when it is dropped.
+    /// The startup registration task, aborted on drop.
     introduction: JoinSet<()>,
 }
 
-/// Begins to talk to other nodes and to answer them.
+/// Creates the peer client and starts the peer listener.
 pub(crate) fn link(
     config: &Config,
     identity: &Identity,
@@ -119,7 +119,7 @@ pub(crate) fn link(
         deadlines: Deadlines { raft: election, ..Deadlines::default() },
         run: Some(run(identity)),
     });
-    // Before there is any state: who was there when this node joined.
+    // Until there is local state, use the members from the time this node joined.
     peers.set_members(identity.record.members.clone());
     let circle = Circle::new(peers.clone(), identity, run(identity));
     circle.refresh(control)?;
@@ -182,19 +182,19 @@ pub(crate) fn link(
     Ok(links)
 }
 
-/// Which run of the node this is.
+/// Returns the current run of this node.
 fn run(identity: &Identity) -> Run {
     Run { epoch: identity.record.epoch, instance: identity.instance.clone() }
 }
 
-/// Where other nodes reach this one.
+/// Returns the address at which other nodes reach this one.
 fn address(config: &Config, listener: Option<&Listener>) -> String {
     let bound = listener.and_then(|listener| listener.addresses().first().copied());
     bound.map_or_else(String::new, |bound| config.cluster.address_with(bound.port()))
 }
 
 impl Links {
-    /// Answers no other node any more.
+    /// Stops serving other nodes.
     pub(crate) async fn shutdown(mut self) {
         self.introduction.shutdown().await;
         if let Some(listener) = self.listener {
@@ -203,7 +203,7 @@ impl Links {
     }
 }
 
-/// A configuration is made anew for each connection, because certificates and authorities change.
+/// Builds a new TLS configuration for each connection, because certificates and CAs change.
 fn client_tls(tls: &Arc<TlsMaterial>) -> ClientTls {
     let tls = Arc::clone(tls);
     Arc::new(move |id| tls.peer_client_config(ExpectedPeer::Node(id)))
@@ -214,7 +214,7 @@ fn server_tls(tls: &Arc<TlsMaterial>) -> anyhow::Result<ServerTls> {
     Ok(Arc::new(move || Arc::clone(&config)))
 }
 
-/// What this node says of itself.
+/// Returns the facts that this node registers about itself.
 pub(crate) fn facts(config: &Config, identity: &Identity, peer: String) -> MemberFacts {
     MemberFacts {
         name: identity.record.name.clone(),
@@ -226,8 +226,8 @@ pub(crate) fn facts(config: &Config, identity: &Identity, peer: String) -> Membe
     }
 }
 
-/// Begins the cluster, if this node is to be its first member and it is not there yet, or is of the time
-/// when there were no members.
+/// Bootstraps the cluster with this node as its first member, if the cluster does not exist yet or
+/// its data predates member records.
 pub(crate) async fn found(
     identity: &Identity,
     control: &Control,
@@ -242,10 +242,10 @@ pub(crate) async fn found(
     identity.store_authorities(control).await
 }
 
-/// Waits until the state of the cluster has come to a node that just joined.
+/// Waits until a newly joined node has received the cluster state.
 ///
 /// # Errors
-/// What a member says that refuses this node.
+/// Fails if a member rejects this node.
 pub(crate) async fn wait_for_state(store: &Store, peers: &Peers) -> anyhow::Result<()> {
     let mut removals = peers.removals();
     let mut changes = Reflector::new(store, [KeyRange::key(keyspace::AUTHORITIES)]);
@@ -254,7 +254,7 @@ pub(crate) async fn wait_for_state(store: &Store, peers: &Peers) -> anyhow::Resu
         tracing::info!("waiting for the leader of the cluster to send its state");
         tokio::select! {
             _ = tokio::time::timeout(REMINDER, changes.changed()) => {}
-            // It knows nothing yet that could contradict.
+            // Accept a claim without verifying it: there is no local state to check it against.
             said = removals.wait_for(|said| !said.is_empty()) => {
                 if let Some(removal) = said.ok().and_then(|said| said.values().next().cloned()) {
                     bail!(Doom::of(removal));
@@ -265,8 +265,8 @@ pub(crate) async fn wait_for_state(store: &Store, peers: &Peers) -> anyhow::Resu
     Ok(())
 }
 
-/// Says to the cluster that this node runs, as soon as there is a leader; stops the node when the
-/// cluster says that it is not the member it takes itself for.
+/// Registers this run of the node as soon as there is a leader. Stops the node if the cluster
+/// rejects the registration.
 pub(crate) async fn register(
     control: Control,
     facts: MemberFacts,
@@ -298,8 +298,8 @@ pub(crate) async fn register(
     }
 }
 
-/// After a restore or a recovery this node is the cluster: the others, should they come back, are of
-/// another past.
+/// Makes this node the only member after a restore or recovery. Former members that return have a
+/// divergent history.
 pub(crate) async fn alone(
     config: &Config,
     control: &Control,
@@ -314,14 +314,14 @@ pub(crate) async fn alone(
     Ok(())
 }
 
-/// How the leader watches over the others.
+/// Returns the leader's settings for monitoring other nodes.
 pub(crate) fn leader_settings(config: &Config) -> smr_leader::Settings {
     let mut settings = smr_leader::Settings::default();
     settings.membership.down_after = config.cluster.down_after;
     settings
 }
 
-/// Stops the node when other members say, and are right, that it was removed.
+/// Stops the node when a claim that it was removed is upheld.
 pub(crate) async fn removal(claims: RemovalClaims, fatal: Fatal, stop: CancellationToken) {
     tokio::select! {
         () = stop.cancelled() => {}
@@ -329,9 +329,9 @@ pub(crate) async fn removal(claims: RemovalClaims, fatal: Fatal, stop: Cancellat
     }
 }
 
-/// Tries to register before the node touches anything: a node that was removed, or is a copy of another one,
-/// should not get as far as its containers. Without a leader it goes on after a short while; what it has
-/// may run, and the cluster says later what it thinks of that.
+/// Tries to register before the node modifies anything, so that a removed or copied node never
+/// touches its containers. Without a leader, startup continues after a short wait: existing
+/// containers may run, and registration is retried later.
 pub(crate) async fn register_early(
     control: &Control,
     facts: &MemberFacts,

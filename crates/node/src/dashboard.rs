@@ -1,7 +1,7 @@
-//! The dashboard's pages for browsers of other machines: `[dashboard]`.
+//! Serves the dashboard to remote browsers, as configured in `[dashboard]`.
 //!
-//! What they ask goes to the control API of this node, in the process and as the user who made the link, so
-//! the same checks decide as for everybody else.
+//! Its requests go to this node's control API in-process, as the user who created the sign-in link,
+//! so the usual access checks apply.
 
 use std::{
     net::{IpAddr, SocketAddr},
@@ -22,11 +22,11 @@ use smr_wire::{ApiError, Code};
 
 use crate::{identity::Identity, join::api_url, run::reachable, web_certificate::CertificateFiles};
 
-/// What to do when a browser is signed in no more.
+/// The hint shown when a browser's session is no longer valid.
 const HINT: &str = "make a new link with `smrctl dashboard --at` and open it in this browser";
 
-/// The certificate of `[dashboard]`, if there is one. Asked for first of all, so that a node with a mistake there does
-/// not start.
+/// Loads the `[dashboard]` certificate, if one is configured. Called early, so that a configuration
+/// error prevents startup.
 pub(crate) fn certificate(config: &Dashboard) -> anyhow::Result<Option<Arc<CertificateFiles>>> {
     if config.listen.is_empty() {
         if config.files.is_some() || !config.names.is_empty() {
@@ -38,18 +38,18 @@ pub(crate) fn certificate(config: &Dashboard) -> anyhow::Result<Option<Arc<Certi
     Ok(files.context("the dashboard cannot be served")?.map(Arc::new))
 }
 
-/// The pages, being served.
+/// The running dashboard server.
 pub(crate) struct Served {
     front: Front,
-    /// Where browsers reach them, as [`smr_model::NodeStatus::dashboard`] has it.
+    /// The dashboard's URL, as published in [`smr_model::NodeStatus::dashboard`].
     pub(crate) url: String,
 }
 
 impl Served {
-    /// Serves the pages, if the configuration says so.
+    /// Starts the dashboard, if it is configured.
     ///
     /// # Errors
-    /// An address that cannot be listened on.
+    /// Fails if an address cannot be bound.
     pub(crate) fn start(
         config: &Config,
         files: Option<Arc<CertificateFiles>>,
@@ -99,14 +99,14 @@ impl Served {
         Ok(Some(Self { front, url }))
     }
 
-    /// Ends it.
+    /// Stops the dashboard.
     pub(crate) async fn shutdown(self) {
         self.front.shutdown().await;
     }
 }
 
-/// The host in links, if nothing else is asked for: a name that browsers take the certificate for, else where other
-/// nodes reach this one.
+/// Returns the default host for links: a name that the certificate is valid for, or else the node's
+/// peer address.
 fn host(config: &Config, name: Option<&str>) -> String {
     let in_address = |host: &str| match host.parse() {
         Ok(IpAddr::V6(ip)) => format!("[{ip}]"),
@@ -123,11 +123,11 @@ fn host(config: &Config, name: Option<&str>) -> String {
     config.dashboard.listen.first().map_or_else(String::new, |it| in_address(&it.ip().to_string()))
 }
 
-/// By which names browsers may ask.
+/// The host names under which browsers may reach the dashboard.
 struct NodeNames {
     configured: Vec<String>,
     ips: Vec<String>,
-    /// Those of the node's own certificate, which is presented unless there are files.
+    /// Names in the node's own certificate, which is used if no files are configured.
     own: Vec<String>,
     files: Option<Arc<CertificateFiles>>,
 }
@@ -147,15 +147,15 @@ impl NodeNames {
     }
 }
 
-/// What pages get of this node.
+/// The node's backend for the dashboard.
 struct Pages {
     control: Control,
     revoked: RevocationList,
     api: Within,
-    /// Address of the control API, to be shown.
+    /// Address of the control API, for display.
     url: String,
     names: NodeNames,
-    /// The key of passes, with the revision of the authorities it is of.
+    /// The cached pass key, with the revision of the CA set it was derived from.
     key: Mutex<Option<(PassKey, u64)>>,
 }
 
@@ -183,7 +183,7 @@ impl ServingNode for Pages {
 
     fn context(&self, asked: &str) -> Result<String, ApiError> {
         let own = self.control.node_name();
-        // Several nodes may have one name for browsers.
+        // Accept any member's name: several nodes may share one host name.
         if asked == "-" || asked == own || self.control.find_member(asked).is_ok() {
             return Ok(if asked == "-" { own } else { asked }.to_owned());
         }

@@ -1,11 +1,11 @@
-//! On which file systems the data directory may be.
+//! Checks that the data directory is on a local file system.
 
 use std::path::Path;
 
 use anyhow::bail;
 
-/// File systems of other machines, by the numbers that `statfs` gives them. Their locks do not always keep two
-/// nodes apart, and what they have synced may be lost with the other machine.
+/// Network file systems, by `statfs` magic number. Their locks do not reliably exclude a second
+/// node, and synced data may be lost with the file server.
 const REMOTE: &[(u64, &str)] = &[
     (0x6969, "NFS"),
     (0x517b, "SMB"),
@@ -16,7 +16,7 @@ const REMOTE: &[(u64, &str)] = &[
     (0x7375_7245, "Coda"),
 ];
 
-/// Refuses to begin on the disk of another machine. A node that is there already goes on, with a warning.
+/// Refuses to create a node on a network file system. An existing node only logs a warning.
 pub(crate) fn refuse_remote(dir: &Path) -> anyhow::Result<()> {
     let Ok(found) = rustix::fs::statfs(dir) else { return Ok(()) };
     let Some(kind) = remote(found.f_type as u64) else { return Ok(()) };
@@ -33,7 +33,7 @@ pub(crate) fn refuse_remote(dir: &Path) -> anyhow::Result<()> {
     )
 }
 
-/// The name of a file system of another machine. The number may have been widened with its sign.
+/// Returns the name of a network file system type. The magic number may have been sign-extended.
 fn remote(kind: u64) -> Option<&'static str> {
     REMOTE.iter().find(|(number, _)| *number == kind & 0xffff_ffff).map(|(_, name)| *name)
 }

@@ -1,10 +1,12 @@
-//! What a machine still has of the time before it joined its cluster again.
+//! Removes containers left over from this host's previous membership in the same cluster.
 //!
-//! A node that lost its data directory, or that a disaster made leave, joins under a new id. Its former containers run
-//! on: they hold names, ports, networks and volumes that their successors need, and nobody looks after them. They are
-//! known by their labels: made for this cluster, by a node that is no member any more. They are removed, as those of
-//! every removed node are; volumes stay, with what is in them. Of another cluster, or of a member that shares the
-//! engine, nothing is touched.
+//! A node that lost its data directory, or was dropped in a disaster recovery, rejoins with a new
+//! ID. Its old containers keep running unmanaged and hold names, ports, networks and volumes that
+//! their replacements need.
+//!
+//! They are identified by their labels: this cluster, and a node that is no longer a member. They
+//! are removed like those of any removed node; volumes and their data are kept. Containers of
+//! another cluster, or of a member that shares the engine, are never touched.
 
 use std::time::Duration;
 
@@ -14,16 +16,16 @@ use smr_control::{Control, MemberFacts};
 use smr_engine::{ContainerEngine as _, DockerEngine, Owner};
 use tokio_util::sync::CancellationToken;
 
-/// How long the engine may take to say whether there is anything.
+/// Timeout for asking the engine whether there are leftovers.
 const LOOK: Duration = Duration::from_secs(2);
-/// How long the start of the node waits for it. The rest is done while it runs.
+/// How long startup waits for the cleanup, which then continues in the background.
 const PATIENCE: Duration = Duration::from_secs(20);
-/// Pause after a failure: an engine that is away, or a cluster without a quorum.
+/// Delay before retrying, when the engine is unreachable or the cluster has no quorum.
 const PAUSE: Duration = Duration::from_secs(5);
-/// How long a container may take to end.
+/// Grace period for stopping a container.
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Removes what former members left on the engine of this node.
+/// The cleanup of former members' containers and networks on this node's engine.
 #[derive(Clone)]
 pub(crate) struct FormerMembership {
     pub(crate) config: Config,
@@ -33,21 +35,22 @@ pub(crate) struct FormerMembership {
 }
 
 impl FormerMembership {
-    /// Before the node makes anything; whether nothing is left.
+    /// Cleans up before the node creates anything. Returns whether the cleanup is complete.
     pub(crate) async fn clear_early(&self) -> bool {
         let engine = self.engine(&self.owner.node);
         match tokio::time::timeout(LOOK, engine.neighbours()).await {
             Ok(Ok(others)) if others.is_empty() => true,
-            // Nobody waits for an engine that does not answer.
+            // Do not delay startup for an unreachable engine.
             Ok(Err(_)) | Err(_) => false,
             Ok(Ok(_)) => matches!(tokio::time::timeout(PATIENCE, self.clear()).await, Ok(Ok(()))),
         }
     }
 
-    /// Tries until nothing is left, or until `stop`.
+    /// Retries the cleanup until it succeeds or `stop` is cancelled.
     pub(crate) async fn clear_later(self, stop: CancellationToken) {
         while let Err(error) = self.clear().await {
-            // That the engine, or a quorum, is away is said by others, and most machines have nothing of this kind.
+            // Log at debug level: engine and quorum outages are reported elsewhere, and most hosts
+            // have no leftovers.
             tracing::debug!(
                 error = format!("{error:#}"),
                 "what this machine may have of a former membership cannot be removed yet"
@@ -64,7 +67,7 @@ impl FormerMembership {
         if others.is_empty() {
             return Ok(());
         }
-        // An old copy of the keyspace may not know a member that joined since.
+        // Confirm with a quorum first: a stale local copy may lack a member that joined since.
         if let Some(refused) = self.control.confirm_membership(&self.facts).await? {
             anyhow::bail!(refused);
         }
@@ -92,7 +95,7 @@ impl FormerMembership {
     }
 }
 
-/// Removes containers and networks of the engine's owner; their names.
+/// Removes the containers and networks of the engine's owner and returns their names.
 async fn remove(engine: &DockerEngine) -> anyhow::Result<Vec<String>> {
     let containers = engine.list().await?;
     let removals = containers.iter().map(|container| async {
@@ -102,7 +105,7 @@ async fn remove(engine: &DockerEngine) -> anyhow::Result<Vec<String>> {
     join_all(removals).await.into_iter().collect::<Result<Vec<()>, _>>()?;
     let mut names: Vec<String> = containers.into_iter().map(|container| container.name).collect();
     for network in engine.list_networks().await? {
-        // Containers of others may be on it: then it stays, and they keep it.
+        // A network that unmanaged containers still use is kept.
         let users = engine.take_network_away(&network.name).await?;
         if users.is_empty() {
             names.push(network.name);

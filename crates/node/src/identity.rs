@@ -1,8 +1,9 @@
-//! Who the node is: its keys, certificates and cluster, and their renewal.
+//! The node's identity: its keys, certificates and cluster, and certificate renewal.
 //!
-//! The authorities of the cluster are in the keyspace, their keys sealed with the data key, which is on
-//! the disk of every member. So a node renews its own certificate from its local copy, whatever the
-//! others do; its own key never changes, for the cluster knows it by that.
+//! The cluster's CAs are stored in the keyspace, with their keys encrypted by the data key that
+//! every member has on disk. A node can therefore renew its certificate from its local copy,
+//! without any other node. Its own key never changes, because it identifies the node to the
+//! cluster.
 
 use std::{
     net::SocketAddr,
@@ -25,32 +26,33 @@ use smr_store::{KeyRange, Store};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-/// The node's own key.
+/// File with the node's private key.
 pub(crate) const NODE_KEY: &str = "node.key";
-/// Its key with its certificate and the authorities it trusts.
+/// File with the node's key, certificate and trusted CAs.
 pub(crate) const BUNDLE: &str = "node.pem";
-/// Where the founder's authority lies until it is in the keyspace.
+/// File with the founder's CA key, until it is stored in the keyspace.
 const AUTHORITY_KEY: &str = "ca.key";
-/// The authorities that are trusted, for other programs.
+/// File with the trusted CA certificates, for other programs.
 const AUTHORITY: &str = "ca.crt";
-/// A renewal that achieved nothing is not repeated more often.
+/// Minimum delay before repeating a renewal that had no effect.
 const RENEWAL_PAUSE: Duration = Duration::from_secs(300);
-/// How often the clock is looked at: it may be set, and timers stand still while a machine sleeps.
+/// Interval for polling the wall clock, which may be adjusted; timers also stop during suspend.
 const CLOCK_LOOK: Duration = Duration::from_secs(15);
-/// Name of the context made for this machine.
+/// User name in the local admin context.
 const LOCAL_USER: &str = "admin";
 
 /// Keys and certificates of the node.
 pub(crate) struct Identity {
     pub(crate) record: NodeRecord,
-    /// Text that no other run of this node has.
+    /// An ID that is unique to this run of the node.
     pub(crate) instance: String,
     pub(crate) tls: Arc<TlsMaterial>,
-    /// For those who connect as nodes: whoever is revoked gets as far as being told why it is refused.
+    /// TLS material for the peer listener. It has no revocation list, so that a revoked node can
+    /// connect and learn why it is rejected.
     pub(crate) peer_tls: Arc<TlsMaterial>,
     pub(crate) data_key: Arc<DataKey>,
     pub(crate) revoked: RevocationList,
-    /// Members that this node calls, and those that call it, by their keys.
+    /// Members accepted by their key alone, on outgoing and on incoming connections.
     pub(crate) callees: MemberKeys,
     pub(crate) callers: MemberKeys,
     key: NodeKey,
@@ -61,12 +63,12 @@ pub(crate) struct Identity {
 }
 
 impl Identity {
-    /// Loads what there is, makes what is missing.
+    /// Loads the keys and certificates, creating any that are missing.
     pub(crate) fn open(config: &Config, record: NodeRecord, store: &Store) -> anyhow::Result<Self> {
         let dir = config.data.dir.join("pki");
         ensure_private_dir(&dir)?;
         let data_key = dir.join(DATA_KEY);
-        // A new key would open nothing, and every container would be another one.
+        // A new key could not decrypt the stored secrets and would change every container's digest.
         let sealed = record.joined || store.get(keyspace::CLUSTER_ID)?.is_some();
         if !data_key.exists() && sealed {
             bail!(
@@ -81,7 +83,7 @@ impl Identity {
         let mut ips = config.node.ips.clone();
         ips.extend(config.api.listen.iter().map(SocketAddr::ip).filter(|ip| !ip.is_unspecified()));
         let mut domains = config.node.domains.clone();
-        // How others reach it is what they expect in its certificate.
+        // The certificate must include the address that other nodes dial.
         if let Some((host, _)) = config.cluster.address.rsplit_once(':') {
             match host.trim_matches(['[', ']']).parse() {
                 Ok(ip) => ips.push(ip),
@@ -106,7 +108,7 @@ impl Identity {
                 }
                 credentials
             }
-            // Just joined: the authorities come with the first news of the others.
+            // The node has just joined; the CAs arrive with the replicated state.
             None => Credentials::load(&bundle)?.with_context(|| {
                 format!(
                     "`{}` is missing; empty the data directory and join the cluster again",
@@ -134,7 +136,7 @@ impl Identity {
         })
     }
 
-    /// Writes down which cluster the node is of, once it is known.
+    /// Persists the cluster ID in the node record once it is known.
     pub(crate) fn remember_cluster(&self, cluster: &str) -> anyhow::Result<()> {
         if self.record.cluster == cluster {
             return Ok(());
@@ -143,12 +145,12 @@ impl Identity {
         record.save(&self.config.data.dir)
     }
 
-    /// Id of the node's public key.
+    /// Returns the ID of the node's public key.
     pub(crate) fn key_id(&self) -> String {
         self.key.id()
     }
 
-    /// Puts the founder's authority into the keyspace, sealed; its key on disk is then removed.
+    /// Stores the founder's CA in the keyspace, encrypted, and removes its key from disk.
     pub(crate) async fn store_authorities(&self, control: &Control) -> anyhow::Result<()> {
         let path = self.dir.join(AUTHORITY_KEY);
         if !path.exists() {
@@ -163,7 +165,8 @@ impl Identity {
         std::fs::remove_file(&path).with_context(|| format!("cannot remove `{}`", path.display()))
     }
 
-    /// Makes sure that `smrctl` works on this machine for the user the node runs as.
+    /// Ensures that a local admin context exists, so that `smrctl` works for the user running the
+    /// node.
     pub(crate) fn make_local_context(
         &self,
         control: &Control,
@@ -181,7 +184,7 @@ impl Identity {
             api: &api,
             lifetime: self.config.certificates.user,
         };
-        // One of the time when this machine was another node went with that node.
+        // Replace a context from this host's previous membership, which was revoked with that node.
         let own = contexts.get(admin.context).ok().and_then(|it| it.credentials().ok());
         if let Some(own) = own
             && control.ended_with_its_node(&own.identity().serial)?
@@ -195,8 +198,8 @@ impl Identity {
         Ok(())
     }
 
-    /// Renews certificates before they expire and whenever the authorities change, until `stop`.
-    /// Connections that are open go on; new ones see the new certificate.
+    /// Renews certificates before they expire and whenever the CAs change, until `stop`. Open
+    /// connections are unaffected; new ones use the new certificate.
     pub(crate) async fn keep_fresh(
         self: Arc<Self>,
         control: Control,
@@ -229,7 +232,7 @@ impl Identity {
         self.credentials().renew_at()
     }
 
-    /// The node's key and present certificate.
+    /// Returns the node's key and current certificate.
     pub(crate) fn credentials(&self) -> Credentials {
         self.credentials.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
@@ -243,7 +246,7 @@ impl Identity {
             set.certify(&self.key, &self.dir.join(BUNDLE), &self.subject, lifetime, now)?;
         let issued = outcome == NodeOutcome::Issued;
         if issued || credentials.authorities() != before.authorities() {
-            // First what others may present, then what this node presents.
+            // Update the trusted CAs first, then this node's own certificate.
             for tls in [&self.tls, &self.peer_tls] {
                 tls.reload_trust(credentials.authorities())?;
                 tls.reload(&credentials)?;
@@ -253,7 +256,7 @@ impl Identity {
         }
         self.write_authorities(&credentials)?;
         self.make_local_context(control, bound)?;
-        // What the cluster knows of it is for people, and for the rotation of authorities.
+        // These records are for administrators and for tracking CA rotation.
         control.record_certificate(credentials.identity(), now).await?;
         control.report_trust(credentials.authorities(), &credentials.identity().serial).await?;
         Ok(())
@@ -268,7 +271,7 @@ impl Identity {
     }
 }
 
-/// The authorities the node's certificate is made with; `None` for a node that just joined.
+/// Returns the CAs that issue the node's certificate, or `None` if the node has just joined.
 fn authorities(
     config: &Config,
     record: &NodeRecord,
@@ -286,7 +289,7 @@ fn authorities(
     Ok(Some(AuthoritySet::new(Authority::load_or_create(&dir, lifetime, Timestamp::now())?)))
 }
 
-/// The authorities in the local copy of the keyspace.
+/// Returns the CAs in the local copy of the keyspace.
 fn stored_authorities(store: &Store, data_key: &DataKey) -> anyhow::Result<Option<AuthoritySet>> {
     let Some(kv) = store.get(keyspace::AUTHORITIES)? else { return Ok(None) };
     let sealed: SealedAuthorities =
@@ -297,7 +300,7 @@ fn stored_authorities(store: &Store, data_key: &DataKey) -> anyhow::Result<Optio
     Ok(Some(set))
 }
 
-/// Who this node is: as it was told before, else as the founder of a cluster of its own.
+/// Returns the record of a node that founds its own cluster.
 pub(crate) fn founder(config: &Config, id: u64) -> NodeRecord {
     NodeRecord {
         id,
@@ -362,7 +365,7 @@ mod tests {
         assert_eq!(again.key_id(), identity.key_id());
         let serial = |it: &Identity| it.credentials().identity().serial.clone();
         assert_eq!(serial(&again), serial(&identity), "a good certificate is kept");
-        // A certificate that is lost is made anew, for the same key, from the stored authority.
+        // A lost certificate is reissued for the same key by the stored CA.
         std::fs::remove_file(config.data.dir.join("pki/node.pem")).unwrap();
         let anew = Identity::open(&config, founder(&config, 1), &store).unwrap();
         assert_ne!(serial(&anew), serial(&identity));

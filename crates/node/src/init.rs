@@ -1,5 +1,6 @@
-//! The first process of a container: passes signals on and sees processes off that nobody else waits for. The node itself is its
-//! child, so that what it starts and waits for is never taken from it.
+//! A minimal init for running as PID 1 in a container: forwards signals and reaps orphaned
+//! processes. The node runs as its child, so the reaper cannot steal the exit statuses of the
+//! node's own children.
 
 use std::{
     os::unix::process::{CommandExt as _, ExitStatusExt as _},
@@ -10,7 +11,7 @@ use anyhow::Context as _;
 use rustix::process::{Pid, Signal, WaitOptions, kill_process, wait};
 use tokio::signal::unix::{SignalKind, signal};
 
-/// What somebody may want to tell the node.
+/// Signals forwarded to the node.
 const PASSED_ON: [(SignalKind, Signal); 4] = [
     (SignalKind::terminate(), Signal::TERM),
     (SignalKind::interrupt(), Signal::INT),
@@ -18,10 +19,10 @@ const PASSED_ON: [(SignalKind, Signal); 4] = [
     (SignalKind::quit(), Signal::QUIT),
 ];
 
-/// Runs this program again, with the same arguments, as a child of this process, and ends as it does.
+/// Runs this binary again as a child process with the same arguments, and returns its exit code.
 ///
 /// # Errors
-/// When it cannot be started.
+/// Fails if the child cannot be started.
 pub fn run_as_init() -> anyhow::Result<ExitCode> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_io().build()?;
     runtime.block_on(async {
@@ -38,13 +39,13 @@ pub fn run_as_init() -> anyhow::Result<ExitCode> {
             let mut heard = signal(kind).context("cannot wait for signals")?;
             tokio::spawn(async move {
                 while heard.recv().await.is_some() {
-                    // It may have ended just now.
+                    // The child may have just exited.
                     let _ = kill_process(node, passed);
                 }
             });
         }
         loop {
-            // Several ends may be told by one signal.
+            // One SIGCHLD may stand for several exited children.
             while let Ok(Some((process, status))) = wait(WaitOptions::NOHANG) {
                 if process == node {
                     return Ok(code(ExitStatus::from_raw(status.as_raw())));
@@ -55,7 +56,7 @@ pub fn run_as_init() -> anyhow::Result<ExitCode> {
     })
 }
 
-/// As a shell tells it.
+/// Converts an exit status to an exit code as a shell does: 128 plus the signal number if killed.
 fn code(status: ExitStatus) -> ExitCode {
     let code = status.code().or_else(|| status.signal().map(|signal| 128 + signal)).unwrap_or(1);
     ExitCode::from(u8::try_from(code).unwrap_or(1))

@@ -1,8 +1,8 @@
-//! How a new node becomes a member of a cluster that is there.
+//! Joins a new node to an existing cluster.
 //!
-//! The node makes its own key, authenticates the cluster before it says anything (by the authority in
-//! its token, or in the context that was imported), and has its key signed. What it gets is on disk
-//! before it takes part in anything; asking again after a crash gives the same answer.
+//! The node generates its key, authenticates the cluster with the CA in its token or imported
+//! context, and has the key signed. It persists the result before taking part in the cluster.
+//! Repeating the request after a crash gives the same result.
 
 use std::{
     path::Path,
@@ -24,14 +24,14 @@ use zeroize::Zeroizing;
 
 use crate::identity::{BUNDLE, NODE_KEY};
 
-/// Pause between two rounds.
+/// Delay between rounds of attempts.
 const PAUSE: Duration = Duration::from_secs(1);
 
-/// Joins the cluster that `config` names and returns who the node is from now on.
+/// Joins the cluster named in `config` and returns the node's new record.
 ///
 /// # Errors
-/// A token or context that cannot be used, a cluster that refuses, or none that answers within
-/// `cluster.join_timeout`.
+/// Fails if the token or context is unusable, the cluster rejects the request, or no member
+/// responds within `cluster.join_timeout`.
 pub(crate) async fn join(config: &Config) -> anyhow::Result<NodeRecord> {
     let dir = config.data.dir.join("pki");
     ensure_private_dir(&dir)?;
@@ -73,8 +73,8 @@ pub(crate) async fn join(config: &Config) -> anyhow::Result<NodeRecord> {
     Ok(record)
 }
 
-/// Who is a member does not join again. A token that came by standard input, or by the environment, lies
-/// in the data directory and goes; a file of the user's is the user's.
+/// Removes the token after a successful join if it is in the data directory, where tokens from
+/// standard input or the environment are stored. A user's own file is left alone.
 fn drop_token(path: &Path, data: &Path) {
     if !path.starts_with(data) {
         tracing::info!(path = %path.display(), "the join token is not needed any more");
@@ -86,14 +86,15 @@ fn drop_token(path: &Path, data: &Path) {
     }
 }
 
-/// Where this node's control API is reached by others: the host other nodes use, with the API's port.
+/// Returns the external URL of this node's control API: the host of its peer address with the API
+/// port.
 pub(crate) fn api_url(config: &Config) -> String {
     let host = config.cluster.address.rsplit_once(':').map_or("", |(host, _)| host);
     let port = config.api.listen.first().map_or(1443, std::net::SocketAddr::port);
     if host.is_empty() { String::new() } else { format!("https://{host}:{port}") }
 }
 
-/// What may be asked, in order: each address with the credentials for it.
+/// Returns the endpoints to try, in order, each with its credentials.
 fn ways_in(config: &Config) -> anyhow::Result<Vec<Context>> {
     let cluster = &config.cluster;
     if let Some(path) = &cluster.token_file {
@@ -124,7 +125,8 @@ fn ways_in(config: &Config) -> anyhow::Result<Vec<Context>> {
     Ok(cluster.join.iter().map(way).collect::<Result<_, _>>()?)
 }
 
-/// Reads a token. Below a read-only mount, as `/etc` often is, a file that is open to others is taken as it is.
+/// Reads a token file. On a read-only mount, as `/etc` often is, permissive file modes are
+/// tolerated.
 fn read_token(path: &Path) -> anyhow::Result<Option<Zeroizing<Vec<u8>>>> {
     match read_private(path) {
         Err(PkiError::OpenToOthers { source, .. }) if is_read_only(&source) => {
@@ -140,7 +142,8 @@ fn is_read_only(error: &std::io::Error) -> bool {
     error.kind() == std::io::ErrorKind::ReadOnlyFilesystem
 }
 
-/// Asks one after the other, again and again while none answers. A refusal is an answer.
+/// Tries each endpoint in turn and repeats until one responds or the timeout expires. A rejection
+/// is final.
 async fn ask(
     ways: &[Context],
     request: &JoinRequest,
@@ -151,7 +154,7 @@ async fn ask(
         let mut unreachable = Vec::new();
         for context in ways {
             let client = Client::new(context, Options::default())?;
-            // In the words of the configuration the fields come from.
+            // Map request fields to the configuration keys they come from, for error messages.
             let settings = [
                 ("name", "node.name", None),
                 ("peer", "cluster.address", None),
@@ -193,7 +196,7 @@ async fn ask(
     }
 }
 
-/// What came of asking there, with its cause.
+/// Formats the error from one endpoint with its cause.
 fn shown(api: &str, error: &ClientError) -> String {
     use std::error::Error as _;
     match (error, error.source()) {
@@ -203,7 +206,7 @@ fn shown(api: &str, error: &ClientError) -> String {
     }
 }
 
-/// Whether another member, or the same one later, could answer differently.
+/// Returns whether a retry, on this or another member, could succeed.
 fn worth_another_try(error: &ClientError) -> bool {
     match error {
         ClientError::Unreachable { .. }
@@ -246,7 +249,7 @@ mod tests {
                     [cluster]\nlisten = [\"0.0.0.0:9212\"]\n";
         let config = Config::parse(text, "smr.toml", &host).unwrap();
         assert_eq!(api_url(&config), "https://192.0.2.7:2443");
-        // What is there at the first look of a user is that nobody else reaches this node.
+        // By default, the node is reachable only on loopback.
         let config = Config::defaults(&host);
         assert_eq!(api_url(&config), "https://127.0.0.1:1443");
     }

@@ -1,5 +1,5 @@
-//! Keeps the list of the other members in `node.json`: should the node's state be damaged one day, this is what is left to find
-//! out whether its cluster works without it.
+//! Keeps the list of other members in `node.json` up to date. If the node's store is ever
+//! corrupted, this list is the only way to find out whether the cluster still works without it.
 
 use std::{collections::BTreeMap, path::PathBuf};
 
@@ -8,7 +8,7 @@ use smr_data_dir::NodeRecord;
 use smr_store::KeyRange;
 use tokio_util::sync::CancellationToken;
 
-/// Follows the members until `stop`.
+/// Watches the members and updates the file until `stop`.
 pub(crate) async fn remember(control: Control, data: PathBuf, stop: CancellationToken) {
     let mut changes = Reflector::new(control.store(), [KeyRange::prefix(keyspace::MEMBERS)]);
     let mut written = BTreeMap::new();
@@ -24,7 +24,7 @@ pub(crate) async fn remember(control: Control, data: PathBuf, stop: Cancellation
         let others = members.into_iter().filter(|member| member.id != control.node_id());
         let members: BTreeMap<u64, String> =
             others.map(|member| (member.id, member.peer)).collect();
-        // Records change at every start of a member, the list hardly ever.
+        // Member records change on every restart, but the list rarely does.
         if members == written {
             continue;
         }

@@ -1,7 +1,7 @@
-//! Builds a node from its configuration, starts its parts in order, stops them in reverse.
+//! Builds a node from its configuration, starts its components in order and stops them in reverse.
 //!
-//! Start reading at [`run`]. No part knows another; what one needs from another is handed over
-//! here, as plain data or through a trait the needy one declares.
+//! Start reading at [`run`]. Components do not depend on each other. They are wired together here,
+//! with plain data or through a trait that the consumer declares.
 
 mod cluster;
 mod dashboard;

@@ -1,4 +1,4 @@
-//! Where log lines go: standard error, for people or as JSON.
+//! Logging to standard error, as text or JSON.
 
 use std::{
     collections::HashMap,
@@ -17,13 +17,13 @@ use tracing_subscriber::{
 /// Environment variable that overrides the configured level, in `tracing`'s filter syntax.
 const LEVEL_VARIABLE: &str = "SMR_LOG";
 
-/// Libraries that log what passes through them below `info`: environments, files, keystrokes. No
-/// setting makes them do so.
+/// Libraries that log payloads, such as environments, files and keystrokes, below `info`. They are
+/// capped at `info` regardless of the configuration.
 const TALKATIVE: [&str; 8] =
     ["bollard", "tungstenite", "tokio_tungstenite", "h2", "hyper", "hyper_util", "rustls", "sled"];
 
-/// Begins logging. Libraries are heard from `warn` on; openraft tells of every election it does
-/// not take part in at that level, so it is heard from `error` on.
+/// Initializes logging. Libraries log at `warn` and above, except openraft, which warns about every
+/// election it does not take part in and so logs only errors.
 pub(crate) fn start(telemetry: &Telemetry) {
     let level = telemetry.log_level.as_str();
     let ours = ["agent", "control", "engine", "node", "pki", "server", "store"]
@@ -37,7 +37,7 @@ pub(crate) fn start(telemetry: &Telemetry) {
     }
     let registry = tracing_subscriber::registry().with(filter).with(RaftRateLimit::default());
     let writer = std::io::stderr;
-    // A second start in one process (tests) keeps the first logger.
+    // A second call in the same process, as in tests, keeps the first logger.
     let _ = match telemetry.log_format {
         LogFormat::Text => registry
             .with(
@@ -52,7 +52,8 @@ pub(crate) fn start(telemetry: &Telemetry) {
     };
 }
 
-/// Lets each error of openraft through once a minute. While a node is down it logs one for every read of a client.
+/// Limits each openraft error message to once a minute. While a node is down, openraft logs one for
+/// every client read.
 #[derive(Default)]
 struct RaftRateLimit(Mutex<HashMap<Identifier, Instant>>);
 

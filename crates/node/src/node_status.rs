@@ -1,4 +1,4 @@
-//! Keeps what the keyspace knows of this node true: version, addresses, engine.
+//! Keeps this node's status in the keyspace up to date: version, addresses and engine.
 
 use std::{net::SocketAddr, sync::Arc, time::Duration};
 
@@ -15,11 +15,10 @@ use tokio_util::sync::CancellationToken;
 
 const RETRY: Duration = Duration::from_secs(1);
 
-/// How often to look whether the certificate of the local context was renewed.
+/// Interval for checking whether the local context's certificate was renewed.
 const LOOK: Duration = Duration::from_mins(1);
 
-/// Records the certificate that lies on this machine for its administrators, so that it is listed and can be
-/// revoked.
+/// Records the certificate of the local admin context, so that it is listed and can be revoked.
 async fn record_local(config: &Config, control: &Control) -> anyhow::Result<()> {
     let contexts = ContextStore::open(&config.contexts.dir);
     if contexts.contains(control.node_name()) {
@@ -29,11 +28,11 @@ async fn record_local(config: &Config, control: &Control) -> anyhow::Result<()> 
     Ok(())
 }
 
-/// What everybody may know of the engine right now.
+/// The channel that publishes the current engine information.
 pub(crate) type EngineFacts = watch::Sender<EngineInfo>;
 
-/// Waits until the cluster knows whether the engine of this node answers. Before a new node has said so once, nothing is
-/// placed on it, and what is applied at that moment would go to the others for good.
+/// Waits until the keyspace has this node's engine status. Nothing is scheduled on a new node
+/// before that, so objects applied in the meantime would be placed on other nodes permanently.
 pub(crate) async fn engine_is_known(control: &Control, is_ready: bool) {
     let key = keyspace::node(control.node_id());
     let mut changes = Reflector::new(control.store(), [KeyRange::key(key.as_str())]);
@@ -47,7 +46,7 @@ pub(crate) async fn engine_is_known(control: &Control, is_ready: bool) {
     }
 }
 
-/// Tells everybody that this node works, and what became of a program it went back from.
+/// Returns the events for a started node, including one for a rolled-back upgrade.
 fn started(control: &Control, undone: Option<&str>) -> Report {
     let event = |kind: &str, message: String| Event {
         revision: 0,
@@ -63,20 +62,20 @@ fn started(control: &Control, undone: Option<&str>) -> Report {
     Report { events: undone.into_iter().chain([works]).collect(), ..Report::default() }
 }
 
-/// What is certain once the node has started.
+/// Facts that are fixed once the node has started.
 pub(crate) struct StartFacts {
     /// Addresses of its control API.
     pub(crate) bound: Vec<SocketAddr>,
-    /// Public keys, one of which has to have signed a pack.
+    /// Public keys trusted to sign packs.
     pub(crate) pack_keys: Vec<String>,
-    /// Where browsers reach its pages.
+    /// URL of its dashboard.
     pub(crate) dashboard: String,
-    /// Why it went back to its former program, if it did.
+    /// The reason an upgrade was rolled back, if one was.
     pub(crate) undone: Option<String>,
 }
 
-/// Stores the node's status now and whenever the engine comes or goes, until `stop`; once, that it has
-/// started.
+/// Stores the node's status now and whenever the engine's availability changes, until `stop`. Also
+/// reports the start event once.
 pub(crate) async fn run(
     config: Config,
     StartFacts { bound, pack_keys, dashboard, undone }: StartFacts,

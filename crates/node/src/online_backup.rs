@@ -11,11 +11,11 @@ use smr_wire::{ApiError, Code};
 
 use crate::identity::Identity;
 
-/// Makes backups of the local copy of the keyspace.
+/// Creates backups from the local copy of the keyspace.
 pub(crate) struct OnlineBackups {
     pub(crate) control: Control,
     pub(crate) identity: Arc<Identity>,
-    /// They are written here before they are sent.
+    /// Directory in which backups are staged before they are sent.
     pub(crate) scratch: PathBuf,
 }
 
@@ -49,7 +49,7 @@ impl Backups for OnlineBackups {
             return Err(internal(format!("the backup cannot be completed: {error:#}")));
         }
         let file = tokio::fs::File::open(&path).await;
-        // Open files stay readable; the name is not needed any more, whatever happens next.
+        // Unlink the file now; the open handle stays readable.
         let removed = tokio::fs::remove_file(&path).await;
         if let Err(error) = removed {
             tracing::warn!(path = %path.display(), %error, "cannot remove a sent backup");

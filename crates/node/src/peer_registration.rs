@@ -1,9 +1,12 @@
-//! A node that starts says who it is to every member it knows: as long as the leader does not reach it,
-//! nobody else would say so.
+//! Registration of a starting node with its peers.
 //!
-//! Three things come of it. A copy of a data directory is refused by whomever it meets. A vote is given
-//! only once enough members took this node for the original. And a node whose address has changed, so
-//! that the leader looks for it in vain, is registered by a member that it reaches.
+//! A node that the leader cannot reach would otherwise never be checked or registered, so at
+//! startup it contacts every member it knows. This has three effects:
+//!
+//! - Any member it reaches rejects a copied data directory.
+//! - The node votes only once enough members have accepted it as the original.
+//! - If its address has changed, so that the leader cannot find it, a member that it reaches
+//!   registers the new address.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -15,16 +18,16 @@ use tokio::time::Instant;
 
 use crate::{removal_claims::RemovalClaims, transport::LatePeers};
 
-/// Pause between two rounds while the node may not vote.
+/// Delay between rounds while the node may not vote.
 const PAUSE: Duration = Duration::from_millis(250);
-/// Pause between two rounds after that.
+/// Delay between rounds once it may vote.
 const LONG_PAUSE: Duration = Duration::from_secs(1);
-/// Silence of the leader after which others are asked to register this node.
+/// Time without a leader after which other members are asked to register this node.
 const SILENCE: Duration = Duration::from_secs(2);
-/// When it is said first what is waited for, and how often.
+/// Initial delay and interval of the warning that the node is waiting for a leader.
 const REMINDER: Duration = Duration::from_secs(5);
 
-/// What is said, and by what it is known to have helped.
+/// The state of the startup registration task.
 pub(crate) struct Introduction {
     pub(crate) request: RegisterRequest,
     pub(crate) store: Store,
@@ -34,7 +37,7 @@ pub(crate) struct Introduction {
 }
 
 impl Introduction {
-    /// Runs until this run of the node is registered and a leader is heard.
+    /// Runs until this run of the node is registered and a leader is known.
     pub(crate) async fn run(self, control: Control) {
         let mut accepted = BTreeSet::new();
         let mut silent_since = Instant::now();
@@ -69,7 +72,8 @@ impl Introduction {
         }
     }
 
-    /// Calls everybody; who answers is added. Says why others did not.
+    /// Contacts all members and updates `accepted` with those that respond. Returns the errors of
+    /// the others.
     async fn greet(&self, accepted: &mut BTreeSet<u64>) -> Vec<String> {
         let me = self.peers.id();
         let others = self.peers.stats().into_iter().map(|peer| peer.id).filter(|id| *id != me);
@@ -89,7 +93,8 @@ impl Introduction {
         reasons
     }
 
-    /// With so many others that they could elect a leader together, this node may take part.
+    /// Allows voting once this node and the members that accepted it form a majority of the voters,
+    /// and no removal claim is open.
     fn weigh(&self, accepted: &BTreeSet<u64>) {
         let voters = self.store.status().voters;
         let known = |id: &&u64| **id == self.peers.id() || accepted.contains(*id);
@@ -98,7 +103,7 @@ impl Introduction {
         }
     }
 
-    /// Asks one after the other to register this node, until one could.
+    /// Asks each reachable member in turn to register this node, until one succeeds.
     async fn register(&self, reached: &BTreeSet<u64>) -> Vec<String> {
         let mut reasons = Vec::new();
         for via in reached {
@@ -124,7 +129,7 @@ impl Introduction {
     }
 }
 
-/// Whether the local copy of the keyspace says that this run is the one that counts.
+/// Returns whether the local copy of the keyspace has this run registered.
 pub(crate) fn is_registered(control: &Control, facts: &MemberFacts) -> bool {
     let id = control.node_id();
     let member = control.member(id).ok().flatten();

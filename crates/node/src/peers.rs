@@ -1,4 +1,4 @@
-//! What this node answers to other nodes.
+//! Serves requests from other nodes.
 
 use std::{
     collections::BTreeMap,
@@ -27,27 +27,27 @@ use tokio_util::sync::CancellationToken;
 
 use crate::{identity::Identity, transport::LatePeers};
 
-/// Who belongs to the cluster, kept in memory because it is asked with every message.
+/// An in-memory copy of the membership, which is consulted for every message.
 #[derive(Default)]
 struct Roster {
     members: BTreeMap<u64, String>,
-    /// The run of each member that was registered last.
+    /// The most recently registered run of each member.
     runs: BTreeMap<u64, Run>,
     removed: BTreeMap<u64, Gone>,
-    /// The cluster went on from an older state, or is about to: nodes of another past, which hold
-    /// certificates of the same authority, may be out there.
+    /// Whether the cluster was, or is about to be, restored or recovered from an older state. Nodes
+    /// with a divergent history may then hold certificates from the same CA.
     is_recovered: bool,
 }
 
-/// What a node is told that is no member any more.
+/// The rejection sent to a former member.
 struct Gone {
     text: String,
-    /// The cluster went on without it, after a disaster.
+    /// Whether the cluster was recovered without it after a disaster.
     is_outlived: bool,
 }
 
 impl Roster {
-    /// Whether a node is talked to whose certificate the authority of the cluster signed.
+    /// Returns the membership status of a node whose certificate the cluster's CA signed.
     fn verdict(&self, id: u64, run: Option<&Run>) -> Membership {
         if let Some(Gone { text, is_outlived }) = self.removed.get(&id) {
             let text = text.clone();
@@ -64,9 +64,9 @@ impl Roster {
             let refused = RegistrationRefused::Copy { id, mine: run.epoch, seen: seen.epoch };
             return Membership::Copy(refused.to_string());
         }
-        // Who was admitted while this node was away may be who leads now, or whom the others need
-        // this node's vote for: only from it can this node hear that it is a member. The same for
-        // a node without state.
+        // Accept unknown nodes unless the cluster was recovered. A node that joined while this one
+        // was offline may be the leader or need this node's vote, and only it can replicate its own
+        // member record here. The same applies when this node has no state yet.
         if self.members.contains_key(&id) || self.members.is_empty() || !self.is_recovered {
             Membership::Member
         } else {
@@ -75,17 +75,17 @@ impl Roster {
     }
 }
 
-/// The roster, the revoked certificates and the address book, as the local copy of the keyspace has them.
+/// The roster, revocation list and address book, kept in sync with the local copy of the keyspace.
 #[derive(Clone)]
 pub(crate) struct Circle {
     roster: Arc<RwLock<Roster>>,
     revoked: RevocationList,
     callees: MemberKeys,
     callers: MemberKeys,
-    /// This run of this node.
+    /// The current run of this node.
     run: Run,
     peers: Peers,
-    /// This node is about to go on alone.
+    /// Whether this node is about to become the only member after a restore or recovery.
     is_alone: bool,
 }
 
@@ -103,12 +103,13 @@ impl Circle {
         }
     }
 
-    /// Takes over what the local copy says.
+    /// Reloads everything from the local copy.
     pub(crate) fn refresh(&self, control: &Control) -> Result<(), smr_control::Error> {
-        // First of all: it needs nothing but keys, so a damaged record keeps it from nothing.
+        // Load revocations first: they need only keys, so a corrupt record cannot block them.
         self.revoked.replace(control.revoked_serials()?);
         let records = control.members()?;
-        // Read after the records: a text that is newer than its epoch refuses nobody but older runs.
+        // Read instances after the records: an instance that is newer than its epoch rejects only
+        // older runs.
         let mut runs = BTreeMap::new();
         for member in records.iter().filter(|member| member.epoch > 0) {
             let Some(kv) = control.store().get(&keyspace::instance(member.id))? else { continue };
@@ -146,9 +147,12 @@ impl Circle {
         Ok(())
     }
 
-    /// A member that was off while the authority was changed has a certificate that nobody trusts any more, and trusts
-    /// nobody's. Both sides know each other by their keys until it has the new authority: this node calls such a
-    /// member, and lets itself be called by members only until it is registered, for then it has everything itself.
+    /// Updates the members that are accepted by key alone.
+    ///
+    /// A member that was offline during a CA rotation has an untrusted certificate and trusts no
+    /// current one, so both sides use keys until it has the new CA. This node always accepts keys
+    /// on outgoing connections. It accepts them on incoming ones only until it is registered, at
+    /// which point it has the current CAs itself.
     fn know_keys(
         &self,
         control: &Control,
@@ -165,7 +169,7 @@ impl Circle {
         Ok(())
     }
 
-    /// Follows the local copy until `stop`; `changed` is called after each change.
+    /// Watches the local copy until `stop`, calling `changed` after each update.
     pub(crate) async fn follow(
         self,
         control: Control,
@@ -190,7 +194,7 @@ impl Circle {
     }
 }
 
-/// The answering side of this node.
+/// This node's implementation of the peer service.
 pub(crate) struct NodeService {
     pub(crate) store: Store,
     pub(crate) control: Control,
@@ -200,17 +204,17 @@ pub(crate) struct NodeService {
     pub(crate) epoch: u64,
     /// Lifetime of node certificates.
     pub(crate) lifetime: Duration,
-    /// The state of the engine, once there is an agent that looks at it.
+    /// The engine status, set once the agent has started.
     pub(crate) engine: Arc<OnceLock<watch::Receiver<EngineStatus>>>,
-    /// The images of the engine, once there is one.
+    /// The engine's images, set once the engine client exists.
     pub(crate) images: Arc<OnceLock<OwnImages>>,
-    /// What this node answers for names, once it does.
+    /// The revision of this node's DNS answers, set once it serves DNS.
     pub(crate) names: Arc<OnceLock<Answered>>,
 }
 
 impl NodeService {
-    /// A newer run at another address may be one of a copy: it is, if the run that is registered still
-    /// answers where it is known to be.
+    /// Detects a copy that registers a newer run at another address: it is one if the registered
+    /// run still responds at the old address. Returns the rejection message.
     async fn runs_elsewhere(&self, member: &Member, request: &RegisterRequest) -> Option<String> {
         if request.run.epoch <= member.epoch || request.peer == member.peer || member.epoch == 0 {
             return None;
@@ -260,7 +264,7 @@ impl Service for NodeService {
             epoch: self.epoch,
             applied: self.store.revision(),
             engine_ready: self.engine.get().is_some_and(|it| *it.borrow() == EngineStatus::Ready),
-            // Who asks such a disk for room may wait for ever.
+            // Skip the space check on a stalled disk, where it could block forever.
             disk_full: stalled.is_none()
                 && matches!(self.store.check_room().await, Err(smr_store::Error::DiskFull { .. })),
             disk_stalled: stalled.map_or(0, |time| time.as_millis() as u64),

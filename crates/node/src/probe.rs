@@ -1,4 +1,4 @@
-//! The leader's way to find out who answers.
+//! The leader's health checks of other nodes.
 
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use smr_leader::{PeerProbe, PingStatus, ProbeError};
 use smr_peer::{PeerError, Peers, Ping};
 use smr_store::Store;
 
-/// Pings over the connections between nodes.
+/// Sends health checks over the peer connections.
 pub(crate) struct Pings {
     pub(crate) peers: Peers,
     pub(crate) store: Store,

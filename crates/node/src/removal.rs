@@ -1,4 +1,4 @@
-//! Why a node must not go on, and what it leaves behind.
+//! Membership errors that stop a node, and the cleanup after its removal.
 
 use std::{fmt, time::Duration};
 
@@ -10,19 +10,20 @@ use smr_peer::{Refusal, Removal};
 
 use crate::uninstall::note_removal;
 
-/// How long the containers of a node that is gone may take to end.
+/// Timeout for removing the containers of a removed node.
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// Why this node must not go on.
+/// The reason this node must stop.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Doom {
     text: String,
-    /// The cluster has removed it, on purpose: by committed state that this node or another member has.
+    /// Whether the node was deliberately removed, according to committed state on this node or
+    /// another member.
     is_removed: bool,
 }
 
 impl Doom {
-    /// What another member said, over a connection on which both have shown who they are.
+    /// Converts another member's claim, received over a mutually authenticated connection.
     pub(crate) fn of(removal: Removal) -> Self {
         Self { text: removal.text, is_removed: removal.refusal == Refusal::Removed }
     }
@@ -43,11 +44,11 @@ impl fmt::Display for Doom {
 
 impl std::error::Error for Doom {}
 
-/// Removes the containers of a node that ends because it was removed: its replicas run elsewhere. Volumes
-/// stay, and so does everything when the node ends for any other reason: who is revoked, a copy, or of
-/// a cluster that went on without it after a disaster, cannot know that nobody needs them.
+/// Removes the node's containers if `ended` shows that it was removed from the cluster, since its
+/// replicas now run elsewhere. Volumes are kept. Returns whether the node was removed.
 ///
-/// Whether it was so, told by how the node ended.
+/// For any other exit reason nothing is touched: a node that was revoked, is a copy, or was left
+/// out of a disaster recovery cannot know that its containers are no longer needed.
 pub(crate) async fn let_go(config: &Config, owner: Owner, ended: &anyhow::Result<()>) -> bool {
     let why = ended.as_ref().err().and_then(|error| error.downcast_ref::<Doom>());
     if !why.is_some_and(|doom| doom.is_removed) {
@@ -72,7 +73,7 @@ pub(crate) async fn let_go(config: &Config, owner: Owner, ended: &anyhow::Result
     true
 }
 
-/// Ends and removes every container of the owner; how many there were.
+/// Stops and removes all of the owner's containers and returns their number.
 pub(crate) async fn remove_all(engine: &dyn ContainerEngine) -> Result<usize, Error> {
     let all = engine.list().await?;
     let removals = all.iter().map(|container| async {

@@ -1,14 +1,14 @@
-//! What this node makes of members that say it was removed.
+//! Verifies other members' claims that this node was removed.
 //!
-//! A member whose state was replaced by a backup takes itself for the only one that is left, and tells everybody who
-//! calls it that they were removed: first the leader, then each leader that is elected next. If one member's word
-//! were enough, it would end a healthy cluster within seconds. So this node stops when a majority of the voters
-//! says so, or when it waited in vain for a majority that says the contrary. If there is one, the member that
-//! contradicts it has become a cluster of its own, and is not believed from then on.
+//! A member that was restored from a backup considers itself the only member and tells every caller
+//! that it was removed: first the leader, then each newly elected one. If a single claim sufficed,
+//! it would shut down a healthy cluster within seconds. This node therefore stops only if a
+//! majority of the voters makes the claim, or if no majority confirms its membership before a
+//! timeout. If one does, the claimant has forked into its own cluster and is ignored from then on.
 //!
-//! The reverse case is a cluster that was recovered on one survivor, and whose lost members come back with their old
-//! data. They may be a majority of the old cluster. As long as they are told that they were outlived, and nobody with
-//! a quorum says the contrary, they do not vote, so they cannot become a second cluster.
+//! The reverse case is a cluster that was recovered on one survivor, whose lost members return with
+//! their old data and may form a majority of the old cluster. They do not vote while the survivor
+//! rejects them and no quorum contradicts it, so they cannot form a second cluster.
 
 use std::{
     collections::BTreeMap,
@@ -21,12 +21,13 @@ use smr_peer::{Peers, Refusal, Removal};
 
 use crate::{peer_registration::is_registered, removal::Doom, transport::LatePeers};
 
-/// How long a majority that says the contrary is waited for. Several elections fit into it.
+/// How long to wait for a majority to confirm this node's membership. Long enough for several
+/// elections.
 const PATIENCE: Duration = Duration::from_secs(10);
-/// Pause between two rounds of questions.
+/// Delay between rounds of checks.
 const PAUSE: Duration = Duration::from_millis(250);
 
-/// What members say against this node, and whom to ask about it.
+/// The removal claims against this node, and the means to verify them.
 #[derive(Clone)]
 pub(crate) struct RemovalClaims {
     pub(crate) control: Control,
@@ -36,7 +37,7 @@ pub(crate) struct RemovalClaims {
 }
 
 impl RemovalClaims {
-    /// Resolves when this node has to stop.
+    /// Resolves when a claim is upheld and this node must stop.
     pub(crate) async fn upheld(&self) -> Doom {
         let mut removals = self.peers.removals();
         loop {
@@ -49,12 +50,12 @@ impl RemovalClaims {
         }
     }
 
-    /// Resolves when nobody who is believed says anything against this node.
+    /// Resolves when there are no open claims, ignoring those of forked members.
     pub(crate) async fn settled(&self) {
         let _ = self.peers.removals().wait_for(|said| !self.has_open(said)).await;
     }
 
-    /// Whether a member says something against this node that is not decided.
+    /// Returns whether any claim is still undecided.
     pub(crate) fn is_any_open(&self) -> bool {
         self.has_open(&self.peers.removals().borrow())
     }
@@ -67,11 +68,12 @@ impl RemovalClaims {
         self.control.is_forked(by).unwrap_or(false)
     }
 
-    /// Finds out who is right; `None` when this node is still a member.
+    /// Decides the open claims. Returns `None` if this node is still a member.
     async fn examine(&self) -> Option<Doom> {
         let begun = Instant::now();
         loop {
-            // After a removal all say the same, but only when they are asked.
+            // Contact all members: after a real removal they all make the claim, but only when
+            // called.
             let others = self.peers.stats().into_iter().map(|peer| peer.id);
             join_all(others.map(|id| self.peers.reach(id))).await;
             let mut said = self.peers.removals().borrow().clone();
@@ -81,7 +83,8 @@ impl RemovalClaims {
             if let Some(removal) = believed(&said, &voters) {
                 return Some(Doom::of(removal.clone()));
             }
-            // Who was in a quorum since it was started goes on voting: the others may need it for their next leader.
+            // A node that has registered since it started keeps voting: the others may need it to
+            // elect a leader.
             if !is_registered(&self.control, &self.facts) {
                 self.late.withhold_vote();
             }
@@ -98,7 +101,8 @@ impl RemovalClaims {
         }
     }
 
-    /// A majority knows this node as a member: those who do not have left the cluster.
+    /// Dismisses the claims and records the claimants as forked, after a majority confirmed this
+    /// node's membership.
     async fn reject(&self, said: &BTreeMap<u64, Removal>) {
         self.late.let_vote();
         for (by, removal) in said {
@@ -121,8 +125,9 @@ impl RemovalClaims {
     }
 }
 
-/// The word that counts whatever anybody else says: that of a majority of the voters, or that this data
-/// directory is a copy. A copy has to stop before it does anything, and who says it has seen the original.
+/// Returns a claim that needs no further verification: one made by a majority of the voters, or a
+/// claim that this data directory is a copy. A copy must stop before it acts, and the claimant has
+/// seen the original.
 fn believed<'a>(said: &'a BTreeMap<u64, Removal>, voters: &[u64]) -> Option<&'a Removal> {
     let copy = said.values().find(|removal| removal.refusal == Refusal::Copy);
     let voices = said.keys().filter(|by| voters.contains(by)).count();

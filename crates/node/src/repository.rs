@@ -1,4 +1,4 @@
-//! `[gitops] repository`: the repository that this configuration names becomes a `gitops` object.
+//! Creates a `gitops` object for the repository configured in `[gitops] repository`.
 
 use std::{
     path::{Path, PathBuf},
@@ -13,12 +13,12 @@ use smr_registry::PublicKey;
 use tokio_util::sync::CancellationToken;
 
 const RETRY: Duration = Duration::from_secs(2);
-/// Group and name of what is made.
+/// Group and name of the created object.
 const GROUP: &str = "smr";
 const NAME: &str = "main";
 
-/// Applies the object and its credentials, once that can be done. Every node whose configuration names the same
-/// repository applies the same.
+/// Applies the object and its credentials, retrying until that succeeds. All nodes configured with
+/// the same repository apply the same objects.
 pub(crate) async fn run(config: Gitops, control: Control, stop: CancellationToken) {
     loop {
         let applied = async {
@@ -42,7 +42,7 @@ pub(crate) async fn run(config: Gitops, control: Control, stop: CancellationToke
     }
 }
 
-/// The object, and before it what it needs to be let in.
+/// Returns the documents to apply: the credentials, then the `gitops` object.
 fn documents(config: &Gitops) -> anyhow::Result<String> {
     let meta = |name: &str| json!({ "group": GROUP, "name": name });
     let mut all = Vec::new();
@@ -70,7 +70,8 @@ fn documents(config: &Gitops) -> anyhow::Result<String> {
     Ok(texts.join("\n---\n"))
 }
 
-/// The public keys that `[packs]` names, and nothing else of their files: every node gets them.
+/// Reads the public keys configured in `[packs]`. Only the keys are taken from the files, because
+/// they are replicated to every node.
 pub(crate) fn pack_keys(config: &Packs) -> anyhow::Result<Vec<String>> {
     let key = |file: &PathBuf| {
         let key = PublicKey::from_pem(&read(file)?).map_err(|error| {
@@ -81,7 +82,7 @@ pub(crate) fn pack_keys(config: &Packs) -> anyhow::Result<Vec<String>> {
     config.signed_by.iter().map(key).collect()
 }
 
-/// The text of a file that the configuration names.
+/// Reads a file named in the configuration.
 pub(crate) fn read(file: &Path) -> anyhow::Result<String> {
     std::fs::read_to_string(file).with_context(|| format!("cannot read `{}`", file.display()))
 }

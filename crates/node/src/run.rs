@@ -1,4 +1,4 @@
-//! The life of a node, from its configuration to its last stored status.
+//! The lifecycle of a node, from startup to shutdown.
 
 use std::{net::SocketAddr, path::Path, sync::Arc, time::Duration};
 
@@ -42,20 +42,20 @@ use crate::{
     web_certificate::CertificateFiles,
 };
 
-/// How long an engine that neither answers nor refuses keeps the node from being called ready.
+/// How long an unresponsive engine can delay the node's readiness.
 const ENGINE_PATIENCE: Duration = Duration::from_secs(5);
-/// How long a node that cannot tell the cluster about its engine is not called ready.
+/// How long readiness waits for the engine status to be stored in the cluster.
 const REPORT_PATIENCE: Duration = Duration::from_secs(2);
-/// How long the node tries to hand the lead over when it stops.
+/// Timeout for transferring leadership at shutdown.
 const HANDOVER: Duration = Duration::from_secs(5);
-/// Threads: requests, consensus and planning never need many.
+/// Maximum number of worker threads. Requests, consensus and planning need few.
 const THREADS: usize = 4;
 
-/// Runs a node until it is asked to stop by SIGTERM or SIGINT. A node that was given another program goes on
-/// with that, in this process.
+/// Runs a node until it receives SIGTERM or SIGINT. If the node's binary was replaced, re-executes
+/// the new one in this process.
 ///
 /// # Errors
-/// Whatever keeps the node from starting; nothing is left running then.
+/// Any error that prevents startup; nothing is left running in that case.
 pub fn run(config: Config) -> anyhow::Result<()> {
     logging::start(&config.telemetry);
     let program = Program::find(&config.data.dir)?;
@@ -76,7 +76,7 @@ pub fn run(config: Config) -> anyhow::Result<()> {
 }
 
 async fn node(config: Config, program: &Arc<Program>) -> anyhow::Result<()> {
-    // Before anything is there to be stopped: no signal is lost.
+    // Install the handlers before starting anything, so that no signal is lost.
     let mut terminate = signal(SignalKind::terminate()).context("cannot wait for signals")?;
     let mut interrupt = signal(SignalKind::interrupt()).context("cannot wait for signals")?;
     let certificate = dashboard::certificate(&config.dashboard)?;
@@ -88,7 +88,8 @@ async fn node(config: Config, program: &Arc<Program>) -> anyhow::Result<()> {
     let opened = async {
         let record = cluster::who(&config).await?;
         let store = open_store(&config, &record, &late).await?;
-        // Counted when the directory is locked: two processes never count the same start.
+        // Increment the epoch only once the directory is locked, so that two processes never get
+        // the same one.
         Ok::<_, anyhow::Error>((record.started(&config.data.dir)?, store))
     };
     let (record, store) = tokio::select! {
@@ -126,7 +127,8 @@ async fn node(config: Config, program: &Arc<Program>) -> anyhow::Result<()> {
     };
     store.shutdown().await;
     if removal::let_go(&config, owner, &result).await {
-        // Nobody reaches its containers any more, and the next node here is another one.
+        // Remove the overlay rules: its containers are gone, and the next node on this host has
+        // another identity.
         if let Err(error) = remove_rules(&config).await {
             tracing::warn!(error = format!("{error:#}"), "the overlay is still on this machine");
         }
@@ -136,15 +138,15 @@ async fn node(config: Config, program: &Arc<Program>) -> anyhow::Result<()> {
     result
 }
 
-/// Resolves when the store has stopped though nobody asked it to, because of its disk for example. The
-/// node must not stay: it would answer the leader's pings and never do what it is told.
+/// Resolves when the store stops unexpectedly, for example after a disk failure. The node must then
+/// exit; otherwise it would keep answering the leader's pings without acting on any change.
 async fn broken(store: &Store) -> String {
     let mut leadership = store.leadership();
     loop {
         if let Some(fault) = store.status().fault {
             return fault;
         }
-        // Who stops says that nobody leads any more.
+        // A stopping store publishes a leadership change.
         if leadership.changed().await.is_err() {
             std::future::pending::<()>().await;
         }
@@ -173,9 +175,9 @@ async fn open_store(
     })
 }
 
-/// The parts of a running node, in the order they were started.
+/// The components of a running node, in startup order.
 struct Parts {
-    /// Ends all tasks when it is dropped.
+    /// Cancels all tasks on drop.
     stop: DropGuard,
     links: Links,
     leader: Leader,
@@ -333,7 +335,7 @@ async fn serve(
     }
     if let Some(file) = &config.gitops.webhook_secret_file {
         let secret = repository::read(file)?;
-        // With an empty one anybody could sign.
+        // An empty secret would let any client sign requests.
         anyhow::ensure!(!secret.trim().is_empty(), "`{}` has no secret in it", file.display());
         for address in reachable(&config.gitops.webhook_listen) {
             let started = start_webhook(address, secret.trim(), control.clone()).await?;
@@ -408,13 +410,13 @@ async fn serve(
             stopped.run_until_cancelled(kept).await;
         }));
     }
-    // Until the engine was asked, statuses are those of the time before: nobody should take them
-    // for the present.
+    // Wait for the first engine check before reporting readiness. Until then, the stored statuses
+    // are from the previous run.
     let mut asked = agent.engine_status();
     let first_answer = async {
         let answer = asked.wait_for(|status| *status != EngineStatus::Unknown).await;
-        // Not kept: who has the answer in hand keeps the agent from changing it, and on a machine with one processor everybody
-        // from going on.
+        // Drop the guard at once: holding it blocks the agent's updates, and on a single-core host
+        // everything else too.
         answer.is_ok_and(|status| *status == EngineStatus::Ready)
     };
     let answered = tokio::time::timeout(ENGINE_PATIENCE, first_answer).await;
@@ -435,7 +437,7 @@ impl Parts {
     /// Stops in reverse order: no new requests, then no new actions; statuses are stored last.
     async fn stop(self, store: &Store, restarts: bool) {
         tracing::info!(restarts, "stopping");
-        // A service that says so is ended, and this process may go on with another program.
+        // Do not send `STOPPING` before a re-exec: systemd would terminate the service.
         if !restarts {
             let _ = sd_notify::notify(&[sd_notify::NotifyState::Stopping]);
         }
@@ -446,7 +448,7 @@ impl Parts {
             }
         }
         self.leader.shutdown().await;
-        // The others should not have to find out that the leader is gone.
+        // Transfer leadership, so that the others need not wait for an election timeout.
         match tokio::time::timeout(HANDOVER, store.step_down()).await {
             Ok(Ok(())) => {}
             Ok(Err(error)) => tracing::warn!(%error, "the lead was not handed over"),
@@ -465,14 +467,14 @@ impl Parts {
     }
 }
 
-/// The data directory is closed to everybody else, which would be a disaster for `/srv` or `/`: only
-/// a new, an empty, or our own one is taken.
+/// Rejects a data directory that has foreign files. It is made private, which would be disastrous
+/// for `/srv` or `/`, so it must be new, empty or already ours.
 fn refuse_somebody_elses(dir: &Path) -> anyhow::Result<()> {
     let Ok(entries) = std::fs::read_dir(dir) else { return Ok(()) };
     let names: Vec<_> = entries.flatten().map(|entry| entry.file_name()).collect();
     let ours = dir.join("store/format").exists() || dir.join("pki/ca.crt").exists();
-    // Written before the node proper starts: a founder may end before its store is there, and a node
-    // that joins may be refused, or find nobody, as often as it likes.
+    // Allow the files of an incomplete first start: a founder may exit before its store exists, and
+    // a join may fail any number of times.
     let begun = names.iter().all(|name| match name.to_str() {
         Some("smr.lock" | "smr.log" | "node.json") => true,
         Some("pki") => has_only(&dir.join("pki"), &[NODE_KEY, BUNDLE, DATA_KEY]),
@@ -489,8 +491,8 @@ fn refuse_somebody_elses(dir: &Path) -> anyhow::Result<()> {
     )
 }
 
-/// Whether a directory holds nothing but these files, whole or half written (`write_private` writes
-/// hidden ones first).
+/// Returns whether a directory contains only these files, or their hidden temporary versions from
+/// `write_private`.
 fn has_only(dir: &Path, known: &[&str]) -> bool {
     let Ok(entries) = std::fs::read_dir(dir) else { return false };
     entries.flatten().map(|entry| entry.file_name()).all(|name| {
@@ -501,7 +503,7 @@ fn has_only(dir: &Path, known: &[&str]) -> bool {
     })
 }
 
-/// Backups that a crash left half-sent are nobody's.
+/// Recreates the backup staging directory, discarding leftovers from a crash.
 fn prepare_scratch(dir: &Path) -> anyhow::Result<()> {
     if dir.exists() {
         std::fs::remove_dir_all(dir)
@@ -511,8 +513,8 @@ fn prepare_scratch(dir: &Path) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// The addresses to bind: `[::]` stands for every address, IPv4 too; on a host without IPv6 its
-/// addresses are left out, so that the defaults work there.
+/// Returns the addresses to bind. `[::]` also implies `0.0.0.0`. IPv6 addresses are skipped on a
+/// host without IPv6, so that the defaults work there.
 pub(crate) fn reachable(configured: &[SocketAddr]) -> Vec<SocketAddr> {
     let has_ipv6 = std::fs::read("/proc/net/if_inet6").is_ok_and(|list| !list.is_empty());
     let mut addresses = Vec::new();

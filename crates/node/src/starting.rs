@@ -1,19 +1,19 @@
-//! Tells systemd that a start goes on. To join, to catch up and to wait for a leader may take longer than it waits
-//! for a service.
+//! Extends systemd's startup timeout. Joining, catching up and waiting for a leader can take longer
+//! than it allows.
 
 use std::{pin::pin, time::Duration};
 
 use sd_notify::NotifyState;
 
-/// How often it is told.
+/// Interval between extensions.
 const EVERY: Duration = Duration::from_secs(20);
-/// How much longer it shall wait each time; a process that hangs is still ended.
+/// Length of each extension. A hung process still times out.
 const LONGER: Duration = Duration::from_secs(60);
 
-/// Carries out a start, however long it takes.
+/// Runs a startup step, extending the timeout for as long as it takes.
 pub(crate) async fn patiently<T>(start: impl Future<Output = T>) -> T {
     let mut start = pin!(start);
-    // At once too: somebody may have set a short time for services.
+    // Extend immediately too, in case the configured timeout is short.
     extend();
     loop {
         match tokio::time::timeout(EVERY, &mut start).await {

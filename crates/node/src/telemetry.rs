@@ -1,7 +1,7 @@
-//! Metrics in the Prometheus text format, computed when they are asked for.
+//! Metrics in the Prometheus text format, computed on each scrape.
 //!
-//! Facts of the keyspace are written here and not given to the recorder, which keeps every series for good: a container
-//! that is gone would be shown for ever.
+//! Metrics derived from the keyspace are written directly instead of through the recorder, which
+//! never drops a series and would report deleted containers forever.
 
 use std::{collections::BTreeMap, fmt::Write as _, sync::Arc};
 
@@ -11,9 +11,11 @@ use smr_control::Control;
 use smr_network::Shared;
 use smr_server::RenderMetrics;
 
-/// A function that writes all metrics: what parts count themselves, and facts of the keyspace.
+/// Returns a function that renders all metrics: those recorded by components and those derived from
+/// the keyspace.
 pub(crate) fn renderer(control: Control, network: Arc<Shared>) -> RenderMetrics {
-    // Only the first recorder of a process counts; another node in it (tests) has facts only.
+    // A process can install only one recorder. Further nodes in it, as in tests, report only
+    // derived metrics.
     let recorder = PrometheusBuilder::new().install_recorder().ok();
     Arc::new(move || {
         let mut text = recorder.as_ref().map(|handle| handle.render()).unwrap_or_default();
@@ -50,9 +52,9 @@ fn network_facts(network: &Shared, text: &mut String) {
     network.counters(text);
 }
 
-/// How the cluster compares with each repository.
+/// Writes the sync state of each repository.
 fn repository_facts(control: &Control, text: &mut String) {
-    // Local reads are ready at once.
+    // Local reads complete immediately.
     let Some(Ok(list)) = control.reading(true).gitops(None).now_or_never() else { return };
     let names = ["smr_gitops_state", "smr_gitops_last_sync_timestamp_seconds"];
     for name in names.into_iter().filter(|_| !list.items.is_empty()) {
@@ -83,7 +85,7 @@ fn facts(control: &Control, text: &mut String) {
         let kind = if name.ends_with("_total") { "counter" } else { "gauge" };
         let _ = writeln!(text, "# TYPE {name} {kind}\n{name} {value}");
     }
-    // Local reads are ready at once.
+    // Local reads complete immediately.
     let Some(Ok((_, statuses))) = control.statuses().now_or_never() else { return };
     let mut states: BTreeMap<&str, u64> = BTreeMap::new();
     let _ = writeln!(text, "# TYPE containers gauge");

@@ -1,5 +1,5 @@
-//! The store's way to other nodes, which is there only after the store is open, and which gives no vote
-//! before it is known that this node is the one it takes itself for.
+//! The store's transport. It is connected only after the store has opened, and it blocks voting
+//! until this node's identity is confirmed.
 
 use std::sync::{
     Arc, OnceLock,
@@ -10,8 +10,8 @@ use futures_util::future::BoxFuture;
 use smr_peer::Peers;
 use smr_store::{Member, NotSent, Rpc, RpcKind, Transport, TransportError};
 
-/// Hands messages to [`Peers`] as soon as there are any: whom to talk to, and as whom, is known only once
-/// the store was read.
+/// A transport that forwards to [`Peers`] once they are set. The members and this node's
+/// credentials are known only after the store has been read.
 #[derive(Clone, Default)]
 pub(crate) struct LatePeers {
     peers: Arc<OnceLock<Peers>>,
@@ -19,29 +19,30 @@ pub(crate) struct LatePeers {
 }
 
 impl LatePeers {
-    /// From now on there are peers.
+    /// Connects the transport.
     pub(crate) fn set(&self, peers: Peers) {
-        // There is one caller, and it calls once.
+        // This is called only once.
         let _ = self.peers.set(peers);
     }
 
-    /// A directory that was copied, or restored from an older copy, may lack what its node has promised.
-    /// So it decides with the others only once enough of them take it for the original.
+    /// Allows voting. A data directory that was copied or restored from an older copy may lack
+    /// votes and entries that its node acknowledged, so it may vote only after enough members
+    /// accept it as the original.
     pub(crate) fn let_vote(&self) {
         self.may_vote.store(true, Ordering::Relaxed);
     }
 
-    /// Others say that this node is no member any more: until that is decided, it does not decide with them.
+    /// Suspends voting while a claim that this node was removed is undecided.
     pub(crate) fn withhold_vote(&self) {
         self.may_vote.store(false, Ordering::Relaxed);
     }
 
-    /// Whether it may.
+    /// Returns whether this node may vote.
     pub(crate) fn may_vote(&self) -> bool {
         self.may_vote.load(Ordering::Relaxed)
     }
 
-    /// Whether a message may be sent, or answered.
+    /// Returns whether an RPC of this kind may be sent or served.
     pub(crate) fn admits(&self, kind: RpcKind) -> bool {
         let is_vote = matches!(kind, RpcKind::Vote | RpcKind::PreVote | RpcKind::TimeoutNow);
         !is_vote || self.may_vote()

@@ -1,5 +1,5 @@
-//! Takes a stopped node off its machine: containers, networks and the overlay, then its data. Volumes stay unless
-//! they are not wanted any more.
+//! Removes a stopped node from its host: containers, networks and the overlay, then its data.
+//! Volumes are kept unless their removal is requested.
 
 use std::{fs, io, path::Path, time::Duration};
 
@@ -11,32 +11,32 @@ use smr_data_dir::{NodeRecord, survey};
 
 use crate::removal;
 
-/// In the data directory of a node that its cluster has removed.
+/// Marker file in the data directory of a node that was removed from its cluster.
 const REMOVED: &str = "removed";
-/// How long a container may take to let go of its network or volume after its removal.
+/// Timeout for stopping and removing the containers.
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// What became of the volumes.
+/// The volumes that an uninstall kept and removed.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Volumes {
-    /// Still there, with their data.
+    /// Volumes kept with their data.
     pub left: Vec<String>,
-    /// Gone.
+    /// Volumes removed.
     pub removed: Vec<String>,
 }
 
-/// Remembers that the cluster does not count on this node any more.
+/// Records that the node was removed from its cluster.
 pub(crate) fn note_removal(data: &Path) {
     if let Err(error) = fs::write(data.join(REMOVED), "") {
         tracing::warn!(%error, "it cannot be written down that the node was removed");
     }
 }
 
-/// Removes rules, routes and links of the overlay, and the engine's networks of it, unless containers are on them. The
-/// node must not run.
+/// Removes the overlay's firewall rules, routes and links, and those of its engine networks that no
+/// container uses. The node must be stopped.
 ///
 /// # Errors
-/// When something of it could not be removed.
+/// Fails if any of them cannot be removed.
 pub fn purge_network(config: &Config) -> anyhow::Result<()> {
     let record = NodeRecord::load(&config.data.dir)?;
     smr_network::purge_network(config, record.as_ref().map(owner))
@@ -46,12 +46,12 @@ fn owner(record: &NodeRecord) -> Owner {
     Owner { cluster: record.cluster.clone(), node: record.id.to_string() }
 }
 
-/// Removes everything of the node of `config`, which must not run; with `volumes` those of the engine too. A node that
-/// others count on is left as it is, unless `force` is set.
+/// Removes everything that belongs to the node of `config`, which must be stopped, including its
+/// volumes if `volumes` is set. Refuses a member of a multi-node cluster unless `force` is set.
 ///
 /// # Errors
-/// A node that runs, or is a member of a cluster of several; an engine that does not answer. What was done until then is
-/// done, and the same again goes on from there.
+/// Fails if the node is running or is a member of a multi-node cluster, or if the engine is
+/// unreachable. Completed steps are not undone, and a retry continues from there.
 pub fn uninstall(config: &Config, volumes: bool, force: bool) -> anyhow::Result<Volumes> {
     let data = &config.data.dir;
     let Some(record) = NodeRecord::load(data)? else {
@@ -84,7 +84,7 @@ async fn empty(engine: &DockerEngine, volumes: bool) -> anyhow::Result<Volumes> 
         .await
         .context("the containers did not end in time")??;
     for network in engine.list_networks().await? {
-        // One with containers of somebody else is told by its error.
+        // Fails with an explanation if unmanaged containers still use the network.
         engine.remove_network(&network.name).await?;
     }
     let mut outcome = Volumes::default();
@@ -99,7 +99,7 @@ async fn empty(engine: &DockerEngine, volumes: bool) -> anyhow::Result<Volumes> 
     for volume in engine.volumes_of_images().await? {
         let removed = if volumes {
             match engine.remove_image_volume(&volume.name).await {
-                // Of another node at the same engine.
+                // In use by another node on the same engine.
                 Err(Error::Conflict { .. }) => false,
                 removed => removed.map(|()| true)?,
             }
@@ -111,7 +111,7 @@ async fn empty(engine: &DockerEngine, volumes: bool) -> anyhow::Result<Volumes> 
     Ok(outcome)
 }
 
-/// Removes the data directory; what it holds, if it is a mount.
+/// Removes the data directory, or only its contents if it is a mount point.
 fn remove_data(data: &Path) -> anyhow::Result<()> {
     let failed = || format!("cannot remove `{}`", data.display());
     match fs::remove_dir_all(data) {

@@ -1,4 +1,4 @@
-//! The certificate that browsers get, read again when its files change.
+//! The dashboard's certificate, reloaded when its files change.
 
 use std::{
     fs,
@@ -12,30 +12,30 @@ use anyhow::Context as _;
 use smr_config::DashboardFiles;
 use smr_pki::WebCertificate;
 
-/// The files are looked at when somebody connects, and no more often.
+/// Minimum interval between checks of the files, which happen on new connections.
 const LOOK: Duration = Duration::from_secs(1);
 
-/// A certificate in files.
+/// A certificate loaded from files.
 pub(crate) struct CertificateFiles {
     files: DashboardFiles,
     state: Mutex<State>,
 }
 
 struct State {
-    /// What the files were when they were read last.
+    /// The files' metadata when they were last read.
     stamps: [Stamp; 2],
     looked: Instant,
     certificate: Arc<WebCertificate>,
 }
 
-/// Another one when somebody has written a file, or put another one in its place.
+/// Inode, size and modification time, which change when a file is written or replaced.
 type Stamp = Option<(u64, u64, i64, i64)>;
 
 impl CertificateFiles {
-    /// Reads the files for the first time.
+    /// Loads the files for the first time.
     ///
     /// # Errors
-    /// A file that cannot be read, or holds something else; a key of another certificate.
+    /// Fails if a file is unreadable or invalid, or if the key does not match the certificate.
     pub(crate) fn open(files: &DashboardFiles) -> anyhow::Result<Self> {
         let stamps = stamps(files);
         let certificate = Arc::new(read(files)?);
@@ -43,7 +43,7 @@ impl CertificateFiles {
         Ok(Self { files: files.clone(), state: Mutex::new(state) })
     }
 
-    /// The certificate for a connection at `now`.
+    /// Returns the certificate for a connection made at `now`.
     pub(crate) fn current(&self, now: Instant) -> Arc<WebCertificate> {
         let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
         if now.duration_since(state.looked) >= LOOK {
@@ -56,7 +56,7 @@ impl CertificateFiles {
                         tracing::info!(until = %certificate.not_after(), "the dashboard has a new certificate");
                         state.certificate = Arc::new(certificate);
                     }
-                    // One of the two is written first.
+                    // Possibly only one of the two files has been updated so far.
                     Err(error) => tracing::warn!(
                         error = format!("{error:#}"),
                         "the dashboard keeps its certificate: the files have changed and cannot be used"
@@ -98,7 +98,7 @@ mod tests {
 
     use super::*;
 
-    /// Certificate and key, PEM, for a name.
+    /// Returns a PEM certificate and key for a name.
     fn made(name: &str) -> (String, String) {
         let now = jiff::Timestamp::now();
         let authority = Authority::create(Duration::from_hours(48), now).unwrap();
@@ -129,7 +129,7 @@ mod tests {
             it.current(now).names().iter().any(|it| it == name)
         };
         assert!(has(1, "old.example"));
-        // Renewed by putting other files in their places, one after the other.
+        // Renew by replacing the files, one after the other.
         let put = |place: &Path, text: &str| {
             let new = dir.path().join("new");
             fs::write(&new, text).unwrap();
