@@ -1,8 +1,8 @@
-//! The router: what every request passes on its way to a handler and back.
+//! The router and the middleware that every request passes through.
 //!
-//! Outermost: [`trace`] gives the request its id, span and metrics and turns a panic into an
-//! answer. Then [`authenticate`] turns the connection's certificate into a [`Caller`]. Then, per
-//! route, [`guard`] is the one place that decides whether the caller may, and sets the time limit.
+//! Outermost, [`trace`] adds the request ID, span and metrics and turns a panic into an error
+//! response. Next, [`authenticate`] turns the connection's certificate into a [`Caller`]. Finally,
+//! on each route, [`guard`] is the single place that authorizes the caller and applies the timeout.
 
 use std::{
     panic::AssertUnwindSafe,
@@ -39,7 +39,7 @@ use crate::{
 
 const REQUEST_ID: HeaderName = HeaderName::from_static("x-request-id");
 
-/// What handlers work with.
+/// The state shared by all handlers.
 #[derive(Clone)]
 pub(crate) struct Api(Arc<Inner>);
 
@@ -61,7 +61,7 @@ impl std::ops::Deref for Api {
 }
 
 impl Api {
-    /// What ends the streams of a caller.
+    /// Returns the signal that ends a caller's streams.
     pub(crate) fn end(&self, caller: Caller) -> End {
         End::new(caller, self.stop.clone())
     }
@@ -74,7 +74,7 @@ struct Rules {
     limit: Option<Duration>,
 }
 
-/// The router over everything.
+/// Builds the router for all routes.
 pub(crate) fn router(
     control: Control,
     runtime: Runtime,
@@ -105,7 +105,7 @@ pub(crate) fn router(
         .with_state(api)
 }
 
-/// Gives the request an id and a span, and counts it.
+/// Gives the request an ID and a span, and records its metrics.
 async fn trace(request: Request, next: Next) -> Response {
     static REQUESTS: AtomicU64 = AtomicU64::new(1);
     let id = format!("{:08x}", REQUESTS.fetch_add(1, Ordering::Relaxed));
@@ -149,7 +149,7 @@ async fn trace(request: Request, next: Next) -> Response {
     .await
 }
 
-/// Lets nobody pass whose certificate names no known role, is over or revoked.
+/// Rejects requests whose certificate has no known role, has expired or is revoked.
 async fn authenticate(
     State(revoked): State<RevocationList>,
     mut request: Request,
@@ -164,7 +164,7 @@ async fn authenticate(
         }
         None => return unauthenticated().into_response(),
     };
-    // It was good when the connection was made.
+    // The certificate was valid at the handshake, but may have expired or been revoked since.
     let caller = match Caller::admit(identity, revoked) {
         Ok(caller) => caller,
         Err(failure) => return failure.into_response(),
@@ -176,7 +176,8 @@ async fn authenticate(
     next.run(request).await
 }
 
-/// Pages of other sites may not use a certificate that lies in a browser.
+/// Rejects cross-origin requests, so that other sites cannot use a certificate installed in a
+/// browser.
 fn foreign_origin(request: &Request) -> Option<Failure> {
     let origin = request.headers().get(header::ORIGIN)?.to_str().unwrap_or_default();
     let host = request.headers().get(header::HOST).and_then(|host| host.to_str().ok());
@@ -187,7 +188,7 @@ fn foreign_origin(request: &Request) -> Option<Failure> {
     Some(Failure::new(Code::Forbidden, format!("requests from pages of `{origin}` are refused")))
 }
 
-/// Decides whether the caller may use the route with these parameters, and limits the time.
+/// Authorizes the caller for the route and its parameters, and applies the request timeout.
 async fn guard(State(rules): State<Arc<Rules>>, request: Request, next: Next) -> Response {
     if let Err(failure) = check(&rules, &request) {
         return failure.into_response();

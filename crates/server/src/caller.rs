@@ -1,4 +1,4 @@
-//! Who sent a request, and for how long that counts.
+//! The authenticated sender of a request, and checks that its certificate is still valid.
 
 use std::{sync::Arc, time::Duration};
 
@@ -13,13 +13,13 @@ use tokio_util::sync::CancellationToken;
 
 use crate::{api::Api, respond::Failure};
 
-/// A stream asks this often whether its caller is still accepted.
+/// Interval at which streams recheck the caller's certificate.
 const CHECK: Duration = Duration::from_secs(1);
 
-/// The certificate of a connection: who it is for, or what is wrong with it.
+/// The identity in a connection's certificate, or the reason it is unusable.
 pub(crate) type Peer = Result<Arc<Identity>, Arc<str>>;
 
-/// Who sent a request.
+/// The authenticated sender of a request.
 #[derive(Debug, Clone)]
 pub(crate) struct Caller {
     identity: Arc<Identity>,
@@ -27,7 +27,7 @@ pub(crate) struct Caller {
 }
 
 impl Caller {
-    /// The holder of a certificate that has not ended and is not revoked.
+    /// Creates a caller if its certificate is neither expired nor revoked.
     pub(crate) fn admit(identity: Arc<Identity>, revoked: RevocationList) -> Result<Self, Failure> {
         let caller = Self { identity, revoked };
         caller.check()?;
@@ -50,7 +50,7 @@ impl Caller {
         self.identity.role
     }
 
-    /// Whether the certificate, which was good when the connection was made, still is.
+    /// Checks that the certificate has not expired or been revoked since the handshake.
     pub(crate) fn check(&self) -> Result<(), Failure> {
         let Identity { name, serial, .. } = &*self.identity;
         if self.revoked.is_revoked(serial) {
@@ -66,7 +66,7 @@ impl Caller {
         Ok(())
     }
 
-    /// Waits until the certificate is good no more.
+    /// Resolves when the certificate expires or is revoked.
     pub(crate) async fn refused(&self) -> ApiError {
         let mut clock = tokio::time::interval(CHECK);
         clock.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -91,7 +91,7 @@ pub(crate) fn unauthenticated() -> Failure {
     Failure::new(Code::Unauthenticated, "a client certificate of the cluster is required")
 }
 
-/// What ends a stream before its source does.
+/// The conditions that end a stream early.
 pub(crate) struct End {
     caller: Caller,
     stop: CancellationToken,
@@ -102,8 +102,8 @@ impl End {
         Self { caller, stop }
     }
 
-    /// Waits for the server to stop, which needs no explanation, or for the certificate of the
-    /// caller to be good no more.
+    /// Resolves with `None` when the server stops, or with an error when the caller's certificate
+    /// becomes invalid.
     pub(crate) async fn wait(self) -> Option<ApiError> {
         tokio::select! {
             () = self.stop.cancelled() => None,

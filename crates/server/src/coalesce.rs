@@ -1,4 +1,4 @@
-//! Pieces of a stream that come in quick succession, as one.
+//! Merges stream chunks that arrive in quick succession.
 
 use std::time::Duration;
 
@@ -6,13 +6,13 @@ use bytes::{Bytes, BytesMut};
 use futures_util::{Stream, StreamExt as _, stream};
 use tokio::time::{Instant, timeout_at};
 
-/// How long pieces are gathered while there is always another one. The engine sends each line of a log by itself: taken
-/// one by one, what is done for each costs more than the line.
+/// The window for merging chunks. The engine sends each log line separately, and the per-chunk
+/// overhead exceeds the cost of the line itself.
 const MOMENT: Duration = Duration::from_millis(2);
-/// No more than about so much at once.
+/// Approximate maximum size of a merged chunk.
 const MOST: usize = 256 << 10;
 
-/// The same bytes in fewer pieces. A piece after a pause goes on at once.
+/// Returns the same bytes in fewer chunks. The first chunk after a pause is forwarded immediately.
 pub(crate) fn coalesce(
     pieces: impl Stream<Item = Bytes> + Send + 'static,
 ) -> impl Stream<Item = Bytes> + Send + 'static {
@@ -31,7 +31,7 @@ pub(crate) fn coalesce(
                 all.extend_from_slice(&piece);
             }
         });
-        // It ends with the moment, or when there is enough.
+        // Stops when the window ends or the chunk is large enough.
         let _ = gathered.await;
         Some((all.freeze(), (pieces, Some(Instant::now()))))
     })

@@ -6,39 +6,39 @@ use smr_pki::RevocationList;
 
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 
-/// Settings of the server; [`ServerConfig::new`] has sane ones.
+/// Settings of the server. [`ServerConfig::new`] provides defaults.
 #[derive(Debug, Clone)]
 pub struct ServerConfig {
-    /// Addresses to listen on. IPv6 addresses take no IPv4 connections, so `[::]` and `0.0.0.0`
-    /// go together on one port.
+    /// Addresses to listen on. IPv6 sockets do not accept IPv4 connections, so `[::]` and `0.0.0.0`
+    /// can share a port.
     pub listen: Vec<SocketAddr>,
-    /// Largest request body, in bytes.
+    /// Maximum size of a request body, in bytes.
     pub body_limit: usize,
-    /// Longest time from request to the beginning of its answer; streams may last longer.
+    /// Timeout from a request to the start of its response; streams may last longer.
     pub request_timeout: Duration,
-    /// Longest time for a TLS handshake, and for the headers of a request.
+    /// Timeout for a TLS handshake, and for reading request headers.
     pub handshake_timeout: Duration,
-    /// How long requests may go on after [`crate::Server::shutdown`].
+    /// Grace period for requests after [`crate::Server::shutdown`].
     pub drain_timeout: Duration,
-    /// Most connections at a time; further ones wait.
+    /// Maximum concurrent connections; further ones wait.
     pub connections: usize,
-    /// Most unfinished handshakes at a time; further ones wait.
+    /// Maximum concurrent handshakes; further ones wait.
     pub handshakes: usize,
-    /// Most of these from one address, or one /64 network of IPv6 addresses; of further ones some
-    /// wait, and the rest is closed.
+    /// Maximum concurrent handshakes per address, or per IPv6 /64. A few more may wait, and the
+    /// rest are closed.
     pub handshakes_per_address: usize,
-    /// Certificates that are refused before their end, on open connections too.
+    /// Revoked certificates, which are rejected on open connections too.
     pub revoked: RevocationList,
-    /// Life of the certificates of nodes that join or ask for a new one.
+    /// Lifetime of certificates issued to joining or renewing nodes.
     pub node_lifetime: Duration,
-    /// How long certificates of users are valid, unless they ask for another time.
+    /// Default lifetime of user certificates.
     pub user_lifetime: Duration,
-    /// Life of the authority a rotation begins with.
+    /// Lifetime of a CA created for a rotation.
     pub authority_lifetime: Duration,
 }
 
 impl ServerConfig {
-    /// Defaults, on these addresses.
+    /// Returns the defaults for these listen addresses.
     pub fn new(listen: Vec<SocketAddr>) -> Self {
         Self {
             listen,

@@ -1,4 +1,4 @@
-//! Answering the requests of one connection.
+//! Serves the requests of a connection.
 
 use std::{convert::Infallible, sync::Arc, time::Duration};
 
@@ -12,7 +12,7 @@ use tower::ServiceExt as _;
 
 use crate::{ServerConfig, caller::Peer};
 
-/// For each handshake of an address that is under way, so many wait: a burst of somebody honest gets
+/// Connections that may wait per handshake slot of an address, so that a legitimate burst gets
 /// through.
 const WAITING: usize = 3;
 
@@ -39,7 +39,7 @@ pub(crate) fn serve(
     })
 }
 
-/// How HTTP is spoken.
+/// Returns the HTTP settings.
 pub(crate) fn http(config: &ServerConfig) -> Arc<Http> {
     Arc::new(Http::new(config.handshake_timeout))
 }
@@ -53,7 +53,7 @@ async fn answer(connection: Connection, http: Arc<Http>, router: Router) {
     http.serve(connection, service(peer, router)).await;
 }
 
-/// Hands requests to the router, each with whom it is from.
+/// Returns a service that passes requests to the router with the peer's identity attached.
 pub(crate) fn service(
     peer: Option<Peer>,
     router: Router,
@@ -76,7 +76,7 @@ fn identity(connection: &Connection) -> Peer {
     Ok(Arc::new(identity))
 }
 
-/// Lets requests finish for as long as `grace`.
+/// Shuts the listener down, giving requests up to `grace` to finish.
 pub(crate) async fn shutdown(listener: &Listener, grace: Duration) {
     let open = listener.shutdown(grace).await;
     if open > 0 {

@@ -1,4 +1,4 @@
-//! Parts of requests, read strictly: what cannot be read is refused with the envelope.
+//! Strict request extractors that report invalid input in the API's error envelope.
 
 use axum::{
     extract::{FromRequest, FromRequestParts, Request},
@@ -12,7 +12,7 @@ use smr_wire::{Code, ReadQuery};
 
 use crate::{api::Api, caller::Caller, respond::Failure};
 
-/// Largest JSON body of one type; nothing of the kind is anywhere near.
+/// Maximum size of a typed JSON body, far above any real one.
 const JSON_LIMIT: usize = 1024 * 1024;
 
 /// Query parameters.
@@ -33,7 +33,7 @@ impl<T: DeserializeOwned + Send> FromRequestParts<Api> for Query<T> {
     }
 }
 
-/// Elements of the path.
+/// Path parameters.
 pub(crate) struct Path<T>(pub(crate) T);
 
 impl<T: DeserializeOwned + Send> FromRequestParts<Api> for Path<T> {
@@ -50,14 +50,14 @@ impl<T: DeserializeOwned + Send> FromRequestParts<Api> for Path<T> {
     }
 }
 
-/// The element of a path that names an object of a kind that follows from the route.
+/// Path parameters that name an object, whose kind is implied by the route.
 #[derive(Debug, Deserialize)]
 pub(crate) struct NamePath {
     pub(crate) group: String,
     pub(crate) name: String,
 }
 
-/// The same, and what is to be done about the object.
+/// Path parameters that name an object and an action on it.
 #[derive(Debug, Deserialize)]
 pub(crate) struct ActionPath {
     pub(crate) group: String,
@@ -65,7 +65,8 @@ pub(crate) struct ActionPath {
     pub(crate) action: String,
 }
 
-/// The objects as the request wants to read them, see [`ReadQuery`], and as far as its caller may see them.
+/// A [`Control`] for reads, with the consistency requested in [`ReadQuery`] and limited to what the
+/// caller's role may see.
 pub(crate) struct Reading(pub(crate) Control);
 
 impl FromRequestParts<Api> for Reading {
@@ -78,7 +79,7 @@ impl FromRequestParts<Api> for Reading {
     }
 }
 
-/// A JSON body of one type. None at all stands for one without fields.
+/// A typed JSON body. An empty body is treated as `{}`.
 pub(crate) struct Json<T>(pub(crate) T);
 
 impl<T: DeserializeOwned> FromRequest<Api> for Json<T> {
@@ -128,7 +129,7 @@ async fn read(request: Request, limit: usize) -> Result<String, Failure> {
         }
         bytes.extend_from_slice(&data);
     }
-    // Whoever sends slowly may have been shut out meanwhile.
+    // The certificate may have been revoked or expired during a slow upload.
     if let Some(caller) = caller {
         caller.check()?;
     }

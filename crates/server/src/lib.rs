@@ -1,14 +1,14 @@
-//! The control API over mutual TLS: who may do what, requests in, answers and streams out.
+//! The control API over mutual TLS: authorization, request handling and streaming responses.
 //!
-//! Start reading at [`Server`], then `routes.rs` (the table every route is a line of) and `api.rs`
-//! (what a request passes on its way). Handlers only translate; rules about objects live in
-//! `smr-control`, and what is not in the keyspace comes from the node through [`smr_control::Runtime`].
+//! Start reading at [`Server`], then `routes.rs` (the route table) and `api.rs` (the middleware).
+//! Handlers only translate. Object semantics are in `smr-control`, and anything outside the
+//! keyspace comes from the node through [`smr_control::Runtime`].
 //!
-//! Not here: certificates (`smr-pki`), the meaning of requests (`smr-control`).
+//! Out of scope: certificates (`smr-pki`) and request semantics (`smr-control`).
 //!
-//! Invariants: nobody without a certificate of the cluster gets a byte of an answer; every route
-//! is in the table, and the table is what is checked and described; every failure is in the one
-//! error envelope; no request body is ever logged.
+//! Invariants: a client without a cluster certificate gets no response; every route is in the
+//! table, which drives both authorization and the API description; every error uses the same
+//! envelope; request bodies are never logged.
 
 mod api;
 mod caller;

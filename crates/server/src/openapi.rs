@@ -1,4 +1,4 @@
-//! The description of the API in OpenAPI 3.1, made from the table of routes and the wire types.
+//! The OpenAPI 3.1 document, generated from the route table and the wire types.
 
 use schemars::{JsonSchema, Schema, SchemaGenerator, generate::SchemaSettings};
 use serde_json::{Map, Value, json};
@@ -6,7 +6,7 @@ use smr_wire::ErrorBody;
 
 use crate::{route::Route, routes};
 
-/// The description, as `docs/openapi.json` holds it.
+/// Returns the OpenAPI document, as stored in `docs/openapi.json`.
 pub fn openapi() -> String {
     text(&routes::table())
 }

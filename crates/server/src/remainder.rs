@@ -1,8 +1,7 @@
-//! What is left of the body of a request that is refused.
+//! Drains the unread body of a rejected request.
 //!
-//! Most clients look for an answer only after they have sent everything, and lose it when the
-//! connection, or the stream, is closed on them before. So the rest is read and thrown away, within
-//! bounds.
+//! Most clients read the response only after sending the whole body, and miss it if the connection
+//! or stream is closed first. The rest of the body is therefore read and discarded, up to a limit.
 
 use std::{
     pin::Pin,
@@ -17,24 +16,24 @@ use http::{StatusCode, header};
 use http_body_util::BodyExt as _;
 use hyper::body::{Body as HttpBody, Frame, SizeHint};
 
-/// Most bytes that are thrown away.
+/// Maximum number of bytes to discard.
 const BYTES: usize = 64 * 1024 * 1024;
-/// Longest time for that.
+/// Maximum time to spend discarding.
 const TIME: Duration = Duration::from_secs(5);
 
-/// Answers a refused request after its body was read.
+/// Drains the body of a rejected request before returning the response.
 pub(crate) async fn discard(request: Request, next: Next) -> Response {
     if request.body().is_end_stream() {
         return next.run(request).await;
     }
-    // Who asks first sends nothing before the body is looked at.
+    // With `Expect`, the client sends nothing until the body is first read.
     let asks = request.headers().contains_key(header::EXPECT);
     let (parts, body) = request.into_parts();
     let shared = Arc::new(Mutex::new(Inner { body, begun: false }));
     let body = Body::new(Shared(shared.clone()));
     let response = next.run(Request::from_parts(parts, body)).await;
     let status = response.status();
-    // What took too long is waited for no longer.
+    // Do not wait any longer for a request that has already timed out.
     let refused = status.is_client_error() || status.is_server_error();
     if refused && status != StatusCode::GATEWAY_TIMEOUT && (!asks || begun(&shared)) {
         drain(Body::new(Shared(shared))).await;
@@ -44,11 +43,11 @@ pub(crate) async fn discard(request: Request, next: Next) -> Response {
 
 struct Inner {
     body: Body,
-    /// Whether anybody looked at it.
+    /// Whether the body has been polled.
     begun: bool,
 }
 
-/// A body of which the rest can still be had when its reader has dropped it.
+/// A body that can still be drained after its reader has dropped it.
 struct Shared(Arc<Mutex<Inner>>);
 
 impl HttpBody for Shared {

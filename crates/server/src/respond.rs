@@ -1,4 +1,4 @@
-//! Answers: JSON, streams, and the one error envelope.
+//! Responses: JSON, streams and the error envelope.
 
 use std::convert::Infallible;
 
@@ -15,7 +15,7 @@ use smr_wire::{ApiError, Code, ErrorBody, StreamItem, routes};
 
 use crate::{caller::End, coalesce::coalesce};
 
-/// A failure on its way out.
+/// An error that converts into a response.
 #[derive(Debug)]
 pub(crate) struct Failure(pub(crate) ApiError);
 
@@ -36,7 +36,7 @@ impl From<ApiError> for Failure {
 }
 
 impl From<smr_control::Error> for Failure {
-    /// What only an operator of the node can understand goes to its log, with all causes.
+    /// Logs node-side errors with all their causes, which only the node's operator can act on.
     fn from(error: smr_control::Error) -> Self {
         if matches!(error.code(), Code::Internal | Code::Unavailable) {
             tracing::error!(error = &error as &dyn std::error::Error, "request failed in the node");
@@ -51,20 +51,20 @@ impl IntoResponse for Failure {
             StatusCode::from_u16(self.0.code.status()).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
         let mut response = json(status, &ErrorBody { error: self.0 });
         if status == StatusCode::PAYLOAD_TOO_LARGE {
-            // Perhaps not all of the body was read.
+            // Close the connection, because part of the body may be unread.
             response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
         }
         response
     }
 }
 
-/// A JSON answer.
+/// Builds a JSON response.
 pub(crate) fn json<T: Serialize>(status: StatusCode, value: &T) -> Response {
     let body = serde_json::to_vec(value).expect("wire types are plain data with string keys");
     typed(status, "application/json", Body::from(body))
 }
 
-/// An answer of any type; never stored by anybody on the way.
+/// Builds a response of any media type, with caching disabled.
 pub(crate) fn typed(status: StatusCode, media: &'static str, body: Body) -> Response {
     let mut response = Response::new(body);
     *response.status_mut() = status;
@@ -74,7 +74,7 @@ pub(crate) fn typed(status: StatusCode, media: &'static str, body: Body) -> Resp
     response
 }
 
-/// The items until something ends them; a reason, if there is one, is the last.
+/// Yields the items until `end` fires. If it gives a reason, that is the last item.
 fn until<T>(
     items: impl Stream<Item = T> + Send + 'static,
     end: End,
@@ -94,7 +94,7 @@ where
     })
 }
 
-/// One JSON document per line, until the stream ends or its caller may not see it any more.
+/// Streams one JSON document per line, until the stream ends or the caller loses access.
 pub(crate) fn lines(items: impl Stream<Item = StreamItem> + Send + 'static, end: End) -> Response {
     let lines = until(items, end, StreamItem::Error).map(|item| {
         let mut line = serde_json::to_vec(&item).expect("wire types are plain data");
@@ -104,8 +104,8 @@ pub(crate) fn lines(items: impl Stream<Item = StreamItem> + Send + 'static, end:
     typed(StatusCode::OK, routes::NDJSON, Body::from_stream(lines))
 }
 
-/// Log frames, until the stream ends or its caller may not see it any more. A failure is the last
-/// frame, with stream id 3 and the error as JSON.
+/// Streams log frames until the stream ends or the caller loses access. An error is sent as the
+/// last frame, as JSON with stream ID 3.
 pub(crate) fn frames(
     chunks: impl Stream<Item = Result<LogChunk, ApiError>> + Send + 'static,
     end: End,
@@ -120,7 +120,7 @@ pub(crate) fn frames(
     typed(StatusCode::OK, routes::MULTIPLEXED, Body::from_stream(frames))
 }
 
-/// Text as it comes, until the stream ends or its caller may not see it any more.
+/// Streams text until the stream ends or the caller loses access.
 pub(crate) fn text(pieces: impl Stream<Item = Bytes> + Send + 'static, end: End) -> Response {
     let last = |error: ApiError| Bytes::from(format!("({error})\n"));
     let pieces = until(pieces, end, last).map(Ok::<_, Infallible>);

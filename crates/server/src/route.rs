@@ -1,4 +1,4 @@
-//! What a route is: one table feeds the router, the access check and the API description.
+//! Route definitions. One table drives the router, authorization and the API description.
 
 use axum::routing::MethodRouter;
 use http::Method;
@@ -9,28 +9,28 @@ use smr_wire::ReadQuery;
 
 use crate::api::Api;
 
-/// Who may use a route.
+/// The roles that may use a route.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Access {
-    /// Whoever may read: everybody but the holder of a join token.
+    /// Every role except join tokens.
     Read,
-    /// Operators and administrators: what changes workloads.
+    /// Operators and administrators, for changes to workloads.
     Change,
-    /// As [`Self::Change`], and nodes that hand on what one of them asked for: commands in
+    /// As [`Self::Change`], plus nodes that forward such a user's request. For commands in
     /// containers.
     Run,
     /// Administrators.
     Admin,
-    /// Administrators, and nodes that hand on what one of them asked for.
+    /// Administrators, and nodes that forward an administrator's request.
     Lead,
-    /// Administrators and holders of a join token: becoming a member.
+    /// Administrators and holders of a join token, for joining the cluster.
     Join,
-    /// Members of the cluster about themselves.
+    /// Cluster members, for requests about themselves.
     Node,
 }
 
 impl Access {
-    /// Whether a role may use such a route.
+    /// Returns whether a role has this access.
     pub(crate) fn admits(self, role: Role) -> bool {
         match self {
             Self::Read => role.may_read(),
@@ -43,7 +43,7 @@ impl Access {
         }
     }
 
-    /// The roles that may, in words.
+    /// Returns the allowed roles as text.
     pub(crate) fn roles(self) -> &'static str {
         match self {
             Self::Read => "viewer, operator, admin, node",
@@ -57,25 +57,25 @@ impl Access {
     }
 }
 
-/// Writes the schema of a type.
+/// A function that generates the schema of a type.
 pub(crate) type SchemaOf = fn(&mut SchemaGenerator) -> Schema;
 
 /// One method of one path.
 pub(crate) struct Route {
     pub(crate) method: Method,
-    /// Path with `{elements}`.
+    /// Path with `{parameters}`.
     pub(crate) path: &'static str,
     pub(crate) access: Access,
     /// Name in the API description, `verb_resource`.
     pub(crate) name: &'static str,
     pub(crate) summary: &'static str,
-    /// Query parameters, as the fields of types; others are refused.
+    /// Types whose fields are the allowed query parameters; others are rejected.
     pub(crate) queries: Vec<SchemaOf>,
-    /// Media type of the body, and its type if it is JSON of one type.
+    /// Media type of the request body, and its schema if it is typed JSON.
     pub(crate) body: Option<(&'static str, Option<SchemaOf>)>,
-    /// Media type of the answer, and its type if it is JSON.
+    /// Media type of the response, and its schema if it is JSON.
     pub(crate) answer: (&'static str, Option<SchemaOf>),
-    /// May take longer than the request timeout to begin its answer.
+    /// Whether the route is exempt from the request timeout.
     pub(crate) patient: bool,
     pub(crate) handler: fn() -> MethodRouter<Api>,
 }
@@ -112,7 +112,7 @@ impl Route {
         self
     }
 
-    /// A read of stored things: the handler takes [`crate::extract::Reading`].
+    /// Marks a keyspace read, whose handler takes [`crate::extract::Reading`].
     pub(crate) fn stored(self) -> Self {
         self.query::<ReadQuery>()
     }
@@ -122,7 +122,7 @@ impl Route {
         self
     }
 
-    /// A JSON body of one type.
+    /// Declares a JSON request body of type `T`.
     pub(crate) fn takes<T: JsonSchema>(mut self) -> Self {
         self.body = Some(("application/json", Some(SchemaGenerator::subschema_for::<T>)));
         self
@@ -132,7 +132,7 @@ impl Route {
         self.lines::<T>("application/json")
     }
 
-    /// An answer of another media type made of JSON documents of one type.
+    /// Declares a response of this media type that consists of JSON documents of type `T`.
     pub(crate) fn lines<T: JsonSchema>(mut self, media: &'static str) -> Self {
         self.answer = (media, Some(SchemaGenerator::subschema_for::<T>));
         self
@@ -148,12 +148,12 @@ impl Route {
         self
     }
 
-    /// Names of the query parameters.
+    /// Returns the names of the query parameters.
     pub(crate) fn parameters(&self) -> Vec<String> {
         self.query_fields().into_iter().map(|(name, _)| name).collect()
     }
 
-    /// Names and schemas of the query parameters.
+    /// Returns the names and schemas of the query parameters.
     pub(crate) fn query_fields(&self) -> Vec<(String, Value)> {
         let mut fields = Vec::new();
         for schema_of in &self.queries {
@@ -165,7 +165,7 @@ impl Route {
     }
 }
 
-/// Writes schemas without references.
+/// Returns a generator that inlines subschemas.
 fn inline_generator() -> SchemaGenerator {
     let settings = schemars::generate::SchemaSettings::draft2020_12();
     settings.with(|settings| settings.inline_subschemas = true).into_generator()

@@ -44,7 +44,7 @@ use crate::route::{
 const DOCUMENTS: &str = "application/yaml";
 const MERGE_PATCH: &str = "application/merge-patch+json";
 
-/// Every route of the control API.
+/// Returns every route of the control API.
 pub(crate) fn table() -> Vec<Route> {
     let parts = [
         objects(),

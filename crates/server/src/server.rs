@@ -9,8 +9,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::{ServerConfig, Within, api, connection};
 
-/// The control API, being served. Dropping it leaves it running; stop it with
-/// [`Server::shutdown`].
+/// The running control API server. Dropping it does not stop it; call [`Server::shutdown`].
 pub struct Server {
     listener: Listener,
     within: Within,
@@ -20,12 +19,12 @@ pub struct Server {
 }
 
 impl Server {
-    /// Listens and serves. `tls` must require client certificates, as
+    /// Starts the server. `tls` must require client certificates, as
     /// `smr_pki::TlsMaterial::server_config` does; a certificate renewed there is used from the
     /// next connection on.
     ///
     /// # Errors
-    /// An address that cannot be listened on; nothing is left listening then.
+    /// Fails if an address cannot be bound, leaving nothing listening.
     pub async fn start(
         config: ServerConfig,
         tls: Arc<TlsConfig>,
@@ -44,18 +43,18 @@ impl Server {
         Ok(Self { listener, within, stop, drain_timeout: config.drain_timeout })
     }
 
-    /// The addresses it listens on, with the ports the system chose for port 0.
+    /// Returns the bound addresses, with the actual ports for port 0.
     pub fn addresses(&self) -> &[SocketAddr] {
         self.listener.addresses()
     }
 
-    /// The same API for other parts of this process.
+    /// Returns in-process access to the same API.
     pub fn within(&self) -> &Within {
         &self.within
     }
 
-    /// Stops: accepts nothing more, ends streams, lets requests finish for as long as
-    /// [`ServerConfig::drain_timeout`] allows.
+    /// Stops accepting connections, ends streams and gives requests up to
+    /// [`ServerConfig::drain_timeout`] to finish.
     pub async fn shutdown(self) {
         self.stop.cancel();
         connection::shutdown(&self.listener, self.drain_timeout).await;

@@ -1,5 +1,5 @@
-//! The plain port for metrics and health, meant for the loopback interface: no certificates, no
-//! data of users.
+//! The plaintext port for metrics and health checks, intended for loopback. It requires no
+//! certificates and serves no user data.
 
 use std::{net::SocketAddr, sync::Arc, time::Duration};
 
@@ -20,13 +20,13 @@ use crate::{
     respond::{Failure, json, typed},
 };
 
-/// Writes all metrics in the Prometheus text format.
+/// A function that renders all metrics in the Prometheus text format.
 pub type RenderMetrics = Arc<dyn Fn() -> String + Send + Sync>;
 
-/// How long requests may go on after the shutdown began.
+/// Grace period for requests at shutdown.
 const DRAIN: Duration = Duration::from_secs(2);
 
-/// The running port.
+/// A running plaintext HTTP server.
 pub struct Telemetry {
     address: SocketAddr,
     listener: Listener,
@@ -38,11 +38,11 @@ struct Parts {
     runtime: Runtime,
 }
 
-/// Serves `/metrics`, `/healthz` (the process answers) and `/readyz` (every part works) without
-/// TLS.
+/// Serves `/metrics`, `/healthz` (the process responds) and `/readyz` (every component works)
+/// without TLS.
 ///
 /// # Errors
-/// An address that cannot be listened on.
+/// Fails if the address cannot be bound.
 pub async fn start_telemetry(
     address: SocketAddr,
     render: RenderMetrics,
@@ -68,12 +68,12 @@ impl Telemetry {
         Self { address, listener }
     }
 
-    /// The address it listens on.
+    /// Returns the bound address.
     pub fn address(&self) -> SocketAddr {
         self.address
     }
 
-    /// Stops it.
+    /// Stops the server.
     pub async fn shutdown(self) {
         connection::shutdown(&self.listener, DRAIN).await;
     }

@@ -1,10 +1,9 @@
-//! The port on which Git servers tell of new commits: GitHub, GitLab, Gitea, Forgejo and Bitbucket.
+//! The webhook port for push notifications from GitHub, GitLab, Gitea, Forgejo and Bitbucket.
 //!
-//! Whoever knows the secret can have repositories looked at, and nothing else: what a message says is only used to
-//! find out which one is meant.
+//! A valid webhook can only trigger a refresh. Its payload is used only to select the repository.
 //!
-//! Anybody may reach this port. So a message has a time in which it has to be over, little of it is kept, there are only
-//! so many at once, and one address does not have all places.
+//! The port may be publicly reachable, so it limits the time per request, the buffered bytes, and
+//! the concurrent requests in total and per address.
 
 mod message;
 mod proof;
@@ -32,17 +31,17 @@ use crate::{
     respond::{Failure, json},
 };
 
-/// Largest message, in bytes; GitHub sends none that is larger.
+/// Maximum payload size in bytes, the same as GitHub's limit.
 const LARGEST: usize = 25 << 20;
-/// Messages at once.
+/// Maximum concurrent requests.
 const CONNECTIONS: usize = 32;
-/// Of these from one address, or one /64 network of IPv6 addresses.
+/// Maximum concurrent requests per address, or per IPv6 /64.
 const OF_ONE_ADDRESS: usize = 16;
-/// Time for a message, from the connection to the end of the answer. Git servers wait ten seconds for that.
+/// Timeout of a request, from connecting to the end of the response. Git servers wait ten seconds.
 const TIME: Duration = Duration::from_secs(30);
-/// Most repositories without a `gitops` object that are logged.
+/// Maximum number of repositories without a `gitops` object to log.
 const UNMATCHED: usize = 100;
-/// Characters of such a repository's address that are shown.
+/// Maximum characters shown of such a repository's URL.
 const ADDRESS: usize = 200;
 
 #[derive(Clone)]
@@ -56,7 +55,7 @@ struct Parts {
 /// Serves `POST /` to Git servers that know `secret`.
 ///
 /// # Errors
-/// An address that cannot be listened on.
+/// Fails if the address cannot be bound.
 pub async fn start_webhook(
     address: SocketAddr,
     secret: &str,
@@ -65,10 +64,10 @@ pub async fn start_webhook(
     start_webhook_within(address, secret, control, TIME).await
 }
 
-/// As [`start_webhook`], with another time for a whole message.
+/// Like [`start_webhook`], with a custom request timeout.
 ///
 /// # Errors
-/// As [`start_webhook`].
+/// See [`start_webhook`].
 pub async fn start_webhook_within(
     address: SocketAddr,
     secret: &str,
@@ -98,7 +97,7 @@ pub async fn start_webhook_within(
     Ok(Telemetry::new(listener, address))
 }
 
-/// Waits for its turn, and has as much time again for the message.
+/// Waits up to `time` for a connection slot, then allows `time` again for the request.
 async fn answer(
     mut connection: Connection,
     time: Duration,
@@ -119,15 +118,16 @@ async fn answer(
     }
 }
 
-/// How many messages each address has under way.
+/// The number of requests in progress per address.
 #[derive(Clone, Default)]
 struct Callers(Arc<Mutex<HashMap<IpAddr, usize>>>);
 
-/// A message of an address, until it is dropped.
+/// A request slot of an address, released on drop.
 struct Place(Callers, IpAddr);
 
 impl Callers {
-    /// None when the address has its share already. What comes from this machine comes from a proxy, that is from many.
+    /// Takes a slot, or returns `None` if the address is at its limit. Loopback is unlimited,
+    /// because it is a proxy for many clients.
     fn enter(&self, address: IpAddr) -> Option<Place> {
         let limit = if address.to_canonical().is_loopback() { usize::MAX } else { OF_ONE_ADDRESS };
         let network = network(address);
@@ -174,7 +174,7 @@ async fn receive(
     if !proof.holds() {
         return Err(refusal(Rejection::Unsigned));
     }
-    // Of a message that was too long to be kept nobody knows which repository it means: all are looked at.
+    // If the payload was too large to buffer, its repository is unknown, so refresh all of them.
     let named = match begin.whole() {
         None => None,
         Some(message) => {
@@ -201,8 +201,8 @@ async fn receive(
     Ok(json(StatusCode::OK, &answer))
 }
 
-/// Says that no object has a repository, and logs that once. It is no error: the webhook of an organisation reports
-/// all its repositories, and hosts disable webhooks that fail.
+/// Returns a note that no object matches the repository, and logs it once. This is not an error: an
+/// organization's webhook reports all its repositories, and Git hosts disable webhooks that fail.
 fn note_unmatched(parts: &Parts, address: &str) -> String {
     let address: String = address.chars().filter(|it| !it.is_control()).take(ADDRESS).collect();
     let note = format!(

@@ -1,4 +1,4 @@
-//! The control API for parts of the same process that act for a user.
+//! In-process access to the control API, for components that act on behalf of a user.
 
 use std::sync::Arc;
 
@@ -9,10 +9,10 @@ use tokio::io::DuplexStream;
 
 use crate::connection;
 
-/// Bytes that are under way in one direction.
+/// Buffer size in each direction.
 const BUFFER: usize = 64 * 1024;
 
-/// Makes connections to the control API that never leave this process.
+/// A factory for in-process connections to the control API.
 #[derive(Clone)]
 pub struct Within {
     pub(crate) router: Router,
@@ -21,9 +21,8 @@ pub struct Within {
 }
 
 impl Within {
-    /// A connection, HTTP without TLS, whose requests are those of `identity`. They pass every check that they
-    /// would pass if its holder had connected with the certificate: whether that is revoked or over, and
-    /// what the role may.
+    /// Opens a plain HTTP connection authenticated as `identity`. Its requests undergo the same
+    /// revocation, expiry and role checks as those on a TLS connection.
     pub fn connect(&self, identity: Identity) -> DuplexStream {
         let (ours, theirs) = tokio::io::duplex(BUFFER);
         let service = connection::service(Some(Ok(Arc::new(identity))), self.router.clone());

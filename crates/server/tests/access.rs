@@ -1,4 +1,4 @@
-//! Who gets in, who may what, and what strangers see.
+//! Authentication, authorization and responses to unauthenticated clients.
 
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
@@ -16,7 +16,7 @@ const SECRET: &str = "kind: secret\nmeta: {group: g, name: s}\nspec: {data: {pas
 const READ: &str = "viewer operator admin node";
 const CHANGE: &str = "operator admin";
 
-/// Method, path and the roles that may; a row per route of the API.
+/// Method, path and allowed roles of every API route.
 const ROUTES: [(&str, &str, &str); 69] = [
     ("POST", routes::APPLY, CHANGE),
     ("POST", routes::APPLY_PACKS, CHANGE),
@@ -114,7 +114,7 @@ async fn every_role_may_what_the_table_says_and_nothing_else() {
             } else {
                 Some(response.json::<ErrorBody>().await.unwrap().error)
             };
-            // Who may join may still have no valid token.
+            // A role that may join can still be rejected for lacking a valid token.
             let by_role = error.and_then(|error| error.hint);
             let refused = by_role.is_some_and(|hint| hint.starts_with("allowed for "));
             assert_eq!(refused, !allowed, "{role} {method} {path}: {status}");
@@ -140,7 +140,7 @@ async fn without_a_certificate_there_is_no_answer_from_any_route() {
         let error = request(&stranger, &lab, method, path).send().await.unwrap_err();
         assert!(error.status().is_none(), "{method} {path}: {error}");
     }
-    // A certificate of another cluster, shown to this one.
+    // Present a certificate from another cluster.
     let mut pem = support::bundle(&user(&other, Role::Admin, Duration::from_secs(3600)));
     let end = pem.rfind("-----BEGIN CERTIFICATE-----").unwrap();
     pem.truncate(end);
@@ -206,7 +206,7 @@ async fn pages_of_other_sites_are_refused() {
     assert_eq!(own.status(), StatusCode::OK);
 }
 
-/// Routes whose answers to a viewer have definitions or parts of them.
+/// Routes whose responses to a viewer contain definitions or parts of them.
 const DEFINITIONS: [&str; 6] = [
     routes::OBJECTS,
     "/api/v1/objects/containers/g/web",
@@ -216,7 +216,7 @@ const DEFINITIONS: [&str; 6] = [
     "/api/v1/gitops/g/main",
 ];
 
-/// The body of an answer; of a watch what is there when it begins.
+/// Returns the response body; for a watch, only its initial state.
 async fn text(mut response: reqwest::Response) -> String {
     let mut text = String::new();
     while let Some(piece) = response.chunk().await.unwrap() {
@@ -228,7 +228,8 @@ async fn text(mut response: reqwest::Response) -> String {
     text
 }
 
-/// An object that has a password wherever somebody may have put one, and a repository that would change it.
+/// Applies an object with a password in every field where a user might put one, and a repository
+/// that would change it.
 async fn apply_passwords(lab: &Lab) {
     let web = "kind: containers\nmeta: {group: g, name: web}\nspec:\n  image: web\n  \
                envs: [DB_PASSWORD=hunter2]\n  configuration: {pin: hunter2}\n  entrypoint: [hunter2]\n  \

@@ -44,7 +44,7 @@ fn wanted(lab: &Lab) -> TokenCreate {
     TokenCreate { endpoints: vec![lab.url("")], role: NodeRole::Worker, ..TokenCreate::default() }
 }
 
-/// The client of whoever has the token.
+/// Returns a client that authenticates with the token.
 fn holder(token: &JoinToken) -> Client {
     let options = smr_client::Options::default();
     Client::with_credentials(&token.apis()[0], token.credentials(), options).unwrap()
@@ -77,7 +77,7 @@ async fn a_machine_joins_with_a_token_and_nothing_else() {
     let left = identity.not_after.duration_since(Timestamp::now());
     assert!(left <= SignedDuration::try_from(life).unwrap(), "{left}");
 
-    // The new node is let in, and renews its certificate by itself.
+    // The new node is accepted and can renew its own certificate.
     let node = lab.api_with(&credentials);
     assert_eq!(node.cluster().await.unwrap().members.len(), 2);
     let request = CertificateRequest {
@@ -88,7 +88,7 @@ async fn a_machine_joins_with_a_token_and_nothing_else() {
     let renewed = two.key.complete(&renewed.certificate, &renewed.authorities).unwrap();
     assert_ne!(renewed.identity().serial, identity.serial);
 
-    // The same machine may ask again, another one may not.
+    // The same host may retry, but another host may not use the token.
     assert_eq!(joiner.join(&two.request).await.unwrap().id, 2);
     let (code, message) = refusal(joiner.join(&machine("three").request).await);
     assert_eq!(code, Code::Forbidden);
@@ -107,7 +107,7 @@ async fn tokens_that_ended_or_were_deleted_let_nobody_in() {
     let admin = lab.api(Role::Admin);
     let actor = Actor { name: "kim".to_owned(), role: Role::Admin };
     let wanted = TokenCreate { uses: 5, ttl_seconds: 60, ..wanted(&lab) };
-    // Three seconds are left of it.
+    // The token expires in three seconds.
     let past = Timestamp::now() - SignedDuration::from_secs(57);
     let ending = lab.control.create_token(&wanted, &actor, past).await.unwrap();
     let ending = JoinToken::parse(ending.token.expose(), Timestamp::now()).unwrap();
@@ -115,7 +115,7 @@ async fn tokens_that_ended_or_were_deleted_let_nobody_in() {
     joiner.join(&machine("two").request).await.unwrap();
     let end = ending.credentials().identity().not_after;
     let left = Duration::try_from(end.duration_since(Timestamp::now())).unwrap_or_default();
-    // Nothing happens at that moment that could be waited for.
+    // Expiry produces no event to wait for, so sleep.
     let over = tokio::time::Instant::now() + left + Duration::from_millis(10);
     tokio::time::sleep_until(over).await;
     let (code, message) = refusal(joiner.join(&machine("three").request).await);
@@ -128,10 +128,10 @@ async fn tokens_that_ended_or_were_deleted_let_nobody_in() {
     let joiner = holder(&token);
     joiner.join(&machine("three").request).await.unwrap();
     assert_eq!(admin.delete_token(token.id()).await.unwrap().id, token.id());
-    // Before anybody has read the list of revoked certificates,
+    // The token is rejected before the revocation list is reloaded.
     let (code, message) = refusal(joiner.join(&machine("four").request).await);
     assert_eq!(code, Code::Forbidden, "{message}");
-    // afterwards on the open connection, and on new ones.
+    // After the reload, it is rejected on the open connection and on new ones.
     lab.follow_revocations();
     let (code, message) = refusal(joiner.join(&machine("four").request).await);
     assert_eq!(code, Code::Unauthenticated);
@@ -266,7 +266,7 @@ async fn without_a_leader_only_the_own_copy_can_be_read() {
     assert!(stale.objects(&ObjectQuery::default()).await.unwrap().stale);
     assert!(stale.images().await.unwrap().stale);
     assert_eq!(stale.cluster().await.unwrap().leader, None);
-    // Verdicts of the time before are not passed off as those of today.
+    // Stale health values are not reported as current.
     for node in stale.nodes().await.unwrap().items {
         let state = node.health.map(|health| health.state);
         let reached = if node.status.id == 1 { Health::Ready } else { Health::Down };
@@ -276,7 +276,7 @@ async fn without_a_leader_only_the_own_copy_can_be_read() {
     stale.tokens().await.unwrap();
     stale.certificates().await.unwrap();
     stale.events(&EventQuery::default()).await.unwrap();
-    // What nobody asked for fresh is not refused.
+    // Routes that need no consistent read still work.
     stale.version().await.unwrap();
     let unknown = lab.client(Role::Admin).get(lab.url("/api/v1/version?stale=true"));
     assert_eq!(unknown.send().await.unwrap().status(), 400);

@@ -73,7 +73,7 @@ async fn an_object_is_found_as_what_it_is_only() {
 #[tokio::test]
 async fn the_refusal_of_a_large_body_reaches_whoever_sends_all_of_it_first() {
     let lab = lab_with(|config| config.body_limit = 1000).await;
-    // More than what fits into the buffers on the way.
+    // Larger than the buffers along the connection.
     let large = bytes::Bytes::from(vec![b'x'; 24 * 1024 * 1024]);
     for alpn in [Alpn::Http1, Alpn::Http] {
         let tls = client_config(&lab.user(Role::Admin), alpn).unwrap();
@@ -87,7 +87,7 @@ async fn the_refusal_of_a_large_body_reaches_whoever_sends_all_of_it_first() {
             let body: ErrorBody = response.json().await.unwrap();
             assert_eq!(body.error.code, Code::TooLarge);
         }
-        // Refused for another reason, before anybody looked at the body.
+        // Rejected for another reason, before the body is read.
         for path in ["/nowhere", "/api/v1/apply?nothing=1", routes::OBJECTS] {
             let response = client.post(lab.url(path)).body(large.clone()).send().await.unwrap();
             assert!(response.status().is_client_error(), "{path}");
@@ -100,7 +100,7 @@ async fn the_refusal_of_a_large_body_reaches_whoever_sends_all_of_it_first() {
 async fn a_request_that_takes_too_long_is_answered() {
     let lab = lab_with(|config| config.request_timeout = Duration::from_millis(50)).await;
     let admin = lab.client(Role::Admin);
-    // The body never comes.
+    // The body never arrives.
     let body = reqwest::Body::wrap_stream(futures_util::stream::pending::<
         Result<Vec<u8>, std::io::Error>,
     >());

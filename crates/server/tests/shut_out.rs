@@ -1,5 +1,5 @@
-//! Certificates that are revoked or end while their holders are connected, and strangers that take
-//! places.
+//! Certificates that are revoked or expire during a connection, and unauthenticated clients that
+//! exhaust connection slots.
 
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
@@ -17,10 +17,10 @@ use smr_wire::{
 use support::{Lab, lab, lab_with, user};
 use tokio::{io::AsyncReadExt as _, net::TcpStream};
 
-/// Longest time after which a stream of somebody who is shut out has ended.
+/// Maximum time for a stream to end after its caller loses access.
 const SOON: Duration = Duration::from_secs(2);
 
-/// Waits for the end of a stream, which must be an error of the API.
+/// Waits for a stream to end, which must be with an API error.
 async fn last<T>(stream: impl futures_util::Stream<Item = Result<T, Error>> + Unpin) -> ApiError {
     last_within(SOON, stream).await
 }
@@ -71,7 +71,7 @@ async fn shut_out(lab: &Lab, client: &Client, serial: &str) {
     }
 }
 
-/// A client in the process of the node, as the dashboard has one for each user.
+/// Returns an in-process client, like the one the dashboard has for each user.
 fn within(lab: &Lab, role: Role) -> (Client, String) {
     let (api, user) = (lab.server.within().clone(), lab.user(role));
     let identity = user.identity().clone();
@@ -103,7 +103,7 @@ async fn who_is_revoked_is_shut_out_of_open_connections() {
     let credentials = lab.user(Role::Operator);
     let client = lab.api_with(&credentials);
     shut_out(&lab, &client, &credentials.identity().serial).await;
-    // Whoever connects anew is refused by TLS.
+    // A new connection fails in the TLS handshake.
     assert!(lab.api_with(&credentials).version().await.unwrap_err().is_unreachable());
 }
 
@@ -125,7 +125,7 @@ async fn what_is_sent_slowly_is_not_done_for_who_was_revoked_meanwhile() {
     let credentials = lab.user(Role::Admin);
     let tls = client_config(&credentials, Alpn::Http1).unwrap();
     let client = reqwest::Client::builder().tls_backend_preconfigured(tls).build().unwrap();
-    // A connection that is open, and kept.
+    // Open a connection that the client will reuse.
     client.get(lab.url(routes::CONNECT)).send().await.unwrap().text().await.unwrap();
     let (sender, receiver) = tokio::sync::mpsc::channel::<&'static str>(1);
     let pieces = futures_util::stream::unfold(receiver, |mut receiver| async move {
@@ -135,7 +135,7 @@ async fn what_is_sent_slowly_is_not_done_for_who_was_revoked_meanwhile() {
     let body = reqwest::Body::wrap_stream(pieces);
     let asked = tokio::spawn(client.post(lab.url(routes::APPLY)).body(body).send());
     sender.send("kind: configuration\nmeta: {group: g, name: a}\n").await.unwrap();
-    // The second piece is taken when the first is on its way.
+    // The second chunk is accepted only once the first has been sent.
     sender.send("spec: {data: {k: v}}\n").await.unwrap();
     let before = lab.control.revision();
     lab.revoked.revoke(&credentials.identity().serial);
@@ -156,7 +156,7 @@ async fn strangers_of_one_address_do_not_take_the_places_of_others() {
     for _ in 0..8 {
         silent.push(TcpStream::connect(lab.address).await.unwrap());
     }
-    // Two have begun and six wait: there is no room for more of them.
+    // Two handshakes are in progress and six are waiting, so further connections are closed.
     let mut one_more = TcpStream::connect(lab.address).await.unwrap();
     let closed = one_more.read(&mut [0]).await;
     assert!(closed.is_err() || closed.unwrap() == 0);
@@ -167,7 +167,7 @@ async fn strangers_of_one_address_do_not_take_the_places_of_others() {
     let elsewhere = elsewhere.build().unwrap();
     let answered = elsewhere.get(lab.url(routes::CONNECT)).send().await.unwrap();
     assert_eq!(answered.status(), 200);
-    // Who waited gets in when the others give up.
+    // A waiting connection is served once the others close.
     let tls = client_config(&lab.user(Role::Viewer), Alpn::Http1).unwrap();
     let here = reqwest::Client::builder().tls_backend_preconfigured(tls).build().unwrap();
     drop(silent);

@@ -1,4 +1,4 @@
-//! What Git servers and strangers get at the port for webhooks.
+//! The webhook port's responses to Git servers and to unauthenticated clients.
 
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
@@ -23,7 +23,7 @@ const APP_REFRESHED: &str = r#"{"refreshed":["gitops/g/app"]}"#;
 const LIMIT: Duration = Duration::from_secs(60);
 const LONG: Duration = Duration::from_secs(600);
 
-/// A port whose messages have so much time, and two repositories.
+/// Starts a webhook port with this request timeout, and two repositories.
 async fn port(lab: &Lab, time: Duration) -> Telemetry {
     let object = |name: &str| {
         format!(
@@ -43,7 +43,7 @@ fn request(length: usize, signature: &str) -> String {
     )
 }
 
-/// The answer to a push with this text in it.
+/// Sends a push containing this text and returns the response.
 async fn push(address: SocketAddr, text: &str) -> String {
     let body = format!(
         r#"{{"commits": ["{text}"], "repository": {{"clone_url": "https://host/app.git"}}}}"#
@@ -87,7 +87,7 @@ async fn strangers_take_neither_all_places_nor_the_memory() {
     let before = memory();
     let part = vec![b'x'; 1 << 20];
     let mut strangers = Vec::new();
-    // More than there are places, and none of them ends its message.
+    // Open more connections than there are slots, and finish none of the requests.
     for _ in 0..40 {
         let mut stream = TcpStream::connect(port.address()).await.unwrap();
         stream.write_all(request(24 << 20, &"00".repeat(32)).as_bytes()).await.unwrap();
@@ -95,7 +95,7 @@ async fn strangers_take_neither_all_places_nor_the_memory() {
     }
     for stream in &mut strangers[..16] {
         for _ in 0..16 {
-            // Whoever takes too long is cut off.
+            // The server closes connections that take too long.
             if stream.write_all(&part).await.is_err() {
                 break;
             }
@@ -107,7 +107,7 @@ async fn strangers_take_neither_all_places_nor_the_memory() {
     assert!(grown < 128 << 10, "{grown} KiB more");
 }
 
-/// The most memory that this process ever had, in KiB.
+/// Returns this process's peak resident memory in KiB.
 fn memory() -> u64 {
     let status = std::fs::read_to_string("/proc/self/status").unwrap();
     let line = status.lines().find_map(|line| line.strip_prefix("VmHWM:")).unwrap();

@@ -1,4 +1,4 @@
-//! What is wrong, and who is told of it.
+//! Alerts and test notifications.
 
 use axum::{extract::State, response::Response};
 use http::StatusCode;

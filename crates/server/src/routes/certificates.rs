@@ -1,4 +1,4 @@
-//! Join tokens, issued certificates, the authorities.
+//! Join tokens, issued certificates and CAs.
 
 use axum::{extract::State, response::Response};
 use http::StatusCode;
@@ -13,13 +13,13 @@ use crate::{
     respond::{Failure, json},
 };
 
-/// Which join token.
+/// Path parameter that identifies a join token.
 #[derive(Debug, Deserialize)]
 pub(super) struct TokenPath {
     id: String,
 }
 
-/// Which certificate, by serial number, or whose, by name.
+/// Path parameter that identifies certificates by serial number or by holder name.
 #[derive(Debug, Deserialize)]
 pub(super) struct CertificatePath {
     serial: String,

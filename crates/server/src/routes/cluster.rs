@@ -1,4 +1,4 @@
-//! The cluster: its members, joining it, who leads, settings.
+//! The cluster: members, joining, leadership and settings.
 
 use axum::{extract::State, response::Response};
 use http::StatusCode;
@@ -18,7 +18,7 @@ use crate::{
     respond::{Failure, json},
 };
 
-/// Which node, by id or name.
+/// Path parameter that identifies a node by ID or name.
 #[derive(Debug, Deserialize)]
 pub(super) struct NodePath {
     pub(super) node: String,
@@ -52,7 +52,7 @@ pub(super) async fn transfer(
 ) -> Result<Response, Failure> {
     let status = api.control.cluster_status().await?;
     if caller.role().is_node() && status.leader != Some(status.node) {
-        // It was handed on already; going on like that might never end.
+        // The request was already forwarded once; forwarding it again could loop.
         let message = "this node does not lead any more";
         return Err(Failure::new(Code::NoLeader, message).hint("try again"));
     }
@@ -61,7 +61,8 @@ pub(super) async fn transfer(
         None => None,
     };
     api.runtime.node.transfer(to).await?;
-    // Perhaps the new leader is not heard of everywhere yet; the lead is with it all the same.
+    // The transfer succeeded even if the new leader is not known everywhere yet, so fall back to a
+    // stale read.
     let status = match api.control.cluster_status().await {
         Ok(status) => status,
         Err(_) => api.control.reading(true).cluster_status().await?,

@@ -1,4 +1,4 @@
-//! Links that sign browsers in at the dashboard of a node.
+//! Sign-in links for a node's dashboard.
 
 use axum::{extract::State, response::Response};
 use http::StatusCode;

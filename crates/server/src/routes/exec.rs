@@ -26,11 +26,11 @@ use crate::{
     respond::Failure,
 };
 
-/// A session without output says so this often, so that both ends notice a dead connection.
+/// Ping interval of a session without output, so that both ends detect a dead connection.
 const PING: Duration = Duration::from_secs(30);
-/// How long a client may take to read the last message.
+/// Timeout for sending the final message.
 const FAREWELL: Duration = Duration::from_secs(5);
-/// Largest message from a client.
+/// Maximum size of a client message.
 const MAX_MESSAGE: usize = 1024 * 1024;
 
 pub(super) async fn exec(
@@ -53,7 +53,7 @@ pub(super) async fn one_off(
     open(api, caller, &path, &query, request, Container::New).await
 }
 
-/// Where a command runs.
+/// The container in which a command runs.
 enum Container {
     Running,
     New,
@@ -89,7 +89,8 @@ async fn open(
     Ok(upgrade.on_upgrade(move |socket| run(socket, session, end)))
 }
 
-/// Carries input and output until the command, the client, its right or the server ends.
+/// Relays input and output until the command exits, the client disconnects or loses access, or the
+/// server stops.
 async fn run(socket: WebSocket, session: ExecSession, end: End) {
     let (mut sink, source) = socket.split();
     let last = tokio::select! {
@@ -100,11 +101,11 @@ async fn run(socket: WebSocket, session: ExecSession, end: End) {
         last = carry(&mut sink, source, session) => last,
     };
     let Some(last) = last else { return };
-    // A client that takes nothing keeps nobody waiting.
+    // Do not wait for a client that is not reading.
     let _ = tokio::time::timeout(FAREWELL, close(sink, &last)).await;
 }
 
-/// Carries input and output until the command ends, and says how; or until the client is gone.
+/// Relays input and output. Returns the command's result, or `None` if the client disconnected.
 async fn carry(
     sink: &mut SplitSink<WebSocket, Message>,
     source: SplitStream<WebSocket>,
@@ -132,7 +133,7 @@ async fn carry(
     }
 }
 
-/// Hands input on; returns when the client is gone.
+/// Forwards input until the client disconnects.
 async fn receive(mut source: SplitStream<WebSocket>, input: mpsc::Sender<ExecInput>) {
     while let Some(Ok(message)) = source.next().await {
         let item = match message {
@@ -145,7 +146,7 @@ async fn receive(mut source: SplitStream<WebSocket>, input: mpsc::Sender<ExecInp
             Message::Close(_) => return,
             Message::Ping(_) | Message::Pong(_) => continue,
         };
-        // A command that reads no input any more may still write output.
+        // A command that has stopped reading input may still write output.
         let _ = input.send(item).await;
     }
 }
@@ -153,7 +154,7 @@ async fn receive(mut source: SplitStream<WebSocket>, input: mpsc::Sender<ExecInp
 async fn close(mut sink: SplitSink<WebSocket, Message>, last: &ExecControl) {
     let text = serde_json::to_string(last).expect("wire types are plain data");
     let frame = CloseFrame { code: 1000, reason: Utf8Bytes::from_static("") };
-    // A client that is gone needs no good-bye.
+    // Ignore errors: the client may have disconnected.
     let _ = sink.send(Message::Text(text.into())).await;
     let _ = sink.send(Message::Close(Some(frame))).await;
 }

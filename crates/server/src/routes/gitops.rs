@@ -1,4 +1,4 @@
-//! Git repositories: how the cluster compares with them, and what is done about that.
+//! Git repositories: sync status and actions.
 
 use axum::{extract::State, response::Response};
 use http::StatusCode;
@@ -28,7 +28,7 @@ pub(super) async fn request(
     Path(path): Path<ActionPath>,
 ) -> Result<Response, Failure> {
     let ActionPath { group, name, action } = path;
-    // Nodes that do not know this word refuse it, and remove nothing.
+    // Release is a separate action, so that older nodes reject it instead of removing anything.
     if action == routes::GITOPS_RELEASE {
         let released = api.control.release_gitops(&group, &name, &caller.actor()).await?;
         return Ok(json(StatusCode::OK, &released));

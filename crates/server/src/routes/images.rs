@@ -34,7 +34,7 @@ pub(super) async fn push(
     request: Request,
 ) -> Result<Response, Failure> {
     let actor = caller.actor();
-    // Somebody who is shut out meanwhile pushes nothing any more: half an archive is none.
+    // Truncate the upload if the caller loses access; a partial archive is rejected.
     let shut_out = Box::pin(async move { caller.refused().await });
     let pieces = Body::into_data_stream(request.into_body());
     let pieces = pieces.take_until(shut_out).map(|piece| {

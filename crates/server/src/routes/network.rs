@@ -1,4 +1,4 @@
-//! Changes of the network between containers.
+//! Changes to the container network.
 
 use axum::{extract::State, response::Response};
 use http::StatusCode;

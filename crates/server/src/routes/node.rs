@@ -35,7 +35,8 @@ pub(super) async fn backup(
     })?;
     let file = api.runtime.backups.backup(lock).await?;
     let size = file.metadata().await.map(|metadata| metadata.len());
-    // Cut short, which the announced length gives away, when the caller is shut out.
+    // Truncate the download if the caller loses access; the client detects this from
+    // `Content-Length`.
     let shut_out = async move { caller.refused().await };
     let pieces = ReaderStream::with_capacity(file, 64 * 1024).take_until(Box::pin(shut_out));
     let body = Body::from_stream(pieces);
@@ -46,7 +47,7 @@ pub(super) async fn backup(
     Ok(response)
 }
 
-/// What a packet is to get to.
+/// Path parameter with the destination of a network trace.
 #[derive(Debug, Deserialize)]
 pub(super) struct HostPath {
     host: String,

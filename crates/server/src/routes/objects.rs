@@ -17,10 +17,10 @@ use crate::{
     respond::{Failure, json},
 };
 
-/// Name of a body that has none.
+/// Source name for a request body that has none.
 pub(super) const UNNAMED: &str = "<request>";
 
-/// Which object.
+/// Path parameters that identify an object.
 #[derive(Debug, Deserialize)]
 pub(super) struct ObjectPath {
     kind: String,
@@ -28,7 +28,7 @@ pub(super) struct ObjectPath {
     name: String,
 }
 
-/// How to patch.
+/// Query parameters of a patch.
 #[derive(Debug, Default, Deserialize, JsonSchema)]
 #[serde(default)]
 pub(super) struct PatchQuery {
@@ -46,7 +46,7 @@ impl ObjectPath {
             Failure::new(Code::NotFound, error.to_string())
         })?;
         if [&self.group, &self.name].iter().any(|element| element.contains('/')) {
-            // The path of an object of another kind could be written like that.
+            // A slash could be used to address an object of another kind.
             let message =
                 format!("object `{}/{}/{}` does not exist", self.kind, self.group, self.name);
             return Err(Failure::new(Code::NotFound, message).hint("names hold no `/`"));
@@ -57,7 +57,7 @@ impl ObjectPath {
     }
 }
 
-/// How long an answer to `settle` is held back at the most.
+/// Maximum time that `settle` delays the response.
 const SETTLE_LIMIT: Duration = Duration::from_secs(5);
 
 pub(super) async fn apply(
@@ -87,11 +87,12 @@ pub(super) async fn apply_packs(
     Ok(settled(&api, &query, &applied).await)
 }
 
-/// The answer to an apply, once this node has taken it in, if that was asked for.
+/// Returns the response to an apply. With `settle`, first waits until this node has processed the
+/// change.
 async fn settled(api: &Api, query: &ApplyQuery, applied: &ApplyResponse) -> Response {
     let changed = applied.results.iter().any(|result| result.action != ApplyAction::Unchanged);
     if query.settle && !query.dry_run && changed {
-        // What takes longer is seen in statuses anyway.
+        // On timeout, later progress is visible in the statuses.
         let settled = api.runtime.node.settled(applied.revision);
         let _ = tokio::time::timeout(SETTLE_LIMIT, settled).await;
     }

@@ -1,4 +1,4 @@
-//! Rollouts, and placement explained and planned.
+//! Rollouts, placement explanations and placement plans.
 
 use axum::{extract::State, response::Response};
 use http::StatusCode;

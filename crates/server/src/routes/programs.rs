@@ -1,4 +1,4 @@
-//! The programs of nodes: which one a node runs, and giving it another one.
+//! Node binaries: inspecting and upgrading them.
 
 use axum::{
     body::Body,
@@ -18,14 +18,15 @@ use crate::{
     respond::{Failure, json},
 };
 
-/// Which node, and how its trial ends.
+/// Path parameters with a node and the outcome of its upgrade trial.
 #[derive(Debug, Deserialize)]
 pub(super) struct TrialPath {
     node: String,
     end: TrialEnd,
 }
 
-/// The id of the node. One that was asked by a node is the one that is meant: nothing is handed on twice.
+/// Resolves the target node's ID. A request forwarded by a node must be for this node; it is never
+/// forwarded twice.
 fn target(api: &Api, caller: &Caller, node: &str) -> Result<u64, Failure> {
     let id = api.control.find_member(node)?.id;
     if caller.role().is_node() && id != api.control.node_id() {
@@ -54,7 +55,7 @@ pub(super) async fn put(
     let id = target(&api, &caller, &path.node)?;
     let actor = caller.actor();
     tracing::info!(node = %path.node, by = %actor.name, sha256 = %query.sha256, "a program for a node");
-    // Somebody who is shut out meanwhile gives no program any more.
+    // Truncate the upload if the caller loses access.
     let shut_out = Box::pin(async move { caller.refused().await });
     let pieces = Body::into_data_stream(request.into_body());
     let pieces = pieces.take_until(shut_out).map(|piece| {

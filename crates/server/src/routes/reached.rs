@@ -1,5 +1,8 @@
-//! Health without a majority. Nobody judges the nodes then, and the verdicts that are stored are of the time before: they
-//! would show all nodes as ready, just when the user wants to know which are missing. So this node says which it reaches.
+//! Node health without a quorum.
+//!
+//! Without a leader, health is not updated, and the stored values would show all nodes as ready
+//! just when the user needs to know which are missing. This node therefore reports which nodes it
+//! can reach.
 
 use std::collections::BTreeMap;
 
@@ -10,15 +13,15 @@ use smr_wire::{ClusterStatus, NodeView};
 
 use crate::api::Api;
 
-/// Whom this node reaches, for an answer from its own copy while it hears no leader.
+/// The reachability of other nodes, for stale reads while there is no leader.
 pub(super) struct Reached {
     own: u64,
-    /// Why others are not reached; empty for those that are.
+    /// The connection error for each other node; empty if it is reachable.
     others: BTreeMap<u64, String>,
 }
 
 impl Reached {
-    /// `None` when the stored verdicts are those of a leader that works.
+    /// Checks reachability, or returns `None` if the stored health is current.
     pub(super) async fn now(api: &Api, control: &Control) -> Option<Self> {
         if !control.is_stale() || control.store().leader().is_some() {
             return None;
@@ -46,7 +49,7 @@ impl Reached {
         }
     }
 
-    /// `None` when nothing is known of it.
+    /// Returns a node's health and the reason, or `None` if it is unknown.
     fn of(&self, id: u64) -> Option<(Health, String)> {
         if id == self.own {
             return Some((Health::Ready, String::new()));

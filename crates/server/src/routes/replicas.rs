@@ -12,7 +12,7 @@ use crate::{
     respond::{self, Failure, json},
 };
 
-/// Which replica.
+/// Path parameters that identify a replica.
 #[derive(Debug, Deserialize)]
 pub(super) struct ReplicaPath {
     pub(super) group: String,

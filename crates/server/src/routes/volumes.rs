@@ -1,4 +1,4 @@
-//! Volumes that keep replicas where they are.
+//! Volumes that pin replicas to nodes.
 
 use axum::{extract::State, response::Response};
 use http::StatusCode;
@@ -12,7 +12,7 @@ use crate::{
     respond::{Failure, json},
 };
 
-/// Whose volumes.
+/// Path parameters that identify the replica that owns the volumes.
 #[derive(Debug, Deserialize)]
 pub(super) struct ReplicaPath {
     group: String,

@@ -1,11 +1,12 @@
-//! What Git servers send: the message, and which repository it means.
+//! Webhook payloads and the repository they refer to.
 
 use serde_json::Value;
 
-/// Most of a message that is kept, in bytes. A push has some kilobytes, and megabytes when it changes thousands of files.
+/// Maximum payload bytes to buffer. A push is usually a few kilobytes, or megabytes if it changes
+/// thousands of files.
 pub(super) const KEPT: usize = 1 << 20;
 
-/// The begin of a message, or all of it.
+/// A bounded buffer for a payload.
 #[derive(Default)]
 pub(super) struct Begin {
     bytes: Vec<u8>,
@@ -13,7 +14,7 @@ pub(super) struct Begin {
 }
 
 impl Begin {
-    /// Keeps the next part, unless the message is too long to be kept.
+    /// Appends a chunk, or discards the payload if it exceeds the limit.
     pub(super) fn add(&mut self, part: &[u8]) {
         if self.is_cut || self.bytes.len() + part.len() > KEPT {
             *self = Self { bytes: Vec::new(), is_cut: true };
@@ -22,13 +23,13 @@ impl Begin {
         }
     }
 
-    /// The message, if it was kept.
+    /// Returns the payload if it fit in the buffer.
     pub(super) fn whole(self) -> Option<Vec<u8>> {
         (!self.is_cut).then_some(self.bytes)
     }
 }
 
-/// Every address that a message names its repository by.
+/// Returns all URLs of the repository in a payload, normalized.
 pub(super) fn addresses(message: &Value) -> Vec<String> {
     const FIELDS: [&str; 8] = [
         "clone_url",
@@ -48,7 +49,7 @@ pub(super) fn addresses(message: &Value) -> Vec<String> {
     found.chain(links.map(|link| &link["href"])).filter_map(Value::as_str).map(plain).collect()
 }
 
-/// An address without what differs between protocols: `host/path`, in lower case.
+/// Normalizes a repository URL to lowercase `host/path`, independent of the protocol.
 pub(super) fn plain(address: &str) -> String {
     let rest = address.split_once("://").map_or(address, |(_, rest)| rest);
     let is_url = rest.len() != address.len();
@@ -58,7 +59,7 @@ pub(super) fn plain(address: &str) -> String {
     };
     let place = place.rsplit('@').next().unwrap_or(place);
     let host = place.split(':').next().unwrap_or(place).to_lowercase();
-    // Code hosts offer SSH on port 443 under names of their own.
+    // Git hosts offer SSH on port 443 under separate host names.
     let host = match host.as_str() {
         "ssh.github.com" => "github.com",
         "altssh.gitlab.com" => "gitlab.com",

@@ -1,24 +1,24 @@
-//! Whether the sender of a webhook knows the secret.
+//! Webhook authentication.
 
 use base64::{Engine as _, prelude::BASE64_STANDARD};
 use http::HeaderMap;
 use jiff::Timestamp;
 use ring::hmac;
 
-/// Most seconds between a signed timestamp and this node's clock.
+/// Maximum difference between a signed timestamp and this node's clock, in seconds.
 pub(super) const TOLERANCE: u64 = 300;
-/// Most signatures of one message that are compared; there are several while a key is rotated.
+/// Maximum number of signatures checked per request. There are several during a key rotation.
 const SIGNATURES: usize = 8;
 
-/// Checks a message while it comes, so that it need not be kept for that.
+/// A streaming verifier, which does not need to buffer the payload.
 pub(super) enum Proof {
-    /// The headers have the secret itself: GitLab's secret token.
+    /// A header contained the secret itself (GitLab's secret token).
     Known,
-    /// The message is signed with it.
+    /// The payload is signed with the secret.
     Signature(Box<Signature>),
 }
 
-/// Why a message is refused.
+/// The reason a request is rejected.
 pub(super) enum Rejection {
     /// It has neither the secret nor a valid signature.
     Unsigned,
@@ -26,7 +26,7 @@ pub(super) enum Rejection {
     Stale,
 }
 
-/// Signatures, one of which has to match what comes.
+/// The running HMAC of the payload and the signatures, one of which must match it.
 pub(super) struct Signature {
     expected: Vec<Vec<u8>>,
     key: hmac::Key,
@@ -34,7 +34,7 @@ pub(super) struct Signature {
 }
 
 impl Proof {
-    /// Reads the headers, which may be reason enough to refuse the message.
+    /// Creates a verifier from the headers, or rejects the request based on them alone.
     pub(super) fn new(
         headers: &HeaderMap,
         secret: &str,
@@ -74,14 +74,14 @@ impl Proof {
         Self::Signature(Box::new(Signature { expected, key, found }))
     }
 
-    /// Takes the next part of the message.
+    /// Adds the next chunk of the payload.
     pub(super) fn update(&mut self, part: &[u8]) {
         if let Self::Signature(signature) = self {
             signature.found.update(part);
         }
     }
 
-    /// Whether the sender of the whole message knows the secret.
+    /// Returns whether the complete payload is authentic.
     pub(super) fn holds(self) -> bool {
         match self {
             Self::Known => true,
@@ -94,7 +94,7 @@ impl Proof {
     }
 }
 
-/// Compares in a time that says nothing about where the values differ.
+/// Compares two values without leaking through timing where they differ.
 fn is_equal(key: &hmac::Key, one: &[u8], other: &[u8]) -> bool {
     hmac::verify(key, one, hmac::sign(key, other).as_ref()).is_ok()
 }

@@ -1,4 +1,4 @@
-//! A server over real TLS and a real store, with a node that only pretends.
+//! A server with real TLS, a real store and a fake node.
 
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 #![allow(dead_code, reason = "every test file uses its part")]
@@ -48,14 +48,14 @@ pub(crate) struct Lab {
     pub(crate) dir: TempDir,
 }
 
-/// A node without containers.
+/// A fake node without containers.
 #[derive(Default)]
 pub(crate) struct Pretend {
-    /// Told when a backup began.
+    /// Notified when a backup starts.
     pub(crate) begun: Notify,
-    /// Lets the backup end.
+    /// Lets the backup finish.
     pub(crate) finish: Notify,
-    /// Whom the lead was handed to.
+    /// Targets of the requested leadership transfers.
     pub(crate) transfers: Mutex<Vec<Option<u64>>>,
 }
 
@@ -63,7 +63,7 @@ pub(crate) async fn lab() -> Lab {
     lab_with(|_| ()).await
 }
 
-/// The first node of a cluster with one replica.
+/// Starts the first node of a cluster with one replica.
 pub(crate) async fn lab_with(change: impl FnOnce(&mut ServerConfig)) -> Lab {
     let lab = lab_over(true, change).await;
     let report = Report { put: vec![status()], ..Report::default() };
@@ -83,8 +83,7 @@ pub(crate) async fn lab_with(change: impl FnOnce(&mut ServerConfig)) -> Lab {
     lab
 }
 
-/// A node with nothing in its store; without `bootstrap` one that waits for a leader to say what
-/// there is.
+/// Starts a node with an empty store. Without `bootstrap`, it waits for a leader to send the state.
 pub(crate) async fn lab_over(bootstrap: bool, change: impl FnOnce(&mut ServerConfig)) -> Lab {
     let dir = TempDir::new().unwrap();
     let mut options = smr_store::Options::new(dir.path().join("data"));
@@ -116,7 +115,7 @@ impl Lab {
         client(&self.user(role))
     }
 
-    /// The client of this project.
+    /// Returns the typed API client for a role.
     pub(crate) fn api(&self, role: Role) -> Client {
         self.api_with(&self.user(role))
     }
@@ -126,7 +125,7 @@ impl Lab {
             .unwrap()
     }
 
-    /// What a node does when the keyspace says that certificates are revoked.
+    /// Reloads the revocation list from the keyspace, as a real node does.
     pub(crate) fn follow_revocations(&self) {
         self.revoked.replace(self.control.revoked_serials().unwrap());
     }
@@ -150,7 +149,7 @@ pub(crate) fn client(credentials: &Credentials) -> reqwest::Client {
     reqwest::Client::builder().tls_backend_preconfigured(tls).build().unwrap()
 }
 
-/// A client that trusts the server but shows no certificate.
+/// Returns a client that trusts the server but presents no certificate.
 pub(crate) fn client_without_certificate(lab: &Lab) -> reqwest::Client {
     let _ = rustls::crypto::ring::default_provider().install_default();
     let authority = lab.authority.certificate_pem();
@@ -245,7 +244,7 @@ impl ReplicaStreams for Pretend {
         self.exec(key, query, false).await
     }
 
-    /// Says back what it is told, upper case, until the end of the input; then exits with 3.
+    /// Echoes its input in uppercase until EOF, then exits with code 3.
     async fn exec(&self, _: &ReplicaKey, _: &ExecQuery, _: bool) -> Result<ExecSession, ApiError> {
         let (input, received) = mpsc::channel(8);
         let output = stream::unfold(Some(received), |received| async move {
