@@ -65,7 +65,8 @@ fn every_bad_input_has_its_message_fails_and_changes_nothing() {
         told.take(&node, case.name, &line, &file, &output);
     }
     assert_eq!(state(&node), before, "nothing was changed by any of it");
-    // Unschedulable objects are accepted and report why they are pending, even on a slow machine.
+    // Unschedulable objects are accepted and report why they are pending. The timeout is long
+    // enough to determine the reason on any machine.
     for (name, rule) in [
         ("waits: for a node that does not exist", "spread: {spread: specific, agents: [99]}"),
         ("waits: for a label", "placement: {constraints: [node.labels.zone==mars]}"),

@@ -127,8 +127,8 @@ fn a_drain_leaves_a_database_running_where_its_data_are() {
     cluster.wait_running("the database as before", "example-", LIMIT, there(3)).unwrap();
     cluster[1].ok(&["events", "--wait", "drain_success", "--node", "n3"]).unwrap();
 
-    // Draining with `--stop` before a power-off stops it too; it starts again when the node
-    // returns.
+    // `--stop`, used before a power-off, also stops the database. It starts again once the node is
+    // uncordoned.
     cluster[1].ok(&["node", "drain", "n3", "--stop", "--wait"]).unwrap();
     assert_eq!(cluster[3].containers("example-").unwrap(), []);
     cluster[1].ok(&["node", "uncordon", "n3"]).unwrap();

@@ -420,7 +420,7 @@ fn an_older_copy_elects_nobody() {
     cluster.node(3).stop().unwrap();
     fs::remove_dir_all(&own).unwrap();
     fs::rename(own.with_extension("old"), &own).unwrap();
-    // No leader can be elected: two of three nodes are up, and one of them has lost its state.
+    // No leader can be elected: two of three nodes are up, and one of them is a stale copy.
     cluster.node(1).kill().unwrap();
     wait("nobody to lead", LIMIT, || {
         let path = cluster[2].file("lost.yaml", &large("lost", 10)).unwrap();

@@ -201,7 +201,7 @@ fn what_runs_already_goes_on_when_a_repository_takes_it_over() {
         let address = format!("file://{}", repository.bare().display());
         apply(node, &gitops("local", &address, "  automaticSync: true\n"));
         wait_state(node, "local", "insync");
-        // A later commit keeps the same object.
+        // A later commit applies without recreating the adopted container.
         repository
             .commit("Second", &[("a.yaml", &text), ("b.yaml", &busybox("b", "one"))])
             .unwrap();

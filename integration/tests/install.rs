@@ -92,7 +92,7 @@ fn a_container_with_published_ports_answers_there() {
     let code =
         machine.ok("docker stop smr >/dev/null; docker inspect --format '{{.State.ExitCode}}' smr");
     assert_eq!(code, "0\n");
-    // The node keeps its identity in another container.
+    // The restarted container is the same node.
     machine.ok(
         "docker start smr && docker exec smr /smr agent events --wait cluster_started --timeout 1m",
     );

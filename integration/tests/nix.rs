@@ -268,7 +268,7 @@ fn nodes_and_containers_reach_each_other_with_what_the_module_opens() {
     opened.with_iptables(&rig, 1);
     opened.with_nftables(&rig, 2);
 
-    // The ports of that configuration.
+    // Use the ports of the evaluated configuration.
     let cluster = Cluster::form(&rig, "[overlay]\nport = 51821\n").unwrap();
     let web = "prefix: simplecontainer.io/v1\nkind: containers\nmeta: {group: shop, name: web}\nspec:\n  \
                image: busybox\n  tag: latest\n  replicas: 2\n  spread: {spread: specific, agents: [1, 2]}\n  \

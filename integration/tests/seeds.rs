@@ -226,7 +226,7 @@ fn addresses_do_where_there_are_no_names() {
     }
 }
 
-/// A volume that no engine here can create. The constants below are unrelated objects.
+/// A volume that no engine here can create. It must not affect the unrelated objects in `MEDIA`.
 const EXPORTS: &str = "kind: volume
 meta: {group: storage, name: exports}
 spec: {driver: nfs, driver_opts: {type: nfs, o: 'addr=10.0.0.5,rw', device: ':/exports'}}

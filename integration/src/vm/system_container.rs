@@ -207,7 +207,7 @@ fn run(command: &mut Command) -> Result<()> {
 }
 
 /// Creates dedicated cgroups in every hierarchy that systemd uses. Two systemd instances in one
-/// cgroup would mistake each other's services for their own.
+/// cgroup would claim each other's services.
 fn control_groups(name: &str) -> Result<Vec<PathBuf>> {
     let mounts = fs::read_to_string("/proc/self/mounts")?;
     let mut groups = Vec::new();

@@ -40,7 +40,7 @@ fn wait_health(cluster: &Cluster<'_>, wanted: &str) {
     .unwrap();
 }
 
-/// Waits until the first node is the leader, so that its copy is authoritative.
+/// Waits until the first node is the leader, so that reads through the others use its copy.
 fn wait_lead(cluster: &Cluster<'_>) {
     wait("n1 to lead", Duration::from_secs(60), || match cluster.leader(1) {
         Ok(1) => Ok(()),

@@ -188,8 +188,8 @@ impl Pinger {
         .unwrap()
     }
 
-    /// Waits for the reply that ends the first 500 ms gap after `since`, and returns the time from
-    /// `since` to it. Returns zero if there is no such gap.
+    /// Waits for the reply that ends the first gap of at least 500 ms after `since`, and returns
+    /// the time from `since` to it. Panics if no such gap occurs before the timeout.
     pub(crate) fn back_after(&self, since: Instant) -> Duration {
         const SILENCE: Duration = Duration::from_millis(500);
         wait("an echo after a silence", LIMIT, || {

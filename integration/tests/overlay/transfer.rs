@@ -56,7 +56,7 @@ fn suspicious(frame: &[u8]) -> bool {
     };
     let ports = [port(0), port(2)];
     let expected = match ip.get(9) {
-        // A fragment would have no ports.
+        // Fragments have no ports, so they count as suspicious.
         Some(17) => ports == [51820, 51820],
         Some(6) => ports.iter().any(|port| [1443, 9212].contains(port)),
         _ => false,
