@@ -44,9 +44,9 @@ fn app(say: &str, replicas: u32) -> String {
     )
 }
 
-/// nginx on each host. It resolves `app` once for port 80, and through Docker's resolver for port
-/// 81. It never retries a request. Drains do not move it, because the test's clients run in its
-/// network namespace.
+/// An nginx proxy on each host. For port 80 it resolves `app` once; for port 81 it uses Docker's
+/// resolver. It never retries a request. Drains do not move it, because the test's clients run in
+/// its network namespace.
 const PROXIES: &str = "
 kind: resource
 meta: {group: shop, name: proxy}
