@@ -1,4 +1,4 @@
-//! A device of its own, told what to do line by line: for benches, and to try things by hand.
+//! A standalone device controlled through standard input, for benchmarks and manual testing.
 //!
 //! `device INTERFACE PORT MTU WORKERS`, the private key in base64 as first line of standard input, then
 //!
@@ -10,7 +10,7 @@
 //! status
 //! ```
 //!
-//! Each is answered by a line `ok`. It ends with its input.
+//! Each command is acknowledged with a line `ok`. The device stops when its input closes.
 
 use std::{
     env,

@@ -1,9 +1,12 @@
-//! Measures the device beside wireguard-go and the plain link, on the same cable in the same run.
+//! Benchmarks the device against wireguard-go and the plain link, on the same veth pair in the same
+//! run.
 //!
-//! `device_bench [SECONDS [ROUNDS]]` needs root, `iperf3`, `wireguard-go` and `wg`, and the example `device`
-//! beside it. Every figure is the median of the rounds; in each of them all take their turn, so
-//! that what else the machine does hits everyone. What one core encrypts is counted by processor time, so
-//! that on a busy machine the share of it looks smaller than it is. `device_bench crypto` prints only that.
+//! `device_bench [SECONDS [ROUNDS]]` needs root, `iperf3`, `wireguard-go`, `wg`, and the `device`
+//! example in the same directory. Each figure is the median of the rounds. Every round measures all
+//! candidates, so background load affects them equally.
+//!
+//! Single-core encryption speed is measured in CPU time, so on a busy machine the device's share of
+//! it looks smaller than it is. `device_bench crypto` prints only that speed.
 
 use std::{
     collections::BTreeMap,
@@ -56,7 +59,8 @@ fn main() -> Result<()> {
             }
             note("tcp 1 Gbit/s", one / 1e9);
             note("tcp 4 Gbit/s", iperf(address, seconds, &["-P", "4"])?.0 / 1e9);
-            // What the device carried, which is more than a receiver that is not scheduled takes.
+            // Count the packets that the device carried; a receiver that is not scheduled reads
+            // fewer.
             let before = pair.map(|pair| Ok::<_, Box<dyn Error>>((pair.cpu()?, pair.arrived()?)));
             let before = before.transpose()?;
             let (_, mut packets) = iperf(address, seconds, &["-u", "-b", "0", "-l", "64"])?;
@@ -112,7 +116,7 @@ fn main() -> Result<()> {
     Ok(())
 }
 
-/// Gbit that one core encrypts in a second of its time, in packets of 1420 bytes.
+/// Returns the Gbit that one core encrypts per second of CPU time, in 1420-byte packets.
 fn crypto() -> Result<f64> {
     let key = UnboundKey::new(&CHACHA20_POLY1305, &[7; 32]).map_err(|_| "no key")?;
     let key = LessSafeKey::new(key);
@@ -132,14 +136,14 @@ fn crypto() -> Result<f64> {
     Ok(count as f64 * 1420.0 * 8.0 / (processor_time()? - before) / 1e9)
 }
 
-/// Seconds that this thread ran so far.
+/// Returns this thread's CPU time in seconds.
 fn processor_time() -> Result<f64> {
     let text = fs::read_to_string("/proc/thread-self/schedstat")?;
     let nanos: f64 = text.split(' ').next().unwrap_or_default().parse()?;
     Ok(nanos / 1e9)
 }
 
-/// Bits per second and packets that arrived.
+/// Runs iperf3 and returns the bits per second and the number of packets received.
 fn iperf(address: &str, seconds: u64, extra: &[&str]) -> Result<(f64, f64)> {
     let mut server = within(1, "iperf3").args(["-s", "-1"]).stdout(Stdio::null()).spawn()?;
     let start = Instant::now();
@@ -163,7 +167,7 @@ fn iperf(address: &str, seconds: u64, extra: &[&str]) -> Result<(f64, f64)> {
     }
 }
 
-/// Milliseconds of the median of some pings.
+/// Returns the median ping time in milliseconds.
 fn ping(address: &str) -> Result<f64> {
     let output = within(0, "ping").args(["-n", "-i", "0.01", "-c", "100", address]).output()?;
     let text = String::from_utf8(output.stdout)?;
@@ -197,7 +201,7 @@ fn run(command: &mut Command) -> Result<()> {
     Err(format!("{command:?}: {}", String::from_utf8_lossy(&output.stderr)).into())
 }
 
-/// Two namespaces and a cable.
+/// Two network namespaces joined by a veth pair.
 struct Spaces;
 
 impl Spaces {
@@ -228,11 +232,11 @@ impl Drop for Spaces {
 /// A device in each namespace.
 struct Pair {
     processes: Vec<Child>,
-    /// Kept open: ours end with their input.
+    /// Kept open, because our device exits when its input closes.
     inputs: Vec<ChildStdin>,
     files: Vec<PathBuf>,
     names: Vec<String>,
-    /// Of a small datagram on the cable.
+    /// The wire length of a small datagram.
     length: f64,
 }
 
@@ -279,7 +283,7 @@ impl Pair {
             let (other, public) = (2 - space, keys[1 - space].public());
             writeln!(input, "peer {public} 10.99.0.{other}:{} 10.88.{other}.0/24 25", PORTS[0])?;
             writeln!(input, "apply")?;
-            // What it says from here on is of no interest, but has to go somewhere.
+            // Drain the remaining output, so that the process does not block.
             thread::spawn(move || io::copy(&mut output, &mut io::sink()));
             pair.processes.push(child);
             pair.inputs.push(input);
@@ -295,7 +299,7 @@ impl Pair {
             let name = format!("gob{space}");
             pair.names.push(name.clone());
             let socket = PathBuf::from(format!("/var/run/wireguard/{name}.sock"));
-            // One that a killed process left would be taken for this one's.
+            // A stale socket from a killed process would be mistaken for the new one.
             let _ = fs::remove_file(&socket);
             let mut command = within(space, "wireguard-go");
             let command = command.args(["-f", &name]).env("WG_PROCESS_FOREGROUND", "1");
@@ -325,7 +329,7 @@ impl Pair {
         Ok(self)
     }
 
-    /// Seconds of processor time of both ends.
+    /// Returns the CPU time of both ends in seconds.
     fn cpu(&self) -> Result<f64> {
         let mut ticks = 0.0;
         for process in &self.processes {
@@ -338,17 +342,18 @@ impl Pair {
         Ok(ticks / 100.0)
     }
 
-    /// Packets that the receiving device has given to its kernel, joined ones taken apart: what came over
-    /// the cable in bytes, divided by the length of one.
+    /// Returns the number of packets that the device received: the bytes on the wire divided by the
+    /// length of one, because coalescing hides the count.
     fn arrived(&self) -> Result<f64> {
         let output = Command::new("wg").args(["show", &self.names[1], "transfer"]).output()?;
         let text = String::from_utf8(output.stdout)?;
         let bytes: f64 = text.split_whitespace().nth(1).ok_or("no transfer")?.parse()?;
-        // 64 bytes of payload, 28 of inner headers, 32 of WireGuard; wireguard-go fills up to 16.
+        // 64 bytes of payload, 28 of inner headers and 32 of WireGuard; wireguard-go pads to a
+        // multiple of 16.
         Ok(bytes / self.length)
     }
 
-    /// Resident bytes of the greater end.
+    /// Returns the resident memory of the larger end, in bytes.
     fn resident(&self) -> Result<f64> {
         let mut most = 0.0_f64;
         for process in &self.processes {

@@ -1,4 +1,5 @@
-//! Keeps the routes and the firewall of an overlay until its input ends, and then removes them: to try things by hand.
+//! A tool for manual testing: maintains an overlay's routes and firewall until standard input
+//! closes, then removes them.
 //!
 //! `host DEVICE CIDR BRIDGE SUBNET`, for example `host smr0 10.10.0.0/16 br0 10.10.1.0/24`
 #![expect(clippy::print_stdout, reason = "printing is its purpose")]

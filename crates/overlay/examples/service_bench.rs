@@ -1,8 +1,8 @@
-//! Measures virtual addresses of services beside the replicas' own, in network namespaces of its own, and how long a change
-//! of the rules takes among many services.
+//! Benchmarks virtual service addresses against direct replica addresses in separate network
+//! namespaces, and measures how long a rule update takes with many services.
 //!
-//! `service_bench [SECONDS [ROUNDS]]` needs root and `iperf3`. Every figure is the median of the rounds; in each of them
-//! both take their turn, so that what else the machine does hits both.
+//! `service_bench [SECONDS [ROUNDS]]` needs root and `iperf3`. Each figure is the median of the
+//! rounds. Every round measures both variants, so background load affects them equally.
 
 use std::{
     collections::BTreeMap,
@@ -27,11 +27,12 @@ const REPLICAS: u8 = 10;
 const CHANGES: u8 = 50;
 const REQUESTS: usize = 500;
 const ECHO_PORT: u16 = 7000;
-/// Two replicas, each with the virtual address that leads to it.
+/// Two replicas, each with its virtual address.
 const PATHS: [(&str, &str, &str); 2] =
     [("same bridge", "10.10.1.3", "10.10.250.1"), ("another node", "10.10.2.2", "10.10.250.2")];
 
-/// Containers `client` and `near` on a bridge, and `far` behind a cable in place of the tunnel.
+/// The setup script: containers `client` and `near` on a bridge, and `far` behind a veth pair that
+/// replaces the tunnel.
 const SPACES: &str = "set -e; mkdir -p /run/netns; mount -t tmpfs tmpfs /run/netns; ip link set lo up
     echo 1 > /proc/sys/net/ipv4/ip_forward; ip link add br0 type bridge; ip addr add 10.10.1.1/24 dev br0; ip link set br0 up
     last=2; for space in client near; do
@@ -130,7 +131,7 @@ fn measured() -> ServiceRouting {
     routing(PATHS.into_iter().filter_map(service).collect())
 }
 
-/// Many services; each change gives one of them another replica.
+/// Returns routing for many services, in which each `change` gives one service a different replica.
 fn many(change: u8) -> ServiceRouting {
     let service = |number: u16| {
         let [high, low] = number.to_be_bytes();
@@ -167,7 +168,8 @@ fn echo(namespace: &str) -> Result<()> {
     Ok(())
 }
 
-/// Median milliseconds of a request on a new connection: only its first packet passes the rules.
+/// Returns the median latency in milliseconds of a request on a new connection; only a connection's
+/// first packet passes the rules.
 fn request_time(address: &str) -> Result<f64> {
     let request = |_| {
         let start = Instant::now();
@@ -179,7 +181,7 @@ fn request_time(address: &str) -> Result<f64> {
     in_namespace("client", || (0..REQUESTS).map(request).collect()).map(median)
 }
 
-/// Gbit per second from the client to an address.
+/// Returns the throughput from the client to an address, in Gbit/s.
 fn iperf(address: &str, seconds: u64) -> Result<f64> {
     let space =
         if address.starts_with("10.10.2.") || address.ends_with("250.2") { "far" } else { "near" };

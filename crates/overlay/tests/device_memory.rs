@@ -1,4 +1,5 @@
-//! What a peer costs. The only test of its program, since it measures the process. It needs root.
+//! Measures the memory use per peer. It is the only test in its binary, because it measures the
+//! whole process. It needs root.
 
 #![allow(clippy::unwrap_used, reason = "in tests a panic with its place is what is wanted")]
 
@@ -44,7 +45,7 @@ fn measure() {
             socket.send_to(&[at as u8; 1300], to).unwrap();
         }
     };
-    // Buffers that are there anyway are in use before anything is counted.
+    // Warm up the fixed buffers before measuring.
     everybody(&socket);
     let before = resident();
     let peers: Vec<_> = (1..=PEERS).map(peer).collect();
@@ -87,7 +88,7 @@ fn ip(words: &str) {
     assert!(status.success(), "ip {words}");
 }
 
-/// Resident memory of this process, in bytes.
+/// Returns the resident memory of this process, in bytes.
 fn resident() -> u64 {
     let text = std::fs::read_to_string("/proc/self/statm").unwrap();
     let pages: u64 = text.split_whitespace().nth(1).unwrap().parse().unwrap();

@@ -1,4 +1,5 @@
-//! The host's plumbing on real kernels: every test runs in network namespaces of its own, and needs root.
+//! Tests of host configuration on a real kernel. Each runs in its own network namespaces and needs
+//! root.
 
 #![expect(
     clippy::unwrap_used,
@@ -68,7 +69,7 @@ async fn eventually(what: &str, mut check: impl FnMut() -> bool) -> Duration {
     started.elapsed()
 }
 
-/// What a packet may and may not do, on a host with this kind of firewall.
+/// Checks which packets pass on a host with this kind of firewall.
 async fn packets(firewall: Firewall) {
     let lab = Lab::build(firewall);
     let before = lab.snapshot();
@@ -159,7 +160,7 @@ fn packets_for_the_overlay_never_leave_by_another_interface() {
     });
 }
 
-/// Whoever flushes our rules, or takes away the route, has them back at once; what others do stays.
+/// Flushed rules and deleted routes are restored immediately; other programs' changes are kept.
 #[test]
 fn what_is_flushed_is_made_again() {
     lab::isolated("what_is_flushed_is_made_again", async || {
@@ -218,7 +219,7 @@ fn what_is_flushed_is_made_again() {
     });
 }
 
-/// A restarted process finds what the one before it made, also if the plan is another.
+/// A restarted process adopts the previous one's objects, even if the plan has changed.
 #[test]
 fn a_new_process_goes_on_and_cleans_up() {
     lab::isolated("a_new_process_goes_on_and_cleans_up", async || {
@@ -252,7 +253,7 @@ fn a_new_process_goes_on_and_cleans_up() {
     });
 }
 
-/// Docker comes after us, and a firewall that we do not know is there too.
+/// Docker starts after us, and an unknown firewall is present too.
 #[test]
 fn rules_move_when_docker_comes() {
     lab::isolated("rules_move_when_docker_comes", async || {
@@ -285,7 +286,7 @@ fn rules_move_when_docker_comes() {
     });
 }
 
-/// A network of the driver `overlay`: its containers talk with each other on all nodes, and with nobody else.
+/// Containers on an `overlay` network reach each other on all nodes, and no other containers.
 #[test]
 fn a_closed_network_is_reached_from_its_own_only() {
     lab::isolated("a_closed_network_is_reached_from_its_own_only", async || {
@@ -322,7 +323,7 @@ fn a_closed_network_is_reached_from_its_own_only() {
     });
 }
 
-/// As Docker 28 and later protect their containers.
+/// Runs with the `raw` table rules that Docker 28 and later use to protect containers.
 async fn protected(program: &str) {
     let lab = Lab::build(if program == "iptables" { Firewall::Nft } else { Firewall::Legacy });
     let protect = |how: &str| {
@@ -409,7 +410,7 @@ fn segments_are_made_to_fit() {
         let lab = Lab::build(Firewall::Nft);
         let host = HostNet::new("smr").unwrap();
         host.ensure(&HostPlan { mtu: 1300, ..plan() }).await.unwrap();
-        // The bridge has it too, but a container that was there before still thinks of 1500.
+        // The bridge has the new MTU too, but an existing container still uses 1500.
         assert!(run("ip link show br0").contains("mtu 1300"));
         lab.far.count("tcp flags syn tcp option maxseg size 1260");
         lab.container.sh("timeout 1 bash -c 'echo > /dev/tcp/10.10.2.2/9'");
@@ -456,7 +457,7 @@ fn two_hosts_talk_through_the_kernels_vxlan() {
             mac: Vxlan::mac_of(2),
             remote: "192.0.2.2".parse().unwrap(),
         };
-        // A node has one more subnet for each closed network.
+        // A node has one more subnet for each isolated network.
         let closed = smr_mesh::VxlanPeer {
             subnet: "10.10.130.0/24".parse().unwrap(),
             gateway: "10.10.130.0".parse().unwrap(),
@@ -486,7 +487,7 @@ fn two_hosts_talk_through_the_kernels_vxlan() {
             run("ip route; ip neigh; bridge fdb show dev smr0")
         );
         assert!(lab.container.ping("10.10.130.1"), "{}", run("ip route; ip neigh"));
-        // Somebody flushes what the kernel's device knows.
+        // Another program flushes the entries of the VXLAN device.
         let host = Arc::new(host);
         let (sender, plans) = watch::channel(Some(plan.clone()));
         let keeper = tokio::spawn({
@@ -513,7 +514,7 @@ fn two_hosts_talk_through_the_kernels_vxlan() {
     });
 }
 
-/// Nothing but routes: the other node is on the same link, and packets travel as they are.
+/// Plain routing: the other node is on the same link, and packets are not encapsulated.
 async fn without_a_device(firewall: Firewall) {
     let lab = Lab::build(firewall);
     run("ip link del smr0");
@@ -546,12 +547,12 @@ async fn without_a_device(firewall: Firewall) {
     }
     assert_eq!(host.ensure(&plan).await.unwrap().changes, Vec::<String>::new());
 
-    // What the administrator routes is his; what is ours comes back.
+    // The administrator's route is kept, and ours is restored.
     run("ip route add 10.10.3.0/24 via 192.0.2.2; ip route del 10.10.2.0/24");
     let ensured = host.ensure(&plan).await.unwrap();
     assert_eq!(ensured.warnings, []);
     assert_eq!(run("ip route show proto 153").trim(), "10.10.2.0/24 via 192.0.2.2 dev eth0 onlink");
-    // The address on the link moves away, and with it the way.
+    // Without the on-link address, the node is no longer reachable.
     run("ip addr del 192.0.2.1/24 dev eth0; ip addr add 203.0.113.1/24 dev eth0");
     let (subnet, gateway) = plan.gateways[0];
     let warnings = host.ensure(&plan).await.unwrap().warnings;

@@ -39,7 +39,7 @@ impl Bridges {
         knows_kinds: &mut Option<bool>,
     ) -> Result<Self, HostError> {
         if plan.bridges.iter().all(|bridge| bridge.only.is_empty()) {
-            return Ok(Self::ByKind(BTreeSet::new())); // no rule asks
+            return Ok(Self::ByKind(BTreeSet::new())); // no rule uses it
         }
         let knows = match *knows_kinds {
             Some(knows) => knows,

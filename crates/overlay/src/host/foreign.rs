@@ -129,8 +129,8 @@ fn ensure_family(
 
     let mut right = BTreeSet::new();
     let mut changes: Vec<Change> = Vec::new();
-    let mut decided = false; // a rule before this one leaves nothing for those behind it
-    let mut last = None; // where the rules that decide about everything begin
+    let mut decided = false; // whether an earlier rule is terminal
+    let mut last = None; // the handle of the first terminal rule
     for rule in &rules {
         let at_home = home == Some(rule.chain.as_str());
         if at_home && rule.unconditional && !decided {

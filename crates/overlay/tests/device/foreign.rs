@@ -1,4 +1,4 @@
-//! Others that speak WireGuard: Debian's wireguard-go as a peer, stock `wg` as who asks.
+//! Interoperability tests, with Debian's wireguard-go as a peer and stock `wg` as a UAPI client.
 
 use std::{
     fs,
@@ -40,7 +40,7 @@ fn wireguard_go(space: &Space, key: &PrivateKey, other: &Node) -> Go {
         line.clear();
         assert_ne!(said.read_line(&mut line).unwrap(), 0, "wireguard-go did not start");
     }
-    // What it says from here on is of no interest, but has to go somewhere.
+    // Drain the remaining output, so that the process does not block.
     std::thread::spawn(move || io::copy(&mut said, &mut io::sink()));
     let socket = PathBuf::from(SOCKETS).join(format!("{name}.sock"));
     let configuration = std::env::temp_dir().join(format!("{name}.conf"));

@@ -1,4 +1,4 @@
-//! Keys change while packets flow.
+//! Tests of key rotation under traffic.
 
 use std::{
     sync::{
@@ -30,7 +30,7 @@ fn a_key_changes_under_traffic() {
     });
     b.device.rotate(new.clone());
     assert_eq!(b.device.status().previous_key, Some(old));
-    // The other side does not know yet, and its session goes on.
+    // The other side does not know the new key yet, and its session continues.
     for _ in 0..5 {
         assert!(lab.a.ping("10.88.2.1"));
     }
@@ -62,7 +62,7 @@ fn the_key_before_ends_with_its_grace() {
     let start = Instant::now();
     while b.device.status().previous_key.is_some() {
         assert!(start.elapsed() < allowed(Duration::from_secs(3)));
-        // Until then it is accepted, and a handshake under it too.
+        // The old key is accepted only during the grace period, for handshakes too.
         a.device.kick(&b_before);
         lab.a.ping("10.88.2.1");
     }

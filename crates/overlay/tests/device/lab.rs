@@ -1,4 +1,4 @@
-//! Two network namespaces with a cable between them, and what runs in them.
+//! Test fixtures: two network namespaces joined by a veth pair, and the processes in them.
 
 use std::{
     fs::File,
@@ -28,13 +28,13 @@ pub(crate) struct Lab {
 #[derive(Clone)]
 pub(crate) struct Space {
     name: String,
-    /// A name for the interface that no other test uses: its socket is a file of the host.
+    /// An interface name that no other test uses, because its UAPI socket is a file on the host.
     pub(crate) interface: String,
     directory: PathBuf,
 }
 
 impl Lab {
-    /// Nothing, if this process may not make namespaces.
+    /// Creates the namespaces, or returns `None` if this process is not root.
     pub(crate) fn new() -> Option<Self> {
         if !rustix::process::geteuid().is_root() {
             let _ = writeln!(std::io::stderr(), "not run: network namespaces need root");
@@ -61,7 +61,7 @@ impl Lab {
         Some(lab)
     }
 
-    /// Puts a router between the two whose second link carries only so much, and which tells nobody.
+    /// Inserts a router whose second link has this MTU and that sends no ICMP errors.
     pub(crate) fn narrow(&self, mtu: u32) -> Router {
         let name = format!("{}r", self.a.name);
         ip(&format!("netns add {name}"));
@@ -87,7 +87,7 @@ impl Lab {
         router
     }
 
-    /// A device on each side that knows the other, with a session.
+    /// Starts a device on each side, configured as peers with an established session.
     pub(crate) fn pair(&self) -> (Node, Node) {
         let a = Node::start(&self.a, 1);
         let b = Node::start(&self.b, 2);
@@ -128,14 +128,14 @@ fn ip(words: &str) {
 }
 
 impl Space {
-    /// A command that will run in the namespace.
+    /// Returns a command that runs in the namespace.
     pub(crate) fn command(&self, program: &str) -> Command {
         let mut command = Command::new("nsenter");
         command.arg(format!("--net=/run/netns/{}", self.name)).arg(program);
         command
     }
 
-    /// Runs a command and gives its output, which has to be a success.
+    /// Runs a command, asserts that it succeeds and returns its output.
     pub(crate) fn run(&self, line: &str) -> String {
         let mut words = line.split_whitespace();
         let output = self.command(words.next().unwrap()).args(words).output().unwrap();
@@ -147,14 +147,14 @@ impl Space {
         self.run(&format!("ip {line}"));
     }
 
-    /// Whether one ping is answered within half a second.
+    /// Returns whether one ping is answered within half a second.
     pub(crate) fn ping(&self, to: &str) -> bool {
         let mut command = self.command("ping");
         command.args(["-n", "-c", "1", "-W", "0.5", to]).stdout(Stdio::null());
         command.stderr(Stdio::null()).status().unwrap().success()
     }
 
-    /// How long it takes until a ping is answered.
+    /// Returns how long it takes until a ping is answered.
     pub(crate) fn until_ping(&self, to: &str, limit: Duration) -> Duration {
         let (start, limit) = (Instant::now(), allowed(limit));
         while !self.ping(to) {
@@ -175,7 +175,7 @@ impl Space {
         })
     }
 
-    /// Bits per second of a stream from here to `to` at `server`.
+    /// Returns the iperf3 throughput in bits per second from here to `to` in `server`.
     pub(crate) fn iperf(&self, server: &Self, to: &str, extra: &[&str]) -> f64 {
         let mut listener = server.command("iperf3");
         let mut listener =
@@ -196,7 +196,7 @@ impl Space {
     }
 }
 
-/// A process that ends with the test.
+/// A child process that is killed on drop.
 pub(crate) struct Killed(pub(crate) Child);
 
 impl Drop for Killed {
@@ -241,12 +241,12 @@ impl Node {
         self.device.status().public_key
     }
 
-    /// This node, as others are told of it.
+    /// Returns this node's configuration as a peer.
     pub(crate) fn peer(&self) -> PeerConfig {
         peer(self.number, self.key())
     }
 
-    /// Waits for an event that `wanted` says yes to.
+    /// Waits for an event that matches `wanted`.
     pub(crate) fn event(&mut self, limit: Duration, wanted: impl Fn(&Event) -> bool) {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap();
         let found = runtime.block_on(async {
@@ -257,7 +257,7 @@ impl Node {
     }
 }
 
-/// Node `number` as a peer at its usual place.
+/// Returns the peer configuration of node `number` at its default endpoint.
 pub(crate) fn peer(number: u8, key: PublicKey) -> PeerConfig {
     PeerConfig {
         key,
@@ -301,7 +301,7 @@ pub(crate) fn transfer(from: &Space, to: &Space, address: &str, bytes: usize) {
         stream.set_write_timeout(Some(Duration::from_secs(60))).unwrap();
         let mut pattern = Pattern::default();
         let mut left = bytes;
-        // Writes of all lengths, so that segments are of all lengths too.
+        // Vary the write sizes, so that segment lengths vary too.
         let mut size = 1;
         while left > 0 {
             size = (size * 7 + 13) % 70_000;
@@ -325,8 +325,8 @@ impl Pattern {
     }
 }
 
-/// How long something may take that is promised within `limit`: on a machine that has other work, four times
-/// as long. `SMR_TIMES=strict` takes the promise at its word.
+/// Returns the timeout for something promised within `limit`: four times as long, to tolerate a
+/// busy machine. `SMR_TIMES=strict` uses the limit itself.
 pub(crate) fn allowed(limit: Duration) -> Duration {
     if std::env::var("SMR_TIMES").is_ok_and(|word| word == "strict") { limit } else { limit * 4 }
 }

@@ -1,4 +1,4 @@
-//! Links that go and come, nodes that restart and move.
+//! Tests of link outages and of nodes that restart or roam.
 
 use std::{
     io::{Read, Write},
@@ -10,7 +10,7 @@ use smr_overlay::device::{Device, DeviceOptions, Event, PeerConfig, PrivateKey};
 
 use crate::lab::{Lab, Node, allowed, transfer};
 
-/// What is promised between the return of a link and the first answer.
+/// The promised time from a link's recovery to the first reply.
 const BACK: Duration = Duration::from_secs(3);
 
 #[test]
@@ -20,12 +20,12 @@ fn a_node_that_moves_is_found_where_it_is() {
     lab.a.ip("addr add 10.99.0.7/24 dev eth0");
     lab.a.ip("addr del 10.99.0.1/24 dev eth0");
     lab.a.ip("addr replace 10.99.0.7/24 dev eth0");
-    // The one that moved speaks first, as its keepalives would.
+    // The node that moved sends first, as it would with keepalives.
     lab.a.until_ping("10.88.2.1", BACK);
     let (peer, endpoint) = (a.key(), "10.99.0.7:51820".parse().unwrap());
     b.event(BACK, |event| *event == Event::Roamed { peer, endpoint });
     assert!(lab.b.ping("10.88.1.1"));
-    // Applying what was known before does not undo it; a new place does.
+    // Reapplying the old configuration does not undo roaming; a new endpoint does.
     b.device.apply(&[a.peer()]);
     assert_eq!(b.device.status().peers[0].endpoint, Some(endpoint));
     let moved = PeerConfig { endpoint: Some("10.99.0.8:51820".parse().unwrap()), ..a.peer() };
@@ -62,7 +62,7 @@ fn a_restarted_node_that_knows_no_endpoints_is_found_by_the_others() {
     b.device.stop();
     let b = Node::start_with(&lab.b, 2, key);
     b.device.apply(&[PeerConfig { endpoint: None, ..a.peer() }]);
-    // Only the data of the other side tells that its session is dead.
+    // The other side detects its dead session only by sending data.
     lab.a.until_ping("10.88.2.1", BACK + Duration::from_millis(500));
     b.device.stop();
 }
@@ -87,7 +87,7 @@ fn a_link_that_returns_carries_packets_at_once() {
     let (mut a, b) = lab.pair();
     let peer = b.key();
     lab.b.ip("link set eth0 down");
-    // Somebody wants to talk meanwhile, so that the silence is noticed.
+    // Keep sending, so that the silence is detected.
     let start = Instant::now();
     while start.elapsed() < Duration::from_secs(8) {
         assert!(!lab.a.ping("10.88.2.1"));
@@ -124,7 +124,7 @@ fn a_stream_survives_a_restart_of_the_device() {
     server.read_exact(&mut buffer).unwrap();
     a.device.stop();
     let start = Instant::now();
-    // Address and route are still there: a packet goes nowhere, not elsewhere.
+    // The address and route persist, so packets are dropped instead of taking another route.
     assert!(lab.a.run("ip route get 10.88.2.1").contains(&lab.a.interface));
     client.write_all(b"after!").unwrap();
     let device = lab.a.enter({

@@ -1,4 +1,4 @@
-//! The device with real interfaces, in network namespaces of their own. These tests need root.
+//! Tests of the device with real interfaces in separate network namespaces. They need root.
 #![allow(clippy::unwrap_used, reason = "in tests a panic with its place is what is wanted")]
 
 mod foreign;

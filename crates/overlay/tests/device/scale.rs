@@ -1,4 +1,4 @@
-//! Many peers: how fast a change is in effect.
+//! Tests of how fast a change takes effect with many peers.
 
 use std::{
     net::SocketAddr,
@@ -29,7 +29,8 @@ fn a_change_among_many_peers_is_in_effect_at_once_and_leaves_the_others_alone() 
     let b = Node::start(&lab.b, 2);
     let mut peers: Vec<_> = (0..PEERS - 1).map(stranger).collect();
     peers.push(b.peer());
-    // Only one side initiates, and the other knows it by then: a second handshake would look like a lost session.
+    // Only one side initiates, after the other is configured: a second handshake would look like a
+    // lost session.
     b.device.apply(&[PeerConfig { endpoint: None, keepalive: None, ..a.peer() }]);
     a.device.apply(&peers);
     lab.a.until_ping("10.88.2.1", Duration::from_secs(3));
@@ -44,7 +45,7 @@ fn a_change_among_many_peers_is_in_effect_at_once_and_leaves_the_others_alone() 
         })
         .collect();
     times.sort_unstable();
-    // The quickest ones: what else runs on the machine is not measured.
+    // Use the fastest runs, to exclude other load on the machine.
     assert!(times[2] < Duration::from_millis(10), "{times:?}");
     let status = a.device.status();
     assert_eq!(status.peers.len(), PEERS);

@@ -1,4 +1,4 @@
-//! Packets arrive, whole and of the right sender.
+//! Tests that packets arrive intact and only from authorized senders.
 
 use std::{
     net::{SocketAddr, UdpSocket},
@@ -25,7 +25,7 @@ fn two_nodes_talk_over_both_families() {
     assert_eq!(seen.endpoint, Some("10.99.0.2:51820".parse().unwrap()));
     assert!(seen.latest_handshake.is_some() && seen.alive == Some(true));
     assert!(seen.tx_bytes > 20 << 20 && seen.rx_bytes > 20 << 20);
-    // The whole of a transfer in datagrams of 1420 bytes is more packets than that, in either way.
+    // A complete transfer in 1420-byte datagrams needs more packets than this in each direction.
     assert!(seen.tx_packets > 14_000 && seen.rx_packets > 14_000);
     a.device.stop();
     assert!(!lab.b.ping("10.88.1.1"));
@@ -57,7 +57,7 @@ fn datagrams_of_all_lengths_arrive_as_they_were() {
     for (at, length) in lengths.iter().enumerate() {
         client.send_to(&vec![at as u8; *length], "10.88.2.1:9999").unwrap();
         if at % 40 == 39 {
-            // Not more than a socket's buffer holds.
+            // Send no more than the socket buffer holds.
             taken.recv().unwrap();
         }
     }
@@ -117,7 +117,7 @@ fn garbage_from_the_network_harms_nobody() {
             })
             .collect();
         if datagram.len() > 8 && length % 3 != 0 {
-            // As far as a message can look right without a key.
+            // Make the message look as valid as is possible without a key.
             let kind = (length % 5) as u8;
             datagram[..8].copy_from_slice(&[kind, 0, 0, 0, (length % 7) as u8, 1, 0, 0]);
         }

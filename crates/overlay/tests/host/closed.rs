@@ -1,5 +1,5 @@
-//! What passes into a closed network and out of it, and what does not: with a device and without one, on kernels that
-//! know the kinds of interfaces and as on those that do not, with the uplink as it is and in a bridge.
+//! Tests of which traffic enters and leaves an isolated network: with and without a device, with
+//! and without kernel support for interface kinds, and with a plain or bridged uplink.
 
 use std::thread;
 
@@ -12,22 +12,24 @@ use crate::{
     plan,
 };
 
-/// Whose command it is.
+/// The sender of a test packet.
 #[derive(Debug, Clone, Copy)]
 enum Who {
     /// In the network.
     Container,
     /// On another bridge of the overlay.
     Neighbour,
-    /// On a bridge of somebody else.
+    /// On a foreign bridge.
     Stranger,
-    /// On another host of the overlay, in the same network or, with an address of 10.10.6.0/24, in another.
+    /// On another overlay host: in the same network, or in a different one for addresses in
+    /// 10.10.6.0/24.
     Far,
     /// Outside of the overlay.
     World,
 }
 
-/// Who reaches what, in an open network, in a closed one, and in a closed one without a way out.
+/// The test cases: sender, destination, and whether it is reachable for an open, an isolated and an
+/// internal network.
 const CASES: [(Who, &str, [bool; 3]); 16] = [
     (Who::Container, "10.10.1.1", [true, true, true]), // the host
     (Who::Container, "10.10.2.2", [true, true, true]),
@@ -47,10 +49,10 @@ const CASES: [(Who, &str, [bool; 3]); 16] = [
     (Who::World, PUBLISHED, [true, true, false]),
 ];
 
-/// An address of the host that leads to the container, as published ports do.
+/// A host address that is forwarded to the container, like a published port.
 const PUBLISHED: &str = "192.0.2.77";
 
-/// A container on a bridge of its own; the network is that of a /24.
+/// Creates a container on its own bridge; `network` is the prefix of a /24.
 fn on_bridge(bridge: &str, network: &str) -> Space {
     let space = Space::new();
     let text = run(&format!(
@@ -130,7 +132,7 @@ async fn apart(host: HostNet, has_device: bool, knows_kinds: bool) {
     assert_eq!(table.contains("\"eth0\""), !knows_kinds, "{table}");
     assert!(!tables.contains("question"), "{tables}");
 
-    // What is new on the host is kept apart before anybody has looked at it.
+    // A new bridge is isolated even before the host is reconciled.
     let late = on_bridge("late", "172.31.0");
     assert!(!late.ping("10.10.1.2") && !lab.container.ping("172.31.0.2"));
     assert_eq!(host.ensure(&plan).await.unwrap().changes, Vec::<String>::new());
@@ -153,7 +155,7 @@ async fn apart(host: HostNet, has_device: bool, knows_kinds: bool) {
     check(1);
     assert_eq!(host.ensure(&plan).await.unwrap().changes, Vec::<String>::new());
 
-    // The uplink becomes part of a bridge, as on hosts of virtual machines.
+    // The uplink joins a bridge, as on hypervisors.
     let text = run(&format!(
         "ip link add vmbr0 type bridge; ip link set vmbr0 up; echo 0 > /proc/sys/net/ipv6/conf/vmbr0/disable_ipv6
          ip addr flush dev eth0; ip link set eth0 master vmbr0

@@ -1,4 +1,4 @@
-//! With a real Docker: restarted, flushed, its network made anew.
+//! Tests with a real Docker engine that is restarted, flushed, and has its network recreated.
 
 #![expect(clippy::unused_self, reason = "they act on the namespace that the value stands for")]
 
@@ -12,7 +12,7 @@ use super::{
     lab::{self, Firewall, Lab, run},
 };
 
-/// A Docker engine of the test's own; its files are in a temporary file system that goes with the namespace.
+/// A private Docker engine, with its files on a tmpfs that disappears with the namespace.
 struct Docker;
 
 impl Docker {
@@ -30,7 +30,7 @@ impl Docker {
         );
     }
 
-    /// Makes the network, and puts the container's cable on its bridge.
+    /// Creates the network and attaches the container's veth to its bridge.
     fn network(&self) {
         run(
             "docker -H unix:///run/docker.sock network create --subnet 10.10.3.0/24 -o com.docker.network.bridge.name=brd \

@@ -1,4 +1,5 @@
-//! Firewalls that are not ours: Docker's own tables from version 29 on, and chains that keep the port closed.
+//! Tests with foreign firewalls: the nftables backend of Docker 29 and later, and chains that block
+//! the port.
 
 use std::sync::Arc;
 
@@ -11,7 +12,8 @@ use crate::{
     plan,
 };
 
-/// As Docker 29 sets up a bridge with one container that publishes a port, with `firewall-backend = nftables`.
+/// The rules of Docker 29 with `firewall-backend = nftables` for a bridge with one container that
+/// publishes a port.
 const DOCKER_29: &str = r#"table ip docker-bridges {
   chain filter-forward-in__br0 { }
   chain filter-forward-out__br0 {
@@ -49,7 +51,7 @@ const DOCKER_29: &str = r#"table ip docker-bridges {
 }
 "#;
 
-/// What it does with its chain whenever a container comes or goes.
+/// The way Docker rewrites its chain whenever a container starts or stops.
 const CHAIN: &str = r#"flush chain ip docker-bridges filter-forward-in__br0
 table ip docker-bridges {
   chain filter-forward-in__br0 {
@@ -62,7 +64,8 @@ table ip docker-bridges {
 "#;
 
 fn nft(text: &str) {
-    // Each test is process 2 of a namespace of its own: a name with that in it is not a name of its own.
+    // Every test is PID 2 in its own namespace, so a file name based on the PID would not be
+    // unique.
     let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&file, text).unwrap();
     assert_eq!(run(&format!("nft -f {}", file.path().display())), "");

@@ -1,4 +1,4 @@
-//! Containers ask the host, whatever its firewall keeps out.
+//! Tests that containers reach the host through default-deny firewalls.
 
 use std::{
     io::ErrorKind,
@@ -14,7 +14,7 @@ use crate::{
     lab::{self, Firewall, Lab, run},
 };
 
-/// Firewalls that keep out what they do not know, as hosts have them: how they are made and taken away.
+/// Common default-deny firewalls: name, setup script and teardown script.
 const FIREWALLS: [(&str, &str, &str); 4] = [
     (
         "ufw",
@@ -45,13 +45,13 @@ fn ask(protocol: Protocol) -> Ingress {
     Ingress { from, to, protocol, port: 53 }
 }
 
-/// Whether the container reaches the host by UDP and by TCP.
+/// Returns whether the container reaches the host over UDP and over TCP.
 fn reaches(lab: &Lab, udp: &UdpSocket, port: u16) -> (bool, bool) {
     lab.container.sh(&format!("bash -c 'echo ask > /dev/udp/10.10.1.1/{port}'"));
     let asked = loop {
         match udp.recv(&mut [0; 8]) {
             Ok(_) => break true,
-            // A program that ended meanwhile.
+            // Interrupted by an exiting child process.
             Err(error) if error.kind() == ErrorKind::Interrupted => {}
             Err(error) if matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::TimedOut) => {
                 break false;
@@ -91,7 +91,7 @@ fn containers_reach_the_host_past_its_firewall() {
             assert_eq!(reaches(&lab, &other.0, 54), (false, false), "{name}: another port");
             let listed = run("iptables-nft -S INPUT; iptables-legacy -S INPUT; nft list ruleset");
             assert!(listed.contains("dport 53"), "everybody can read them: {listed}");
-            // As `iptables -F` does; the legacy form tells nobody.
+            // Flush like `iptables -F`. Skipped for legacy iptables, which sends no notifications.
             if name != "iptables-legacy" {
                 run("iptables-nft -F INPUT; nft flush table inet nixos-fw");
                 if name != "NixOS" {
@@ -102,7 +102,7 @@ fn containers_reach_the_host_past_its_firewall() {
                 assert_eq!(reaches(&lab, &dns.0, 53), (true, true), "{name}: after a flush");
             }
             run(take_down);
-            // The legacy form tells nobody.
+            // Legacy iptables sends no notifications, so trigger a pass.
             if name == "iptables-legacy" {
                 wanted.send_replace(all.clone());
             }

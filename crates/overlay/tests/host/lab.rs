@@ -1,5 +1,5 @@
-//! A host in a box: the test's own process in a new network namespace, with a container on a bridge, a far
-//! container behind the overlay's device, and the world behind an ordinary interface.
+//! A test host: the test process in a new network namespace, with a container on a bridge, a remote
+//! container behind the overlay device, and an external machine behind an ordinary interface.
 //!
 //! ```text
 //!  container 10.10.1.2 -- br0 10.10.1.1 [host] smr0 -- 10.10.2.2 far      (a veth pair in place of the tunnel)
@@ -16,14 +16,15 @@ use std::{
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 use smr_overlay::host::{Ensured, HostError};
 
-/// What is taken away in the middle of a look makes that look fail; the next one, which follows, has to do it.
+/// Logs a failed reconciliation. A pass fails if something is removed while it runs, and the next
+/// pass repairs that.
 pub(crate) fn told(outcome: Result<Ensured, HostError>) {
     if let Err(error) = outcome {
         eprintln!("tried again: {error}");
     }
 }
 
-/// Which firewall the host has, as Docker would have set it up.
+/// The kind of firewall on the host, as Docker would have set it up.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Firewall {
     Nft,
@@ -31,10 +32,10 @@ pub(crate) enum Firewall {
     None,
 }
 
-/// Runs the test in a namespace of its own: this program is started again there, for this test only.
+/// Runs the test in its own namespace, by re-executing this binary there for this test only.
 pub(crate) fn isolated<F: Future<Output = ()>>(name: &str, test: impl FnOnce() -> F) {
     if std::env::var_os("SMR_HOST_TEST").is_some() {
-        // What a test waits for runs on another thread than its looks.
+        // Background tasks need their own thread, because the test blocks while it polls.
         let runtime = tokio::runtime::Builder::new_multi_thread()
             .worker_threads(1)
             .enable_all()
@@ -75,7 +76,7 @@ fn missing() -> Option<&'static str> {
         .then_some("one of unshare, nsenter, ip, nft, iptables, ping is not installed")
 }
 
-/// Runs a line of shell on the host; the result is what it printed.
+/// Runs a shell command on the host and returns its output.
 pub(crate) fn run(line: &str) -> String {
     output(Command::new("sh").args(["-c", line]))
 }
@@ -112,12 +113,12 @@ impl Space {
         )
     }
 
-    /// The namespace as a file.
+    /// Returns the path of the namespace file.
     pub(crate) fn path(&self) -> String {
         format!("/proc/{}/ns/net", self.holder.id())
     }
 
-    /// Does something in the namespace. Sockets that are opened there stay there.
+    /// Runs `work` in the namespace. Sockets opened there stay in it.
     pub(crate) fn inside<T: Send>(&self, work: impl FnOnce() -> T + Send) -> T {
         let space = std::fs::File::open(self.path()).unwrap();
         let enter = || {
@@ -181,7 +182,7 @@ impl Lab {
         lab
     }
 
-    /// A pair of interfaces in place of the tunnel.
+    /// Creates a veth pair in place of the tunnel.
     fn device(&self) {
         run(&format!(
             "ip link add smr0 type veth peer name eth0 netns /proc/{}/ns/net; ip link set smr0 up",
@@ -190,14 +191,14 @@ impl Lab {
         self.far.sh("ip link set eth0 up; ip addr add 10.10.2.2/16 dev eth0; ip route add 10.10.1.0/24 via 10.10.1.0 dev eth0 onlink");
     }
 
-    /// The device belongs to the process that serves it: makes it as it was before the test.
+    /// Resets the device to its initial state, which in production happens when its process exits.
     pub(crate) fn device_is_as_before(&self) {
         run("ip link del smr0");
         self.device();
         run("ip link set br0 mtu 1500");
     }
 
-    /// Docker's rules, as far as they matter.
+    /// Installs the relevant subset of Docker's rules.
     pub(crate) fn firewall(&self, firewall: Firewall) {
         let program = match firewall {
             Firewall::Nft => "iptables-nft",
@@ -208,7 +209,7 @@ impl Lab {
         assert_eq!(text, "");
     }
 
-    /// Everything of the host that others see, without counted numbers.
+    /// Returns the host's visible network state, without counters.
     pub(crate) fn snapshot(&self) -> String {
         let text = run(
             "nft -s list ruleset; iptables-save; iptables-legacy-save; ip route show table all; ip -o link; ip rule",
@@ -232,7 +233,7 @@ impl Lab {
     }
 }
 
-/// The commands that make Docker's rules, as far as they matter, for one bridge.
+/// Returns the commands that install the relevant subset of Docker's rules for one bridge.
 pub(crate) fn docker_rules(program: &str, subnet: &str) -> String {
     format!(
         "set -e; i={program}; $i -P FORWARD DROP; $i -N DOCKER-USER; $i -A FORWARD -j DOCKER-USER; $i -A DOCKER-USER -j RETURN;

@@ -1,7 +1,7 @@
-//! Three whole hosts: device, routes, firewall and plan together, with containers that talk to each other.
+//! End-to-end tests of device, routes, firewall and plan on three hosts with containers.
 //!
-//! Every host is a process of this program in a namespace of its own; it reads link reports as lines and makes
-//! its plan from them, as a node does with the keyspace.
+//! Each host is a process of this binary in its own namespace. It reads link reports from standard
+//! input and plans from them, as a node does from the keyspace.
 
 use std::{
     collections::BTreeSet,
@@ -41,7 +41,8 @@ fn subnet(node: u8) -> SubnetKey {
     SubnetKey::parse(&format!("10.10.{node}.0-24")).unwrap()
 }
 
-/// One host, as long as its standard input is open. It is started by the tests below, and does nothing by itself.
+/// Runs one host until its standard input closes. The tests below start it; on its own it does
+/// nothing.
 #[test]
 fn node() {
     let Ok(node) = std::env::var("SMR_HOST_NODE") else { return };
@@ -103,7 +104,7 @@ impl Drop for Host {
 }
 
 impl Host {
-    /// A host on the switch, with a container, Docker's rules, and a process of ours.
+    /// Starts a host on the switch, with a container, Docker's rules and an overlay process.
     fn start(node: u8) -> Self {
         let (space, container) = (Space::new(), Space::new());
         run(&format!(
@@ -145,8 +146,8 @@ fn reaches(from: &Space, address: &str) -> Duration {
     started.elapsed()
 }
 
-/// Containers on three hosts talk; two hosts are cut from each other and talk through the third; all that is
-/// seen on the wire is WireGuard's.
+/// Containers on three hosts communicate, through the third host when two are partitioned, and only
+/// WireGuard traffic appears on the wire.
 #[test]
 fn containers_talk_directly_and_through_a_relay() {
     lab::isolated("mesh::containers_talk_directly_and_through_a_relay", async || {
@@ -158,7 +159,8 @@ fn containers_talk_directly_and_through_a_relay() {
             host.tell(&Reports::new());
         }
         for host in &hosts {
-            // Of the overlay's addresses only: a host may answer another one's WireGuard packet with an ICMP error.
+            // Count only overlay addresses: a host may answer another's WireGuard packet with an
+            // ICMP error.
             host.space.count("iifname eth0 ip daddr 10.10.0.0/16");
             for node in 1..=HOSTS {
                 reaches(&host.container, &format!("10.10.{node}.2"));
@@ -168,7 +170,7 @@ fn containers_talk_directly_and_through_a_relay() {
         reaches(&hosts[0].container, "10.10.2.2");
         assert_eq!(hosts[1].container.counted(), 1, "with the container's own address");
 
-        // The cable between the first two is cut.
+        // The link between the first two hosts is cut.
         hosts[1].space.sh("nft add table inet cut; nft add chain inet cut c '{ type filter hook prerouting priority -400; }'; nft add rule inet cut c iifname eth0 ip saddr 10.77.0.1 drop");
         hosts[0].space.sh("nft add table inet cut; nft add chain inet cut c '{ type filter hook prerouting priority -400; }'; nft add rule inet cut c iifname eth0 ip saddr 10.77.0.2 drop");
         assert!(!hosts[0].container.ping("10.10.2.2"), "nobody has noticed yet");
@@ -184,7 +186,7 @@ fn containers_talk_directly_and_through_a_relay() {
         assert!(one_more_hop.contains("ttl=61"), "through the third: {one_more_hop}");
         assert!(!one_more_hop.contains("Redirect"), "{one_more_hop}");
 
-        // The cable is back, and the report is taken back.
+        // The link is restored and the report withdrawn.
         for host in &mut hosts {
             host.space.sh("nft delete table inet cut");
             host.tell(&Reports::new());
@@ -196,7 +198,7 @@ fn containers_talk_directly_and_through_a_relay() {
         for host in &hosts {
             assert_eq!(host.space.counted(), 0, "no packet of a container is on the wire as it is");
         }
-        // The host itself is reached too, with the address of the device.
+        // The host itself is reachable too, at the device's address.
         reaches(&hosts[0].space, "10.10.3.2");
         reaches(&hosts[2].container, "10.10.1.0");
     });

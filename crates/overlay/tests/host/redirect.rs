@@ -1,4 +1,5 @@
-//! Containers ask a program of the host at a port that another program has on every address.
+//! Tests that containers reach a host service on a port that another program binds on all
+//! addresses.
 
 use std::{
     collections::BTreeSet,
@@ -25,11 +26,11 @@ impl Program {
         Self { udp, tcp }
     }
 
-    /// Whether it got a packet and a connection.
+    /// Returns whether the program received a datagram and a connection.
     fn was_asked(&self) -> (bool, bool) {
         let packet = loop {
             match self.udp.recv(&mut [0; 8]) {
-                // A program that ended meanwhile.
+                // Interrupted by an exiting child process.
                 Err(error) if error.kind() == ErrorKind::Interrupted => {}
                 received => break received.is_ok(),
             }
@@ -42,7 +43,7 @@ impl Program {
 fn a_port_that_another_program_has_leads_to_ours() {
     lab::isolated("redirect::a_port_that_another_program_has_leads_to_ours", async || {
         let lab = Lab::build(Firewall::Nft);
-        // As Docker does it for a published port.
+        // The rule that Docker adds for a published port.
         run(
             "iptables-nft -t nat -A PREROUTING -m addrtype --dst-type LOCAL -p udp --dport 53 -j DNAT --to 10.10.1.2:53",
         );

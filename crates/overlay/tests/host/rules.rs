@@ -1,4 +1,4 @@
-//! Programs with tables of routes that are asked before the main one.
+//! Tests with programs whose routing tables take precedence over the main table.
 
 use smr_overlay::host::HostNet;
 
@@ -17,7 +17,7 @@ fn another_program_s_table_does_not_take_packets_of_the_overlay() {
             let host = HostNet::new("smr").unwrap();
             host.ensure(&plan()).await.unwrap();
             assert!(lab.container.ping("10.10.2.2"), "{}", lab.snapshot());
-            // As Tailscale does it, with a router behind it that offers the whole range.
+            // Like Tailscale with a subnet router that advertises the whole range.
             run("ip rule add pref 5270 lookup 52; ip route add 10.0.0.0/8 dev eth0 table 52");
             assert!(lab.container.ping("10.10.2.2"), "{}", run("ip rule"));
             run("ip rule del pref 5153");

@@ -1,5 +1,5 @@
-//! One address for a service: who reaches it, which replica answers, whom that sees, and what happens when replicas
-//! come and go.
+//! Tests of virtual service addresses: reachability, load balancing, source addresses and replica
+//! changes.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -25,18 +25,19 @@ const PORT: u16 = 8000;
 const NEAR: &str = "10.10.1.3";
 const FAR: &str = "10.10.2.2";
 
-/// Whether the firewall sees packets inside of a bridge.
+/// The bridges whose internal traffic passes through the firewall.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Filtered {
     /// On every bridge, as with Docker's userland proxy switched off.
     Everywhere,
-    /// Where we ask for it.
+    /// Only on bridges where we enable it.
     OnOurs,
-    /// As on a kernel without `br_netfilter`, and on bridges of others.
+    /// On none, as without `br_netfilter` or on foreign bridges.
     Nowhere,
 }
 
-/// A replica that answers with its name and the address it sees, over TCP as long as the connection is open.
+/// Starts a replica that replies with its name and the client address it sees, over TCP for as long
+/// as the connection is open.
 fn serve(space: &Space, name: &'static str) {
     let (tcp, udp) = space.inside(|| {
         let any = SocketAddr::from((Ipv4Addr::UNSPECIFIED, PORT));
@@ -69,7 +70,7 @@ fn read(stream: &mut TcpStream) -> io::Result<String> {
     Ok(String::from_utf8_lossy(&buffer[..count]).into_owned())
 }
 
-/// Connects and reads what the replica says.
+/// Connects and reads the replica's reply.
 fn ask(address: Ipv4Addr) -> io::Result<(TcpStream, String)> {
     let limit = Duration::from_secs(5);
     let mut stream = TcpStream::connect_timeout(&(address, PORT).into(), limit)?;
@@ -78,7 +79,7 @@ fn ask(address: Ipv4Addr) -> io::Result<(TcpStream, String)> {
     Ok((stream, text))
 }
 
-/// What several connections got.
+/// Returns the distinct replies from several connections.
 fn answers() -> BTreeSet<String> {
     (0..4).map(|_| ask(SERVICE).map_or_else(|error| error.to_string(), |(_, text)| text)).collect()
 }
@@ -105,7 +106,7 @@ fn set(texts: &[&str]) -> BTreeSet<String> {
     texts.iter().map(|it| (*it).to_owned()).collect()
 }
 
-/// A second container on the bridge.
+/// Creates a second container on the bridge.
 fn neighbour() -> Space {
     let space = Space::new();
     let text = run(&format!(
@@ -122,7 +123,8 @@ async fn reached(firewall: Firewall, filtered: Filtered) {
     let near = neighbour();
     let switch = if filtered == Filtered::Everywhere { "1" } else { "0" };
     std::fs::write("/proc/sys/net/bridge/bridge-nf-call-iptables", switch).unwrap();
-    // As Docker 28 protects containers, and as careful distributions check sources.
+    // Add Docker 28's container protection and strict reverse path filtering, as some distributions
+    // have.
     run("iptables-nft -t raw -A PREROUTING -d 10.10.1.3/32 ! -i br0 -j DROP");
     run("for i in all default br0 eth0; do echo 1 > /proc/sys/net/ipv4/conf/$i/rp_filter; done");
     let before = lab.snapshot();
@@ -152,7 +154,7 @@ async fn reached(firewall: Firewall, filtered: Filtered) {
     assert_eq!(flag(), filtered == Filtered::OnOurs);
 
     drop(rules);
-    // As while the program of the node restarts.
+    // The device is down while the node process restarts.
     run("ip link set smr0 down");
     assert_eq!(lab.container.inside(answers), set(&[seen]), "without the process");
     assert_eq!(answers(), set(&["near 10.10.1.1"]), "the host without the process");
@@ -242,7 +244,8 @@ fn replicas_come_and_go() {
         let refused = datagrams.send(b"?").and_then(|_| datagrams.recv(&mut [0; 8]));
         assert_eq!(refused.unwrap_err().kind(), io::ErrorKind::ConnectionRefused);
 
-        // A replica that never answered is given up at once, instead of by each repeated packet.
+        // A connection to a replica that never answered is moved at once, so that its
+        // retransmissions reach another.
         rules.ensure(&plan(&["10.10.2.77"], Filtered::OnOurs)).await.unwrap();
         let found = thread::scope(|scope| {
             let connecting = scope.spawn(|| lab.container.inside(|| ask(SERVICE)));
@@ -285,7 +288,7 @@ fn rules_of_services_are_restored() {
             rules.ensure(&plan).await.unwrap();
             assert_eq!(shown(), whole, "{damage}");
         }
-        // A change finds the table gone before anybody has said so.
+        // An update finds the table missing before the notification has arrived.
         run("nft flush ruleset");
         let fewer =
             ServiceRouting { services: BTreeMap::from([(SERVICE, service(&[FAR]))]), ..plan };
