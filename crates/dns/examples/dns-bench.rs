@@ -1,6 +1,6 @@
-//! A server with as many names as wanted, to be measured or asked by hand:
-//! `dns-bench --listen 127.0.0.1:5300 --replicas 1000 --upstream 127.0.0.1:5301`.
-//! Ends when its input ends, and prints its counters then.
+//! A server with a configurable number of names, for benchmarks and manual queries: `dns-bench
+//! --listen 127.0.0.1:5300 --replicas 1000 --upstream 127.0.0.1:5301`. It prints its counters and
+//! exits when standard input closes.
 
 #![expect(clippy::print_stdout, reason = "a program for the terminal")]
 
@@ -51,7 +51,8 @@ fn main() -> Result<(), AnyError> {
     })
 }
 
-/// Objects `web-0`, `web-1`, ... of group `bench` on network `cluster`, with 10 replicas each.
+/// Builds a zone with objects `web-0`, `web-1`, ... in group `bench` on network `cluster`, with 10
+/// replicas each.
 fn zone(replicas: u32) -> Result<Zone, AnyError> {
     let mut builder = ZoneBuilder::new(smr_dns::DOMAIN)?;
     builder.revision(1).local_node(&[IpAddr::V4(Ipv4Addr::LOCALHOST)]);

@@ -1,4 +1,4 @@
-//! Names that are not ours, with upstreams that are well, dead, slow, wrong or lying.
+//! Tests of forwarding with healthy, dead, slow, broken and spoofing upstreams.
 
 mod support;
 
@@ -95,7 +95,7 @@ async fn equal_questions_are_asked_once() {
     let askers = (0..50).map(|_| ask(address, "a.example."));
     let askers = tokio::spawn(join_all(askers.collect::<Vec<_>>()));
     until("all wait", || server.stats().coalesced == 49 && held.lock().unwrap().is_some()).await;
-    // It may have been asked again meanwhile, for all of them; the last question counts.
+    // The shared query may have been resent in the meantime; answer the latest one.
     let (message, from) = held.lock().unwrap().take().unwrap();
     let answer = answer_to(&message, ResponseCode::NoError, &[(60, HERE)]);
     socket.send_to(&answer, from).await.unwrap();
@@ -249,7 +249,7 @@ async fn a_question_does_not_go_round_in_circles() {
     let loops = if first.stats().upstreams[0].looping { (&first, a, b) } else { (&second, b, a) };
     loops.0.upstreams(&[loops.2, well.address]);
     assert_eq!(said(&ask(loops.1, "b.example.").await).1, here());
-    // A server is no upstream of itself, from the start.
+    // A server never uses itself as an upstream, even before a probe.
     first.upstreams(&[a]);
     assert_eq!(said(&ask(a, "c.example.").await).0, ResponseCode::ServFail);
     until("it is said", || first.stats().upstreams[0].looping).await;

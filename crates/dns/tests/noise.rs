@@ -1,4 +1,5 @@
-//! A flood of damaged queries. Alone in its program, because it looks at its memory.
+//! A flood of corrupted queries. It is the only test in its binary, because it measures the
+//! process's memory.
 
 #![expect(clippy::unwrap_used, reason = "a test")]
 
@@ -38,7 +39,7 @@ async fn noise_makes_it_neither_stop_nor_grow() {
                 packet[at] = next() as u8;
             }
             packet.truncate(next() as usize % (packet.len() + 1) + 1);
-            // Full buffers lose packets; that is what they are for.
+            // Packet loss from full buffers is expected.
             let _ = socket.send(&packet);
             while socket.recv(&mut buffer).is_ok() {}
         }
@@ -50,7 +51,7 @@ async fn noise_makes_it_neither_stop_nor_grow() {
     for _ in 0..16 {
         insist(address).await;
     }
-    // By now nothing waits any more, so nothing may be lost, whichever thread is asked.
+    // The backlog has drained, so no query may be lost, whichever thread receives it.
     for _ in 0..32 {
         ask(address, WEB).await;
     }
@@ -59,7 +60,7 @@ async fn noise_makes_it_neither_stop_nor_grow() {
     assert!(server.stats().queries > 1000);
 }
 
-/// Asks until there is an answer: full buffers lose questions too.
+/// Retries a query until it is answered, because full buffers drop valid queries too.
 async fn insist(server: SocketAddr) {
     for _ in 0..20 {
         if let Ok(answer) = timeout(Duration::from_secs(1), ask(server, WEB)).await {
@@ -70,7 +71,7 @@ async fn insist(server: SocketAddr) {
     panic!("no answer to 20 questions");
 }
 
-/// Memory of this process.
+/// Returns the resident memory of this process, in bytes.
 fn resident() -> usize {
     let text = fs::read_to_string("/proc/self/statm").unwrap();
     text.split(' ').nth(1).unwrap().parse::<usize>().unwrap() * 4096

@@ -1,4 +1,4 @@
-//! Listening: addresses that come and go, exchanged zones, strangers, connections.
+//! Tests of changing listen addresses, zone replacement, access control and TCP connections.
 
 mod support;
 
@@ -86,7 +86,7 @@ async fn what_cannot_be_listened_on_is_explained() {
     assert_eq!(server.listening().len(), 1, "the good one is there");
     drop(holder);
     assert!(server.listen(&one(taken)).is_empty());
-    // A second server does not share the port in silence.
+    // A second server fails instead of silently sharing the port.
     let (second, _) = serve(|_| {});
     assert!(matches!(second.listen(&one(taken)).as_slice(), [ListenError::Taken { .. }]));
     assert_ne!(first, taken);
@@ -94,7 +94,7 @@ async fn what_cannot_be_listened_on_is_explained() {
 
 #[tokio::test]
 async fn strangers_are_refused_until_they_are_allowed() {
-    // An address of this host that is not loopback; its own packets come from it.
+    // Find a non-loopback address of this host, which is also the source of its own packets.
     let probe = StdSocket::bind("0.0.0.0:0").unwrap();
     if probe.connect("192.0.2.1:9").is_err() {
         eprintln!("skipped: this host has no address but loopback");

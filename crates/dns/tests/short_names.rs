@@ -1,4 +1,4 @@
-//! Names without the domain: who asks decides, also in the first moments of a container.
+//! Tests of short names, which depend on the querying container, including just after it starts.
 
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
@@ -10,7 +10,7 @@ use hickory_proto::op::ResponseCode;
 use smr_dns::{Asker, Server};
 use support::{Upstream, answer_to, ask, said, serve, until};
 
-/// Knows `intranet.corp.example` only.
+/// Starts an upstream that knows only `intranet.corp.example`.
 async fn upstream() -> Upstream {
     let answer = |question: &hickory_proto::op::Message, _| {
         let is_known = question.queries[0].name().to_ascii() == "intranet.corp.example.";
@@ -23,7 +23,7 @@ async fn upstream() -> Upstream {
     Upstream::start(answer).await
 }
 
-/// This test is a container of a group.
+/// Registers the test process as a container in a group.
 fn asks(server: &Server, group: &str) {
     let asker = Arc::new(Asker::new(group, ["cluster"]).unwrap());
     server.set_askers(HashMap::from([(IpAddr::from([127, 0, 0, 1]), asker)]));
@@ -41,7 +41,8 @@ async fn a_container_that_nobody_knows_yet_is_waited_for() {
     assert_eq!((code, addresses.len()), (ResponseCode::NoError, 1));
     assert_eq!(upstream.asked(), 0);
     server.set_askers(HashMap::new());
-    // Of another program's container nothing is ever heard: then the upstream knows, and is asked at once next time.
+    // An unmanaged container is never reported. Its query is forwarded after the wait, and
+    // immediately from then on.
     for asked in 1..=5 {
         assert_eq!(said(&ask(address, "web.").await).0, ResponseCode::NXDomain);
         assert_eq!(upstream.asked(), asked);

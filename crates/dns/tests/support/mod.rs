@@ -1,4 +1,4 @@
-//! Upstreams that behave as told, and askers.
+//! Scripted upstream servers and test clients.
 
 #![allow(dead_code, unreachable_pub, reason = "each test takes what it needs")]
 #![allow(clippy::unwrap_used, reason = "a test")]
@@ -24,17 +24,18 @@ use tokio::{
     time::timeout,
 };
 
-/// Longest wait for what must come.
+/// The timeout for expected events.
 pub const PATIENCE: Duration = Duration::from_secs(20);
 
-/// A server that answers as a function says: for each question the datagrams to send.
+/// A mock upstream that sends the datagrams a function returns for each query.
 pub struct Upstream {
     pub address: SocketAddr,
     asked: Arc<AtomicUsize>,
 }
 
 impl Upstream {
-    /// `answer` gets the question and how many were asked before, probes not counted.
+    /// Starts the upstream. `answer` receives the query and the number of previous queries,
+    /// excluding probes.
     pub async fn start<F>(answer: F) -> Self
     where
         F: Fn(&Message, usize) -> Vec<Vec<u8>> + Send + Sync + 'static,
@@ -64,7 +65,7 @@ impl Upstream {
         Self { address, asked }
     }
 
-    /// Questions so far.
+    /// Returns the number of queries so far.
     pub fn asked(&self) -> usize {
         self.asked.load(SeqCst)
     }
@@ -74,7 +75,7 @@ fn is_probe(question: &Message) -> bool {
     question.queries[0].name().to_ascii().contains("loop-probe")
 }
 
-/// Answers over TCP at an address that is used for UDP already.
+/// Serves TCP on an address that already serves UDP.
 pub async fn over_tcp<F>(address: SocketAddr, answer: F)
 where
     F: Fn(&Message) -> Vec<u8> + Send + Sync + 'static,
@@ -93,7 +94,7 @@ where
     });
 }
 
-/// An answer with A records of a time to live.
+/// Builds a response with A records, each given as TTL and address.
 pub fn answer_to(question: &Message, code: ResponseCode, records: &[(u32, [u8; 4])]) -> Vec<u8> {
     message_to(question, code, records).to_vec().unwrap()
 }
@@ -112,7 +113,7 @@ pub fn message_to(question: &Message, code: ResponseCode, records: &[(u32, [u8; 
     message
 }
 
-/// Adds the record that says how long something does not exist.
+/// Adds an SOA record with this negative caching TTL.
 pub fn with_soa(mut message: Message, ttl: u32) -> Vec<u8> {
     let name = Name::from_ascii("example.").unwrap();
     let soa = rdata::SOA::new(name.clone(), name.clone(), 1, 1, 1, 1, ttl);
@@ -120,7 +121,7 @@ pub fn with_soa(mut message: Message, ttl: u32) -> Vec<u8> {
     message.to_vec().unwrap()
 }
 
-/// A zone with one replica of `web`.
+/// Builds a zone with one replica of `web`.
 pub fn zone(revision: u64, address: [u8; 4]) -> Zone {
     let mut builder = ZoneBuilder::new("private").unwrap();
     builder.revision(revision).replica(&Replica {
@@ -135,7 +136,7 @@ pub fn zone(revision: u64, address: [u8; 4]) -> Zone {
     builder.build()
 }
 
-/// A server on a free port of loopback.
+/// Starts a server on a free loopback port.
 pub fn serve(change: impl FnOnce(&mut Options)) -> (Server, SocketAddr) {
     let mut options = Options::new(zone(1, [10, 10, 0, 1]));
     options.workers = 2;
@@ -147,7 +148,7 @@ pub fn serve(change: impl FnOnce(&mut Options)) -> (Server, SocketAddr) {
     (server, address)
 }
 
-/// A question of type A.
+/// Builds an A query.
 pub fn question(name: &str) -> Message {
     let mut message = Message::new(rand::random(), MessageType::Query, OpCode::Query);
     message.metadata.recursion_desired = true;
@@ -155,7 +156,7 @@ pub fn question(name: &str) -> Message {
     message
 }
 
-/// Asks over UDP.
+/// Sends a query over UDP.
 pub async fn ask(server: SocketAddr, name: &str) -> Message {
     let message = question(name);
     let any = if server.is_ipv4() { "0.0.0.0:0" } else { "[::]:0" };
@@ -169,7 +170,7 @@ pub async fn ask(server: SocketAddr, name: &str) -> Message {
     answer
 }
 
-/// Asks over TCP.
+/// Sends a query over TCP.
 pub async fn ask_tcp(server: SocketAddr, name: &str) -> Message {
     let mut stream = TcpStream::connect(server).await.unwrap();
     send_tcp(&mut stream, &question(name)).await;
@@ -189,13 +190,13 @@ pub async fn receive_tcp(stream: &mut TcpStream) -> Message {
     Message::from_vec(&bytes).unwrap()
 }
 
-/// Response code, and address and time to live of each answer.
+/// Returns the response code, and the address and TTL of each answer.
 pub fn said(message: &Message) -> (ResponseCode, Vec<(String, u32)>) {
     let answers = message.answers.iter().map(|it| (it.data.to_string(), it.ttl)).collect();
     (message.metadata.response_code, answers)
 }
 
-/// Waits until something is so.
+/// Waits until a condition holds.
 pub async fn until(what: &str, mut so: impl FnMut() -> bool) {
     let mut tick = tokio::time::interval(Duration::from_millis(5));
     let wait = async {
