@@ -53,7 +53,7 @@ pub(crate) fn next_hops(
         return nodes.iter().filter(|node| **node != me).map(|node| (*node, *node)).collect();
     }
     let all: Vec<u64> = nodes.iter().copied().filter(|node| *node != me).collect();
-    let mut open: Vec<(u64, u64, u64)> = all // node, distance, first neighbour on the way
+    let mut open: Vec<(u64, u64, u64)> = all // node, distance, first hop
         .iter()
         .map(|node| {
             if blocked.contains(me, *node) {

@@ -1,4 +1,4 @@
-//! Properties of isolated networks: nobody gets addresses of another, and packets for them find their node.
+//! Property tests of isolated networks: subnets never overlap, and packets reach the right node.
 
 #![expect(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
 
@@ -31,7 +31,7 @@ fn mine(leases: &Leases, node: u64, network: Option<&str>) -> Option<SubnetKey> 
     leases.iter().find(|(_, lease)| is_mine(lease)).map(|(subnet, _)| *subnet)
 }
 
-/// What a node does: it leases for the network of all (0) or another, or gives that back.
+/// Leases or releases a node's subnet for the `cluster` network (0) or an isolated one.
 fn step(leases: &mut Leases, node: u64, network: u8, release: bool) -> Result<(), TestCaseError> {
     let (config, pools) = (config(), pools());
     let name = (network > 0).then(|| format!("n{network}"));

@@ -57,7 +57,7 @@ fn plans(
         .collect()
 }
 
-/// Where node `me` sends packets for a subnet.
+/// Returns the next hop for a subnet in a plan.
 fn next(plan: &Plan, subnet: &SubnetKey) -> Option<u64> {
     plan.peers
         .values()
@@ -113,7 +113,8 @@ proptest! {
         }
     }
 
-    /// Follows a packet hop by hop: it arrives, and every node on the way expects it from where it comes.
+    /// Follows a packet hop by hop: it arrives, and each node on the path accepts it from the
+    /// previous one.
     #[test]
     fn packets_arrive_and_are_accepted_everywhere((nodes, cuts, down) in small_networks()) {
         let (_, leases) = network(&nodes);
@@ -129,7 +130,7 @@ proptest! {
                 while at != *to {
                     let Some(via) = next(&plans[&at], &subnets[to]) else { break };
                     if blocked(at, via) {
-                        // There is no way; the direct one is tried.
+                        // There is no path, so the direct route is kept.
                         let problem = Problem::Unreachable(*to);
                         prop_assert!(at == *from && via == *to && plans[from].problems.contains(&problem), "{at} sends to {via}, which it does not reach");
                         break;
@@ -166,7 +167,7 @@ proptest! {
 fn two_hundred_nodes_with_many_cuts_still_form_one_network() {
     let nodes: BTreeSet<u64> = (1..=200).collect();
     let (_, leases) = network(&nodes);
-    // Every node misses three others.
+    // Every node cannot reach three others.
     let cuts: Vec<(u64, u64)> = nodes
         .iter()
         .flat_map(|node| [7, 31, 90].map(|step| (*node, (node + step - 1) % 200 + 1)))

@@ -1,4 +1,4 @@
-//! Keys change whatever happens in between: nodes crash at any step, others apply what they hear late.
+//! Property tests of key rotation, with crashes at any step and peers that apply changes late.
 
 #![expect(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
 
@@ -14,27 +14,27 @@ fn key(number: u8) -> PublicKey {
     PublicKey([number; 32])
 }
 
-/// A node that rotates, the keyspace, and one node that hears of it.
+/// A rotating node, the keyspace, and one peer.
 struct World {
-    /// On disk.
+    /// The keys on disk.
     keys: OwnKeys,
-    /// In the keyspace, with its revision.
+    /// The lease in the keyspace, with its revision.
     lease: (Announced, u64),
-    /// What the device of the node was told last; nothing while it is down.
+    /// The keys last set on the node's device; `None` while the node is down.
     device: Option<(PublicKey, Option<PublicKey>)>,
-    /// What the other one has applied.
+    /// The lease that the peer has applied.
     heard: (Announced, u64),
     made: u8,
     waited: Duration,
     finished: u32,
 }
 
-/// What happens next.
+/// The next action.
 #[derive(Debug, Clone, Copy)]
 enum Act {
-    /// The node does its next step.
+    /// The node performs its next step.
     Go,
-    /// It does it, and crashes before it can tell its device.
+    /// The node performs its next step and crashes before updating its device.
     GoAndCrash,
     Crash,
     Hear,
@@ -57,7 +57,7 @@ impl World {
         world
     }
 
-    /// The node starts: it writes its lease as it does whenever it starts.
+    /// Starts the node, which rewrites its lease as on every start.
     fn start(&mut self) {
         let kept = self.keys.kept(Some(&self.lease.0));
         self.announce(kept);
@@ -137,7 +137,7 @@ proptest! {
             world.act(act, true);
             world.check();
         }
-        // What is begun comes to its end, and nothing of the former key is left.
+        // A started rotation completes, and no trace of the previous key remains.
         for _ in 0..20 {
             for act in [Act::Go, Act::Hear, Act::Wait] {
                 world.act(act, false);

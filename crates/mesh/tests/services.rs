@@ -1,5 +1,5 @@
-//! Properties of virtual addresses: no two services share one, what is given stays, and what was given is not given to
-//! another service right after.
+//! Property tests of virtual addresses: they are unique, stable, and not reassigned right after
+//! release.
 
 #![expect(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
 
@@ -14,7 +14,7 @@ use smr_mesh::{
     ServiceView, SubnetKey, choose_subnet, give_addresses, service_block,
 };
 
-/// Everything that is stored, and who was sent where.
+/// The stored state, including the addresses of removed services.
 struct Cluster {
     config: NetworkConfig,
     leases: Leases,
@@ -52,7 +52,7 @@ impl Cluster {
         })
     }
 
-    /// Does what is planned, and checks that nothing is left to do then.
+    /// Applies the plan and checks that planning again changes nothing.
     fn settle(&mut self) -> bool {
         let plan = self.plan();
         self.leases.extend(plan.lease.iter().map(|subnet| (*subnet, Lease::services())));
@@ -162,7 +162,7 @@ proptest! {
         steps in prop::collection::vec((0..60_u16, 0..5_u8, 0..16_u8), 1..80),
     ) {
         let mut cluster = Cluster::new(config("10.10.0.0/18", 26));
-        // Whose each address was.
+        // The last owner of each address.
         let mut known: BTreeMap<Ipv4Addr, Service> = BTreeMap::new();
         for (number, what, mask) in steps {
             let it = service(number);
@@ -170,7 +170,7 @@ proptest! {
             match what {
                 0 => drop(cluster.services.remove(&it)),
                 1 => {
-                    // A node leases for itself.
+                    // A node leases its own subnet.
                     let subnet = choose_subnet(&cluster.config, &cluster.leases, None, number.into());
                     let lease = Lease::plain(number.into(), Ipv4Addr::LOCALHOST.into());
                     cluster.leases.extend(subnet.ok().map(|subnet| (subnet, lease)));
