@@ -1,4 +1,4 @@
-//! What the keyspace says about who answers for which replica, kept up to date change by change.
+//! The serving addresses of all replicas, updated incrementally from the keyspace.
 
 use std::{
     collections::{BTreeMap, BTreeSet, HashSet},
@@ -18,55 +18,55 @@ use crate::{
     record::{Object, Status},
 };
 
-/// A replica that answers on a network.
+/// The address at which a replica serves on one network.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Endpoint<'a> {
     /// The replica.
     pub replica: &'a ReplicaKey,
-    /// The node it runs on.
+    /// The node that the replica runs on.
     pub node: u64,
-    /// The network that it has the address on.
+    /// The network of the address.
     pub network: &'a str,
-    /// Its address.
+    /// The replica's address.
     pub address: IpAddr,
 }
 
-/// Who answers for what.
+/// A cache of the cluster's endpoints, built from keyspace changes.
 #[derive(Debug, Default)]
 pub struct Endpoints {
-    /// This node, whose own replicas the agent tells of.
+    /// This node's ID. Its own replicas come from the agent, not from the keyspace.
     me: u64,
     statuses: BTreeMap<(ReplicaKey, u64), Status>,
     down: BTreeSet<u64>,
     members: BTreeMap<u64, (String, Option<IpAddr>)>,
-    /// Where others send packets of the overlay, by the lease of the node.
+    /// The node and public overlay address of each lease, by key.
     leased: BTreeMap<String, (u64, IpAddr)>,
-    /// Group and name of objects, with the networks their containers are on.
+    /// The networks of each object's containers, by group and name.
     objects: BTreeMap<(String, String), BTreeSet<String>>,
-    /// Further names of those that have some.
+    /// The aliases of the objects that have any.
     aliases: BTreeMap<(String, String), BTreeSet<String>>,
-    /// The virtual addresses of those that have some, by network.
+    /// The virtual addresses of the objects that have any, by network.
     service_addresses: BTreeMap<(String, String), BTreeMap<String, Ipv4Addr>>,
-    /// Those of them whose containers have resolvers of their own.
+    /// The objects whose containers have their own DNS servers.
     with_dns: BTreeSet<(String, String)>,
-    /// Ranges of the overlay: whoever has an address of them is reached from all nodes.
+    /// The overlay's ranges. An address within them is reachable from all nodes.
     ranges: Vec<IpNet>,
     revision: Revision,
     changed: Changed,
 }
 
-/// What may be otherwise than before.
+/// The parts of the endpoints that may have changed.
 #[derive(Debug, Default)]
 pub struct Changed {
-    /// Everything.
+    /// Whether everything may have changed.
     pub all: bool,
-    /// Nodes and their addresses.
+    /// Whether nodes or their addresses changed.
     pub members: bool,
-    /// Group and name.
+    /// The changed objects, by group and name.
     pub objects: BTreeSet<(String, String)>,
-    /// Replicas.
+    /// The changed replicas.
     pub replicas: BTreeSet<ReplicaKey>,
-    /// Keys of statuses that cannot be read.
+    /// The keys of statuses that could not be parsed.
     pub damaged: Vec<String>,
 }
 
@@ -107,22 +107,22 @@ impl Cache for Endpoints {
 }
 
 impl Endpoints {
-    /// Those that a node knows which has read nothing yet.
+    /// Creates an empty cache for node `me`.
     pub fn new(me: u64) -> Self {
         Self { me, ..Self::default() }
     }
 
-    /// Revision up to which the keyspace is in here.
+    /// Returns the keyspace revision that the cache reflects.
     pub fn revision(&self) -> Revision {
         self.revision
     }
 
-    /// What may be otherwise since the last call.
+    /// Returns the changes since the last call.
     pub fn take_changed(&mut self) -> Changed {
         std::mem::take(&mut self.changed)
     }
 
-    /// Takes note of a range of the overlay.
+    /// Adds a range of the overlay.
     pub fn know_range(&mut self, range: IpNet) {
         if !self.ranges.contains(&range) {
             self.ranges.push(range);
@@ -139,7 +139,7 @@ impl Endpoints {
             }
         } else if let Some(object) = keyspace::parse_object(&kv.key) {
             if object.kind == Kind::Containers {
-                // One that cannot be read is on those that most are on.
+                // An unreadable object is assumed to be on the default network.
                 let read = serde_json::from_slice::<Object>(&kv.value).unwrap_or_default();
                 let mut spec = read.definition.spec;
                 let key = (object.group, object.name);
@@ -156,7 +156,7 @@ impl Endpoints {
                 self.objects.insert(key, spec.networks());
             }
         } else if let Some(object) = keyspace::parse_service_addresses(&kv.key) {
-            // Of a record that cannot be read, the name leads to the replicas themselves.
+            // For an unreadable record, the name resolves to the replicas directly.
             let record = serde_json::from_slice::<ServiceAddresses>(&kv.value).unwrap_or_default();
             self.service_addresses.insert(object.clone(), record.addresses);
             self.changed.objects.insert(object);
@@ -172,7 +172,7 @@ impl Endpoints {
             self.members.insert(node, (member.name, address));
         } else if kv.key.starts_with(SUBNETS_PREFIX) {
             let lease = Lease::parse(&kv.key, &kv.value).ok();
-            // Those of other networks say nothing more.
+            // Leases of isolated networks only repeat the node's address.
             let lease = lease.filter(|lease| lease.network().is_none());
             self.node_leases(&kv.key, lease.and_then(|it| Some((it.node()?, it.address()))));
         } else if kv.key == CONFIG_KEY
@@ -223,13 +223,13 @@ impl Endpoints {
         }
     }
 
-    /// Every endpoint, as this node tells it: its own as it knows them itself, those of others as far as
-    /// they can be reached.
+    /// Returns all endpoints as seen from this node: its own from `local`, and those of other nodes
+    /// if they are reachable.
     pub fn all<'a>(&'a self, local: &'a LocalEndpoints) -> impl Iterator<Item = Endpoint<'a>> {
         self.reachable(local.replicas.iter(), self.statuses.iter())
     }
 
-    /// The same of all replicas of an object.
+    /// Like `all`, for the replicas of one object.
     pub fn of_object<'a>(
         &'a self,
         local: &'a LocalEndpoints,
@@ -240,7 +240,7 @@ impl Endpoints {
         self.among(local, key(0)..=key(u32::MAX))
     }
 
-    /// The same of one replica.
+    /// Like `all`, for one replica.
     pub fn of_replica<'a>(
         &'a self,
         local: &'a LocalEndpoints,
@@ -278,37 +278,37 @@ impl Endpoints {
         })
     }
 
-    /// Whether an address is one of the overlay, which are reached from all nodes.
+    /// Returns whether an address is in the overlay, and thus reachable from all nodes.
     fn spans(&self, address: IpAddr) -> bool {
         self.ranges.iter().any(|range| range.contains(&address))
     }
 
-    /// The ports that a replica has on a node, and the generation it is of, once its node has said so.
+    /// Returns a replica's ports and generation on a node, once that node has reported them.
     pub fn ports(&self, replica: &ReplicaKey, node: u64) -> Option<(&[PortMapping], u64)> {
         let status = self.statuses.get(&(replica.clone(), node))?;
         Some((&status.ports, status.generation))
     }
 
-    /// The networks that the containers of an object are on.
+    /// Returns the networks of an object's containers.
     pub fn networks(&self, group: &str, name: &str) -> impl Iterator<Item = &str> {
         let key = (group.to_owned(), name.to_owned());
         self.objects.get(&key).into_iter().flatten().map(String::as_str)
     }
 
-    /// The names that an object has beside its own.
+    /// Returns an object's aliases.
     pub fn aliases(&self, group: &str, name: &str) -> impl Iterator<Item = &str> {
         let key = (group.to_owned(), name.to_owned());
         self.aliases.get(&key).into_iter().flatten().map(String::as_str)
     }
 
-    /// Group and name of the objects that are found by a name: their own, or an alias.
+    /// Returns the group and name of each object that has this name or alias.
     pub fn objects_named<'a>(&'a self, name: &'a str) -> impl Iterator<Item = (&'a str, &'a str)> {
         let is_alias = |key| self.aliases.get(key).is_some_and(|aliases| aliases.contains(name));
         let found = self.objects.keys().filter(move |key| key.1 == name || is_alias(key));
         found.map(|(group, object)| (group.as_str(), object.as_str()))
     }
 
-    /// The virtual addresses of an object, each with the name of its network.
+    /// Returns an object's virtual addresses, each with its network name.
     pub fn service_addresses(
         &self,
         group: &str,
@@ -319,12 +319,13 @@ impl Endpoints {
         addresses.map(|(network, address)| (network.as_str(), *address))
     }
 
-    /// Group and name of all objects that have virtual addresses.
+    /// Returns the group and name of each object that has virtual addresses.
     pub fn with_service_addresses(&self) -> impl Iterator<Item = (&str, &str)> {
         self.service_addresses.keys().map(|(group, name)| (group.as_str(), name.as_str()))
     }
 
-    /// Addresses of containers of this node that have resolvers of their own for what is not the cluster's.
+    /// Returns the addresses of local containers that use their own DNS servers for names outside
+    /// the cluster.
     pub fn with_resolvers(&self) -> HashSet<IpAddr> {
         if self.with_dns.is_empty() {
             return HashSet::new();
@@ -335,14 +336,14 @@ impl Endpoints {
             let set = if self.with_dns.contains(&object) { &mut with } else { &mut without };
             set.extend(status.addresses.values().filter_map(|it| it.parse::<IpAddr>().ok()));
         }
-        // One that ended may have left its address to another.
+        // The address of an exited container may have been reused.
         with.retain(|address| !without.contains(address));
         with
     }
 
-    /// The names of all nodes, with the address that others reach them at.
+    /// Returns the name of each node and the address at which others reach it.
     pub fn nodes(&self) -> impl Iterator<Item = (&str, Option<IpAddr>)> {
-        // One's own loopback is not a node that others reach.
+        // Other nodes cannot reach a loopback address.
         let is_of_node = |address: &IpAddr| !address.is_loopback() && !address.is_unspecified();
         self.members.iter().map(move |(id, (name, address))| {
             let leased = || self.leased.values().find(|(node, _)| node == id).map(|(_, at)| *at);
@@ -351,7 +352,7 @@ impl Endpoints {
         })
     }
 
-    /// Everything that has endpoints, or may have.
+    /// Returns a change set with every object and replica that may have endpoints.
     pub fn everything(&self, local: &LocalEndpoints) -> Changed {
         let replicas = self.statuses.keys().map(|(key, _)| key).chain(local.replicas.keys());
         Changed {
@@ -362,12 +363,12 @@ impl Endpoints {
         }
     }
 
-    /// The name of a node.
+    /// Returns the name of a node.
     pub fn name_of(&self, node: u64) -> String {
         self.members.get(&node).map_or_else(|| format!("node {node}"), |(name, _)| name.clone())
     }
 
-    /// The node of this name or id.
+    /// Returns the ID of the node with this name or ID.
     pub fn node(&self, text: &str) -> Option<u64> {
         let by_name = self.members.iter().find(|(_, (name, _))| name == text).map(|(id, _)| *id);
         by_name.or_else(|| text.parse().ok().filter(|id| self.members.contains_key(id)))

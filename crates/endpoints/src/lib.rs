@@ -1,17 +1,16 @@
-//! Who serves which name and port, as this node reaches it: from the statuses of replicas, the objects
-//! they belong to, and the nodes they run on.
+//! Service endpoints as seen from one node, derived from replica statuses, their objects and their
+//! nodes.
 //!
-//! Start reading at [`Endpoints`]. It is fed with changes of the keyspace, gives every [`Endpoint`]
-//! that answers, and tells what may have changed since it was asked last, so that names need
-//! not be made anew each time.
+//! Start reading at [`Endpoints`]. It consumes keyspace changes, lists every serving [`Endpoint`],
+//! and reports what may have changed since the last call, so that DNS can be updated incrementally.
 //!
-//! [`Services`] decides for the leader which objects have virtual addresses, and which ones.
+//! [`Services`] runs on the leader and allocates the virtual addresses of objects.
 //!
-//! Not here: names (`smr-network` makes the zone of them), whether a container is ready (its node says
-//! so in the status).
+//! The DNS zone is built in `smr-network`. Readiness is decided by each container's node and
+//! reported in the status.
 //!
-//! Invariants: of another node only those endpoints are given that have an address in the overlay, and only while the
-//! node is not down; of this node those that it knows itself, however old the keyspace is.
+//! Invariants: endpoints of another node are listed only if their address is in the overlay and the
+//! node is not down. This node's endpoints come from local state, however stale the keyspace is.
 
 mod endpoints;
 mod local;

@@ -1,22 +1,22 @@
-//! What a node knows of its own replicas before anybody else.
+//! A node's local view of its own replicas, which is ahead of the keyspace.
 
 use std::collections::BTreeMap;
 
 use smr_model::ReplicaKey;
 
-/// The replicas of this node that a container answers for.
+/// The replicas on this node that are serving.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct LocalEndpoints {
-    /// Grows with every change.
+    /// A version that increases with every change.
     pub number: u64,
-    /// Their addresses, network name to IP address.
+    /// The addresses of each serving replica, by network name.
     pub replicas: BTreeMap<ReplicaKey, BTreeMap<String, String>>,
-    /// The addresses of each container of a replica, whether it is ready or not: those that ask for names.
+    /// The addresses of each container of a replica, ready or not, for identifying DNS clients.
     pub containers: BTreeMap<ReplicaKey, Vec<BTreeMap<String, String>>>,
 }
 
 impl LocalEndpoints {
-    /// Replicas that are answered for otherwise than in `former`.
+    /// Returns the replicas whose addresses differ from those in `former`.
     pub fn differing<'o>(&'o self, former: &'o Self) -> impl Iterator<Item = &'o ReplicaKey> {
         let pairs = [(former, self), (self, former)];
         let differ = |(one, other): (&'o Self, &'o Self)| {

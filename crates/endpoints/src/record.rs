@@ -1,11 +1,11 @@
-//! The parts of stored records that endpoints are made of.
+//! The subsets of stored records that endpoints are built from.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Deserialize;
 use smr_model::PortMapping;
 
-/// Of the status of a replica.
+/// The relevant fields of a replica status.
 #[derive(Debug, Clone, Default, PartialEq, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub(crate) struct Status {
@@ -15,7 +15,7 @@ pub(crate) struct Status {
     pub(crate) addresses: BTreeMap<String, String>,
 }
 
-/// Of an object.
+/// The relevant fields of an object.
 #[derive(Default, Deserialize)]
 #[serde(default)]
 pub(crate) struct Object {
@@ -35,9 +35,9 @@ pub(crate) struct Spec {
     network_mode: String,
     pub(crate) dns: Vec<String>,
     pub(crate) aliases: BTreeSet<String>,
-    /// A text, so that a word of a later version does not hide the rest.
+    /// A string, so that a value from a later version does not make the whole record unreadable.
     pub(crate) endpoint: String,
-    /// Of a network.
+    /// The driver, for network objects.
     pub(crate) driver: String,
 }
 
@@ -48,12 +48,13 @@ struct Joined {
 }
 
 impl Spec {
-    /// Whether isolated networks take the place of the engine's own, if it lists some.
+    /// Returns whether the network mode is the engine's default, which any listed isolated network
+    /// replaces.
     pub(crate) fn is_plain(&self) -> bool {
         matches!(self.network_mode.as_str(), "" | "default" | "bridge")
     }
 
-    /// Names of the networks that its containers are on.
+    /// Returns the names of the networks that the containers are on.
     pub(crate) fn networks(self) -> BTreeSet<String> {
         match self.network_mode.as_str() {
             "host" | "none" => return BTreeSet::new(),

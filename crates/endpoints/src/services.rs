@@ -1,8 +1,9 @@
-//! Which objects have virtual addresses, and which ones: what the leader stores of them.
+//! The leader's allocation of virtual addresses to objects.
 //!
-//! Whether an object has some is decided when it is created, and by every `endpoint` that is written. The record beside
-//! the object says so; here it gets its addresses, and what the cluster's members have missed is made up for: a written
-//! `endpoint` that an older version passed over, the record of an object that one removed.
+//! Whether an object has virtual addresses is decided when it is created and whenever `endpoint` is
+//! set, and is stored in a record next to the object. This module fills in the addresses. It also
+//! repairs what members of an older version leave behind: an `endpoint` that they ignored, or the
+//! record of an object that they removed.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -21,14 +22,14 @@ use crate::{
     record::{Object, Spec},
 };
 
-/// How long the addresses of an object that is gone are kept for it.
+/// How long the addresses of a removed object are reserved for it.
 const KEPT: SignedDuration = SignedDuration::from_hours(24);
-/// When another object may get them before a further subnet is leased.
+/// The age after which those addresses are reused in preference to leasing another subnet.
 const OLD: SignedDuration = SignedDuration::from_hours(1);
-/// Records of one transaction.
+/// The maximum number of records per transaction.
 const RECORDS: usize = 200;
 
-/// What the leader knows of objects and their virtual addresses.
+/// The leader's cache of objects and their virtual addresses.
 #[derive(Debug, Default)]
 pub struct Services {
     objects: BTreeMap<Service, Known>,
@@ -36,28 +37,28 @@ pub struct Services {
     isolated: BTreeSet<String>,
     present: BTreeMap<Service, (ServiceAddresses, Revision)>,
     former: BTreeMap<Service, (FormerServiceAddresses, Revision)>,
-    /// Versions of the definitions that nodes know.
+    /// The definition version that each node supports.
     nodes: BTreeMap<u64, u64>,
     revision: Revision,
     has_changed: bool,
 }
 
-/// What matters of an object.
+/// The fields of an object that affect its addresses.
 #[derive(Debug, PartialEq, Eq)]
 struct Known {
-    /// Its key in the keyspace.
+    /// The object's key in the keyspace.
     key: String,
     networks: BTreeSet<String>,
-    /// Whether it names the engine's own network, or none: then isolated networks take its place.
+    /// Whether the network mode is the engine's default, which isolated networks replace.
     is_plain: bool,
-    /// What is written: `vip`, `dns`, or nothing.
+    /// The `endpoint` field: `vip`, `dns`, or empty.
     endpoint: String,
 }
 
-/// What addresses are given from.
+/// The address space to allocate from.
 #[derive(Debug, Clone, Copy)]
 pub struct AddressRange<'a> {
-    /// The network between the nodes; none where the overlay was never on.
+    /// The overlay's configuration; `None` if the overlay was never enabled.
     pub config: Option<&'a NetworkConfig>,
     /// All leases.
     pub leases: &'a Leases,
@@ -65,12 +66,12 @@ pub struct AddressRange<'a> {
     pub pools: &'a Pools,
 }
 
-/// What is to be written, in order. When one transaction finds something else than was seen, the others are out of date.
+/// The transactions to commit, in order. If one fails its compares, the remaining ones are stale.
 #[derive(Debug, Default)]
 pub struct ServiceChanges {
     /// The transactions.
     pub txns: Vec<Txn>,
-    /// How many objects get other addresses.
+    /// The number of objects whose addresses change.
     pub count: usize,
 }
 
@@ -105,12 +106,12 @@ impl Cache for Services {
 }
 
 impl Services {
-    /// Revision up to which the keyspace is in here.
+    /// Returns the keyspace revision that the cache reflects.
     pub fn revision(&self) -> Revision {
         self.revision
     }
 
-    /// Whether anything has changed since the last call that addresses depend on.
+    /// Returns whether any input of the allocation has changed since the last call.
     pub fn take_changed(&mut self) -> bool {
         std::mem::take(&mut self.has_changed)
     }
@@ -141,7 +142,7 @@ impl Services {
             self.present.insert(service, (record, kv.mod_revision));
             true
         } else if let Some(service) = keyspace::parse_former_service_addresses(&kv.key) {
-            // One that cannot be read is old.
+            // Treat an unreadable record as expired.
             let record = serde_json::from_slice(&kv.value).unwrap_or(FormerServiceAddresses {
                 addresses: Addresses::new(),
                 since: Timestamp::UNIX_EPOCH,
@@ -177,7 +178,7 @@ impl Services {
         self.has_changed |= changed;
     }
 
-    /// The objects that have virtual addresses, each with its networks.
+    /// Returns the objects that should have virtual addresses, each with its networks.
     fn wanted(&self) -> BTreeMap<Service, BTreeSet<String>> {
         let is_known = self.nodes.values().all(|version| *version >= SERVICE_ADDRESSES.into());
         let has = |service: &Service, object: &Known| match object.endpoint.as_str() {
@@ -189,7 +190,7 @@ impl Services {
         objects.map(|(service, object)| (service.clone(), self.networks(object))).collect()
     }
 
-    /// The networks that the containers of an object are on.
+    /// Returns the networks of an object's containers.
     fn networks(&self, object: &Known) -> BTreeSet<String> {
         let mut networks = object.networks.clone();
         if object.is_plain && networks.iter().any(|name| self.isolated.contains(name)) {
@@ -198,7 +199,7 @@ impl Services {
         networks
     }
 
-    /// What has to be written now.
+    /// Returns the transactions that bring the stored addresses up to date.
     pub fn decide(&self, range: &AddressRange<'_>, now: Timestamp) -> ServiceChanges {
         let services = self.wanted();
         let age = |since: Timestamp| now.duration_since(since);
@@ -256,7 +257,8 @@ impl Services {
         changes
     }
 
-    /// Writes the addresses of an object, unless they are stored already. What it had and has no more is kept for it.
+    /// Returns the transaction that stores an object's addresses, or `None` if they are unchanged.
+    /// Addresses that it loses stay reserved for it.
     fn given(&self, service: &Service, record: ServiceAddresses, now: Timestamp) -> Option<Txn> {
         let (before, seen) = match self.present.get(service) {
             Some((before, _)) if *before == record => return None,
@@ -271,7 +273,8 @@ impl Services {
         Some(self.keep(txn, service, before, &record.addresses, now))
     }
 
-    /// Removes the record of an object that has no virtual addresses any more.
+    /// Returns the transaction that removes the record of an object that no longer has virtual
+    /// addresses.
     fn taken_back(&self, service: &Service, now: Timestamp) -> Txn {
         let key = keyspace::service_addresses(&service.0, &service.1);
         let (before, seen) = self.present.get(service).cloned().unwrap_or_default();
@@ -279,7 +282,8 @@ impl Services {
         self.keep(txn, service, before.addresses, &Addresses::new(), now)
     }
 
-    /// Adds to a transaction what an object had and has no more, so that it gets that again and no other object does.
+    /// Extends a transaction to reserve the addresses that an object loses, so that it can get them
+    /// back and no other object does.
     fn keep(
         &self,
         txn: Txn,

@@ -1,4 +1,4 @@
-//! What the leader stores, on a keyspace of its own.
+//! Tests of the leader's allocation against an in-memory keyspace.
 
 use std::net::Ipv4Addr;
 
@@ -8,7 +8,7 @@ use smr_state::KeyRange;
 
 use super::*;
 
-/// A keyspace of its own, and the leader that follows it.
+/// An in-memory keyspace and the leader's cache of it.
 struct Cluster {
     stored: BTreeMap<String, KeyValue>,
     services: Services,
@@ -77,7 +77,7 @@ impl Cluster {
         self.write(&[Op::delete(key)]);
     }
 
-    /// Has the leader write until it has nothing more to write; returns how many transactions that took.
+    /// Runs the allocation until nothing changes. Returns the number of transactions.
     fn settle(&mut self) -> usize {
         let mut count = 0;
         while self.services.take_changed() {
@@ -127,7 +127,7 @@ fn what_is_written_decides_and_otherwise_what_is_stored() {
     cluster.object("c", &json!({"endpoint": "dns"}));
     cluster.settle();
     assert_eq!((cluster.on_bridge("b"), cluster.addresses("c")), (Some(b), None));
-    // It gets back what clients remember.
+    // A recreated object gets back the address that clients have cached.
     cluster.object("d", &json!({"endpoint": "vip"}));
     cluster.object("c", &json!({"endpoint": "vip"}));
     cluster.settle();
@@ -171,7 +171,7 @@ fn addresses_come_when_the_last_member_knows_them_and_go_with_the_object() {
     cluster.node(2, SERVICE_ADDRESSES);
     cluster.settle();
     let first = cluster.on_bridge("a").unwrap();
-    // An older member removes the object alone.
+    // A member of an older version removes only the object, not its record.
     cluster.remove("a");
     cluster.settle();
     assert_eq!(cluster.addresses("a"), None);
