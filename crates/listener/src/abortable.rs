@@ -1,4 +1,4 @@
-//! A stream that can be ended from outside, also after a websocket has taken it over.
+//! A stream that can be aborted externally, even after a WebSocket upgrade.
 
 use std::{
     io,
@@ -9,16 +9,16 @@ use std::{
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
 
-/// Fails to be read and written once its token is cancelled.
+/// A stream whose reads and writes fail once its token is cancelled.
 pub struct Abortable<S> {
     inner: S,
     cut: CancellationToken,
-    /// Wakes who waits for something to read, which whoever uses a stream does sooner or later.
+    /// Wakes a pending read on cancellation. Every user of a stream eventually reads.
     wake: Pin<Box<WaitForCancellationFutureOwned>>,
 }
 
 impl<S> Abortable<S> {
-    /// Ends `inner` when `cut` is cancelled.
+    /// Wraps `inner` so that it fails when `cut` is cancelled.
     pub fn new(inner: S, cut: CancellationToken) -> Self {
         let wake = Box::pin(cut.clone().cancelled_owned());
         Self { inner, cut, wake }

@@ -1,15 +1,15 @@
-//! Taking connections from the kernel.
+//! Accepts TCP connections.
 
 use std::{io, net::SocketAddr, time::Duration};
 
 use tokio::net::{TcpListener, TcpStream};
 
-/// Pause when the system is out of file handles, which nothing tells the end of.
+/// The retry delay when file descriptors are exhausted; there is no event for their release.
 const EXHAUSTED: Duration = Duration::from_millis(100);
 
-/// The next connection, whatever goes wrong with others. Small messages leave it at once.
+/// Returns the next connection, with `TCP_NODELAY` set. Accept errors are retried.
 ///
-/// Cancel-safe: a dropped call loses no connection.
+/// Cancel-safe: dropping the future loses no connection.
 pub async fn accept(listener: &TcpListener) -> (TcpStream, SocketAddr) {
     loop {
         match listener.accept().await {
@@ -28,7 +28,7 @@ pub async fn accept(listener: &TcpListener) -> (TcpStream, SocketAddr) {
     }
 }
 
-/// A connection that was gone before it was taken.
+/// Returns whether the error affects only one connection, which closed before it was accepted.
 fn is_about_one_connection(error: &io::Error) -> bool {
     matches!(
         error.kind(),

@@ -1,4 +1,4 @@
-//! One connection, and when it ends.
+//! An accepted connection and its shutdown signals.
 
 use std::{net::SocketAddr, sync::Arc};
 
@@ -12,39 +12,39 @@ use tokio_util::{either::Either, sync::CancellationToken};
 
 use crate::handshake_limit::Place;
 
-/// What is read and written: plain, or with TLS.
+/// A plain or TLS stream.
 pub type Stream = Either<TcpStream, TlsStream<TcpStream>>;
 
-/// A connection after its handshake. It counts as one of a stranger until it is
-/// [admitted](Self::admit).
+/// A connection after its handshake. It counts against the limits for unauthenticated clients until
+/// it is [admitted](Self::admit).
 pub struct Connection {
-    /// What is read and written.
+    /// The byte stream.
     pub stream: Stream,
-    /// The other end.
+    /// The remote address.
     pub address: SocketAddr,
-    /// When it ends.
+    /// The shutdown signals.
     pub ending: Ending,
     pub(crate) stranger: Option<Stranger>,
     pub(crate) places: Arc<Semaphore>,
 }
 
-/// What a connection takes of the room for strangers, until it is dropped.
+/// The permits that an unauthenticated connection holds, released on drop.
 pub struct Stranger {
     pub(crate) _pending: OwnedSemaphorePermit,
     pub(crate) _place: Option<Place>,
 }
 
-/// When connections end.
+/// The shutdown signals for connections.
 #[derive(Debug, Clone, Default)]
 pub struct Ending {
-    /// When their requests are answered; no new ones are taken.
+    /// Graceful shutdown: finish the requests in progress and accept no new ones.
     pub closed: CancellationToken,
-    /// At once.
+    /// Immediate shutdown.
     pub cut: CancellationToken,
 }
 
 impl Connection {
-    /// The TCP connection below.
+    /// Returns the underlying TCP stream.
     pub fn socket(&self) -> &TcpStream {
         match &self.stream {
             Either::Left(socket) => socket,
@@ -52,7 +52,7 @@ impl Connection {
         }
     }
 
-    /// The TLS session, if there is one.
+    /// Returns the TLS session, if there is one.
     pub fn tls(&self) -> Option<&ServerConnection> {
         match &self.stream {
             Either::Left(_) => None,
@@ -60,18 +60,19 @@ impl Connection {
         }
     }
 
-    /// The certificate of the other end.
+    /// Returns the client's certificate.
     pub fn certificate(&self) -> Option<&CertificateDer<'static>> {
         self.tls()?.peer_certificates()?.first()
     }
 
-    /// The stream of one that is not let in, and the place it keeps meanwhile.
+    /// Returns the stream without admitting it, together with the permits to hold while it is in
+    /// use.
     pub fn unadmitted(self) -> (Stream, Option<Stranger>) {
         (self.stream, self.stranger)
     }
 
-    /// Lets it in: waits for a place among those that are served, and gives back that of a stranger.
-    /// What is returned is the place.
+    /// Admits the connection: releases its permits as an unauthenticated client and waits for a
+    /// serving permit, which it returns.
     pub async fn admit(&mut self) -> Option<OwnedSemaphorePermit> {
         self.stranger = None;
         Arc::clone(&self.places).acquire_owned().await.ok()

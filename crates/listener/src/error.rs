@@ -1,14 +1,14 @@
-//! Why an address could not be listened on.
+//! Errors from binding addresses.
 
 use std::{io, net::SocketAddr};
 
 use crate::PortHolder;
 
-/// Why an address could not be listened on.
+/// An error listening on an address.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
-    /// Somebody else listens there.
+    /// Another process is listening on the address.
     #[error(
         "address `{address}` is in use{}",
         holder.as_ref().map(|it| format!(" by process {} (`{}`)", it.process, it.name)).unwrap_or_default()
@@ -16,34 +16,34 @@ pub enum Error {
     InUse {
         /// The address.
         address: SocketAddr,
-        /// The process that listens there, if it can be seen.
+        /// The listening process, if it can be identified.
         holder: Option<PortHolder>,
-        /// What the system said.
+        /// The OS error.
         source: io::Error,
     },
-    /// The port is for privileged processes.
+    /// The port requires privileges.
     #[error("not allowed to listen on `{address}`")]
     NotAllowed {
         /// The address.
         address: SocketAddr,
-        /// What the system said.
+        /// The OS error.
         source: io::Error,
     },
-    /// This machine does not have the address, or the system refused otherwise.
+    /// The address does not belong to this machine, or another error occurred.
     #[error("cannot listen on `{address}`")]
     Listen {
         /// The address.
         address: SocketAddr,
-        /// What the system said.
+        /// The OS error.
         source: io::Error,
     },
-    /// Nothing to listen on.
+    /// No address was given.
     #[error("no address to listen on")]
     NoAddress,
 }
 
 impl Error {
-    /// What to do next.
+    /// Returns a suggested remedy.
     pub fn hint(&self) -> &'static str {
         match self {
             Self::InUse { .. } => "stop that process, or choose another port in `smr.toml`",

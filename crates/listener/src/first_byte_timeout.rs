@@ -1,6 +1,7 @@
-//! A connection on which something has to come first, and soon.
+//! A timeout for the first byte of a connection.
 //!
-//! Which HTTP it is, is read from the first bytes; HTTP itself counts the time from there on.
+//! The HTTP version is detected from the first bytes, and the HTTP timeouts apply only after that.
+//! Without this wrapper, a silent client could hold a connection forever.
 
 use std::{
     io,
@@ -14,15 +15,15 @@ use tokio::{
     time::Sleep,
 };
 
-/// Fails to be read when the first byte takes too long.
+/// A stream whose read fails if the first byte does not arrive in time.
 pub struct FirstByteTimeout<S> {
     inner: S,
-    /// `None` once something came.
+    /// The deadline; `None` once the first read has completed.
     patience: Option<Pin<Box<Sleep>>>,
 }
 
 impl<S> FirstByteTimeout<S> {
-    /// The first byte of `inner` has to come within `patience`.
+    /// Wraps `inner`, whose first byte must arrive within `patience`.
     pub fn new(inner: S, patience: Duration) -> Self {
         Self { inner, patience: Some(Box::pin(tokio::time::sleep(patience))) }
     }

@@ -1,5 +1,5 @@
-//! How many unfinished handshakes strangers may have, by their address: nobody alone can take the
-//! places of all.
+//! Limits unfinished handshakes per client address, so that one client cannot use up the global
+//! limit.
 
 use std::{
     collections::HashMap,
@@ -11,9 +11,9 @@ use tokio::sync::{Semaphore, SemaphorePermit};
 
 /// The addresses with unfinished handshakes.
 pub(crate) struct HandshakeLimit {
-    /// Most handshakes of one address.
+    /// The maximum number of concurrent handshakes per address.
     limit: usize,
-    /// Most that wait for these.
+    /// The maximum number of additional connections per address that may wait.
     waiting: usize,
     table: Arc<Mutex<Table>>,
 }
@@ -22,11 +22,11 @@ type Table = HashMap<IpAddr, Entry>;
 
 struct Entry {
     turns: Arc<Semaphore>,
-    /// Connections that are under way or wait.
+    /// The number of connections that are handshaking or waiting.
     count: usize,
 }
 
-/// A place of a connection among those of its address, until it is dropped.
+/// A connection's slot in its address's quota, released on drop.
 pub(crate) struct Place {
     network: IpAddr,
     turns: Arc<Semaphore>,
@@ -38,7 +38,8 @@ impl HandshakeLimit {
         Self { limit: limit.max(1), waiting, table: Arc::default() }
     }
 
-    /// `None` when too many of the address wait already.
+    /// Reserves a slot. Returns `None` if too many connections from this address are already
+    /// waiting.
     pub(crate) fn enter(&self, address: IpAddr) -> Option<Place> {
         let network = network(address);
         let mut table = self.table.lock().unwrap_or_else(PoisonError::into_inner);
@@ -54,7 +55,7 @@ impl HandshakeLimit {
 }
 
 impl Place {
-    /// Waits for the turn of this connection.
+    /// Waits until this connection may start its handshake.
     pub(crate) async fn turn(&self) -> Option<SemaphorePermit<'_>> {
         self.turns.acquire().await.ok()
     }
@@ -72,7 +73,8 @@ impl Drop for Place {
     }
 }
 
-/// What stands for an address: of IPv6 the /64 network, which is what one subscriber has.
+/// Returns the key that limits apply to: the IPv4 address, or the IPv6 /64, which is what one
+/// subscriber gets.
 pub fn network(address: IpAddr) -> IpAddr {
     match address.to_canonical() {
         IpAddr::V6(v6) => {

@@ -1,4 +1,5 @@
-//! HTTP on a connection, both versions, with limits on everything a stranger controls.
+//! Serves HTTP/1 and HTTP/2 on a connection, with limits on everything an untrusted client
+//! controls.
 
 use std::{fmt::Display, time::Duration};
 
@@ -15,27 +16,27 @@ use tokio::io::{AsyncRead, AsyncWrite};
 
 use crate::{Connection, Ending, FirstByteTimeout};
 
-/// Most header lines of a request.
+/// The maximum number of headers in a request.
 const HEADERS: usize = 100;
-/// Most bytes of the headers of a request.
+/// The maximum total size of a request's headers.
 const HEADER_BYTES: usize = 64 * 1024;
-/// Most requests at a time on one HTTP/2 connection.
+/// The maximum number of concurrent requests on one HTTP/2 connection.
 const STREAMS: u32 = 256;
-/// A quiet HTTP/2 connection is asked this often whether it is alive.
+/// The ping interval for an idle HTTP/2 connection.
 const KEEP_ALIVE: Duration = Duration::from_secs(20);
 
 type BoxError = Box<dyn std::error::Error + Send + Sync>;
 
-/// How HTTP is spoken.
+/// The HTTP server settings.
 pub struct Http {
     builder: Builder<TokioExecutor>,
     header_timeout: Duration,
-    /// HTTP/1 only, and one request for each connection.
+    /// Whether to serve only HTTP/1, with one request per connection.
     is_for_one: bool,
 }
 
 impl Http {
-    /// The headers of a request have to come within `header_timeout`.
+    /// Creates the settings. A request's headers must arrive within `header_timeout`.
     pub fn new(header_timeout: Duration) -> Self {
         let mut builder = Builder::new(TokioExecutor::new());
         builder
@@ -54,14 +55,14 @@ impl Http {
         Self { builder, header_timeout, is_for_one: false }
     }
 
-    /// HTTP/1 only, and the connection ends with its first answer: for who has one thing to say.
+    /// Restricts connections to HTTP/1 and closes each after its first response.
     #[must_use]
     pub fn for_one_request(mut self) -> Self {
         self.builder.http1().keep_alive(false);
         Self { builder: self.builder.http1_only(), is_for_one: true, ..self }
     }
 
-    /// Admits a connection and answers its requests until it ends.
+    /// Admits a connection and serves its requests until it ends.
     pub async fn serve<S, B>(&self, mut connection: Connection, service: S)
     where
         S: Service<Request<Incoming>, Response = Response<B>> + Send + 'static,
@@ -76,8 +77,8 @@ impl Http {
         self.serve_stream(stream, ending, service).await;
     }
 
-    /// Answers the requests on a stream until it ends: of a connection that is admitted, or that never
-    /// left this process.
+    /// Serves requests on a stream until it ends. The stream must be already admitted or
+    /// in-process.
     pub async fn serve_stream<I, S, B>(&self, stream: I, ending: Ending, service: S)
     where
         I: AsyncRead + AsyncWrite + Unpin + Send + 'static,
@@ -90,7 +91,7 @@ impl Http {
     {
         let stream = TokioIo::new(FirstByteTimeout::new(stream, self.header_timeout));
         if self.is_for_one {
-            // With upgrades the library would take HTTP/2, too.
+            // With upgrades enabled, hyper would accept HTTP/2 as well.
             return run(self.builder.serve_connection(stream, service), ending).await;
         }
         let served = self.builder.serve_connection_with_upgrades(stream, service);
@@ -98,7 +99,7 @@ impl Http {
     }
 }
 
-/// Serves a connection to its end.
+/// Drives a connection to completion, honouring the shutdown signals.
 pub async fn run<C>(connection: C, ending: Ending)
 where
     C: GracefulConnection,
@@ -115,7 +116,7 @@ where
                 return;
             }
             () = ending.closed.cancelled(), if !closing => {
-                // Requests that are being answered go on; no new ones are taken.
+                // Finish the requests in progress and accept no new ones.
                 closing = true;
                 connection.as_mut().graceful_shutdown();
             }

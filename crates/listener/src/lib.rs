@@ -1,16 +1,16 @@
-//! Listening on TCP for every front: sockets, handshakes, and connections that end in order.
+//! The TCP listener shared by all API frontends: sockets, TLS handshakes and graceful shutdown.
 //!
-//! Start reading at [`Listener`]: it accepts, does the TLS handshake and hands each [`Connection`] to
-//! its front. A front that serves HTTP has the rest in [`Http`]. Who needs no more than sockets takes
-//! [`bind`] and [`accept`].
+//! Start reading at [`Listener`]: it accepts, performs the TLS handshake and passes each
+//! [`Connection`] to the frontend. HTTP frontends continue with [`Http`]. Callers that need only
+//! sockets use [`bind`] and [`accept`].
 //!
-//! A front calls [`Connection::admit`] once it knows who is there; until then the connection has the place of a
-//! stranger.
+//! A frontend calls [`Connection::admit`] once it has identified the client. Until then, the
+//! connection counts against the limits for unauthenticated clients.
 //!
-//! Not here: whom the handshake refuses (the TLS settings of the front say so), roles, what is answered.
+//! Certificate policy (in the frontend's TLS settings), roles and responses are up to the frontend.
 //!
-//! Invariants: whatever strangers do, memory and the number of handshakes are bounded, and one address
-//! does not take the places of all.
+//! Invariants: unauthenticated clients cannot cause unbounded memory use or handshakes, and one
+//! address cannot use up the global limits.
 
 mod abortable;
 mod accept;

@@ -1,4 +1,5 @@
-//! Accepts connections and does their handshakes, with limits on everything a stranger controls.
+//! Accepts connections and performs their handshakes, with limits on everything an untrusted client
+//! controls.
 
 use std::{net::SocketAddr, sync::Arc, time::Duration};
 
@@ -16,35 +17,36 @@ use crate::{
     handshake_limit::{HandshakeLimit, Place},
 };
 
-/// Gives the TLS settings for a new connection; asked each time, so that a renewed certificate is
-/// used from the next connection on.
+/// A provider of TLS settings. It is called for each connection, so a renewed certificate takes
+/// effect immediately.
 pub type Tls = Arc<dyn Fn() -> Arc<ServerConfig> + Send + Sync>;
 
-/// What strangers are held to.
+/// The connection limits of a listener.
 #[derive(Debug, Clone, Copy)]
 pub struct Limits {
-    /// Connections that were accepted and are not admitted yet; further ones wait in the kernel.
+    /// The maximum number of accepted but not yet admitted connections; further ones wait in the
+    /// kernel's backlog.
     pub pending: usize,
-    /// Handshakes at a time; further ones wait.
+    /// The maximum number of concurrent handshakes; further ones wait.
     pub handshakes: usize,
-    /// Handshakes at a time from one address, or one /64 network of IPv6 addresses.
+    /// The maximum number of concurrent handshakes per IPv4 address or IPv6 /64.
     pub handshakes_per_address: usize,
-    /// Of further ones from there so many wait, and the rest is closed.
+    /// The number of further connections per address that may wait; the rest are closed.
     pub waiting_per_address: usize,
-    /// Time for a handshake, and for its turn to come.
+    /// The timeout of a handshake, including the wait for its turn.
     pub handshake_timeout: Duration,
-    /// Connections that are served at a time; further ones wait.
+    /// The maximum number of connections served concurrently; further ones wait.
     pub connections: usize,
 }
 
-/// Sockets and connections of one front. Dropping it leaves it running; stop it with
+/// The sockets and connections of one frontend. Dropping it leaves it running; stop it with
 /// [`shutdown`](Self::shutdown) or [`abort`](Self::abort).
 pub struct Listener {
     addresses: Vec<SocketAddr>,
     shared: Arc<Shared>,
 }
 
-/// What all connections share.
+/// The state shared by all connections.
 struct Shared {
     tls: Option<Tls>,
     limits: Limits,
@@ -59,8 +61,8 @@ struct Shared {
 }
 
 impl Listener {
-    /// Accepts on `sockets` and has each connection served in a task of its own. Handshakes that are
-    /// refused are counted by the metric `refused`.
+    /// Accepts on `sockets` and serves each connection in its own task. The metric `refused` counts
+    /// failed handshakes.
     pub fn start<F, S>(
         sockets: Vec<TcpListener>,
         tls: Option<Tls>,
@@ -94,18 +96,18 @@ impl Listener {
         Self { addresses, shared }
     }
 
-    /// Where it listens, with the ports that the system chose for port 0.
+    /// Returns the bound addresses, with the ports that the system chose for port 0.
     pub fn addresses(&self) -> &[SocketAddr] {
         &self.addresses
     }
 
-    /// When its connections end.
+    /// Returns the shutdown signals of the connections.
     pub fn ending(&self) -> &Ending {
         &self.shared.ending
     }
 
-    /// Accepts nothing more, lets requests that are there be answered, and cuts off what is left after
-    /// `grace`. Returns how many connections that were.
+    /// Stops accepting, lets requests in progress finish, and aborts the remaining connections
+    /// after `grace`. Returns how many were aborted.
     pub async fn shutdown(&self, grace: Duration) -> usize {
         let Shared { ending, tasks, .. } = &*self.shared;
         ending.closed.cancel();
@@ -119,15 +121,15 @@ impl Listener {
         left
     }
 
-    /// Ends everything at once.
+    /// Stops accepting and aborts all connections immediately.
     pub fn abort(&self) {
         self.shared.ending.closed.cancel();
         self.shared.ending.cut.cancel();
     }
 }
 
-/// Accepts until the listener closes. Handshakes run in tasks of their own, so that a slow one keeps
-/// nobody waiting.
+/// Accepts until the listener closes. Each handshake runs in its own task, so a slow client blocks
+/// no others.
 async fn accept_all<F, S>(socket: TcpListener, shared: Arc<Shared>, serve: F)
 where
     F: Fn(Connection) -> S + Clone + Send + 'static,
@@ -158,7 +160,7 @@ where
     }
 }
 
-/// The handshake, or why there is none.
+/// Performs the handshake. On failure, returns the reason.
 async fn connect(
     stream: TcpStream,
     address: SocketAddr,

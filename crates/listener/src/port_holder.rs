@@ -1,31 +1,31 @@
-//! Who holds a port of the host, as far as the kernel tells this process.
+//! Finds the process that holds a port, as far as `/proc` shows it.
 
 use std::{
     fs,
     path::{Path, PathBuf},
 };
 
-/// State of a TCP socket that accepts connections, in the kernel's lists.
+/// The `LISTEN` state in the kernel's TCP socket tables.
 const LISTENS: &str = "0A";
-/// The kernel's lists of TCP sockets; those of UDP follow.
+/// The socket tables in `/proc/net`: TCP first, then UDP.
 const LISTS: [&str; 4] = ["tcp", "tcp6", "udp", "udp6"];
 
-/// The process that has a port.
+/// The process that holds a port.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PortHolder {
-    /// Its name, as `ps` shows it.
+    /// The process name, as `ps` shows it.
     pub name: String,
-    /// Its number.
+    /// The PID.
     pub process: u32,
 }
 
 impl PortHolder {
-    /// Who accepts TCP connections on a port.
+    /// Returns the process that listens on a TCP port.
     pub fn of_tcp(port: u16) -> Option<Self> {
         Self::find(Path::new("/proc"), port, &LISTS[..2])
     }
 
-    /// Who has a port, over TCP or UDP.
+    /// Returns the process that holds a TCP or UDP port.
     pub fn of(port: u16) -> Option<Self> {
         Self::find(Path::new("/proc"), port, &LISTS)
     }
@@ -61,7 +61,7 @@ impl PortHolder {
     }
 }
 
-/// Numbers of the sockets that listen on a port.
+/// Returns the inodes of the sockets that listen on a port.
 fn inodes(list: &str, port: u16, is_tcp: bool) -> Vec<String> {
     let hex = format!("{port:04X}");
     let inode = |line: &str| {

@@ -1,4 +1,4 @@
-//! Sockets to listen on.
+//! Binds listening sockets.
 
 use std::{
     io,
@@ -10,14 +10,14 @@ use tokio::net::TcpListener;
 
 use crate::{Error, PortHolder};
 
-/// Connections the kernel keeps ready to be accepted.
+/// The listen backlog.
 const BACKLOG: i32 = 1024;
 
-/// Listens on every address. On a machine without IPv6, `[::]` is left out if there is another
+/// Listens on all given addresses. On a machine without IPv6, `[::]` is skipped if there is another
 /// address.
 ///
 /// # Errors
-/// An address that cannot be had; nothing is left listening then.
+/// If an address cannot be bound. No socket stays open in that case.
 pub fn bind(addresses: &[SocketAddr]) -> Result<Vec<TcpListener>, Error> {
     let mut listeners = Vec::with_capacity(addresses.len());
     let mut left_out = None;
@@ -40,10 +40,10 @@ pub fn bind(addresses: &[SocketAddr]) -> Result<Vec<TcpListener>, Error> {
 fn listen(address: SocketAddr) -> io::Result<TcpListener> {
     let socket = Socket::new(Domain::for_address(address), Type::STREAM, Some(Protocol::TCP))?;
     if address.is_ipv6() {
-        // IPv4 has a socket of its own; whether one includes the other is no matter of sysctl.
+        // IPv4 gets its own socket, so do not depend on the `bindv6only` sysctl.
         socket.set_only_v6(true)?;
     }
-    // A restart must not wait for old connections to be forgotten.
+    // A restart must not wait for old connections to leave `TIME_WAIT`.
     socket.set_reuse_address(true)?;
     socket.set_nonblocking(true)?;
     socket.bind(&address.into())?;
