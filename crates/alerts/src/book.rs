@@ -1,7 +1,7 @@
-//! Which alerts there are, and who does not know of them yet, as a function of what is wrong and the time.
+//! The alert state machine: which alerts exist and which receivers still need to be notified. Pure.
 //!
-//! What is in the book is stored as it is, so that whoever leads next goes on from there; what is only in memory is since
-//! when something was seen, and that begins anew with a new leader.
+//! Alerts are persisted, so that the next leader continues from them. The times at which conditions
+//! were first observed are kept only in memory and restart with a new leader.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -13,13 +13,13 @@ use smr_wire::{Alert, Told, ToldState};
 
 use crate::condition::{Condition, Survey};
 
-/// How long an alert that is over is remembered: what begins again within that time has to be well for twice as long
-/// each time, so that what comes and goes is told ever less.
+/// How long a resolved alert is remembered. Each time it fires again within this period, its quiet
+/// time doubles, so that a flapping condition causes fewer notifications.
 const REMEMBERED: SignedDuration = SignedDuration::from_hours(1);
-/// How long the end of an alert is kept for a receiver that does not answer.
+/// How long a resolved alert is kept for a receiver that has not been notified yet.
 const KEPT: SignedDuration = SignedDuration::from_hours(24);
 
-/// How soon something is an alert, and how soon it is over.
+/// The delays before an alert fires and resolves.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Timing {
     pub(crate) after: Duration,
@@ -27,51 +27,52 @@ pub(crate) struct Timing {
     pub(crate) quiet: Duration,
 }
 
-/// Every alert.
+/// The set of all alerts.
 #[derive(Debug, Default)]
 pub(crate) struct Book {
     alerts: BTreeMap<String, Alert>,
-    /// Since when something is wrong that is no alert yet.
+    /// When each problem that is not yet an alert was first seen.
     wrong: BTreeMap<String, Timestamp>,
-    /// Since when something is well whose alert is not over yet.
+    /// When each object with an unresolved alert was first seen healthy.
     well: BTreeMap<String, Timestamp>,
-    /// What is not stored as it is here.
+    /// The alerts with unpersisted changes.
     changed: BTreeSet<String>,
 }
 
-/// What a receiver is to be told.
+/// The pending notifications for one receiver.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct News {
     pub(crate) begun: Vec<Alert>,
     pub(crate) ended: Vec<Alert>,
 }
 
-/// What became of a message.
+/// The outcome of sending a message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Delivery {
-    /// The receiver took it.
+    /// The receiver accepted the message.
     Taken,
-    /// It did not get it, or did not want it.
+    /// The message did not arrive or was rejected.
     Refused,
-    /// Nobody knows.
+    /// The message may or may not have arrived.
     Unknown,
 }
 
 impl News {
-    /// When the oldest of it was noted; `None` when there is none.
+    /// Returns the time of the oldest notification, or `None` if there is none.
     pub(crate) fn since(&self) -> Option<Timestamp> {
         self.begun.iter().chain(&self.ended).map(|alert| alert.noted).min()
     }
 }
 
 impl Book {
-    /// Goes on from what is stored.
+    /// Restores the book from the stored alerts.
     pub(crate) fn open(stored: Vec<Alert>) -> Self {
         let alerts = stored.into_iter().map(|alert| (alert.object.clone(), alert)).collect();
         Self { alerts, ..Self::default() }
     }
 
-    /// Takes in what is wrong now; when to look again though nothing changed.
+    /// Updates the alerts from the current conditions. Returns when to evaluate again if nothing
+    /// changes.
     pub(crate) fn follow(
         &mut self,
         survey: &Survey,
@@ -117,18 +118,18 @@ impl Book {
         wake.into_iter().min()
     }
 
-    /// The objects whose alerts have not ended.
+    /// Returns the objects with unresolved alerts.
     pub(crate) fn active(&self) -> BTreeSet<String> {
         let active = self.alerts.values().filter(|alert| alert.ended.is_none());
         active.map(|alert| alert.object.clone()).collect()
     }
 
-    /// What the receiver does not know yet.
+    /// Returns the notifications that the receiver has not received yet.
     pub(crate) fn news(&self, receiver: &str) -> News {
         let mut news = News::default();
         for alert in self.alerts.values() {
             match (alert.ended, alert.told.get(receiver).map(|told| told.state)) {
-                // The problem is over; it is reported only if it returns before the alert ends.
+                // The problem has cleared; report it only if it returns before the alert resolves.
                 (None, _) if self.well.contains_key(&alert.object) => {}
                 (None, None | Some(ToldState::Sending | ToldState::End)) => {
                     news.begun.push(alert.clone());
@@ -142,20 +143,20 @@ impl Book {
         news
     }
 
-    /// Notes that the receiver is about to be told. This has to be stored before it is.
+    /// Records that a message is about to be sent. This must be persisted before sending.
     pub(crate) fn sending(&mut self, receiver: &str, news: &News, now: Timestamp) {
         for alert in news.begun.iter().chain(&news.ended) {
             self.tell(receiver, &alert.object, Some(ToldState::Sending), now);
         }
     }
 
-    /// Notes what became of the message.
+    /// Records the outcome of a message.
     pub(crate) fn sent(&mut self, receiver: &str, news: &News, became: Delivery, now: Timestamp) {
         let begun = news.begun.iter().map(|alert| (alert, ToldState::Begin));
         for (alert, told) in begun.chain(news.ended.iter().map(|alert| (alert, ToldState::End))) {
             let state = match became {
                 Delivery::Taken => Some(told),
-                // As it was before: an earlier message may have arrived.
+                // Restore the previous state: an earlier message may have arrived.
                 Delivery::Refused => alert.told.get(receiver).map(|told| told.state),
                 Delivery::Unknown => Some(ToldState::Sending),
             };
@@ -163,12 +164,12 @@ impl Book {
         }
     }
 
-    /// What is to be stored: alerts, and objects that have none any more.
+    /// Returns the unpersisted changes: each object with its alert, or `None` for a deletion.
     pub(crate) fn unstored(&self) -> Vec<(&str, Option<&Alert>)> {
         self.changed.iter().map(|object| (object.as_str(), self.alerts.get(object))).collect()
     }
 
-    /// All of that is stored.
+    /// Marks all changes as persisted.
     pub(crate) fn stored(&mut self) {
         self.changed.clear();
     }
@@ -188,7 +189,7 @@ impl Book {
             told: BTreeMap::new(),
         };
         if let Some(before) = self.alerts.remove(object) {
-            // Who was not told its end yet need not hear of it again.
+            // A receiver that has not seen the resolution need not be notified of the alert again.
             alert.told = before.told;
             alert.times = before.times.saturating_add(1);
         }
@@ -206,7 +207,7 @@ impl Book {
         self.changed.insert(object.to_owned());
     }
 
-    /// Removes what is over and known to everybody; when there is more to remove.
+    /// Removes resolved alerts whose retention has expired. Returns when the next one expires.
     fn forget(&mut self, receivers: &[String], now: Timestamp) -> Option<Timestamp> {
         let mut next = None;
         self.alerts.retain(|object, alert| {
@@ -229,7 +230,8 @@ impl Book {
     }
 }
 
-/// Since when something is so; a clock that was put back does not stop the time.
+/// Returns when the object was first seen in this state, capped at `now` in case the clock was set
+/// back.
 fn seen(since: &mut BTreeMap<String, Timestamp>, object: &str, now: Timestamp) -> Timestamp {
     let since = since.entry(object.to_owned()).or_insert(now);
     *since = (*since).min(now);
@@ -240,13 +242,13 @@ fn later(time: Timestamp, by: Duration) -> Timestamp {
     time.checked_add(by).unwrap_or(Timestamp::MAX)
 }
 
-/// How long everything has to be well before the alert is over.
+/// Returns how long the object must be healthy before the alert resolves.
 fn patience_of(alert: &Alert, timing: &Timing) -> Duration {
     let longest = timing.quiet.max(REMEMBERED.unsigned_abs());
     timing.quiet.saturating_mul(1 << alert.times.saturating_sub(1).min(16)).min(longest)
 }
 
-/// Brings an alert up to date; whether that changed anything.
+/// Updates an alert from its condition. Returns whether anything changed.
 fn renew(alert: &mut Alert, condition: &Condition) -> bool {
     let fields = [
         (&mut alert.node, &condition.node),

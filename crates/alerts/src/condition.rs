@@ -1,4 +1,4 @@
-//! What is wrong, as a function of what is known.
+//! Derives alert conditions from the cluster state. Pure.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,17 +10,18 @@ use smr_model::{
 use smr_reconcile::recovery_period;
 use smr_wire::{AuthorityInfo, CertificateInfo, GitopsState, GitopsStatus, GitopsView, NodeView};
 
-/// A certificate is renewed when a third of its time is left. With less than this part of it left, that
-/// has failed for long.
+/// The alert threshold for certificates: less than one in this many parts of the lifetime remains.
+/// Renewal starts at a third, so it has been failing for a long time by then.
 const PART_LEFT: i64 = 5;
-/// An authority that ends within so many seconds is to be replaced: 90 days, the time that certificates of nodes have.
+/// The remaining lifetime in seconds at which the CA should be replaced: 90 days, the lifetime of
+/// node certificates.
 const AUTHORITY_LEFT: i64 = 90 * 24 * 3600;
-/// Name of the alert about the authority.
+/// The name of the alert for the CA.
 const AUTHORITY: &str = "certificate/authority";
-/// Replicas that the alert of their node names.
+/// The maximum number of replicas listed in a node's alert.
 const NAMED: usize = 5;
 
-/// Everything that is looked at.
+/// The cluster state that conditions are derived from.
 #[derive(Debug, Default)]
 pub(crate) struct View {
     pub(crate) replicas: Vec<ReplicaStatus>,
@@ -31,10 +32,11 @@ pub(crate) struct View {
     pub(crate) authorities: Vec<AuthorityInfo>,
 }
 
-/// Something that is wrong.
+/// A current problem.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Condition {
-    /// Whether it only waits, which is no trouble before it has lasted.
+    /// Whether the object is only waiting, which becomes an alert after the `waiting` delay instead
+    /// of `after`.
     pub(crate) waits: bool,
     pub(crate) node: String,
     pub(crate) state: String,
@@ -43,15 +45,15 @@ pub(crate) struct Condition {
     pub(crate) since: Timestamp,
 }
 
-/// By what it is about.
+/// Conditions by the name of the affected object.
 pub(crate) type Conditions = BTreeMap<String, Condition>;
 
-/// The result of one look at the cluster.
+/// The result of one evaluation of the cluster.
 #[derive(Debug, Default)]
 pub(crate) struct Survey {
     pub(crate) conditions: Conditions,
-    /// Objects that are not well, and no reason for an alert of their own: theirs neither begins nor ends. With the time
-    /// at which they count as well, if time alone decides that.
+    /// Objects that are unhealthy but have no condition of their own; their alerts neither fire nor
+    /// resolve. The value is when the object counts as healthy, if that depends only on time.
     pub(crate) unsettled: BTreeMap<String, Option<Timestamp>>,
     /// Objects that have an alert and no longer exist.
     pub(crate) removed: BTreeSet<String>,
@@ -64,7 +66,7 @@ impl Survey {
 }
 
 impl View {
-    /// Everything that is wrong. `active` are the objects that have an alert.
+    /// Evaluates all conditions. `active` holds the objects that have an alert.
     pub(crate) fn survey(&self, active: &BTreeSet<String>, now: Timestamp) -> Survey {
         let mut survey = Survey { removed: self.removed(active), ..Survey::default() };
         survey.conditions.extend(self.nodes.iter().filter_map(|node| self.node(node, now)));
@@ -72,7 +74,8 @@ impl View {
         survey.conditions.extend(self.certificates(now));
         self.survey_replicas(&mut survey, active, now);
         for view in &self.gitops {
-            // One failed fetch says nothing, however long the server wants the next one to be delayed.
+            // A single failed fetch is not conclusive, however long the server asks to delay the
+            // next one.
             if is_outage(&view.status) && view.status.failures < 2 {
                 survey.unsettled.insert(view.key.to_string(), None);
             } else {
@@ -96,14 +99,15 @@ impl View {
             for object in rollout.iter().chain([&own]) {
                 survey.unsettled.insert(object.clone(), recovery);
             }
-            // What runs on a node that is down is part of that node's alert.
+            // Replicas on a node that is down are covered by the node's alert.
             let Some(mut condition) = condition.filter(|_| !down.contains(&status.node_id)) else {
                 continue;
             };
             if rollout.is_some() {
                 condition.reason = format!("replica {}: {}", status.key.index, condition.reason);
             }
-            // Of the problems of one rollout the first failure is reported; its own verdict comes before its replicas.
+            // Report a rollout's first failure, preferring the rollout's own condition to those of
+            // its replicas.
             let object = rollout.unwrap_or(own);
             if survey.conditions.get(&object).is_none_or(|known| known.waits && !condition.waits) {
                 survey.conditions.insert(object, condition);
@@ -111,7 +115,8 @@ impl View {
         }
     }
 
-    /// The alert name of the rollout that has given a replica its definition, if its problems belong to that alert.
+    /// Returns the alert name of the rollout that updated this replica, if the replica's problems
+    /// belong to that alert.
     fn causing_rollout(&self, status: &ReplicaStatus, active: &BTreeSet<String>) -> Option<String> {
         let ReplicaKey { group, name, index } = &status.key;
         let (rollout, _) = self.rollouts.get(&(group.clone(), name.clone()))?;
@@ -128,10 +133,11 @@ impl View {
         is_cause.then_some(object)
     }
 
-    /// Those of the objects that no longer exist.
+    /// Returns those of `objects` that no longer exist.
     fn removed(&self, objects: &BTreeSet<String>) -> BTreeSet<String> {
         let replicas = self.replicas.iter().filter(|it| it.state != ReplicaState::Delete);
-        // The record of a rollout is also dropped when nothing is left to roll out; its replicas stay then.
+        // A rollout's record is also deleted when it has nothing left to do, so it counts as
+        // existing while its replicas do.
         let replicas =
             replicas.flat_map(|it| [it.key.to_string(), rollout_name(&it.key.group, &it.key.name)]);
         let nodes = self.nodes.iter().map(|node| &node.status.name);
@@ -152,7 +158,7 @@ impl View {
     fn node(&self, node: &NodeView, now: Timestamp) -> Option<(String, Condition)> {
         let status = &node.status;
         let is_silent = !status.engine_ready && !status.version.is_empty();
-        // Who drains a node works on it.
+        // A drained node is under maintenance.
         if node.availability == Availability::Drain || !(is_down(node) || is_silent) {
             return None;
         }
@@ -186,7 +192,7 @@ impl View {
         Some((format!("node/{}", status.name), condition))
     }
 
-    /// Rollouts that went back, or stopped because of failures.
+    /// Returns conditions for rollouts that were rolled back or paused by failures.
     fn rollouts(&self) -> impl Iterator<Item = (String, Condition)> {
         self.rollouts.iter().filter_map(|((group, name), (rollout, _))| {
             let failed = match rollout.state {
@@ -206,7 +212,7 @@ impl View {
         })
     }
 
-    /// Certificates of nodes that end though they should have been renewed, and authorities that end.
+    /// Returns conditions for node certificates whose renewal is overdue and for an expiring CA.
     fn certificates(&self, now: Timestamp) -> Conditions {
         let mut newest: BTreeMap<u64, &CertificateInfo> = BTreeMap::new();
         for certificate in self.certificates.iter().filter(|it| it.revoked.is_none()) {
@@ -248,7 +254,7 @@ impl View {
     }
 }
 
-/// `2026-12-21 21:04 UTC`.
+/// Formats a time like `2026-12-21 21:04 UTC`.
 pub(crate) fn minute(time: Timestamp) -> String {
     time.strftime("%Y-%m-%d %H:%M UTC").to_string()
 }
@@ -261,8 +267,8 @@ fn rollout_name(group: &str, name: &str) -> String {
     format!("rollout/{group}/{name}")
 }
 
-/// For a replica that has died repeatedly and not recovered yet: the earliest time at which it has run for longer than its
-/// last pause. Until then `running` is one phase of a crash loop.
+/// Returns when a repeatedly crashing replica counts as recovered: once it has run longer than its
+/// last backoff. Until then, `running` is just one phase of a crash loop.
 fn recovery_time(status: &ReplicaStatus, now: Timestamp) -> Option<Timestamp> {
     use ReplicaState as S;
     if matches!(status.state, S::Completed | S::Failed | S::Delete) {
@@ -295,7 +301,7 @@ fn replica(status: &ReplicaStatus) -> Option<Condition> {
     })
 }
 
-/// Whether the server of a repository is busy, slow or unreachable.
+/// Returns whether the repository's server is busy, slow or unreachable.
 fn is_outage(status: &GitopsStatus) -> bool {
     status.reason.as_ref().is_some_and(|reason| status.state.is_transient(reason))
 }

@@ -1,4 +1,4 @@
-//! Looks at what is wrong and has receivers told of it, on the node that leads.
+//! The leader's alert controller: evaluates conditions and notifies receivers.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -16,40 +16,41 @@ use crate::{
     message::Message,
 };
 
-/// Pause before the first further attempt to reach a receiver; it doubles each time.
+/// The initial retry delay for a receiver; it doubles with each failure.
 const RETRY: Duration = Duration::from_secs(5);
-/// Longest pause between two attempts.
+/// The maximum retry delay.
 const LONGEST_RETRY: Duration = Duration::from_secs(600);
-/// Time for one mail. Servers delay their greeting, and scan the text before they answer.
+/// The timeout for one mail. Servers may delay their greeting and scan the message before they
+/// reply.
 const MAIL_LIMIT: Duration = Duration::from_secs(300);
-/// The same for a test message, which has to be done before the API request for it times out.
+/// The timeout for a test mail, which must finish before its API request times out.
 const TEST_MAIL_LIMIT: Duration = Duration::from_secs(20);
-/// Pause after the cluster could not do something.
+/// The retry delay after a failed read or write of the keyspace.
 const PAUSE: SignedDuration = SignedDuration::from_secs(1);
-/// Certificates are looked at this often.
+/// The interval between certificate checks.
 const CERTIFICATES: SignedDuration = SignedDuration::from_hours(1);
-/// Longest time without a look at the clock, which may be put forward.
+/// The maximum sleep, in case the clock is set forward.
 const LONGEST: SignedDuration = SignedDuration::from_secs(60);
-/// Operations of one transaction.
+/// The maximum number of operations per transaction.
 const OPS: usize = 500;
 
-/// Tells people what is wrong. Clones share everything.
+/// The alerting service. Clones share their state.
 #[derive(Debug, Clone)]
 pub struct Alerting {
     control: Control,
     config: Arc<Alerts>,
 }
 
-/// What became of a message to a receiver.
+/// The result of sending: receiver name, notifications and outcome.
 type Sent = (String, News, Result<String, Failure>);
 
 impl Alerting {
-    /// For the cluster of `control`, as `[alerts]` of this node says.
+    /// Creates the service for the cluster of `control`, with this node's `[alerts]` settings.
     pub fn new(control: Control, config: Alerts) -> Self {
         Self { control: control.reading(true), config: Arc::new(config) }
     }
 
-    /// Looks after alerts as the leader of `term`, as long as it is polled.
+    /// Runs the controller as the leader of `term`, until the future is dropped.
     pub async fn run(&self, term: u64) {
         let ranges = [
             keyspace::STATUSES,
@@ -97,36 +98,37 @@ impl Alerting {
         AlertTest { node: node.to_owned(), answers: answers.into_values().collect() }
     }
 
-    /// Trouble is gathered for so long, and looked for no more often.
+    /// Returns the batching window for notifications, which is also the minimum interval between
+    /// evaluations.
     fn gather(&self) -> SignedDuration {
         SignedDuration::try_from(self.config.after / 2).unwrap_or(PAUSE)
     }
 }
 
-/// How one receiver does.
+/// The delivery state of one receiver.
 struct Line {
     receiver: Receiver,
     is_busy: bool,
-    /// Not told anything before.
+    /// The earliest time for the next message.
     next: Timestamp,
     failures: u32,
     error: Option<String>,
 }
 
-/// What a leader has in hand in its term.
+/// The controller's state during one leader term.
 struct Driver {
     alerting: Alerting,
     term: u64,
     book: Book,
     lines: BTreeMap<String, Line>,
-    /// The receivers as they are stored.
+    /// The receiver states as last persisted.
     stored: Vec<AlertReceiver>,
     sending: JoinSet<Sent>,
     view: View,
     looked: Timestamp,
-    /// When to look again.
+    /// The time of the next evaluation.
     look: Timestamp,
-    /// When certificates are looked at again.
+    /// The time of the next certificate check.
     certificates: Timestamp,
 }
 
@@ -155,16 +157,17 @@ impl Driver {
         })
     }
 
-    /// Something changed that may be trouble, or its end.
+    /// Schedules an evaluation after a change in the keyspace.
     fn look_soon(&mut self) {
         let next = self.looked.saturating_add(self.alerting.gather()).unwrap_or(Timestamp::MIN);
         self.look = self.look.min(next.max(Timestamp::now()));
     }
 
-    /// Does what is due; when something is again.
+    /// Performs the work that is due. Returns when to run next.
     async fn step(&mut self) -> Timestamp {
         let now = Timestamp::now();
-        // Changes are read with a delay, and a message must not report what ended meanwhile.
+        // Also evaluate before sending: changes are read with a delay, and a message must not
+        // report a problem that has cleared.
         if (self.look <= now || !self.due(now).0.is_empty())
             && let Err(error) = self.look(now).await
         {
@@ -178,7 +181,8 @@ impl Driver {
         for (name, news) in &due {
             self.book.sending(name, news, now);
         }
-        // Whoever leads next has to know that somebody may have been told.
+        // Persist before sending, so that the next leader knows that a message may have been
+        // delivered.
         if !due.is_empty() && !self.store().await {
             return now + PAUSE;
         }
@@ -212,14 +216,14 @@ impl Driver {
         Ok(())
     }
 
-    /// Whom to tell what now, and when there is more to tell.
+    /// Returns the messages that are due now, by receiver, and when the next one is due.
     fn due(&self, now: Timestamp) -> (Vec<(String, News)>, Option<Timestamp>) {
         let mut due = Vec::new();
         let mut next: Option<Timestamp> = None;
         for (name, line) in self.lines.iter().filter(|(_, line)| !line.is_busy) {
             let news = self.book.news(name);
             let Some(since) = news.since() else { continue };
-            // A clock that was put back does not hold a message up.
+            // Cap at `now`, so that a clock that was set back does not delay the message.
             let at = line.next.max(since.min(now) + self.alerting.gather());
             if at <= now {
                 due.push((name.clone(), news));
@@ -275,7 +279,7 @@ impl Driver {
         self.book.sent(&name, &news, became, now);
     }
 
-    /// Writes down what changed; whether that is done.
+    /// Persists the pending changes. Returns whether that succeeded.
     async fn store(&mut self) -> bool {
         let value = |value: Result<Vec<u8>, _>| value.expect("an alert is plain data");
         let unstored = self.book.unstored().into_iter();

@@ -1,4 +1,4 @@
-//! Brings a message to its receiver.
+//! Delivers a message to a receiver.
 
 use std::{error::Error as StdError, time::Duration};
 
@@ -9,16 +9,16 @@ use smr_model::{Kind, ObjectKey, Spec};
 
 use crate::{book::Delivery, form::Post, mail, message::Message};
 
-/// Longest time for one request to a webhook, and for connecting to a mail server.
+/// The timeout for a webhook request and for connecting to a mail server.
 pub(crate) const LIMIT: Duration = Duration::from_secs(10);
-/// Characters of an answer that are shown.
+/// The maximum number of characters of a response that are shown.
 const ANSWER: usize = 120;
 
-/// Why a message did not arrive. Holds no address, token or password.
+/// A delivery error. It contains no URL, token or password.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Failure {
     pub(crate) message: String,
-    /// Whether it may have arrived all the same.
+    /// Whether the message may have arrived anyway.
     pub(crate) became: Delivery,
 }
 
@@ -28,7 +28,7 @@ impl Failure {
     }
 }
 
-/// Sends a message; what the receiver answered. A mail server has `mail_limit` for it.
+/// Sends a message and returns the receiver's response. `mail_limit` is the timeout for mail.
 pub(crate) async fn deliver(
     control: &Control,
     receiver: &Receiver,
@@ -57,7 +57,8 @@ pub(crate) async fn deliver(
     post(url, authorities.as_deref(), request).await
 }
 
-/// The text of a source, read each time, so that a new one counts at once.
+/// Reads the value of a source. It is read for every message, so that changes take effect
+/// immediately.
 async fn read(control: &Control, source: &Source) -> Result<String, Failure> {
     let (place, text) = match source {
         Source::Text(text) => return Ok(text.clone()),
@@ -114,7 +115,8 @@ async fn post(mut url: Url, authorities: Option<&[u8]>, post: Post) -> Result<St
     if status.is_success() { Ok(said) } else { Err(Failure::refused(said)) }
 }
 
-/// What a refusal says, unless it repeats the address.
+/// Returns the first line of an error response, unless it echoes part of the URL, which may be
+/// secret.
 async fn first_line(mut answer: reqwest::Response, url: &Url) -> String {
     let Ok(Some(chunk)) = answer.chunk().await else { return String::new() };
     let text = String::from_utf8_lossy(&chunk);
@@ -126,7 +128,7 @@ async fn first_line(mut answer: reqwest::Response, url: &Url) -> String {
     if is_shown { format!(": {}", line.trim()) } else { String::new() }
 }
 
-/// A client that trusts the public authorities built in, and those of the receiver.
+/// Builds a client that trusts the built-in public CAs and the receiver's own.
 fn client(url: &Url, authorities: Option<&[u8]>) -> Result<reqwest::Client, reqwest::Error> {
     let public = webpki_root_certs::TLS_SERVER_ROOT_CERTS.iter();
     let mut roots = public.map(|der| Certificate::from_der(der)).collect::<Result<Vec<_>, _>>()?;
@@ -136,7 +138,7 @@ fn client(url: &Url, authorities: Option<&[u8]>) -> Result<reqwest::Client, reqw
     let mut builder = reqwest::Client::builder()
         .tls_certs_only(roots)
         .timeout(LIMIT)
-        // A message is not sent on to where nobody meant it to go.
+        // Never follow redirects: the message must go only to the configured URL.
         .redirect(Policy::none())
         .user_agent(concat!("smr/", env!("CARGO_PKG_VERSION")));
     if is_loopback(url) {
@@ -151,7 +153,7 @@ pub(crate) fn is_loopback(url: &Url) -> bool {
     host == "localhost" || is_address
 }
 
-/// What is below all that wraps it.
+/// Returns the message of the root cause.
 pub(crate) fn cause(error: &(dyn StdError + 'static)) -> String {
     let mut last = error;
     while let Some(cause) = last.source() {

@@ -1,28 +1,28 @@
-//! The forms that webhooks take, as functions of a message.
+//! Formats a message for each type of webhook.
 
 use serde_json::json;
 use smr_config::ReceiverType;
 
 use crate::message::{Message, cut};
 
-/// Longest content of a message that Discord takes, in characters, less what is around the text.
+/// Discord's content limit in characters, minus room for the surrounding markup.
 const DISCORD: usize = 1_800;
-/// Longest text in one block that Slack shows whole.
+/// The longest block that Slack shows without truncation.
 const SLACK: usize = 3_000;
-/// Longest body that ntfy shows; a longer one becomes a file.
+/// The longest body that ntfy shows inline; a longer one becomes an attachment.
 const NTFY: usize = 4_000;
 
-/// What is posted.
+/// An HTTP request to a webhook.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Post {
-    /// What is added to the path of the address.
+    /// A suffix for the URL's path.
     pub(crate) path: &'static str,
     pub(crate) headers: Vec<(&'static str, String)>,
     pub(crate) body: String,
 }
 
 impl Post {
-    /// The message in the form of a receiver, whose address has `path`.
+    /// Formats the message for a receiver whose URL has `path`.
     pub(crate) fn new(
         kind: ReceiverType,
         path: &str,
@@ -34,14 +34,15 @@ impl Post {
         let bearer = token.map(|token| ("authorization", format!("Bearer {token}")));
         match kind {
             ReceiverType::Slack => {
-                // Mattermost and Rocket.Chat have their webhooks below `/hooks/`, Slack below `/services/`.
+                // Mattermost and Rocket.Chat have their webhooks under `/hooks/`, Slack under
+                // `/services/`.
                 let escape = if path.contains("/hooks/") { without_tags } else { escaped };
                 let text = format!("*{}*\n{}", escape(title), escape(&block(text, SLACK)));
                 Self { path: "", headers: vec![json], body: json!({ "text": text }).to_string() }
             }
             ReceiverType::Discord => {
                 let content = format!("**{}**\n{}", plain(title), block(text, DISCORD));
-                // Whatever a reason says, nobody is called by it.
+                // Disable mentions, whatever the text contains.
                 let body = json!({ "content": content, "allowed_mentions": { "parse": [] } });
                 Self { path: "", headers: vec![json], body: body.to_string() }
             }
@@ -65,7 +66,7 @@ impl Post {
                 let key = ("x-gotify-key", token.unwrap_or_default().to_owned());
                 Self { path: "message", headers: vec![json, key], body: body.to_string() }
             }
-            // Mail has a way of its own.
+            // Mail is sent by `mail.rs` and never reaches this code.
             ReceiverType::Webhook | ReceiverType::Mail => {
                 let headers = [json].into_iter().chain(bearer).collect();
                 Self { path: "", headers, body: data.to_string() }
@@ -74,23 +75,23 @@ impl Post {
     }
 }
 
-/// Text that is shown as it is.
+/// Wraps text in a code block, truncated to `most` bytes.
 fn block(text: &str, most: usize) -> String {
     format!("```\n{}\n```", plain(&cut(text, most)))
 }
 
-/// Text that ends no block.
+/// Replaces backticks, so that the text cannot close a code block.
 fn plain(text: &str) -> String {
     text.replace('`', "'")
 }
 
-/// The three characters that mean something to Slack everywhere.
+/// Escapes the three characters that are special in all Slack text.
 fn escaped(text: &str) -> String {
     text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;")
 }
 
-/// Mattermost shows entities in a code block literally, yet understands tags such as `<!channel>`: the character that
-/// begins one is replaced by a similar one.
+/// Replaces `<` with a lookalike. Mattermost shows entities in a code block literally, but still
+/// interprets tags such as `<!channel>`.
 fn without_tags(text: &str) -> String {
     text.replace('<', "\u{2039}")
 }

@@ -1,15 +1,19 @@
-//! Alerts: what is wrong, and who is told of it.
+//! Alerts: detects problems in the cluster and notifies receivers.
 //!
-//! Start reading at [`Alerting`]. On the node that leads, `controller.rs` looks at the keyspace; what is wrong there
-//! says `condition.rs`, which alerts begin and end and who does not know yet says `book.rs`, what a message says is in
-//! `message.rs` and `form.rs`: all pure functions of data and time. `deliver.rs` and `mail.rs` bring it to its receiver.
+//! Start reading at [`Alerting`]. On the leader, `controller.rs` watches the keyspace and calls
+//! pure functions of state and time: `condition.rs` finds problems, `book.rs` fires and resolves
+//! alerts and tracks notifications, and `message.rs` and `form.rs` format them. `deliver.rs` and
+//! `mail.rs` send them.
 //!
-//! Not here: where alerts are read (`smr-control`), who leads (`smr-leader`).
+//! Listing alerts is in `smr-control`, and leadership in `smr-leader`.
 //!
-//! Invariants: that a message is about to be sent is stored before it is sent, so that whoever leads next can tell the
-//! end of everything whose begin may have been told; a message may come twice, but not never; nothing is queued, each
-//! message is made of what is stored when it is sent; no address, token or password is in a state, an error or a line of
-//! the log.
+//! Invariants:
+//!
+//! - The intent to send is persisted first, so the next leader can send the resolution of every
+//!   alert that may have been announced.
+//! - Delivery is at least once: a message may be duplicated.
+//! - Nothing is queued; each message is built from the stored state when it is sent.
+//! - No URL, token or password appears in a status, an error or the log.
 
 mod book;
 mod condition;

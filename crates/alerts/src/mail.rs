@@ -1,4 +1,4 @@
-//! Messages as mail, over SMTP with TLS.
+//! Sends messages by SMTP with TLS.
 
 use std::{
     hash::{BuildHasher as _, RandomState},
@@ -28,16 +28,16 @@ use crate::{
     message::Message,
 };
 
-/// Port of mail servers for users.
+/// The submission port, with STARTTLS.
 const SUBMISSION: u16 = 587;
-/// The same with TLS from the first byte.
+/// The submission port with implicit TLS.
 const SUBMISSIONS: u16 = 465;
-/// Port of mail servers for their own machine.
+/// The port of a mail server on the local machine.
 const LOCAL: u16 = 25;
-/// Time for the answer to `QUIT`, which does not change the result.
+/// The timeout for the reply to `QUIT`, which does not affect the result.
 const QUIT: Duration = Duration::from_secs(1);
 
-/// Sends a message to everybody the receiver names, within `limit`.
+/// Sends a message to all recipients of the receiver within `limit`.
 pub(crate) async fn send(
     receiver: &Receiver,
     server: &Url,
@@ -58,7 +58,7 @@ pub(crate) async fn send(
     let tls = || tls().map_err(|error| Failure::refused(format!("TLS: {}", cause(&error))));
     let (tls, port) = match server.scheme() {
         "smtps" => (Tls::Wrapper(tls()?), SUBMISSIONS),
-        // The mail server of this machine has seldom a certificate, and nothing leaves the machine.
+        // A local mail server rarely has a certificate, and the traffic stays on the machine.
         "smtp" if is_loopback(server) && authorities.is_none() => (Tls::None, LOCAL),
         "smtp" => (Tls::Required(tls()?), SUBMISSION),
         _ => return Err(Failure::refused("its address is not one; write `smtp://...`")),
@@ -68,7 +68,8 @@ pub(crate) async fn send(
     let (deadline, seconds) = (Instant::now() + limit, limit.as_secs());
     let text = mail.formatted();
     let prepared = timeout_at(deadline, async {
-        // Some relays close the connection on the default, a loopback address.
+        // Some relays close the connection if the greeting has the default name, a loopback
+        // address.
         let domain = mail.envelope().from().and_then(qualified_domain);
         let hello = domain.map(ClientId::Domain).unwrap_or_default();
         let mut connection = connect((host, server.port().unwrap_or(port)), tls, &hello).await?;
@@ -82,8 +83,9 @@ pub(crate) async fn send(
         .await
         .map_err(|_| Failure::refused(format!("no answer within {seconds} s")))?
         .map_err(|error| Failure::refused(describe(&error)))?;
-    // A server that scans mail before it answers delivers it even if the client is gone: each retry would be a duplicate.
-    // The library's transport does not tell in which step time ran out, so the steps are taken here.
+    // A server that scans mail before replying delivers it even if the client has gone, so each
+    // retry would be a duplicate. The library's transport does not report which step timed out, so
+    // the steps are run here.
     let Ok(answer) = timeout_at(deadline, connection.message(&text)).await else {
         return Ok(format!("sent, but not confirmed within {seconds} s"));
     };
@@ -114,7 +116,7 @@ async fn connect(
     Ok(connection)
 }
 
-/// Names sender and recipients; after that the server expects `text`.
+/// Sends the sender, the recipients and `DATA`; the server then expects `text`.
 async fn send_envelope(
     connection: &mut AsyncSmtpConnection,
     envelope: &Envelope,
@@ -141,13 +143,14 @@ fn describe(error: &SmtpError) -> String {
     }
 }
 
-/// The domain of an address in ASCII, if it is fully qualified; strict servers refuse a greeting with any other.
+/// Returns the ASCII domain of an address if it is fully qualified. Strict servers reject a
+/// greeting with any other.
 fn qualified_domain(address: &Address) -> Option<String> {
     let url = Url::parse(&format!("https://{}", address.domain())).ok()?;
     url.domain().filter(|domain| domain.contains('.')).map(str::to_owned)
 }
 
-/// A unique `Message-ID`. Gmail refuses mail without one, and not every relay adds it.
+/// Generates a unique `Message-ID`. Gmail rejects mail without one, and not every relay adds it.
 fn message_id(from: &Address) -> String {
     let time = Timestamp::now().as_second();
     let random = RandomState::new().hash_one(time);

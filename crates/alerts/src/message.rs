@@ -1,4 +1,4 @@
-//! What a message says, as a function of what is to be told.
+//! Builds the text of a notification.
 
 use std::fmt::Write as _;
 
@@ -7,28 +7,28 @@ use smr_wire::Alert;
 
 use crate::{book::News, condition::minute};
 
-/// Alerts that are written out; the others are counted.
+/// The maximum number of alerts described in the text; the rest are only counted.
 const SHOWN: usize = 10;
-/// Alerts that programs are given.
+/// The maximum number of alerts in the JSON payload.
 const LISTED: usize = 100;
-/// Characters of a reason.
+/// The maximum length of a reason, in bytes.
 const REASON: usize = 300;
 
-/// A message to people, in the plain form that all others are made of.
+/// A notification in plain form, from which all receiver formats are derived.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Message {
-    /// One line.
+    /// A one-line summary.
     pub(crate) title: String,
-    /// Lines with everything there is to know, and what to do.
+    /// The details and suggested commands.
     pub(crate) text: String,
-    /// Whether something is wrong, and not only over.
+    /// Whether any alert fired, as opposed to only resolved.
     pub(crate) is_bad: bool,
-    /// The same for programs.
+    /// The same content as JSON.
     pub(crate) data: Value,
 }
 
 impl Message {
-    /// Tells news; `node` is the one that sends them.
+    /// Builds the message for these notifications. `node` is the sender.
     pub(crate) fn new(news: &News, node: &str) -> Self {
         let News { begun, ended } = news;
         let title = match (begun.as_slice(), ended.as_slice()) {
@@ -64,7 +64,7 @@ impl Message {
         Self { title, text, is_bad: !begun.is_empty(), data }.signed(node)
     }
 
-    /// Says that messages arrive.
+    /// Builds a test message.
     pub(crate) fn test(receiver: &str, node: &str) -> Self {
         let title = "smr: a test message".to_owned();
         let text = format!("Alerts arrive here, at the receiver `{receiver}`. Nothing is wrong.\n");
@@ -94,13 +94,13 @@ fn more(text: &mut String, all: usize) {
     }
 }
 
-/// One line, and not a long one.
+/// Collapses a reason to one line and truncates it.
 fn short(reason: &str) -> String {
     let line = reason.split_whitespace().collect::<Vec<_>>().join(" ");
     cut(&line, REASON)
 }
 
-/// At most so many bytes, whole characters.
+/// Truncates text to at most `most` bytes, on a character boundary.
 pub(crate) fn cut(text: &str, most: usize) -> String {
     const REST: &str = " ...";
     if text.len() <= most {

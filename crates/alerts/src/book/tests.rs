@@ -1,4 +1,4 @@
-//! Histories of trouble, with leaders that die and receivers that do not answer.
+//! Tests of alert histories with leader crashes and unresponsive receivers.
 
 use proptest::prelude::*;
 
@@ -45,7 +45,7 @@ impl Story {
         wake.map(|wake| wake.as_second() - at(0).as_second())
     }
 
-    /// Sends what there is to `ops`: how many begin and how many end.
+    /// Sends the pending notifications to `ops`. Returns the numbers of fired and resolved alerts.
     fn send(&mut self, second: i64) -> (usize, usize) {
         let news = self.book.news("ops");
         self.book.sending("ops", &news, at(second));
@@ -92,7 +92,7 @@ fn what_is_short_is_never_told_and_what_waits_has_more_time() {
 fn what_comes_and_goes_is_told_ever_less() {
     let mut it = Story::new();
     let mut messages = 0;
-    // Two minutes of trouble, two minutes of peace, for a day.
+    // Alternate two minutes of failure and two minutes of health, for a day.
     for second in (0..24 * 3600).step_by(10) {
         let objects: &[&str] = if second % 240 < 120 { &["a"] } else { &[] };
         it.look(second, objects);
@@ -131,12 +131,12 @@ fn a_problem_that_is_over_before_its_message_is_not_sent_unless_it_returns() {
 
 #[derive(Debug, Clone, Copy)]
 enum Step {
-    /// Something is wrong, or is not any more.
+    /// An object starts or stops failing.
     Turn(usize),
     Pass(i64),
-    /// A message goes out; what becomes of it, and whether it arrived.
+    /// A message is sent: its reported outcome, and whether it arrived.
     Send(Delivery, bool),
-    /// The leader dies while a message is on its way; whether it arrived.
+    /// The leader crashes while sending; the flag is whether the message arrived.
     Die(bool),
 }
 
@@ -152,14 +152,14 @@ fn step() -> impl Strategy<Value = Step> {
 }
 
 proptest! {
-    /// Whatever happens: in the end a receiver believes what is so, and hears nothing twice without a reason.
+    /// In any history, the receiver ends up with the true state and gets no unjustified duplicates.
     #[test]
     fn nothing_is_forgotten_and_nothing_repeated(steps in proptest::collection::vec(step(), 0..60)) {
         const OBJECTS: [&str; 3] = ["a", "b", "c"];
         let mut it = Story::new();
         let mut stored: BTreeMap<String, Alert> = BTreeMap::new();
         let mut is_wrong = [false; 3];
-        // What the receiver believes, and how often it was told what it knew.
+        // The receiver's view of each alert, and the number of duplicates it got.
         let mut believed: BTreeMap<String, bool> = BTreeMap::new();
         let (mut repeated, mut excused) = (0, 0);
         let mut now = 0;
@@ -174,7 +174,7 @@ proptest! {
             match step {
                 Step::Turn(index) => is_wrong[index] = !is_wrong[index],
                 Step::Pass(seconds) => {
-                    // As the driver: it looks when it wanted to be woken.
+                    // Like the driver, evaluate at the requested wakeup time.
                     let end = now + seconds;
                     while now < end {
                         let objects: Vec<&str> =

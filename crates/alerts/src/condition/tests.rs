@@ -1,4 +1,4 @@
-//! What is trouble, and what is not.
+//! Tests of which states cause alerts.
 
 use serde_json::json;
 use smr_model::{ObjectKey, Reason, ReplicaKey, Rollout};
@@ -175,7 +175,8 @@ fn at(second: i64) -> Timestamp {
     now() + jiff::SignedDuration::from_secs(second)
 }
 
-/// The messages of 20 minutes with the default timing, given the cluster at each second.
+/// Returns the messages sent during 20 minutes with the default timing, given the cluster state at
+/// each second.
 fn messages(cluster: impl Fn(i64) -> View) -> Vec<String> {
     let [after, waiting, quiet] = [10, 60, 60].map(std::time::Duration::from_secs);
     let timing = Timing { after, waiting, quiet };
@@ -190,7 +191,7 @@ fn messages(cluster: impl Fn(i64) -> View) -> Vec<String> {
     sent
 }
 
-/// A rollout of `shop/web` to generation 2, and crashing replicas of these generations.
+/// Returns a rollout of `shop/web` to generation 2, with crashing replicas of these generations.
 fn changing(state: RolloutState, generations: &[u64]) -> View {
     let crashing = |(index, &generation)| ReplicaStatus {
         generation,

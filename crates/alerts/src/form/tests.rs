@@ -1,4 +1,4 @@
-//! What each receiver is sent.
+//! Tests of the request sent to each type of receiver.
 
 use serde_json::Value;
 

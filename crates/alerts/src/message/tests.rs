@@ -1,4 +1,4 @@
-//! What people read.
+//! Tests of the message text.
 
 use std::collections::BTreeMap;
 

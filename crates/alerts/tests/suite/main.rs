@@ -1,4 +1,4 @@
-//! Alerts over a real store, told to servers that the tests start on loopback.
+//! Tests of alerts on a real store, delivered to mock servers on loopback.
 
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 

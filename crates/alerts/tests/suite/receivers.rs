@@ -1,4 +1,4 @@
-//! Every kind of receiver gets a message, and says when it does not.
+//! Tests that each type of receiver gets a message and that failures are reported.
 
 use smr_control::Actor;
 use smr_pki::Role;
@@ -48,7 +48,7 @@ async fn every_webhook_gets_its_form() {
 
 #[tokio::test]
 async fn a_refusal_is_told_without_address_or_token() {
-    // As some servers do, this one says which path it does not know.
+    // Like some real servers, this one echoes the unknown path.
     let (address, _received) = web(|request| {
         let path = request.split(' ').nth(1).unwrap_or_default();
         let text = if path.contains("plain") { "no_service" } else { path };
@@ -106,7 +106,7 @@ async fn mail_is_sent_with_every_encryption_and_never_without_the_one_that_is_as
         for text in wanted {
             assert!(mail.contains(text), "{text}: {mail}");
         }
-        // Without encryption where it is wanted, and with a certificate that nobody trusts.
+        // Delivery fails if required encryption is missing or the certificate is untrusted.
         let other = node.alerting(&config(if is_plain { &trust } else { "" })).test().await;
         if is_plain || encryption == Encryption::Tls {
             assert!(!other.answers[0].ok, "{:?}", other.answers);

@@ -1,4 +1,4 @@
-//! A web server and a mail server that note what they are sent, and a node's object API.
+//! Test fixtures: web and mail servers that record what they receive, and a node's object API.
 
 use std::{net::SocketAddr, sync::Arc, time::Duration};
 
@@ -20,26 +20,26 @@ use tokio::{
 };
 use tokio_rustls::TlsAcceptor;
 
-/// How long anything may take.
+/// The timeout for expected events.
 const PATIENCE: Duration = Duration::from_secs(30);
 const DAY: Duration = Duration::from_hours(24);
 
-/// What a server was sent.
+/// The messages that a server received.
 pub(crate) struct Received(mpsc::UnboundedReceiver<String>);
 
 impl Received {
-    /// The next request or mail, with all its lines.
+    /// Returns the next request or mail in full.
     pub(crate) async fn next(&mut self) -> String {
         timeout(PATIENCE, self.0.recv()).await.expect("a message comes").expect("the server runs")
     }
 
-    /// Whether there is none that was not looked at.
+    /// Returns whether there is no unread message.
     pub(crate) fn is_empty(&mut self) -> bool {
         self.0.try_recv().is_err()
     }
 }
 
-/// A web server that answers each request, given whole, by a function of it.
+/// Starts a web server that computes each response from the full request.
 pub(crate) async fn web(
     answer: impl Fn(&str) -> String + Send + Sync + 'static,
 ) -> (SocketAddr, Received) {
@@ -76,7 +76,7 @@ pub(crate) async fn web(
     (address, Received(received))
 }
 
-/// An answer with this status and text.
+/// Builds an HTTP response with this status and body.
 pub(crate) fn answer(status: &str, text: &str) -> String {
     format!(
         "HTTP/1.1 {status}\r\ncontent-length: {}\r\nconnection: close\r\n\r\n{text}",
@@ -84,7 +84,7 @@ pub(crate) fn answer(status: &str, text: &str) -> String {
     )
 }
 
-/// How a mail server is encrypted.
+/// The TLS mode of a mail server.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Encryption {
     None,
@@ -92,7 +92,7 @@ pub(crate) enum Encryption {
     Tls,
 }
 
-/// A mail server, and the certificate to trust for it.
+/// Starts a mail server. Also returns the certificate to trust for it.
 pub(crate) async fn mail(encryption: Encryption) -> (SocketAddr, Received, String) {
     let now = jiff::Timestamp::now();
     let authority = Authority::create(DAY, now).unwrap();
@@ -133,7 +133,7 @@ pub(crate) async fn mail(encryption: Encryption) -> (SocketAddr, Received, Strin
     (address, Received(received), authority.certificate_pem())
 }
 
-/// What is said before the encryption begins.
+/// Handles the plaintext exchange before STARTTLS.
 async fn plain_part(stream: &mut (impl AsyncRead + AsyncWrite + Unpin)) {
     let mut stream = BufReader::new(stream);
     stream.write_all(b"220 mail ready\r\n").await.unwrap();
@@ -149,7 +149,7 @@ async fn plain_part(stream: &mut (impl AsyncRead + AsyncWrite + Unpin)) {
     }
 }
 
-/// Takes one mail; the lines of the client are what was received.
+/// Receives one mail and records the client's lines.
 async fn session(
     stream: impl AsyncRead + AsyncWrite + Unpin,
     sender: mpsc::UnboundedSender<String>,
@@ -192,7 +192,7 @@ async fn session(
     }
 }
 
-/// A node that leads alone.
+/// The leader of a single-node cluster.
 pub(crate) struct Node {
     pub(crate) control: Control,
     pub(crate) dir: TempDir,
@@ -208,14 +208,14 @@ impl Node {
         Self { control: Control::new(store, DataKey::from_bytes(&[7; 32]), options), dir }
     }
 
-    /// Alerts as `smr.toml` with these lines says.
+    /// Creates the alerting service from these lines of `smr.toml`.
     pub(crate) fn alerting(&self, config: &str) -> Alerting {
         let host = Host { hostname: "box".to_owned(), home: "/root".into() };
         let config = Config::parse(config, "smr.toml", &host).unwrap_or_else(|it| panic!("{it}"));
         Alerting::new(self.control.clone(), config.alerts)
     }
 
-    /// A file with a text; its path.
+    /// Writes a file and returns its path.
     pub(crate) fn file(&self, name: &str, text: &str) -> String {
         let path = self.dir.path().join(name);
         std::fs::write(&path, text).unwrap();

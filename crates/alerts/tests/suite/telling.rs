@@ -1,4 +1,5 @@
-//! A leader tells what begins and what ends, and the next one goes on.
+//! Tests that a leader sends notifications for fired and resolved alerts, and that its successor
+//! continues.
 
 use std::sync::{
     Arc,
@@ -14,7 +15,7 @@ use tokio::task::JoinHandle;
 
 use crate::servers::{Node, answer, web};
 
-/// Replicas of `shop/web` are in a state.
+/// Reports replicas of `shop/web` in a state.
 async fn report(node: &Node, replicas: u32, state: ReplicaState) {
     let status = |index| {
         let key = ReplicaKey::new("shop", "web", index);
