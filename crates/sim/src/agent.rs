@@ -1,5 +1,5 @@
-//! The agent of one node: drives the product's replica controller, as `smr-agent` does, with what is applied here, the simulated
-//! engine and simulated time.
+//! A simulated agent. Like `smr-agent`, it drives the real replica controller, but with the
+//! simulated keyspace, engine and clock.
 
 mod reporter;
 
@@ -21,14 +21,14 @@ use crate::{
     mirror::Mirror,
 };
 
-/// How long a returning node waits to hear what it missed.
+/// How long a restarted node waits to catch up.
 const CATCH_UP: Ms = 3000;
-/// Time between two looks at everything.
+/// The interval between full resyncs.
 const RESYNC: Ms = 30_000;
-/// Time between two attempts to reach an engine that does not answer.
+/// The retry interval for an unreachable engine.
 const RETRY: Ms = 500;
 
-/// Volumes of a replica that this node is about to use.
+/// A claim on the volumes of a replica that this node is about to use.
 #[derive(Debug, Clone)]
 pub(crate) struct Claim {
     pub(crate) key: ReplicaKey,
@@ -40,25 +40,27 @@ pub(crate) struct Claim {
 pub(crate) struct Agent {
     me: u64,
     controller: Controller<Mirror>,
-    /// The copy may be old: nothing is begun before that is known, or this moment.
+    /// The deadline for catching up. Until the local copy is known to be current, or until this
+    /// time, no action starts.
     pub(crate) behind: Option<Ms>,
-    /// Numbers of jobs so far, and the job under way for each replica.
+    /// The last job number (`jobs`) and the job in progress for each replica (`busy`).
     jobs: u64,
     busy: BTreeMap<ReplicaKey, (u64, ActionKind)>,
-    /// A list of the engine's on its way here, with the count of changes from before it.
+    /// A container list in flight from the engine, with the change counter from when it was
+    /// requested.
     list: Option<(u64, Vec<ListedContainer>)>,
     list_at: Ms,
     resync_at: Ms,
-    /// What is to be written down before a container may start.
+    /// Claims that must be persisted before a container may start.
     claims: Vec<Claim>,
-    /// Volumes that are searched, and the revision up to which a look answers.
+    /// The volumes being searched for, and the revision that the result covers.
     search: Option<(BTreeSet<String>, u64)>,
     pub(crate) reporter: Reporter,
     endpoints: Endpoints,
     local_endpoints: LocalEndpoints,
 }
 
-/// Everything the controller has to know, and the revision of that.
+/// Reads the controller's full input and its revision.
 fn read_all(view: &MemoryView) -> (u64, Vec<KeyValue>) {
     let (mut revision, mut kvs) = (0, Vec::new());
     for prefix in PREFIXES {
@@ -71,7 +73,7 @@ fn read_all(view: &MemoryView) -> (u64, Vec<KeyValue>) {
 }
 
 impl Agent {
-    /// Begins with what is stored.
+    /// Creates the agent from the stored state.
     pub(crate) fn new(me: u64, now: Ms, view: &MemoryView, mirror: &Mirror) -> Self {
         let (revision, kvs) = read_all(view);
         let controller = Controller::new(me, &format!("n{me}"), revision, &kvs, mirror);
@@ -97,25 +99,25 @@ impl Agent {
         }
     }
 
-    /// The copy was replaced by a newer one.
+    /// Reloads after the local copy was replaced by a snapshot.
     pub(crate) fn reload(&mut self, view: &MemoryView, mirror: &Mirror) {
         let (revision, kvs) = read_all(view);
         self.controller.load(revision, &kvs, mirror);
         self.endpoints.replace(revision, &kvs);
     }
 
-    /// The keyspace changed.
+    /// Applies keyspace changes.
     pub(crate) fn changed(&mut self, revision: u64, events: &[Event], mirror: &Mirror) {
         self.controller.changed(revision, events, mirror);
         self.endpoints.apply(revision, events);
     }
 
-    /// The replicas that this node sends connections to.
+    /// Returns the endpoints that this node sends connections to.
     pub(crate) fn endpoints(&self) -> impl Iterator<Item = Endpoint<'_>> {
         self.endpoints.all(&self.local_endpoints)
     }
 
-    /// Time passed.
+    /// Advances the agent's timers and reconciles.
     pub(crate) fn tick(
         &mut self,
         clock: Timestamp,
@@ -160,7 +162,7 @@ impl Agent {
         }
     }
 
-    /// Says which volumes the engine has, and whether those that are searched have data.
+    /// Reports the engine's volumes, and whether the searched ones contain data.
     fn list_volumes(
         &mut self,
         searched: &BTreeSet<String>,
@@ -176,14 +178,14 @@ impl Agent {
         self.reporter.list_volumes(NodeVolumes { revision, volumes: volumes.collect() });
     }
 
-    /// Hears what the engine tells of.
+    /// Passes the engine's events to the controller.
     fn observe(&mut self, engine: &mut Engine) {
         for event in std::mem::take(&mut engine.events) {
             self.controller.container_changed(&event);
         }
     }
 
-    /// Asks the engine for all containers; the answer is there with the next tick.
+    /// Requests the container list from the engine; it arrives on the next tick.
     fn list(&mut self, engine: &Engine, cx: &Context<'_>) {
         if !engine.up {
             self.list_at = cx.now + RETRY;
@@ -248,7 +250,7 @@ impl Agent {
                 self.list_at = self.list_at.min(cx.now + delay);
             }
             Command::FindVolumes { volumes, revision } => self.search = Some((volumes, revision)),
-            // There are no networks here.
+            // Networks are not simulated.
             Command::Join { .. }
             | Command::MakeRoutes(_)
             | Command::ForgetRoutes(_)
@@ -260,7 +262,7 @@ impl Agent {
         }
     }
 
-    /// The engine did, or did not do, what it was asked to. What it tells of is heard before.
+    /// Handles the result of an engine job, after processing the engine's pending events.
     pub(crate) fn done(
         &mut self,
         key: &ReplicaKey,
@@ -281,12 +283,12 @@ impl Agent {
         self.controller.ended(clock, key, kind, outcome);
     }
 
-    /// What is to be written down.
+    /// Takes the claims that need to be persisted.
     pub(crate) fn take_claims(&mut self) -> Vec<Claim> {
         std::mem::take(&mut self.claims)
     }
 
-    /// What came of a claim: all that is known of the volumes then, or why not.
+    /// Handles the result of a claim: the replica's volume record, or an error code.
     pub(crate) fn claimed(
         &mut self,
         claim: &Claim,
@@ -309,7 +311,7 @@ pub(crate) fn json<T: serde::Serialize>(value: &T) -> Vec<u8> {
     serde_json::to_vec(value).expect("records are plain data")
 }
 
-/// The mistake: a name is taken for a label.
+/// Derives a replica from a container name, for the injected bug that ignores labels.
 fn by_name(name: &str) -> Option<ReplicaKey> {
     let [group, object, index] = name.split('-').collect::<Vec<_>>().try_into().ok()?;
     Some(ReplicaKey::new(group, object, index.parse().ok()?))

@@ -1,42 +1,44 @@
-//! Deliberate mistakes, to see that the simulator finds them.
+//! Injected bugs, which verify that the simulator's checks detect them.
 
-/// A mistake in a driver, or in what a real function is told.
+/// A bug injected into a driver or into the input of real code.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Bug {
-    /// Votes and entries are acknowledged before they are on the disk.
+    /// Votes and entries are acknowledged before they are synced to disk.
     SkipSync,
-    /// The leader decides on nodes as they were when its term began.
+    /// The leader decides using the node state from the start of its term.
     StaleView,
-    /// Controllers of a leader go on after its term, and their writes are passed on to the next one.
+    /// A leader's controllers keep running after its term, and their writes are forwarded to the
+    /// next leader.
     NoFence,
-    /// An agent goes on with a replica that is assigned to another node.
+    /// An agent keeps running a replica that was reassigned to another node.
     IgnoreMove,
-    /// An agent misses some changes of assignments and never reads anew.
+    /// An agent misses some assignment changes and never resyncs.
     LostWatch,
-    /// What comes from another node is started before that one let go of it.
+    /// A moved replica starts before its previous node has released it.
     NoWait,
-    /// An agent takes every container with a name like ours for its own.
+    /// An agent treats every container with a matching name as its own.
     ForgetOwnership,
-    /// A read is answered by whoever believes to lead.
+    /// A node that believes it is the leader serves reads without confirming a quorum.
     ReadWithoutQuorum,
-    /// Followers take entries without looking whether theirs fit before them.
+    /// Followers append entries without checking that the preceding entry matches.
     NoLogMatching,
-    /// A leader without a link to a node that others reach leads on.
+    /// A leader that cannot reach a node that others reach does not transfer leadership.
     KeepLead,
-    /// Replicas leave their data behind.
+    /// Replicas move without their data.
     LeaveData,
-    /// A leader makes way for whoever reaches a node that it does not, and perhaps others not.
+    /// A leader transfers leadership to any node that reaches a node it cannot, even if that
+    /// candidate misses others.
     AnyRival,
-    /// Nodes do not say which volumes their engines have.
+    /// Nodes do not report their engine's volumes.
     HideVolumes,
-    /// A container gets its signal before the other nodes have stopped leading to it.
+    /// A container is signalled before other nodes have stopped routing to it.
     StopAtOnce,
     /// A node announces a container as soon as it has an address.
     ServeUnready,
 }
 
 impl Bug {
-    /// All of them.
+    /// All bugs.
     pub const ALL: [Self; 15] = [
         Self::SkipSync,
         Self::StaleView,

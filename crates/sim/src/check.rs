@@ -1,60 +1,62 @@
-//! What must hold, by name.
+//! The names of the invariants.
 
 use std::fmt;
 
-/// Something that must hold.
+/// An invariant that the simulator checks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Check {
     /// A term has one leader.
     OneLeader,
-    /// Who leads has every committed entry.
+    /// A leader has every committed entry.
     LeaderHasAll,
     /// A deposed leader commits nothing.
     DeposedCommitsNothing,
-    /// An entry once committed stays what it is.
+    /// A committed entry never changes.
     CommittedStays,
     /// An acknowledged write is a committed entry.
     AcknowledgedStays,
-    /// When a link of the leader is cut for long, a node comes to lead that reaches everybody.
+    /// When one of the leader's links is cut for long, a node that reaches all others becomes
+    /// leader.
     LeaderReachesAll,
-    /// The lead stays where it is while no other node reaches more: else it would go round.
+    /// Leadership does not move unless another node reaches more nodes; otherwise it would
+    /// circulate.
     LeadStays,
-    /// Copies are the same at the same index.
+    /// All copies are identical at the same index.
     CopiesAgree,
-    /// Assignments are written by the leader of the term alone.
+    /// Only the leader of the term writes assignments.
     LeaderAssigns,
-    /// Nothing new is assigned to a node that takes nothing.
+    /// Nothing new is assigned to a node that is not schedulable.
     FitNodesOnly,
-    /// A replica with data starts only where they are.
+    /// A replica with data starts only on the node that has the data.
     DataStays,
-    /// What is counted in a volume goes on, whatever the object is called that uses it.
+    /// A counter in a volume continues, whatever the object that uses the volume is called.
     CountersGoOn,
-    /// Where the old has to stop first nothing is made while another node is known to run it.
+    /// With stop-first, no container is created while another node is known to run the replica.
     StopFirst,
-    /// A connection to a service meets a replica that is ready, and not being stopped.
+    /// A connection to a service reaches a replica that is ready and not being stopped.
     ConnectionsMeetReady,
     /// Containers carry the label of the node they are on.
     OwnLabels,
-    /// Containers of others are left alone.
+    /// Containers that smr does not own are never touched.
     OthersAreLeftAlone,
-    /// In the end every member runs and has everything.
+    /// Eventually every member is running and has applied all entries.
     ClusterIsWhole,
-    /// In the end every rollout is over, or rests with a reason.
+    /// Eventually every rollout has finished or is halted with a reason.
     RolloutsEnd,
-    /// In the end every replica that is wanted is assigned and runs once, as its status says.
+    /// Eventually every desired replica is assigned and runs exactly once, as its status reports.
     WantedRuns,
-    /// In the end nothing else is assigned, runs, or is said to.
+    /// Eventually nothing else is assigned, running or reported.
     NothingElseRuns,
-    /// What users read and wrote has an order.
+    /// The users' reads and writes are linearizable.
     UsersSeeOneOrder,
 }
 
-/// Something that does not hold.
+/// A violated invariant.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Failure {
-    /// What should.
+    /// The invariant.
     pub check: Check,
-    /// What happened.
+    /// A description of the violation.
     pub what: String,
 }
 

@@ -1,4 +1,4 @@
-//! What must hold of the whole world: after every step, and when everything has settled.
+//! Global invariants, checked after every step and after the cluster has settled.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,12 +18,12 @@ use crate::{
 
 /// Simulated time after which everything must have settled.
 const PATIENCE: Ms = 1_200_000;
-/// Steps between two comparisons of whole copies.
+/// The number of steps between full comparisons of the copies.
 const COMPARE: u64 = 100;
 
 impl World {
-    /// A node begins to make a container: under stop-first no other node has one, as far as this node
-    /// was told.
+    /// Checks when a node starts creating a container that, under stop-first, no other node is
+    /// known to run the replica.
     pub(crate) fn check_begin(&mut self, id: u64, key: &ReplicaKey, generation: u64) {
         let Some(node) = self.nodes.get(&id) else { return };
         let mirror = &node.mirror;
@@ -48,7 +48,7 @@ impl World {
         }
     }
 
-    /// After every step.
+    /// Runs the checks that apply after every step.
     pub(crate) fn check_step(&mut self) {
         for node in self.nodes.values() {
             if !node.engine.others_are_there() {
@@ -73,7 +73,7 @@ impl World {
         }
     }
 
-    /// Copies of the same age are the same, byte by byte.
+    /// Checks that copies at the same index are byte-identical.
     fn compare_copies(&mut self) {
         let mut known: BTreeMap<u64, u64> = BTreeMap::new();
         for node in self.nodes.values().filter(|it| it.up) {
@@ -84,7 +84,7 @@ impl World {
         }
     }
 
-    /// Repairs everything and waits until it is as it should be.
+    /// Repairs all faults and waits for the cluster to converge.
     pub(crate) fn settle(&mut self) {
         self.repair_all();
         let end = self.now + PATIENCE;
@@ -117,7 +117,7 @@ impl World {
         }
     }
 
-    /// What is not yet as it should be.
+    /// Returns the first way in which the cluster has not converged yet.
     fn unsettled(&self) -> Option<Failure> {
         let fails = |what: String| Some(Failure { check: Check::ClusterIsWhole, what });
         let leader = self.nodes.values().filter(|it| it.up && it.raft.is_leader());
@@ -162,7 +162,7 @@ impl World {
             .or_else(|| self.wrong_endpoints(&mirror))
     }
 
-    /// What is not as an object says.
+    /// Returns the first way in which an object has not reached its desired state.
     fn object_unsettled(
         &self,
         object: &Object,
@@ -224,7 +224,7 @@ impl World {
         None
     }
 
-    /// What runs, or is said to, and should not.
+    /// Returns the first assignment, status or container that should not exist.
     fn too_much(&self, mirror: &Mirror, members: &BTreeSet<u64>) -> Option<Failure> {
         let fails = |what: String| Some(Failure { check: Check::NothingElseRuns, what });
         for (key, (it, _)) in &mirror.assignments {
@@ -262,7 +262,7 @@ impl World {
     }
 }
 
-/// Whether the data of a replica are on another node, which cannot take it now.
+/// Returns whether a replica's data is on another node that cannot take the replica now.
 fn waits_for_data(key: &ReplicaKey, id: u64, spec: &ContainersSpec, mirror: &Mirror) -> bool {
     let unused = mirror.assignments.get(key).map(|(it, _)| &it.unused_volumes);
     let mut claimed = mirror.located.values().flat_map(|(it, _)| &it.volumes);
@@ -270,7 +270,8 @@ fn waits_for_data(key: &ReplicaKey, id: u64, spec: &ContainersSpec, mirror: &Mir
         || claimed.any(|it| it.node != id && unused.is_some_and(|all| all.contains(&it.source)))
 }
 
-/// Whether a replica may go on where it was: what takes its place elsewhere cannot become ready.
+/// Returns whether a replica may keep running on its previous node because its replacement cannot
+/// become ready.
 fn may_stay(key: &ReplicaKey, mirror: &Mirror) -> bool {
     let Some((it, _)) = mirror.assignments.get(key).filter(|(it, _)| it.node.is_some()) else {
         return false;

@@ -1,7 +1,8 @@
-//! Connections to services: each node's endpoints must lead to ready replicas.
+//! Checks that each node's endpoints point only to ready replicas.
 //!
-//! The product's `smr_endpoints::Endpoints` says where a node sends connections. The wait before a stop is modelled after
-//! `smr-agent` and `smr-network`: a second for the withdrawal to be stored, and another one for the other nodes to apply it.
+//! The real `smr_endpoints::Endpoints` decides where a node sends connections. The wait before a
+//! stop models `smr-agent` and `smr-network`: one second for the withdrawal to be stored, and
+//! another for the other nodes to apply it.
 
 use std::{collections::BTreeSet, net::IpAddr};
 
@@ -16,11 +17,11 @@ use crate::{
     world::{Event, World},
 };
 
-/// Limit of each of the two waits.
+/// The timeout of each of the two waits.
 const PATIENCE: Ms = 1000;
 const POLL: Ms = 20;
 
-/// A stop that waits until no node leads to its containers.
+/// A stop that is waiting until no node routes to its containers.
 #[derive(Debug)]
 pub(crate) struct PendingStop {
     node: u64,
@@ -33,7 +34,7 @@ pub(crate) struct PendingStop {
 }
 
 impl World {
-    /// An agent asks its engine to stop containers.
+    /// Begins a stop that an agent requested from its engine.
     pub(crate) fn begin_stop(&mut self, node: u64, key: ReplicaKey, job: Job) {
         let Some(boot) = self.nodes.get(&node).map(|it| it.boot) else { return };
         let revision = (self.options.bug == Some(Bug::StopAtOnce)).then_some(0);
@@ -69,7 +70,8 @@ impl World {
         self.begin(stop.node, stop.key, stop.job);
     }
 
-    /// No node leads to a container that has never been ready. That one has died, a node can only learn later.
+    /// Checks that no node routes to a container that has never been ready. Routing to one that has
+    /// died is allowed, because nodes learn of that later.
     pub(crate) fn check_connections(&mut self) {
         for client in self.nodes.values().filter(|it| it.up) {
             for endpoint in client.agent.endpoints() {
@@ -85,7 +87,8 @@ impl World {
         }
     }
 
-    /// At rest every member leads to all ready replicas, and to running containers only.
+    /// Checks that, once settled, every member routes to all ready replicas and only to running
+    /// containers.
     pub(crate) fn wrong_endpoints(&self, mirror: &Mirror) -> Option<Failure> {
         let members = || self.nodes.values().filter(|it| mirror.members.contains_key(&it.id));
         let containers = members().flat_map(|it| it.engine.containers.values());

@@ -1,4 +1,5 @@
-//! What everything that happens may use: the time, chance, the judge, and a way out to the world.
+//! The context passed to every event handler: time, randomness, the invariant checker and an
+//! outbox.
 
 use smr_model::ReplicaKey;
 
@@ -13,7 +14,7 @@ use crate::{
     story::Story,
 };
 
-/// What is to happen outside a node.
+/// An effect outside the node.
 #[derive(Debug)]
 pub(crate) enum Out {
     Send {
@@ -21,13 +22,13 @@ pub(crate) enum Out {
         to: u64,
         message: Message,
     },
-    /// The engine of a node is to do something for a replica.
+    /// A job for a node's engine.
     Engine {
         node: u64,
         key: ReplicaKey,
         job: Job,
     },
-    /// The answer to a request of a user.
+    /// The response to a user's request.
     User {
         node: u64,
         request: u64,
@@ -35,7 +36,7 @@ pub(crate) enum Out {
     },
 }
 
-/// What everything that happens may use.
+/// The context of an event handler.
 pub(crate) struct Context<'a> {
     pub(crate) now: Ms,
     pub(crate) random: &'a mut Random,

@@ -1,9 +1,9 @@
-//! Stories in which what happens is chosen, and chance has only the small things.
+//! Scripted scenarios, in which only details such as timing are random.
 
 use crate::{Check, Ms, Options, Report, report, user::UserOperation, world::World};
 
-/// A leader is cut off, another one takes a write, and the old one, which does not know yet, is asked for what
-/// was written. It must not answer.
+/// Partitions the leader, writes through its successor, and then reads from the old leader before
+/// it has noticed. The old leader must not answer.
 pub fn stale_read(options: Options) -> Report {
     let mut world = World::new(Options { nodes: Some(3), steps: 0, ..options });
     let Some(old) = until(&mut world, 60_000, all_vote) else { return lost(world, "no voters") };
@@ -25,7 +25,7 @@ pub fn stale_read(options: Options) -> Report {
     report(world)
 }
 
-/// The disks are slow, and the power of all nodes goes as soon as a write was acknowledged.
+/// Slows the disks and cuts the power of all nodes as soon as a write is acknowledged.
 pub fn power_cut(options: Options) -> Report {
     let mut world = World::new(Options { nodes: Some(3), steps: 0, ..options });
     let Some(leader) = until(&mut world, 60_000, all_vote) else { return lost(world, "no voters") };
@@ -47,8 +47,8 @@ pub fn power_cut(options: Options) -> Report {
     report(world)
 }
 
-/// The link between the leader and one of two others is cut, and a write is made that the other cannot hear of. The
-/// third node reaches both: it has to lead soon, and to go on.
+/// Cuts the link between the leader and one of two followers, then makes a write that this follower
+/// cannot receive. The third node reaches both, so it must become leader soon and remain leader.
 pub fn lost_link(options: Options) -> Report {
     let mut world = World::new(Options { nodes: Some(3), steps: 0, ..options });
     let Some(old) = until(&mut world, 60_000, all_vote) else { return lost(world, "no voters") };
@@ -70,8 +70,8 @@ pub fn lost_link(options: Options) -> Report {
     leads_on(world, new)
 }
 
-/// The leader has no link with one of four nodes, and the voter that could lead instead has none with another one.
-/// Nobody reaches everybody, so that it has to lead on.
+/// In a four-node cluster, cuts the leader's link to one node and the best candidate's link to
+/// another. No candidate reaches all nodes, so the leader must stay.
 pub fn lost_links(options: Options) -> Report {
     let mut world = World::new(Options { nodes: Some(4), steps: 0, ..options });
     let Some(old) = until(&mut world, 60_000, all_vote) else { return lost(world, "no voters") };
@@ -88,7 +88,7 @@ pub fn lost_links(options: Options) -> Report {
     leads_on(world, old)
 }
 
-/// Nobody else is elected for a minute, nor the same node again.
+/// Checks that no election takes place for a minute.
 fn leads_on(mut world: World, id: u64) -> Report {
     let term = world.nodes[&id].raft.term;
     let changed = |world: &World| {
@@ -102,7 +102,7 @@ fn leads_on(mut world: World, id: u64) -> Report {
     report(world)
 }
 
-/// The leader, once all three nodes vote.
+/// Returns the leader once three nodes are voters.
 fn all_vote(world: &World) -> Option<u64> {
     leader(world).filter(|id| {
         let config = &world.nodes[id].raft.config;
@@ -110,7 +110,7 @@ fn all_vote(world: &World) -> Option<u64> {
     })
 }
 
-/// The leader of the newest term.
+/// Returns the leader of the newest term.
 fn leader(world: &World) -> Option<u64> {
     let leaders = world.nodes.values().filter(|it| it.up && it.raft.is_leader());
     leaders.max_by_key(|it| it.raft.term).map(|it| it.id)
@@ -131,7 +131,7 @@ fn until(world: &mut World, long: Ms, mut found: impl FnMut(&World) -> Option<u6
     None
 }
 
-/// The story did not go as it should have.
+/// Fails a scenario whose setup did not work out.
 fn lost(mut world: World, why: &str) -> Report {
     world.judge.fail(Check::ClusterIsWhole, format!("the story ends early: {why}"));
     report(world)

@@ -1,10 +1,11 @@
-//! A disk: what is written is not there before it is synced, and a crash tears what was not.
+//! A simulated disk: writes are durable only after a sync, and a crash loses a suffix of the
+//! unsynced ones.
 
 use std::{collections::BTreeSet, rc::Rc};
 
 use crate::{log::Entry, random::Random, replica::Snapshot};
 
-/// Something written in one piece.
+/// A record that is written atomically.
 #[derive(Debug, Clone)]
 pub(crate) enum Record {
     Vote {
@@ -12,27 +13,27 @@ pub(crate) enum Record {
         vote: Option<u64>,
     },
     Append(Rc<Entry>),
-    /// Everything from this index on is void.
+    /// Discards all entries from this index on.
     Truncate(u64),
     Snapshot(Rc<Snapshot>),
-    /// Everything up to this index is committed. Nobody waits for it.
+    /// Marks all entries up to this index as committed. Nothing waits for this record to be synced.
     Commit(u64),
 }
 
-/// Appended records, of which the first are synced.
+/// An append-only list of records, of which a prefix is synced.
 #[derive(Debug, Default)]
 pub(crate) struct Disk {
     records: Vec<Record>,
     synced: usize,
-    /// A sync is under way, for records before this one.
+    /// The number of records covered by the sync in progress.
     pub(crate) syncing: Option<usize>,
-    /// A sync takes this many times as long.
+    /// Whether syncs are slow.
     pub(crate) slow: bool,
-    /// Nothing more can be appended to the log.
+    /// Whether the disk is full, so that no entry can be appended.
     pub(crate) full: bool,
 }
 
-/// What a node finds at its start.
+/// The state that a node recovers at startup.
 #[derive(Debug, Default)]
 pub(crate) struct Found {
     pub(crate) term: u64,
@@ -43,46 +44,47 @@ pub(crate) struct Found {
 }
 
 impl Disk {
-    /// Writes a record; it is safe once [`Disk::synced`] reaches the number that comes back.
+    /// Writes a record. It is durable once [`Disk::synced`] reaches the returned number.
     pub(crate) fn write(&mut self, record: Record) -> usize {
         self.records.push(record);
         self.records.len()
     }
 
-    /// How many records are safe.
+    /// Returns the number of durable records.
     pub(crate) fn synced(&self) -> usize {
         self.synced
     }
 
-    /// How many records there are.
+    /// Returns the number of written records.
     pub(crate) fn written(&self) -> usize {
         self.records.len()
     }
 
-    /// The sync that was under way is done.
+    /// Completes the sync in progress.
     pub(crate) fn sync_done(&mut self) {
         if let Some(upto) = self.syncing.take() {
             self.synced = self.synced.max(upto);
         }
     }
 
-    /// Makes everything safe, as at the birth of a cluster.
+    /// Makes all records durable, for bootstrapping a cluster.
     pub(crate) fn sync_all(&mut self) {
         self.synced = self.records.len();
     }
 
-    /// The power goes: of what was not synced only a beginning is left. Returns how much was lost.
+    /// Simulates a power loss, which keeps a random prefix of the unsynced records. Returns the
+    /// number of lost records.
     pub(crate) fn crash(&mut self, random: &mut Random) -> usize {
         let unsynced = self.records.len() - self.synced;
         let kept = random.below(unsynced as u64 + 1) as usize;
         self.records.truncate(self.synced + kept);
-        // What survived a crash is found by the next start and is as good as synced then.
+        // Records that survive a crash are durable from then on.
         self.synced = self.records.len();
         self.syncing = None;
         unsynced - kept
     }
 
-    /// Reads everything, and drops what a snapshot made superfluous.
+    /// Replays all records and compacts those that a snapshot made obsolete.
     pub(crate) fn read(&mut self) -> Found {
         let mut found = Found::default();
         for record in &self.records {
@@ -119,44 +121,44 @@ impl Disk {
     }
 }
 
-/// Voters and learners, as an entry or a snapshot says.
+/// A Raft membership configuration from an entry or a snapshot.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Config {
     pub(crate) voters: BTreeSet<u64>,
-    /// The voters so far, while they are exchanged: a majority of these is needed as well.
+    /// The previous voters during joint consensus, of which a majority is needed too.
     pub(crate) outgoing: BTreeSet<u64>,
     pub(crate) learners: BTreeSet<u64>,
 }
 
 impl Config {
-    /// Everybody who gets entries.
+    /// Returns all nodes that receive entries.
     pub(crate) fn all(&self) -> impl Iterator<Item = u64> {
         self.voters.iter().chain(&self.outgoing).chain(&self.learners).copied()
     }
 
-    /// Everybody who has a vote.
+    /// Returns all nodes that have a vote.
     pub(crate) fn electors(&self) -> BTreeSet<u64> {
         &self.voters | &self.outgoing
     }
 
-    /// Whether an exchange of voters is under way.
+    /// Returns whether this is a joint configuration.
     pub(crate) fn is_joint(&self) -> bool {
         !self.outgoing.is_empty()
     }
 
-    /// The first half of an exchange of voters; who loses the vote keeps its copy.
+    /// Returns the joint configuration that moves to `voters`. Removed voters become learners.
     pub(crate) fn towards(&self, voters: BTreeSet<u64>) -> Self {
         let everybody: BTreeSet<u64> = self.all().collect();
         let learners = &everybody - &voters;
         Self { voters, outgoing: self.voters.clone(), learners }
     }
 
-    /// The second half of it.
+    /// Returns the final configuration after this joint one.
     pub(crate) fn completed(&self) -> Self {
         Self { outgoing: BTreeSet::new(), ..self.clone() }
     }
 
-    /// Whether these are a majority of the voters, old and new.
+    /// Returns whether the selected nodes are a majority of both the old and the new voters.
     pub(crate) fn majority(&self, is: impl Fn(u64) -> bool) -> bool {
         let of =
             |voters: &BTreeSet<u64>| voters.iter().filter(|id| is(**id)).count() * 2 > voters.len();

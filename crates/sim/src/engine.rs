@@ -1,5 +1,5 @@
-//! A container engine: containers with labels, operations that take time, fail, or work without
-//! saying so.
+//! A simulated container engine whose operations take time, fail, or succeed while reporting
+//! failure.
 
 use std::{collections::BTreeMap, net::IpAddr};
 
@@ -10,7 +10,7 @@ use smr_replicas::{ContainerChange, ContainerEvent};
 
 use crate::{Ms, random::Random};
 
-/// Label of definitions with a readiness check: their containers serve only after one has succeeded.
+/// The label of definitions with a readiness check, whose containers serve only after it succeeds.
 pub(crate) const CHECKED: &str = "checked";
 
 /// Our labels on a container.
@@ -28,20 +28,20 @@ pub(crate) struct Container {
     pub(crate) image: String,
     pub(crate) labels: Option<Labels>,
     pub(crate) seen: ObservedContainer,
-    /// Never given to another container.
+    /// An address that is never reused.
     pub(crate) address: IpAddr,
-    /// It has a readiness check, which has not succeeded yet.
+    /// Whether the container has a readiness check that has not succeeded yet.
     pub(crate) awaits_check: bool,
 }
 
-/// Something an engine is to do.
+/// A numbered engine operation.
 #[derive(Debug)]
 pub(crate) struct Job {
     pub(crate) number: u64,
     pub(crate) what: What,
 }
 
-/// What an engine is to do, without what the simulator does not look at.
+/// An engine operation, reduced to the fields that the simulator uses.
 #[derive(Debug)]
 pub(crate) enum What {
     Pull(String),
@@ -62,7 +62,7 @@ pub(crate) enum What {
     },
     Remove(Vec<String>),
     Check(String),
-    /// Nothing: the keyspace is what it is about.
+    /// No engine work: the action affects only the keyspace.
     Note,
 }
 
@@ -87,7 +87,7 @@ impl What {
         }
     }
 
-    /// The containers it is about.
+    /// Returns the containers that the operation affects.
     pub(crate) fn containers(&self) -> &[String] {
         match self {
             Self::Pull(_) | Self::Create { .. } | Self::Note => &[],
@@ -105,21 +105,21 @@ pub(crate) struct Engine {
     node: u64,
     pub(crate) up: bool,
     pub(crate) slow: bool,
-    /// How many of 1,000 operations fail.
+    /// The failure rate of operations, per thousand.
     pub(crate) failing: u64,
     pub(crate) containers: BTreeMap<String, Container>,
     images: std::collections::BTreeSet<String>,
-    /// Named volumes. In each is a counter of the containers that were started with it.
+    /// The named volumes, each with a count of the containers started with it.
     pub(crate) volumes: BTreeMap<String, u64>,
     made: u64,
-    /// What agents are told of, as long as the engine is up.
+    /// Pending events for the agent, emitted only while the engine is up.
     pub(crate) events: Vec<ContainerEvent>,
-    /// It went away, or came back, since containers were listed.
+    /// Whether the engine has gone down or come back since containers were last listed.
     pub(crate) has_returned: bool,
 }
 
 impl Engine {
-    /// An engine on which somebody else runs something already, under names close to ours.
+    /// Creates an engine that already runs foreign containers, one with a name like ours.
     pub(crate) fn new(node: u64) -> Self {
         let mut engine = Self {
             node,
@@ -145,7 +145,7 @@ impl Engine {
         engine
     }
 
-    /// Tells of something that happened to a container of ours.
+    /// Emits an event for one of our containers.
     fn publish(&mut self, time: Timestamp, id: &str, change: ContainerChange) {
         let labels = self.containers.get(id).and_then(|it| it.labels.as_ref());
         if let Some(labels) = labels.filter(|_| self.up) {
@@ -160,13 +160,13 @@ impl Engine {
         format!("c{}x{}", self.node, self.made)
     }
 
-    /// The address of the container that got the last id.
+    /// Returns the address for the most recently allocated container ID.
     fn address(&self) -> IpAddr {
         let [.., high, low] = self.made.to_be_bytes();
         IpAddr::from([10, self.node as u8, high, low])
     }
 
-    /// How long an operation takes.
+    /// Returns how long an operation takes.
     pub(crate) fn duration(&self, what: &What, random: &mut Random) -> Ms {
         let base = match what {
             What::Pull(_) => random.between(100, 1500),
@@ -180,7 +180,7 @@ impl Engine {
         if self.slow { base * 10 } else { base }
     }
 
-    /// Does it, at `now`. Sometimes it fails, and sometimes it works and says that it failed.
+    /// Executes an operation at `now`. It may fail, or succeed and still report failure.
     pub(crate) fn carry_out(
         &mut self,
         now: Timestamp,
@@ -290,7 +290,7 @@ impl Engine {
         }
     }
 
-    /// A main process ends by itself.
+    /// Makes a container's main process exit.
     pub(crate) fn end(&mut self, now: Timestamp, id: &str, code: i64) {
         if let Some(container) = self.containers.get_mut(id)
             && container.seen.runs()
@@ -302,28 +302,28 @@ impl Engine {
         }
     }
 
-    /// The machine, or the engine, goes down and takes everything with it.
+    /// Kills all containers, as when the machine or the engine goes down.
     pub(crate) fn end_all(&mut self, now: Timestamp) {
         for id in self.containers.keys().cloned().collect::<Vec<_>>() {
             self.end(now, &id, 137);
         }
     }
 
-    /// Containers of others start again with the engine, as their policy says.
+    /// Restarts the foreign containers, as their restart policy would.
     pub(crate) fn start_others(&mut self) {
         for container in self.containers.values_mut().filter(|it| it.labels.is_none()) {
             container.seen.state = EngineState::Running;
         }
     }
 
-    /// Containers of a replica that run.
+    /// Returns the running containers of a replica.
     pub(crate) fn running(&self, key: &ReplicaKey) -> impl Iterator<Item = &Container> {
         self.containers.values().filter(move |it| {
             it.seen.runs() && it.labels.as_ref().is_some_and(|labels| labels.replica == *key)
         })
     }
 
-    /// Whether what belongs to somebody else is there.
+    /// Returns whether the foreign containers still exist.
     pub(crate) fn others_are_there(&self) -> bool {
         self.containers.values().filter(|it| it.labels.is_none()).count() == 2
     }

@@ -1,4 +1,4 @@
-//! Steps: what users and bad luck do to the world, and how it is repaired.
+//! Simulation steps: user actions, injected faults and their repair.
 
 use crate::{
     Ms,
@@ -7,7 +7,7 @@ use crate::{
 };
 
 impl World {
-    /// One step: something a user does, or something that goes wrong.
+    /// Performs one step: a user action or a fault.
     pub(crate) fn step(&mut self) {
         self.taken += 1;
         self.steps = self.steps.saturating_sub(1);
@@ -33,7 +33,7 @@ impl World {
                 let with_power = self.random.chance(500);
                 self.crash(id, with_power, long);
             }
-            // The power of the whole room.
+            // A power cut on all nodes.
             18..20 => ids.iter().for_each(|id| self.crash(*id, true, long)),
             20..42 => self.partition(&ids, long),
             42..45 => self.lose_link(id, &ids),
@@ -89,7 +89,8 @@ impl World {
         self.schedule(long, Event::Repair(Repair::Network));
     }
 
-    /// Two nodes do not hear one another, for so long that another one has to lead if one of them does.
+    /// Cuts the link between two nodes for long enough that, if one is the leader, leadership must
+    /// move.
     fn lose_link(&mut self, one: u64, ids: &[u64]) {
         let others: Vec<u64> = ids.iter().copied().filter(|id| *id != one).collect();
         let Some(other) = self.random.pick(&others).copied() else { return };
@@ -136,7 +137,7 @@ impl World {
         });
     }
 
-    /// The end of a fault.
+    /// Ends a fault.
     pub(crate) fn repair(&mut self, repair: &Repair) {
         match *repair {
             Repair::Start(id) => {
@@ -176,7 +177,7 @@ impl World {
         }
     }
 
-    /// Nothing is wrong any more, except what users did.
+    /// Ends all faults. Changes made by users remain.
     pub(crate) fn repair_all(&mut self) {
         self.log(|| "everything is repaired".to_owned());
         self.network = Network::new();

@@ -1,4 +1,4 @@
-//! What must hold at every moment, checked where it could break.
+//! Safety invariants, checked at the points where they could be violated.
 
 use std::collections::BTreeMap;
 
@@ -13,10 +13,10 @@ use crate::{
     replica::State,
 };
 
-/// Watches over everything.
+/// The invariant checker, which observes all nodes.
 #[derive(Debug, Default)]
 pub(crate) struct Judge {
-    /// Who leads, or led, by term.
+    /// The leader of each term.
     leaders: BTreeMap<u64, u64>,
     /// Term and request of every committed entry, from index 1.
     committed: Vec<(u64, Option<(u64, u64)>)>,
@@ -24,9 +24,9 @@ pub(crate) struct Judge {
     digests: BTreeMap<u64, u64>,
     /// The node that has the data of a replica, by replica and source.
     data: BTreeMap<(ReplicaKey, String), u64>,
-    /// The node whose volume of a name has a counter in it, and how far that is.
+    /// The node and counter value of each named volume.
     counters: BTreeMap<String, (u64, u64)>,
-    /// What is wrong; the first finding counts.
+    /// The first violation found.
     failure: Option<Failure>,
     /// The newest revision that a node has applied.
     pub(crate) revision: u64,
@@ -43,12 +43,12 @@ impl Judge {
         self.failure.as_ref()
     }
 
-    /// Number of committed entries.
+    /// Returns the number of committed entries.
     pub(crate) fn length(&self) -> u64 {
         self.committed.len() as u64
     }
 
-    /// Somebody was elected: nobody else leads in that term, and nothing committed is missing.
+    /// Checks a newly elected leader: it is the only one in its term and has every committed entry.
     pub(crate) fn leads(
         &mut self,
         node: u64,
@@ -81,8 +81,8 @@ impl Judge {
         }
     }
 
-    /// A leader counted a majority. One that is deposed and does not know may still hear late of an entry of
-    /// its own that the next one had to take over.
+    /// Checks a leader's commit. A deposed leader that has not noticed yet may still commit an
+    /// entry of its own that its successor kept.
     pub(crate) fn commits_as_leader(&mut self, node: u64, term: u64, index: u64) {
         let taken_over = self.committed.get(index as usize - 1).is_some_and(|(it, _)| *it == term);
         if let Some((last, _)) = self.committed.last()
@@ -96,7 +96,7 @@ impl Judge {
         }
     }
 
-    /// A node holds an entry to be committed.
+    /// Checks an entry that a node considers committed.
     pub(crate) fn committed(&mut self, node: u64, entry: &Entry) {
         let request = entry.origin.map(|it| (it.node, it.request));
         let place = entry.index as usize - 1;
@@ -122,7 +122,7 @@ impl Judge {
         }
     }
 
-    /// Assignments, verdicts and the like are written by the leader of the term alone.
+    /// Checks that only the leader of the term writes assignments.
     fn written_by_the_leader(&mut self, entry: &Entry) {
         let Payload::Command(command) = &entry.payload else { return };
         if !assigned(command).any(|_| true) {
@@ -139,8 +139,8 @@ impl Judge {
         }
     }
 
-    /// A container of a replica runs and writes to volumes: nobody here moves or removes data, so they are
-    /// where it wrote to them first.
+    /// Checks a container that writes to volumes. The simulation never moves or removes data, so it
+    /// must be on the node where the replica first wrote.
     pub(crate) fn writes<'a>(
         &mut self,
         node: u64,
@@ -158,12 +158,13 @@ impl Judge {
         }
     }
 
-    /// There is a volume from before the cluster, with a counter in it.
+    /// Registers a volume that predates the cluster, with its counter.
     pub(crate) fn knows_counter(&mut self, volume: &str, node: u64, count: u64) {
         self.counters.insert(volume.to_owned(), (node, count));
     }
 
-    /// A container was started on a node and has counted in a volume there. What was on a removed node is gone.
+    /// Checks that a started container continued its volume's counter. Data on a removed node is
+    /// allowed to be lost.
     pub(crate) fn counts(
         &mut self,
         node: u64,
@@ -184,7 +185,7 @@ impl Judge {
         self.counters.insert(volume.to_owned(), (node, count));
     }
 
-    /// A node applied an entry: everybody's state is the same there.
+    /// Checks that a node's state after an entry matches that of the other nodes.
     pub(crate) fn applied(&mut self, node: u64, state: &State) {
         self.revision = self.revision.max(state.revision());
         let known = *self.digests.entry(state.applied).or_insert(state.digest);
@@ -197,7 +198,7 @@ impl Judge {
         }
     }
 
-    /// A write was acknowledged to somebody.
+    /// Checks that an acknowledged write is a committed entry.
     pub(crate) fn acknowledge(&mut self, index: u64, request: (u64, u64)) {
         self.acknowledged += 1;
         let kept = self.committed.get(index as usize - 1).is_some_and(|it| it.1 == Some(request));
@@ -209,8 +210,7 @@ impl Judge {
         }
     }
 
-    /// A leader is about to write assignments: nobody gets anything new on a node that, as its own
-    /// copy says, takes nothing.
+    /// Checks that a leader assigns nothing new to a node that its own copy shows as unschedulable.
     pub(crate) fn assigns(&mut self, node: u64, own: &Mirror, command: &Command) {
         for (key, assignment) in assigned(command) {
             let Some(target) = assignment.and_then(|it| it.node) else { continue };
@@ -226,7 +226,7 @@ impl Judge {
         }
     }
 
-    /// Copies of the same age are the same, byte by byte.
+    /// Checks that two copies at the same index are byte-identical.
     pub(crate) fn compare(&mut self, one: (u64, &MemoryView), other: (u64, &MemoryView)) {
         if one.1 != other.1 {
             self.fail(
@@ -237,7 +237,7 @@ impl Judge {
     }
 }
 
-/// The assignments a command writes; `None` for those it removes.
+/// Returns the assignments that a command writes, with `None` for deletions.
 pub(crate) fn assigned(
     command: &Command,
 ) -> impl Iterator<Item = (ReplicaKey, Option<smr_model::Assignment>)> {

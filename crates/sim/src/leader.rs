@@ -1,5 +1,5 @@
-//! The controllers of the leader, for one term: as in the product they feed the real planners and write what
-//! those say, with compares on what it was decided on.
+//! The leader's controllers for one term. As in production, they feed the real planners and write
+//! the results, with compares on the inputs.
 
 mod health;
 mod placement;
@@ -18,12 +18,12 @@ use smr_state::MemoryView;
 use self::health::{Open, Transfer};
 use crate::{Ms, mirror::ReplicaName};
 
-/// What a request of a controller was about.
+/// The purpose of a controller's write.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum WriteKind {
     Assign(ReplicaName),
     Verdict(u64, Health, Option<DownCause>),
-    /// Something that is tried again anyway.
+    /// A write that is retried periodically anyway.
     Other,
 }
 
@@ -32,22 +32,22 @@ pub(crate) struct Leader {
     pub(crate) me: u64,
     pub(crate) term: u64,
     placement: Controller,
-    /// Own writes that did not come back yet.
+    /// The number of outstanding writes.
     pub(crate) waiting: usize,
-    /// By mistake, nodes are taken for what they were when the term began.
+    /// Whether the injected bug freezes the node state at the start of the term.
     is_stale: bool,
     detector: FailureDetector,
-    /// What the detector asked, by the number of the request.
+    /// The failure detector's outstanding requests, by ID.
     open: BTreeMap<u64, Open>,
     ping_at: Ms,
     /// Nodes that answered their last ping.
     heard: BTreeSet<u64>,
     judging: BTreeSet<u64>,
-    /// Nodes that said with their last sign of life that their disk is full.
+    /// The nodes whose last reply reported a full disk.
     full: BTreeSet<u64>,
-    /// Another node that is to lead, as this one wants it.
+    /// The leadership transfer in progress.
     transfer: Option<Transfer>,
-    /// The exchange of voters that is under way was begun, or taken over, in this term.
+    /// Whether the membership change in progress was started or taken over in this term.
     exchanging: bool,
     pub(crate) voters_at: Ms,
     pub(crate) clean_at: Ms,
@@ -55,7 +55,7 @@ pub(crate) struct Leader {
 }
 
 impl Leader {
-    /// Begins a term from what is stored.
+    /// Starts a term from the stored state.
     pub(crate) fn new(
         me: u64,
         term: u64,
@@ -84,13 +84,14 @@ impl Leader {
         }
     }
 
-    /// Reads everything anew.
+    /// Reloads the full state.
     pub(crate) fn load(&mut self, view: &MemoryView, clock: Timestamp) {
         self.waiting = 0;
         self.placement = placement::controller(self.me, view, clock);
     }
 
-    /// A write of a controller came back, or is given up; whether everything has to be read anew.
+    /// Handles the result or timeout of a controller's write. Returns whether a full reload is
+    /// needed.
     pub(crate) fn answered(&mut self, kind: &WriteKind, outcome: Option<bool>) -> bool {
         self.waiting = self.waiting.saturating_sub(1);
         match kind {

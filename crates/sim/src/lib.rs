@@ -1,12 +1,14 @@
-//! Whole clusters in one thread, on simulated time: real planners and the real state machine, with simulated
-//! consensus, networks, disks, engines, users and bad luck.
+//! Deterministic simulation of whole clusters in one thread: the real planners and state machine,
+//! with simulated time, consensus, networks, disks, engines, users and faults.
 //!
-//! Start reading at [`run`], then `world.rs` (events), `node.rs` (what a node consists of), `faults.rs` and
-//! `user.rs` (what happens to it), `invariants.rs` and `checks.rs` (what must hold). What is real: `smr-state`,
-//! `smr-placement`, `smr-replicas`, `smr-membership`, what they use, and where things lie in the keyspace. `leader.rs` drives the
-//! product's controllers of the leader, `agent.rs` that of each node. `raft.rs` is an exact model that stands in for openraft.
+//! Start reading at [`run`], then `world.rs` (events), `node.rs` (a node's components), `faults.rs`
+//! and `user.rs` (inputs), and `invariants.rs` and `checks.rs` (invariants).
 //!
-//! The same seed gives the same story, event for event.
+//! The real code is `smr-state`, `smr-placement`, `smr-replicas`, `smr-membership`, their
+//! dependencies and the keyspace layout. `leader.rs` drives the leader's controllers and `agent.rs`
+//! each node's. `raft.rs` is an exact model that stands in for openraft.
+//!
+//! The same seed produces the same sequence of events.
 
 mod agent;
 mod bug;
@@ -43,43 +45,43 @@ use world::World;
 /// Milliseconds of simulated time.
 pub(crate) type Ms = u64;
 
-/// What to simulate.
+/// The parameters of a simulation.
 #[derive(Debug, Clone, Default)]
 pub struct Options {
-    /// Everything that looks like chance comes from it.
+    /// The seed for all randomness.
     pub seed: u64,
-    /// Steps of users and bad luck before everything is repaired.
+    /// The number of user actions and faults before everything is repaired.
     pub steps: u64,
-    /// Number of nodes; the seed chooses when absent.
+    /// The number of nodes; chosen by the seed if absent.
     pub nodes: Option<u64>,
-    /// Keep the whole story.
+    /// Whether to keep the whole trace.
     pub trace: bool,
-    /// Nothing goes wrong by itself.
+    /// Whether to disable injected faults. Containers still crash.
     pub calm: bool,
-    /// A deliberate mistake.
+    /// A bug to inject.
     pub bug: Option<Bug>,
 }
 
-/// What came of it.
+/// The result of a simulation.
 #[derive(Debug, Clone)]
 pub struct Report {
     /// The seed.
     pub seed: u64,
-    /// Steps that were taken.
+    /// The number of steps taken.
     pub steps: u64,
-    /// Events that happened.
+    /// The number of events processed.
     pub events: u64,
     /// Simulated time in milliseconds.
     pub millis: u64,
-    /// Writes that were acknowledged.
+    /// The number of acknowledged writes.
     pub acknowledged: u64,
-    /// Reads and writes that were checked for an order.
+    /// The number of reads and writes checked for linearizability.
     pub operations: usize,
-    /// Digest of everything that happened, in order.
+    /// A digest of the run: the event count, the log length and the retained trace.
     pub digest: u64,
-    /// What is wrong, if something is.
+    /// The first violated invariant, if any.
     pub failure: Option<Failure>,
-    /// The last lines of the story, or all of it.
+    /// The end of the trace, or all of it.
     pub story: String,
 }
 
@@ -90,7 +92,7 @@ pub fn run(options: Options) -> Report {
     report(world)
 }
 
-/// Has everything settle, and says what came of it.
+/// Lets the cluster settle and builds the report.
 fn report(mut world: World) -> Report {
     if world.judge.failure().is_none() {
         world.settle();

@@ -1,31 +1,30 @@
-//! Whether what users saw of a key could have happened one after the other: Wing and Gong's search, with a
-//! memory of where it was already.
+//! A per-key linearizability checker: Wing and Gong's search with memoization.
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 
-/// What was done to a key, and what came of it. Values are written once.
+/// An operation on a key and its result. Each value is written only once.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Did {
     /// Wrote a value.
     Wrote(u64),
-    /// Wrote the second value because the first (none when absent) was there.
+    /// Replaced the first value (`None` for an absent key) with the second.
     Swapped(Option<u64>, u64),
-    /// Saw this value.
+    /// Read this value.
     Saw(Option<u64>),
 }
 
-/// One operation. Moments are numbers that only grow.
+/// One operation, with monotonic logical timestamps.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Operation {
-    /// What.
+    /// The operation and its result.
     pub did: Did,
-    /// When it was asked for.
+    /// When the operation was invoked.
     pub called: u64,
-    /// When it was answered; `None` if nobody knows whether it was done.
+    /// When the operation returned; `None` if its outcome is unknown.
     pub returned: Option<u64>,
 }
 
-/// What users did to keys.
+/// The history of user operations, by key.
 #[derive(Debug, Default)]
 pub struct History {
     keys: BTreeMap<String, Vec<Operation>>,
@@ -37,17 +36,17 @@ impl History {
         self.keys.entry(key.to_owned()).or_default().push(operation);
     }
 
-    /// Number of operations.
+    /// Returns the number of operations.
     pub fn len(&self) -> usize {
         self.keys.values().map(Vec::len).sum()
     }
 
-    /// Whether nothing was done.
+    /// Returns whether the history is empty.
     pub fn is_empty(&self) -> bool {
         self.keys.is_empty()
     }
 
-    /// A key whose operations cannot have happened one after the other, with them.
+    /// Describes the first key whose operations are not linearizable, if any.
     pub fn violation(&self) -> Option<String> {
         let (key, operations) = self.keys.iter().find(|(_, it)| !is_linearizable(it))?;
         let mut sorted = operations.clone();
@@ -63,7 +62,8 @@ impl History {
     }
 }
 
-/// Whether there is an order in which each operation takes effect between its call and its answer.
+/// Returns whether there is an order in which each operation takes effect between its call and its
+/// return.
 pub fn is_linearizable(operations: &[Operation]) -> bool {
     let seen: BTreeSet<u64> = operations
         .iter()
@@ -73,7 +73,8 @@ pub fn is_linearizable(operations: &[Operation]) -> bool {
             Did::Wrote(_) => None,
         })
         .collect();
-    // What perhaps happened and nobody saw can as well not have happened.
+    // Drop operations with an unknown outcome whose value was never observed: they may not have
+    // happened.
     let counts = |it: &&Operation| {
         it.returned.is_some()
             || match it.did {
@@ -94,14 +95,15 @@ struct Search<'a> {
 }
 
 impl Search<'_> {
-    /// Whether the rest can follow when the key has this value. Everything before `first` is done.
+    /// Returns whether the remaining operations can be ordered starting from this value. All
+    /// operations before `first` are done.
     fn from(&mut self, first: usize, value: Option<u64>) -> bool {
         let mut first = first;
         while self.done.get(first).is_some_and(|done| *done) {
             first += 1;
         }
         let open = || (first..self.all.len()).filter(|at| !self.done[*at]);
-        // The first answer among those that are left: what was called after it comes later.
+        // The earliest remaining return: operations invoked after it must come later.
         let Some(limit) = open().filter_map(|at| self.all[at].returned).min() else { return true };
         let window: Vec<usize> = open().filter(|at| self.all[*at].called < limit).collect();
         let last = window.last().map_or(first, |at| at + 1);

@@ -1,4 +1,4 @@
-//! Entries of the log, and what nodes send one another.
+//! Raft log entries and the messages between nodes.
 
 use std::rc::Rc;
 
@@ -6,18 +6,18 @@ use smr_state::{Command, CommandResult};
 
 use crate::{disk::Config, replica::Snapshot};
 
-/// Who proposed an entry.
+/// The proposer of an entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Origin {
     /// The node.
     pub(crate) node: u64,
-    /// Its number of the request.
+    /// The node's request number.
     pub(crate) request: u64,
-    /// The term a leader's controller decided in; `None` for requests anybody may make.
+    /// The term in which a leader's controller decided; `None` for requests that any node may make.
     pub(crate) term: Option<u64>,
 }
 
-/// What an entry does.
+/// The content of an entry.
 #[derive(Debug, Clone)]
 pub(crate) enum Payload {
     /// The first entry of a leader.
@@ -35,15 +35,15 @@ pub(crate) struct Entry {
     pub(crate) origin: Option<Origin>,
 }
 
-/// What a node asks the leader for.
+/// A request from a node to the leader.
 #[derive(Debug, Clone)]
 pub(crate) enum Ask {
     Propose(Command, Option<u64>),
-    /// The index up to which everything is committed.
+    /// A request for the commit index.
     ReadIndex,
 }
 
-/// What comes back.
+/// The leader's response.
 #[derive(Debug, Clone)]
 pub(crate) enum Answer {
     Done {
@@ -51,13 +51,13 @@ pub(crate) enum Answer {
         result: CommandResult,
     },
     ReadAt(u64),
-    /// Certainly not done.
+    /// The request was definitely not applied.
     Refused(&'static str),
-    /// Perhaps done.
+    /// The request may or may not have been applied.
     Unknown,
 }
 
-/// What nodes send one another.
+/// A message between nodes.
 #[derive(Debug, Clone)]
 pub(crate) enum Message {
     PreVote {
@@ -95,7 +95,7 @@ pub(crate) enum Message {
         snapshot: Rc<Snapshot>,
         round: u64,
     },
-    /// Lead: I am about to stop.
+    /// Tells the recipient to take over leadership.
     Transfer {
         term: u64,
     },
@@ -114,22 +114,22 @@ pub(crate) enum Message {
         number: u64,
         disk_full: bool,
     },
-    /// Do you reach this node?
+    /// Asks the recipient to ping `target`.
     Probe {
         target: u64,
         number: u64,
     },
-    /// The answer to the question of this number.
+    /// The result of the indirect ping with this number.
     ProbeResult {
         number: u64,
         reached: bool,
     },
-    /// You were removed.
+    /// Tells the recipient that it was removed from the cluster.
     Gone,
 }
 
 impl Message {
-    /// Whether it goes over a stream, which delivers once.
+    /// Returns whether the message is sent over a stream, which never duplicates it.
     pub(crate) fn is_once(&self) -> bool {
         matches!(self, Self::Ask { .. } | Self::Answer { .. })
     }

@@ -1,4 +1,4 @@
-//! What watches brought: the keyspace, read, as agents and the leader's controllers know it.
+//! The decoded keyspace, as agents and the leader's controllers see it through watches.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -19,14 +19,14 @@ use smr_state::{Commit, EventKind, KeyValue, MemoryView, RangeQuery};
 
 use crate::{agent::json, keyspace, random::fnv};
 
-/// An object as it is stored here: what the product's record carries, without sealing.
+/// A stored object: the fields of the real record, without encryption.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct Object {
     pub(crate) definition: Rc<Definition>,
     pub(crate) uid: String,
     pub(crate) generation: u64,
     pub(crate) home: u64,
-    /// Generation at which a restart of all replicas was asked for last.
+    /// The generation at which a restart of all replicas was last requested.
     pub(crate) restart: u64,
     pub(crate) updated: Timestamp,
     #[serde(skip)]
@@ -42,7 +42,7 @@ impl Object {
     }
 }
 
-/// The keyspace, read.
+/// The decoded keyspace.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Mirror {
     pub(crate) revision: u64,
@@ -62,7 +62,7 @@ pub(crate) struct Mirror {
 /// Group and name of a `containers` object.
 pub(crate) type ReplicaName = (String, String);
 
-/// What agents read of objects.
+/// The agent's access to objects.
 impl Records for Mirror {
     type Object = Object;
 
@@ -98,7 +98,7 @@ impl Records for Mirror {
 }
 
 impl Mirror {
-    /// Reads everything.
+    /// Loads the full keyspace.
     pub(crate) fn load(view: &MemoryView) -> Self {
         let mut mirror = Self::default();
         let Ok(found) = smr_state::range(view, &RangeQuery::prefix("/smr/")) else {
@@ -119,7 +119,7 @@ impl Mirror {
         }
     }
 
-    /// What other nodes say of a replica.
+    /// Returns the statuses that other nodes report for a replica.
     pub(crate) fn others(&self, me: u64, key: &ReplicaKey) -> Vec<OtherNode> {
         let by = self.statuses.get(key).into_iter().flatten().filter(|(node, _)| **node != me);
         let other = |(node, (status, _)): (&u64, &(ReplicaStatus, u64))| OtherNode {
@@ -164,7 +164,7 @@ impl Mirror {
         }
     }
 
-    /// The node for the scheduler, if it is a member.
+    /// Returns the scheduler's view of a node, if it is a member.
     pub(crate) fn node(&self, id: u64) -> Option<Node> {
         let (member, _) = self.members.get(&id).filter(|_| !self.removed.contains(&id))?;
         Some(Node::from_records(
@@ -179,12 +179,12 @@ impl Mirror {
         self.health.get(&id).is_some_and(|(it, _)| it.state == Health::Down)
     }
 
-    /// What is known of the volumes of a replica.
+    /// Returns the recorded volumes of a replica.
     pub(crate) fn volumes(&self, replica: &ReplicaKey) -> ReplicaVolumes {
         self.located.get(replica).map(|(volumes, _)| volumes.clone()).unwrap_or_default()
     }
 
-    /// The definition an object had, or has, at a generation.
+    /// Returns an object's definition at a current or previous generation.
     pub(crate) fn at(&self, key: &ObjectKey, uid: &str, generation: u64) -> Option<&Object> {
         let present = self.objects.get(key).filter(|it| it.generation == generation);
         let found = present.or_else(|| self.former.get(&(key.clone(), generation)))?;

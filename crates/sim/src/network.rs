@@ -1,4 +1,5 @@
-//! The network: loses, delays, repeats and reorders; links are cut in one direction or both.
+//! A simulated network that drops, delays, duplicates and reorders messages. Links can be cut in
+//! one or both directions.
 
 use std::collections::BTreeSet;
 
@@ -7,15 +8,15 @@ use crate::{Ms, log::Message, random::Random};
 /// The network between nodes.
 #[derive(Debug, Default)]
 pub(crate) struct Network {
-    /// Messages of 1,000 that are lost.
+    /// The loss rate, per thousand messages.
     pub(crate) loss: u64,
-    /// Messages of 1,000 that come twice.
+    /// The duplication rate, per thousand messages.
     pub(crate) twice: u64,
-    /// Most milliseconds a message takes.
+    /// The maximum delay in milliseconds.
     pub(crate) delay: Ms,
     /// Cut links, from and to.
     cut: BTreeSet<(u64, u64)>,
-    /// Links that are cut for longer, whatever else is repaired meanwhile.
+    /// Links with a long outage, which healing a partition does not restore.
     severed: BTreeSet<(u64, u64)>,
 }
 
@@ -24,7 +25,7 @@ impl Network {
         Self { loss: 0, twice: 0, delay: 5, cut: BTreeSet::new(), severed: BTreeSet::new() }
     }
 
-    /// When a message arrives: never, once, or more often.
+    /// Returns the arrival times of a message: none, one or two.
     pub(crate) fn route(
         &self,
         now: Ms,
@@ -52,12 +53,12 @@ impl Network {
         self.severed.extend([(one, other), (other, one)]);
     }
 
-    /// Joins everything again but single links.
+    /// Heals all partitions, but not severed links.
     pub(crate) fn join(&mut self) {
         self.cut.clear();
     }
 
-    /// Joins a single link.
+    /// Restores a severed link.
     pub(crate) fn mend(&mut self, one: u64, other: u64) {
         self.severed.remove(&(one, other));
         self.severed.remove(&(other, one));

@@ -1,4 +1,5 @@
-//! One node: consensus, state, what watches brought, agent, engine, and the controllers while it leads.
+//! One simulated node: Raft, state, watch cache, agent and engine, plus the controllers while it is
+//! the leader.
 
 mod mistake;
 mod requests;
@@ -25,22 +26,22 @@ use crate::{
 
 pub(crate) use requests::{Purpose, Requests};
 
-/// When the world began, by clocks that go right.
+/// The wall-clock time at the start of the simulation, without skew.
 const EPOCH: i64 = 1_767_225_600_000;
-/// Entries after which a snapshot is made.
+/// The log length above which a snapshot is taken.
 const SNAPSHOT: usize = 300;
-/// How long another node has to answer when it is asked for by somebody else.
+/// The timeout of a ping sent on behalf of another node.
 pub(crate) const PROBE: Ms = 1000;
 
 /// One node.
 pub(crate) struct Node {
     pub(crate) id: u64,
     pub(crate) up: bool,
-    /// It was removed and has been told.
+    /// Whether the node has learned that it was removed.
     pub(crate) retired: bool,
-    /// Counts starts.
+    /// The number of starts.
     pub(crate) boot: u64,
-    /// Milliseconds its clock goes wrong.
+    /// The clock skew in milliseconds.
     pub(crate) skew: i64,
     pub(crate) raft: Raft,
     pub(crate) state: State,
@@ -49,7 +50,7 @@ pub(crate) struct Node {
     pub(crate) leader: Option<Leader>,
     pub(crate) engine: Engine,
     pub(crate) requests: Requests,
-    /// Who asked about whom: asker, target, number of the question, deadline.
+    /// The indirect pings in progress: requester, target, request number and deadline.
     probing: Vec<(u64, u64, u64, Ms)>,
 }
 
@@ -77,12 +78,12 @@ impl Node {
         node
     }
 
-    /// The time as its clock shows it.
+    /// Returns the time on this node's clock.
     pub(crate) fn clock(&self, now: Ms) -> Timestamp {
         Timestamp::from_millisecond(EPOCH + now as i64 + self.skew).unwrap_or(Timestamp::MAX)
     }
 
-    /// The process, and perhaps the machine, ends.
+    /// Kills the process, and with `with_power` the whole machine.
     pub(crate) fn crash(&mut self, with_power: bool, cx: &mut Context<'_>) {
         self.up = false;
         let lost = self.raft.disk.crash(cx.random);
@@ -97,7 +98,7 @@ impl Node {
         }
     }
 
-    /// The process starts again, from what is on the disk.
+    /// Restarts the process from its disk.
     pub(crate) fn start(&mut self, cx: &mut Context<'_>) {
         self.up = true;
         self.boot += 1;
@@ -121,7 +122,7 @@ impl Node {
         self.ask(Purpose::Barrier, Ask::ReadIndex, cx);
     }
 
-    /// Takes in a message.
+    /// Handles a message.
     pub(crate) fn receive(&mut self, from: u64, message: Message, cx: &mut Context<'_>) {
         if self.mirror.removed.contains(&from) {
             if !matches!(message, Message::Gone) {
@@ -167,7 +168,7 @@ impl Node {
         self.after(cx);
     }
 
-    /// Time passed.
+    /// Advances the node's timers.
     pub(crate) fn tick(&mut self, cx: &mut Context<'_>) {
         self.raft.tick(cx);
         let now = cx.now;
@@ -188,7 +189,7 @@ impl Node {
         self.after(cx);
     }
 
-    /// What this node says of itself.
+    /// Returns this node's status.
     fn facts(&self, clock: Timestamp) -> NodeStatus {
         let zone = if self.id.is_multiple_of(2) { "east" } else { "west" };
         NodeStatus {
@@ -214,7 +215,8 @@ impl Node {
         }
     }
 
-    /// The controllers, while this node leads and has applied what earlier leaders wrote.
+    /// Runs the controllers while this node is the leader and has applied the entries of previous
+    /// leaders.
     fn lead(&mut self, cx: &mut Context<'_>) {
         let leads = self.raft.is_leader() && self.state.applied >= self.raft.first_index;
         let clock = self.clock(cx.now);
@@ -266,13 +268,13 @@ impl Node {
         }
     }
 
-    /// The disk has done what it was asked to.
+    /// Handles a completed disk sync.
     pub(crate) fn synced(&mut self, cx: &mut Context<'_>) {
         self.raft.synced(cx);
         self.after(cx);
     }
 
-    /// What follows from whatever happened.
+    /// Applies committed entries, serves pending reads and takes a snapshot if one is due.
     pub(crate) fn after(&mut self, cx: &mut Context<'_>) {
         self.apply(cx);
         self.serve_reads(cx);
@@ -298,7 +300,7 @@ impl Node {
         self.raft.compact(snapshot);
     }
 
-    /// Applies what is committed.
+    /// Applies the committed entries.
     fn apply(&mut self, cx: &mut Context<'_>) {
         if self.raft.base.0 > self.state.applied
             && let Some(snapshot) = self.raft.snapshot.clone()
@@ -327,7 +329,7 @@ impl Node {
     }
 }
 
-/// What the leader decided about a replica, for the story.
+/// Describes an assignment for the trace.
 fn told(key: &ReplicaKey, assignment: Option<&Assignment>) -> String {
     let Some(it) = assignment else { return format!("unassigns {key}") };
     let node = it.node.map_or_else(|| "no node".to_owned(), |node| format!("n{node}"));

@@ -1,9 +1,9 @@
-//! An exact model of Raft: terms, votes that are on the disk before they are given, log matching,
-//! commitment by a majority of synced logs, snapshots, exchange of voters in two steps, pre-vote,
-//! leases of followers, hand-over.
+//! An exact model of Raft: terms, votes persisted before they are granted, log matching, commit by
+//! a quorum of synced logs, snapshots, joint consensus, pre-vote, follower leases and leadership
+//! transfer.
 //!
-//! It stands in for openraft, whose tasks cannot be ordered from outside; what is tested is everything around
-//! it, and the contract it has to keep with the disk and the network.
+//! It stands in for openraft, whose tasks cannot be scheduled deterministically. The simulation
+//! tests everything around consensus, and its contract with the disk and the network.
 
 mod election;
 mod replication;
@@ -25,13 +25,13 @@ use crate::{
 
 pub(crate) const HEARTBEAT: Ms = 250;
 const TIMEOUT: (Ms, Ms) = (1000, 2000);
-/// A leader that did not hear from a majority for this long gives up.
+/// How long a leader may go without hearing from a quorum before it steps down.
 const LEASE: Ms = 5000;
 
 /// How long the next leader may take to catch up and be elected.
 pub(crate) const HAND_OVER: Ms = 2 * TIMEOUT.0;
 
-/// What a node is.
+/// A node's Raft role.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Role {
     Follower,
@@ -40,26 +40,26 @@ pub(crate) enum Role {
     Leader,
 }
 
-/// What a leader knows of a member.
+/// The leader's replication state for one member.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Peer {
     pub(crate) next: u64,
     pub(crate) matched: u64,
     pub(crate) heard: Ms,
     pub(crate) round: u64,
-    /// When a snapshot was sent last.
+    /// When a snapshot was last sent.
     installing: Ms,
 }
 
-/// What waits for the disk.
+/// An action that waits for a disk sync.
 #[derive(Debug)]
 enum Deferred {
     Send(u64, Message),
-    /// The own vote counts.
+    /// Count this node's own vote in this term.
     OwnVote(u64),
 }
 
-/// Consensus of one node.
+/// The Raft state of one node.
 #[derive(Debug)]
 pub(crate) struct Raft {
     pub(crate) id: u64,
@@ -68,7 +68,7 @@ pub(crate) struct Raft {
     pub(crate) role: Role,
     pub(crate) leader: Option<u64>,
     pub(crate) log: Vec<Rc<Entry>>,
-    /// Where each entry of the log is on the disk.
+    /// The disk position of each log entry.
     places: Vec<usize>,
     pub(crate) base: (u64, u64),
     pub(crate) snapshot: Option<Rc<Snapshot>>,
@@ -82,7 +82,7 @@ pub(crate) struct Raft {
     heard_leader: Ms,
     pub(crate) round: u64,
     pub(crate) led_since: Ms,
-    /// Index of the entry this leader began its term with.
+    /// The index of the first entry of this leader's term.
     pub(crate) first_index: u64,
 }
 
@@ -118,12 +118,12 @@ impl Raft {
         raft
     }
 
-    /// Index and term of the last entry.
+    /// Returns the index and term of the last entry.
     pub(crate) fn last(&self) -> (u64, u64) {
         self.log.last().map_or(self.base, |it| (it.index, it.term))
     }
 
-    /// Where it is, for the story of a failure.
+    /// Describes the state for a failure report.
     pub(crate) fn describe(&self, up: bool) -> String {
         let (index, term) = self.last();
         let (voters, outgoing) = (&self.config.voters, &self.config.outgoing);
@@ -139,12 +139,12 @@ impl Raft {
         self.role == Role::Leader
     }
 
-    /// Whether a member has every entry of this leader.
+    /// Returns whether a member has every entry of this leader.
     pub(crate) fn has_all(&self, id: u64) -> bool {
         self.peers.get(&id).is_some_and(|it| it.matched >= self.last().0)
     }
 
-    /// The entry at an index, if it is in the log.
+    /// Returns the entry at an index, if it is in the log.
     pub(crate) fn entry(&self, index: u64) -> Option<&Rc<Entry>> {
         self.log.get(index.checked_sub(self.base.0 + 1)? as usize)
     }
@@ -153,7 +153,7 @@ impl Raft {
         if index == self.base.0 { Some(self.base.1) } else { self.entry(index).map(|it| it.term) }
     }
 
-    /// The newest configuration in the log counts, committed or not.
+    /// Adopts the newest configuration in the log, whether or not it is committed.
     fn find_config(&mut self) {
         let of = |entry: &Rc<Entry>| match &entry.payload {
             Payload::Config(config) => Some(config.clone()),
@@ -168,12 +168,12 @@ impl Raft {
             .unwrap_or_default();
     }
 
-    /// Whether a change of the members is not committed yet.
+    /// Returns whether a membership change is still uncommitted.
     pub(crate) fn is_changing(&self) -> bool {
         self.log.iter().any(|it| it.index > self.commit && matches!(it.payload, Payload::Config(_)))
     }
 
-    /// Adds an entry, if there is room on the disk. Leaders only.
+    /// Appends an entry unless the disk is full. Only for leaders.
     pub(crate) fn propose(
         &mut self,
         payload: Payload,
@@ -219,7 +219,7 @@ impl Raft {
         self.find_config();
     }
 
-    /// The last index that is on the disk.
+    /// Returns the last durable index.
     fn synced_index(&self, bug: Option<Bug>) -> u64 {
         if bug == Some(Bug::SkipSync) {
             return self.last().0;
@@ -252,7 +252,7 @@ impl Raft {
         }
     }
 
-    /// The disk has done what it was asked to.
+    /// Handles a completed disk sync.
     pub(crate) fn synced(&mut self, cx: &mut Context<'_>) {
         self.disk.sync_done();
         let safe = self.disk.synced();
@@ -266,7 +266,7 @@ impl Raft {
         self.advance(cx);
     }
 
-    /// Drops the log up to what the snapshot holds.
+    /// Stores the snapshot and drops the entries that it covers.
     pub(crate) fn compact(&mut self, snapshot: Rc<Snapshot>) {
         self.disk.write(Record::Snapshot(Rc::clone(&snapshot)));
         let gone = (snapshot.index - self.base.0) as usize;
@@ -284,7 +284,7 @@ impl Raft {
         self.heartbeat_at = now + HEARTBEAT;
     }
 
-    /// Time passed.
+    /// Advances the election and heartbeat timers.
     pub(crate) fn tick(&mut self, cx: &mut Context<'_>) {
         if self.is_leader() {
             let heard = |id| {

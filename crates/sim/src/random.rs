@@ -1,4 +1,4 @@
-//! Numbers that look random and are the same for the same seed, on every machine and for ever.
+//! Pseudorandom numbers that depend only on the seed, across machines and versions.
 
 /// SplitMix64: small, and good enough to choose faults.
 #[derive(Debug, Clone)]
@@ -19,28 +19,28 @@ impl Random {
         z ^ (z >> 31)
     }
 
-    /// A number from 0 to `limit` - 1; 0 when `limit` is 0.
+    /// Returns a number in `0..limit`, or 0 if `limit` is 0.
     pub(crate) fn below(&mut self, limit: u64) -> u64 {
         if limit == 0 { 0 } else { self.next() % limit }
     }
 
-    /// A number from `low` to `high`, both included.
+    /// Returns a number in `low..=high`.
     pub(crate) fn between(&mut self, low: u64, high: u64) -> u64 {
         low + self.below(high.saturating_sub(low) + 1)
     }
 
-    /// True in `per_mille` of 1,000 cases.
+    /// Returns true with a probability of `per_mille` in 1,000.
     pub(crate) fn chance(&mut self, per_mille: u64) -> bool {
         self.below(1000) < per_mille
     }
 
-    /// One of these; `None` when there is none.
+    /// Returns a random element, or `None` if the slice is empty.
     pub(crate) fn pick<'a, T>(&mut self, all: &'a [T]) -> Option<&'a T> {
         all.get(self.below(all.len() as u64) as usize)
     }
 }
 
-/// FNV-1a, for digests that only have to be the same for the same bytes.
+/// Computes FNV-1a, for digests that only need to be deterministic.
 pub(crate) fn fnv(seed: u64, bytes: &[u8]) -> u64 {
     bytes.iter().fold(seed ^ 0xcbf2_9ce4_8422_2325, |hash, byte| {
         (hash ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3)

@@ -1,4 +1,4 @@
-//! The replicated state of one node: the real machine on a map in memory, and what watches tell.
+//! The replicated state of one node: the real state machine on an in-memory map.
 
 use std::rc::Rc;
 
@@ -20,7 +20,7 @@ pub(crate) struct Snapshot {
     pub(crate) digest: u64,
 }
 
-/// What applying an entry brought.
+/// The result of applying an entry, and the commits for watches.
 pub(crate) struct Effect {
     pub(crate) result: Option<CommandResult>,
     pub(crate) commits: Vec<Commit>,
@@ -31,7 +31,7 @@ pub(crate) struct Effect {
 pub(crate) struct State {
     pub(crate) view: MemoryView,
     pub(crate) applied: u64,
-    /// Digest of every change up to here, one after the other.
+    /// A running digest of all changes so far.
     pub(crate) digest: u64,
 }
 
@@ -45,7 +45,7 @@ impl State {
         Rc::new(Snapshot { index: *applied, term, config, view: view.clone(), digest: *digest })
     }
 
-    /// The keyspace's revision.
+    /// Returns the keyspace revision.
     pub(crate) fn revision(&self) -> u64 {
         smr_state::meta(&self.view).map_or(0, |meta| meta.revision)
     }

@@ -1,13 +1,13 @@
-//! What happened, for people: the last lines of it, or all.
+//! The human-readable trace of a simulation.
 
 use std::collections::VecDeque;
 
 use crate::Ms;
 
-/// Lines that are kept when not everything is.
+/// The number of lines kept unless the whole trace is requested.
 const KEPT: usize = 120;
 
-/// What happened.
+/// The trace: its last lines, or all of them.
 #[derive(Debug, Default)]
 pub(crate) struct Story {
     lines: VecDeque<String>,
@@ -19,7 +19,7 @@ impl Story {
         Self { lines: VecDeque::new(), all }
     }
 
-    /// Adds a line; it is written only when somebody may read it.
+    /// Appends a line, dropping the oldest if the trace is limited.
     pub(crate) fn log(&mut self, now: Ms, who: u64, line: impl FnOnce() -> String) {
         let who = if who == 0 { "world".to_owned() } else { format!("n{who}") };
         let line = format!("{:>9.3} {who:<5} {}", now as f64 / 1000.0, line());
@@ -29,7 +29,7 @@ impl Story {
         self.lines.push_back(line);
     }
 
-    /// Everything that is kept, one line each.
+    /// Returns the retained lines as text.
     pub(crate) fn text(&self) -> String {
         let lines: Vec<&str> = self.lines.iter().map(String::as_str).collect();
         lines.join("\n")

@@ -1,4 +1,4 @@
-//! Users: ask for anything, through any node, and remember what they were told.
+//! Simulated users, who send random requests through any node and record the responses.
 
 mod change;
 
@@ -15,23 +15,23 @@ use crate::{
 
 pub(crate) use change::Change;
 
-/// What a user wants.
+/// A user's operation.
 #[derive(Debug, Clone)]
 pub(crate) enum UserOperation {
     Change(Change),
     Get,
     Put(u64),
-    /// Writes the value if what is there is what the node shows now.
+    /// Writes the value if the key still has the value that the node just read.
     Swap(u64),
 }
 
-/// Something a user waits for.
+/// A pending user request.
 #[derive(Debug, Clone)]
 struct Waiting {
     operation: UserOperation,
     key: String,
     called: u64,
-    /// What was compared with, once the write is under way.
+    /// The value that was read, once the write is in progress.
     writing: Option<Option<u64>>,
 }
 
@@ -45,7 +45,7 @@ pub(crate) struct Users {
 }
 
 impl World {
-    /// A user asks for something at a node that runs.
+    /// Sends a random request to a running node.
     pub(crate) fn user_acts(&mut self) {
         let up: Vec<u64> = self.nodes.values().filter(|it| it.up).map(|it| it.id).collect();
         let Some(id) = self.random.pick(&up).copied() else { return };
@@ -59,7 +59,7 @@ impl World {
         self.user_wants(id, &key, operation);
     }
 
-    /// A user asks a node for something.
+    /// Sends a user's request to a node.
     pub(crate) fn user_wants(&mut self, id: u64, key: &str, operation: UserOperation) {
         let key = key.to_owned();
         let called = self.moment();
@@ -73,14 +73,15 @@ impl World {
         self.users.values
     }
 
-    /// The answer may come before this returns: who waits for it is known before.
+    /// Sends a request, registering the waiter first because the response may arrive before this
+    /// returns.
     fn user_asks(&mut self, id: u64, ask: Ask, waiting: Waiting) {
         let Some(number) = self.nodes.get(&id).map(|it| it.requests.next_number()) else { return };
         self.users.waiting.insert((id, number), waiting);
         self.at(id, |node, cx| node.ask(Purpose::User, ask, cx));
     }
 
-    /// Nobody hears any more of what was asked of this node.
+    /// Marks all pending requests to this node as having an unknown outcome.
     pub(crate) fn users_lose(&mut self, id: u64) {
         let lost: Vec<_> =
             self.users.waiting.keys().filter(|(node, _)| *node == id).copied().collect();
@@ -89,7 +90,7 @@ impl World {
         }
     }
 
-    /// A user hears of something.
+    /// Handles a response to a user.
     pub(crate) fn user_answered(&mut self, id: u64, request: u64, answer: Answer) {
         let Some(waiting) = self.users.waiting.remove(&(id, request)) else { return };
         let Some(compared) = waiting.writing else {
@@ -129,7 +130,7 @@ impl World {
         self.users.history.add(&waiting.key, operation);
     }
 
-    /// The node knows what was committed when it was asked: reads, and writes on that.
+    /// Continues a request after its read barrier: reads the key, and writes based on that.
     fn user_goes_on(&mut self, id: u64, mut waiting: Waiting) {
         let Some(node) = self.nodes.get(&id) else { return };
         let kv = smr_state::get(&node.state.view, &waiting.key).ok().flatten();
@@ -156,12 +157,12 @@ impl World {
         };
         let Some(txn) = command else { return };
         waiting.writing = Some(seen);
-        // From here on it may take effect.
+        // From here on, the write may take effect.
         self.user_asks(id, Ask::Propose(Command::Txn(txn), None), waiting);
     }
 }
 
-/// What a swap that did not happen saw.
+/// Returns the value that a failed swap read.
 fn found(outcome: &TxnOutcome) -> Option<u64> {
     outcome.responses.iter().find_map(|it| match it {
         OpResponse::Range(range) => {

@@ -1,4 +1,4 @@
-//! Everything there is: nodes, network, users, time.
+//! The simulated world: nodes, network, users and the event queue.
 
 use std::collections::BTreeMap;
 
@@ -22,10 +22,10 @@ use crate::{
     user::Users,
 };
 
-/// Names of volumes that objects share. The first one is there before them.
+/// The names of volumes that objects share. The first exists before the cluster does.
 pub(crate) const VOLUMES: [&str; 2] = ["former", "common"];
 
-/// Something that is going to happen.
+/// A scheduled event.
 #[derive(Debug)]
 pub(crate) enum Event {
     Deliver { from: u64, to: u64, message: Message },
@@ -47,7 +47,7 @@ pub(crate) enum Repair {
     Engine(u64),
 }
 
-/// Everything there is.
+/// The complete state of a simulation.
 pub(crate) struct World {
     pub(crate) options: Options,
     pub(crate) now: Ms,
@@ -57,7 +57,7 @@ pub(crate) struct World {
     pub(crate) users: Users,
     pub(crate) judge: Judge,
     pub(crate) story: Story,
-    /// Steps that are left, and steps that were taken.
+    /// The number of steps remaining (`steps`) and taken (`taken`).
     pub(crate) steps: u64,
     pub(crate) taken: u64,
     /// Events so far.
@@ -89,7 +89,7 @@ impl World {
         for id in 1..=count {
             world.add_node(id, count);
         }
-        // Somebody ran something before there was a cluster.
+        // A volume that predates the cluster.
         let host = world.random.between(1, count);
         if let Some(node) = world.nodes.get_mut(&host) {
             node.engine.volumes.insert(VOLUMES[0].to_owned(), 3);
@@ -101,7 +101,8 @@ impl World {
         world
     }
 
-    /// The first node has the cluster on its disk, with all members; the others join.
+    /// Adds a node. The first has the initial cluster state with all members on its disk; the
+    /// others join.
     fn add_node(&mut self, id: u64, count: u64) {
         let mut disk = Disk::default();
         if id == 1 {
@@ -141,13 +142,13 @@ impl World {
         self.story.log(self.now, 0, line);
     }
 
-    /// A number that only grows.
+    /// Returns the next logical timestamp.
     pub(crate) fn moment(&mut self) -> u64 {
         self.numbers += 1;
         self.numbers
     }
 
-    /// Has something happen to a node, and everything that follows from it.
+    /// Runs `what` on a node and schedules the resulting effects.
     pub(crate) fn at<T>(
         &mut self,
         id: u64,
@@ -188,7 +189,7 @@ impl World {
         }
     }
 
-    /// An engine begins with something.
+    /// Starts an engine job.
     pub(crate) fn begin(&mut self, id: u64, key: ReplicaKey, job: Job) {
         if let What::Create { generation, .. } = &job.what {
             self.check_begin(id, &key, *generation);
@@ -199,7 +200,7 @@ impl World {
         self.schedule(wait, Event::Engine { node: id, boot, key, job });
     }
 
-    /// Lets the next event happen; `false` when there is none, or something is wrong.
+    /// Processes the next event. Returns `false` if there is none or an invariant was violated.
     pub(crate) fn advance(&mut self) -> bool {
         let Some(((at, _), event)) = self.queue.pop_first() else { return false };
         self.now = at;
@@ -261,7 +262,7 @@ impl World {
     }
 }
 
-/// The first entry: who is a member.
+/// Returns the initial command, which registers the members.
 fn genesis(count: u64) -> smr_state::Command {
     let mut txn = smr_state::Txn::new();
     for id in 1..=count {

@@ -1,5 +1,6 @@
-//! A few seeds hold, a seed replays, and each deliberate mistake is found by the check that is there for it.
-//! Thousands of seeds: `cargo xtask sim --seeds 2000 --steps 2000`.
+//! Checks that a few seeds pass, that a seed replays identically, and that each injected bug is
+//! caught by its intended check. For thousands of seeds, run `cargo xtask sim --seeds 2000 --steps
+//! 2000`.
 
 use smr_sim::{Bug, Check, Options, Report, lost_link, lost_links, power_cut, run, stale_read};
 
@@ -11,7 +12,7 @@ fn holds(report: Report) {
     assert!(report.acknowledged > 0 && report.operations > 0, "nothing happened: {report:?}");
 }
 
-/// One of these seeds is found wrong, by this check.
+/// Asserts that this check fails for at least one of the seeds.
 #[track_caller]
 fn finds(bug: Bug, check: Check, options: &Options, seeds: u64) {
     let of = |seed| {
@@ -58,7 +59,7 @@ fn a_seed_replays_exactly() {
     assert_eq!(one.story, other.story);
 }
 
-/// How much of what was not synced is lost is a matter of chance.
+/// Tries several seeds, because the number of unsynced records lost is random.
 #[test]
 fn acknowledging_before_the_sync_is_found() {
     let of = |seed, bug| power_cut(Options { seed, bug, ..Options::default() });
@@ -75,7 +76,7 @@ fn taking_entries_that_do_not_fit_is_found() {
     finds(Bug::NoLogMatching, Check::CommittedStays, &trouble(3, 300), 60);
 }
 
-/// The same story holds without the mistake.
+/// The same scenario passes without the bug.
 #[test]
 fn reading_without_a_majority_is_found() {
     holds(stale_read(Options::default()));
@@ -83,7 +84,7 @@ fn reading_without_a_majority_is_found() {
     assert_eq!(wrong.failure.map(|it| it.check), Some(Check::UsersSeeOneOrder), "{}", wrong.story);
 }
 
-/// The same story holds without the mistake.
+/// The same scenario passes without the bug.
 #[test]
 fn leading_on_without_a_link_is_found() {
     let of = |seed, bug| lost_link(Options { seed, bug, ..Options::default() });
@@ -102,7 +103,7 @@ fn beginning_anew_beside_a_volume_is_found() {
     finds(Bug::HideVolumes, Check::CountersGoOn, &calm(3, 200), 40);
 }
 
-/// The same story holds without the mistake.
+/// The same scenario passes without the bug.
 #[test]
 fn making_way_for_who_reaches_others_but_not_more_is_found() {
     let of = |seed, bug| lost_links(Options { seed, bug, ..Options::default() });

@@ -1,4 +1,4 @@
-//! Stores what the controller reports: what piles up while one write is under way goes into the next.
+//! Persists the controller's reports, batching those that arrive while a write is in progress.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +9,7 @@ use smr_state::{Command, Op, Txn};
 use super::json;
 use crate::{Ms, keyspace};
 
-/// Pause before a report that was not stored is tried again.
+/// The retry delay for a failed write.
 const RETRY: Ms = 200;
 
 type Statuses = BTreeMap<ReplicaKey, Option<Box<ReplicaStatus>>>;
@@ -19,11 +19,11 @@ pub(crate) struct Reporter {
     me: u64,
     engine_ready: bool,
     statuses: Statuses,
-    /// What the engine has.
+    /// The engine's volumes.
     volumes: Option<NodeVolumes>,
-    /// The node itself has something new to say.
+    /// Whether the node's own status needs to be written.
     is_node_news: bool,
-    /// What is being stored.
+    /// The statuses of the write in progress.
     under_way: Option<Statuses>,
     next_at: Ms,
 }
@@ -55,7 +55,7 @@ impl Reporter {
         self.statuses.insert(report.key, report.status);
     }
 
-    /// The next write, if there is something to store and none is under way.
+    /// Returns the next write, if there is something to store and no write is in progress.
     pub(crate) fn next(&mut self, now: Ms, node: &NodeStatus) -> Option<Command> {
         if self.under_way.is_some() || now < self.next_at || self.is_idle() && !self.is_node_news {
             return None;
@@ -80,7 +80,7 @@ impl Reporter {
         Some(Command::Txn(txn))
     }
 
-    /// The write under way was stored, or perhaps not.
+    /// Handles the result of the write in progress, requeueing it unless it is known to be stored.
     pub(crate) fn stored(&mut self, now: Ms, is_stored: bool) {
         let Some(statuses) = self.under_way.take() else { return };
         if !is_stored {
@@ -92,12 +92,12 @@ impl Reporter {
         }
     }
 
-    /// Whether the last status of a replica is stored.
+    /// Returns whether the latest status of a replica is stored.
     pub(crate) fn is_stored(&self, key: &ReplicaKey) -> bool {
         self.under_way.iter().chain([&self.statuses]).all(|it| !it.contains_key(key))
     }
 
-    /// Whether every status is stored.
+    /// Returns whether all statuses are stored.
     pub(crate) fn is_idle(&self) -> bool {
         self.statuses.is_empty() && self.under_way.is_none()
     }

@@ -1,4 +1,4 @@
-//! Drives the product's failure detector on simulated time; who votes, and cleaning up.
+//! Drives the real failure detector, voter selection and garbage collection on simulated time.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -21,28 +21,28 @@ use crate::{
 };
 
 const PING_EVERY: Ms = 1000;
-/// How long a second node may take to say whether it reaches a silent one.
+/// The timeout of an indirect ping through a second node.
 const PROBE_TIMEOUT: Ms = 2000;
-/// Entries of the log a member may lack and still be given a vote.
+/// The maximum number of log entries that a member may lag and still become a voter.
 const CLOSE: u64 = 200;
 
-/// A question that was asked.
+/// An outstanding request of the failure detector.
 pub(super) struct Open {
     question: Question,
-    /// When it counts as not answered.
+    /// The deadline for the reply.
     until: Ms,
 }
 
-/// Another node is to lead.
+/// A leadership transfer.
 pub(super) struct Transfer {
     to: u64,
     until: Ms,
-    /// It is told once it has every entry.
+    /// Whether the target has been told to take over, which happens once it has every entry.
     is_told: bool,
 }
 
 impl Leader {
-    /// Pings everybody, and says which verdicts to write.
+    /// Pings all nodes and returns the health verdicts to write.
     pub(crate) fn detect_failures(
         &mut self,
         clock: Timestamp,
@@ -69,7 +69,7 @@ impl Leader {
         steps.into_iter().filter_map(|step| self.carry_out(step, clock, cx)).collect()
     }
 
-    /// Does what the detector says, or gives what is to be written.
+    /// Executes a step of the detector, or returns the write that it requires.
     fn carry_out(
         &mut self,
         step: Step,
@@ -108,7 +108,7 @@ impl Leader {
         cx.send(self.me, to, message);
     }
 
-    /// A question was answered, or it is too late for that.
+    /// Handles the reply to a request, or its timeout.
     fn answered_question(&mut self, id: u64, answer: Answer, cx: &mut Context<'_>) {
         let Some(Open { question, .. }) = self.open.remove(&id) else { return };
         let mut answer = answer;
@@ -118,7 +118,7 @@ impl Leader {
                 self.full.remove(&node);
             }
             Question::Ping(node) => drop(self.heard.insert(node)),
-            // The mistake: whoever is asked about those that this node hears is taken to reach them.
+            // Injected bug: assume that the candidate reaches every node that the leader reaches.
             Question::Probe { target, .. }
                 if cx.bug == Some(Bug::AnyRival)
                     && (target == self.me || self.heard.contains(&target)) =>
@@ -136,7 +136,7 @@ impl Leader {
         }
     }
 
-    /// A ping was answered.
+    /// Handles a ping reply.
     pub(crate) fn ping_answered(
         &mut self,
         from: u64,
@@ -154,7 +154,7 @@ impl Leader {
         }
     }
 
-    /// Somebody told whether it reaches another node.
+    /// Handles the result of an indirect ping.
     pub(crate) fn probe_answered(&mut self, id: u64, reached: bool, cx: &mut Context<'_>) {
         let result = if reached { ProbeResult::Reached } else { ProbeResult::Unreachable };
         self.answered_question(id, Answer::Probed(result), cx);
@@ -169,7 +169,7 @@ impl Leader {
         self.transfer = Some(Transfer { to, until: cx.now + HAND_OVER, is_told: false });
     }
 
-    /// Tells the next leader once it has every entry, or gives up.
+    /// Tells the next leader to take over once it has every entry, or gives up at the deadline.
     fn hand_over(&mut self, raft: &Raft, cx: &mut Context<'_>) {
         let Some(transfer) = &mut self.transfer else { return };
         if cx.now >= transfer.until {
@@ -181,8 +181,9 @@ impl Leader {
         }
     }
 
-    /// The next change of the members of consensus. An exchange of voters takes two steps; what an earlier
-    /// leader left half done is completed by naming everybody who has a vote, as the product does.
+    /// Returns the next Raft membership change. Changing voters takes two steps. As in production,
+    /// a change that a previous leader left unfinished is completed with the union of old and new
+    /// voters.
     pub(crate) fn next_members(
         &mut self,
         clock: Timestamp,
@@ -231,7 +232,7 @@ impl Leader {
         Some(config)
     }
 
-    /// Removes what nobody needs any more.
+    /// Returns the transactions that delete unneeded records.
     pub(crate) fn clean(
         &self,
         view: &MemoryView,

@@ -1,4 +1,4 @@
-//! The product's placement controller, told of what is applied here.
+//! Drives the real placement controller from the simulated keyspace.
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use crate::mirror::{Mirror, Object, ReplicaName};
 /// How long a changed replica may take to become ready.
 const READY_WITHIN: Duration = Duration::from_secs(60);
 
-/// A controller that knows everything in `view`.
+/// Creates a controller loaded with everything in `view`.
 pub(super) fn controller(me: u64, view: &MemoryView, clock: Timestamp) -> Controller {
     let decode = Box::new(|kv: &KeyValue| {
         let object: Object = serde_json::from_slice(&kv.value).ok()?;
@@ -43,11 +43,11 @@ fn applied(object: &Object) -> Applied {
 }
 
 impl Leader {
-    /// The keyspace changed.
+    /// Applies keyspace changes.
     pub(crate) fn apply(&mut self, commit: &Commit, clock: Timestamp) {
         for event in &commit.events {
             let key = event.kv.key.as_str();
-            // The mistake: nodes are as they were when the term began.
+            // Injected bug: keep the node state from the start of the term.
             if self.is_stale && NODE_PREFIXES.iter().any(|prefix| key.starts_with(prefix)) {
                 continue;
             }
@@ -57,7 +57,7 @@ impl Leader {
         self.placement.advance_to(commit.revision);
     }
 
-    /// Decides about everything that is concerned.
+    /// Returns the assignment writes for all affected objects.
     pub(crate) fn decide(
         &mut self,
         mirror: &Mirror,

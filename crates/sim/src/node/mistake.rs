@@ -1,4 +1,4 @@
-//! Deliberate mistakes in what an agent is told of the keyspace.
+//! Injected bugs that corrupt an agent's view of the keyspace.
 
 use std::borrow::Cow;
 
@@ -7,7 +7,7 @@ use smr_state::{Event, EventKind, KeyValue};
 
 use crate::{agent::json, bug::Bug, context::Context, keyspace};
 
-/// The events as the agent of node `me` gets them: all of them, unless there is a mistake.
+/// Returns the events that the agent of node `me` receives: all of them, unless a bug is injected.
 pub(super) fn events<'a>(me: u64, events: &'a [Event], cx: &mut Context<'_>) -> Cow<'a, [Event]> {
     let Some(bug) = cx.bug else { return Cow::Borrowed(events) };
     let key = |event: &Event, prefix: &str| event.kv.key.starts_with(prefix);
@@ -27,7 +27,7 @@ pub(super) fn events<'a>(me: u64, events: &'a [Event], cx: &mut Context<'_>) -> 
     }
 }
 
-/// Whether a replica of this node is given to another one.
+/// Returns whether the event reassigns a replica away from this node.
 fn takes_away(me: u64, event: &Event) -> bool {
     let node = |kv: &KeyValue| serde_json::from_slice::<Assignment>(&kv.value).ok()?.node;
     keyspace::parse_assignment(&event.kv.key).is_some()
@@ -36,7 +36,7 @@ fn takes_away(me: u64, event: &Event) -> bool {
         && node(&event.kv) != Some(me)
 }
 
-/// A status that does not tell of a container.
+/// Removes the container from a status event.
 fn without_container(mut event: Event) -> Event {
     if keyspace::parse_status(&event.kv.key).is_some()
         && let Ok(mut status) = serde_json::from_slice::<ReplicaStatus>(&event.kv.value)

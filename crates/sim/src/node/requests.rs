@@ -1,4 +1,4 @@
-//! Requests: made here, passed on to whoever leads, answered once.
+//! Requests that a node forwards to the leader, each answered once.
 
 use std::{collections::BTreeMap, rc::Rc};
 
@@ -18,17 +18,17 @@ use crate::{
     log::{Answer, Ask, Entry, Message, Origin, Payload},
 };
 
-/// How long somebody waits for an answer.
+/// The request timeout.
 const PATIENCE: Ms = 3000;
 
-/// What a request is for.
+/// The purpose of a request.
 #[derive(Debug, Clone)]
 pub(crate) enum Purpose {
     /// The agent's statuses.
     Report,
-    /// Volumes this node is about to use, and what is known of them if that is stored.
+    /// A claim on volumes, with the record that is stored if it succeeds.
     Claim(Box<(Claim, ReplicaVolumes)>),
-    /// How far a returning node has to catch up.
+    /// The read index that a restarted node must catch up to.
     Barrier,
     /// A user.
     User,
@@ -36,17 +36,17 @@ pub(crate) enum Purpose {
     Leader(u64, WriteKind),
 }
 
-/// Requests of one run of a node.
+/// The requests of one process lifetime.
 #[derive(Debug)]
 pub(crate) struct Requests {
     next: u64,
-    /// Made here and not answered yet, with their deadlines.
+    /// Unanswered local requests, with their deadlines.
     open: BTreeMap<u64, (Purpose, Ms)>,
-    /// Proposed here, by index: term, who asked, the number there.
+    /// The entries proposed here, by index: term, requesting node and its request number.
     proposed: BTreeMap<u64, (u64, u64, u64)>,
-    /// Reads that wait for a majority: index, round, who asked, the number there.
+    /// The reads waiting for a quorum: index, round, requesting node and its request number.
     reads: Vec<(u64, u64, u64, u64)>,
-    /// Requests made here whose answer counts once the copy is as new as this.
+    /// Local reads waiting for the local copy to reach an index: index, request number and purpose.
     arriving: Vec<(u64, u64, Purpose)>,
 }
 
@@ -61,14 +61,14 @@ impl Requests {
         }
     }
 
-    /// The number the next request gets.
+    /// Returns the number of the next request.
     pub(crate) fn next_number(&self) -> u64 {
         self.next
     }
 }
 
 impl Node {
-    /// Asks whoever leads. Returns the number of the request.
+    /// Sends a request to the leader. Returns the request number.
     pub(crate) fn ask(&mut self, purpose: Purpose, ask: Ask, cx: &mut Context<'_>) -> u64 {
         let request = self.requests.next;
         self.requests.next += 1;
@@ -96,7 +96,7 @@ impl Node {
                     return self.answer(from, request, Answer::Refused("the term is over"), cx);
                 }
                 let origin = Some(Origin { node: from, request, term });
-                // It may be committed, and answered, at once: so it is known before.
+                // Register the request first, because the entry may commit immediately.
                 let index = self.raft.last().0 + 1;
                 self.requests.proposed.insert(index, (self.raft.term, from, request));
                 if self.raft.propose(Payload::Command(command), origin, cx).is_none() {
@@ -127,7 +127,8 @@ impl Node {
         }
     }
 
-    /// Answers reads that a majority confirmed; forgets what a former leader was asked for.
+    /// Answers the reads that a quorum has confirmed. After losing leadership, fails all pending
+    /// requests.
     pub(super) fn serve_reads(&mut self, cx: &mut Context<'_>) {
         if self.raft.is_leader() {
             let raft = &self.raft;
@@ -146,7 +147,7 @@ impl Node {
         }
     }
 
-    /// An entry was applied here: whoever asked for it is told.
+    /// Answers the requests that were waiting for this entry to be applied.
     pub(super) fn applied(
         &mut self,
         entry: &Rc<Entry>,
@@ -156,7 +157,7 @@ impl Node {
         if let Some((term, from, request)) = self.requests.proposed.remove(&entry.index) {
             let answer = match result {
                 Some(result) if term == entry.term => Answer::Done { index: entry.index, result },
-                // Another entry took its place.
+                // A different entry was committed at this index.
                 _ => Answer::Unknown,
             };
             self.answer(from, request, answer, cx);
@@ -169,7 +170,7 @@ impl Node {
         }
     }
 
-    /// An answer to a request made here; the first one counts.
+    /// Handles the response to a local request. Only the first response counts.
     pub(super) fn answered(&mut self, request: u64, answer: Answer, cx: &mut Context<'_>) {
         let Some((purpose, _)) = self.requests.open.remove(&request) else { return };
         if let Answer::ReadAt(index) = answer {
@@ -196,7 +197,7 @@ impl Node {
                 self.agent.claimed(&claim, known, self.clock(cx.now));
             }
             Purpose::Barrier => {
-                // Asked again until the time is up.
+                // Retry until the deadline.
                 if self.agent.behind.is_some_and(|until| cx.now < until) {
                     self.requests.open.insert(request, (Purpose::Barrier, cx.now + 200));
                 }
@@ -213,7 +214,7 @@ impl Node {
         }
     }
 
-    /// The copy here is as new as was asked for.
+    /// Completes a read once the local copy has reached its index.
     fn read_at(&mut self, index: u64, request: u64, purpose: Purpose, cx: &mut Context<'_>) {
         match purpose {
             Purpose::Barrier => self.agent.behind = self.agent.behind.map(|_| cx.now),
@@ -225,7 +226,7 @@ impl Node {
         }
     }
 
-    /// Writes down which data are here, before anything is written to them.
+    /// Records that the volumes are on this node, before anything is written to them.
     pub(super) fn claim(&mut self, claim: Claim, cx: &mut Context<'_>) {
         let path = keyspace::location(&claim.key);
         let stored = self.mirror.located.get(&claim.key);
@@ -257,7 +258,7 @@ impl Node {
         }
     }
 
-    /// Gives up what took too long.
+    /// Times out expired requests.
     pub(super) fn time_out(&mut self, cx: &mut Context<'_>) {
         let open = self.requests.open.iter().filter(|(_, (_, at))| *at <= cx.now);
         for request in open.map(|(request, _)| *request).collect::<Vec<_>>() {

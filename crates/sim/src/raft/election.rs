@@ -1,4 +1,4 @@
-//! Who leads.
+//! Leader election.
 
 use std::collections::BTreeSet;
 
@@ -9,7 +9,7 @@ use crate::{
 };
 
 impl Raft {
-    /// Asks the voters whether they would vote for this node, before anything changes.
+    /// Asks the voters whether they would vote for this node, without changing any term.
     pub(super) fn start_pre_vote(&mut self, cx: &mut Context<'_>) {
         self.defer_election(cx);
         self.leader = None;
@@ -69,13 +69,13 @@ impl Raft {
         cx.judge.leads(id, term, self.base.0, self.log.iter().map(|it| (it.index, it.term)));
         self.follow_config(cx);
         self.first_index = self.last().0 + 1;
-        // A leader without room for its first entry cannot do anything.
+        // A leader that cannot write its first entry steps down.
         if self.propose(Payload::Noop, None, cx).is_none() {
             self.follow(self.term, None, cx);
         }
     }
 
-    /// Brings what is known of members in line with who they are.
+    /// Updates the replication state to match the current members.
     pub(super) fn follow_config(&mut self, cx: &Context<'_>) {
         let all: BTreeSet<u64> = self.config.all().filter(|id| *id != self.id).collect();
         self.peers.retain(|id, _| all.contains(id));
@@ -86,7 +86,7 @@ impl Raft {
         }
     }
 
-    /// Goes on as a follower, in this term.
+    /// Becomes a follower in this term.
     pub(super) fn follow(&mut self, term: u64, leader: Option<u64>, cx: &mut Context<'_>) {
         if term > self.term {
             self.term = term;
@@ -100,7 +100,7 @@ impl Raft {
         self.leader = leader;
     }
 
-    /// Whether somebody with this log may lead.
+    /// Returns whether a candidate's log is at least as up to date as ours.
     fn is_as_new(&self, last: (u64, u64)) -> bool {
         let mine = self.last();
         (last.1, last.0) >= (mine.1, mine.0)
@@ -126,7 +126,7 @@ impl Raft {
         if granted && term == self.term + 1 {
             self.count_pre_vote(from, cx);
         } else if !granted && term > self.term {
-            // Whoever asks for a term that is over would be refused for ever.
+            // Adopt the newer term, or every later pre-vote would be rejected too.
             self.follow(term, None, cx);
         }
     }
@@ -165,7 +165,7 @@ impl Raft {
         }
     }
 
-    /// The leader wants this node to lead.
+    /// Handles the leader's request to take over leadership.
     pub(super) fn take_over(&mut self, from: u64, term: u64, cx: &mut Context<'_>) {
         if term == self.term
             && self.leader == Some(from)

@@ -1,4 +1,4 @@
-//! How the log gets from the leader to the others.
+//! Log replication.
 
 use std::rc::Rc;
 
@@ -11,13 +11,13 @@ use crate::{
     replica::Snapshot,
 };
 
-/// Entries of one message.
+/// The maximum number of entries per message.
 const BATCH: usize = 64;
 /// Time until a snapshot is sent again.
 const INSTALL_AGAIN: u64 = 1000;
 
 impl Raft {
-    /// Takes in a message; what is not about consensus is none of its business.
+    /// Handles a Raft message and ignores all others.
     pub(crate) fn receive(&mut self, from: u64, message: Message, cx: &mut Context<'_>) {
         match message {
             Message::PreVote { term, last } => self.pre_vote(from, term, last, cx),
@@ -50,7 +50,8 @@ impl Raft {
         }
     }
 
-    /// Whether this comes from the leader of the term; an older one is told.
+    /// Returns whether the message is from the current leader. A stale leader is sent the current
+    /// term.
     fn accepts(&mut self, from: u64, term: u64, round: u64, cx: &mut Context<'_>) -> bool {
         if term < self.term {
             let answer = Message::Appended { term: self.term, matched: None, hint: 0, round };
@@ -130,7 +131,7 @@ impl Raft {
         self.after_sync(place, Deferred::Send(from, answer), cx);
     }
 
-    /// Tells everybody that the leader is there.
+    /// Sends a heartbeat to all members.
     pub(crate) fn heartbeat(&mut self, cx: &mut Context<'_>) {
         self.round += 1;
         self.defer_heartbeat(cx.now);
@@ -139,7 +140,7 @@ impl Raft {
         }
     }
 
-    /// Sends new entries to those that are not behind.
+    /// Sends new entries to the members that have not been sent them yet.
     pub(super) fn replicate(&mut self, cx: &mut Context<'_>) {
         let last = self.last().0;
         let ready = self.peers.iter().filter(|(_, it)| it.next <= last).map(|(id, _)| *id);
@@ -150,15 +151,15 @@ impl Raft {
 
     fn send_to(&mut self, id: u64, cx: &mut Context<'_>) {
         let (term, commit, round, base) = (self.term, self.commit, self.round, self.base.0);
-        // Members change only where the change cannot be lost any more: a sole voter that forgets what
-        // the others know by then could not be elected, and they could not either.
+        // Replicate a membership change only once it is durable here. If a sole voter lost a change
+        // that the others already had, neither it nor they could be elected.
         let synced = self.synced_index(cx.bug);
         let Some(peer) = self.peers.get_mut(&id) else { return };
         if peer.next <= base {
             let Some(snapshot) = self.snapshot.clone() else { return };
             let resting = cx.now < peer.installing + INSTALL_AGAIN && peer.installing > 0;
             if resting {
-                // Heartbeats go on, so that it knows who leads.
+                // Keep sending heartbeats, so that the member knows the leader.
                 let before = (snapshot.index, snapshot.term);
                 let message =
                     Message::Append { term, before, entries: Vec::new(), commit: 0, round };
@@ -173,7 +174,7 @@ impl Raft {
             |it: &&Rc<Entry>| it.index <= synced || !matches!(it.payload, Payload::Config(_));
         let entries = self.log.iter().skip(first).take_while(safe).take(BATCH);
         let entries: Vec<Rc<Entry>> = entries.cloned().collect();
-        // What is under way is not sent again before it is known to be lost.
+        // Entries in flight are resent only once they are known to be lost.
         peer.next += entries.len() as u64;
         let Some(before_term) = self.term_at(before) else { return };
         let message =
@@ -204,7 +205,8 @@ impl Raft {
         match matched {
             Some(matched) => {
                 peer.matched = peer.matched.max(matched.min(last));
-                // A heartbeat that knows of less than was sent: the rest got lost.
+                // The reply to the latest heartbeat confirms less than was sent, so the rest was
+                // lost.
                 if round == self.round || peer.next <= peer.matched {
                     peer.next = peer.matched + 1;
                 }
@@ -218,7 +220,7 @@ impl Raft {
         }
     }
 
-    /// Commits what a majority has on its disks.
+    /// Commits the entries that a quorum has on disk.
     pub(crate) fn advance(&mut self, cx: &mut Context<'_>) {
         if !self.is_leader() {
             return;
@@ -261,7 +263,7 @@ impl Raft {
         self.disk.write(Record::Commit(index));
     }
 
-    /// Whether a majority answered a heartbeat of this round or a later one.
+    /// Returns whether a quorum has answered a heartbeat of this round or a later one.
     pub(crate) fn is_confirmed(&self, round: u64) -> bool {
         self.config
             .majority(|id| id == self.id || self.peers.get(&id).is_some_and(|it| it.round >= round))

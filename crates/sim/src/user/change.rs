@@ -1,4 +1,4 @@
-//! What users change of the cluster: objects, nodes, rollouts.
+//! User changes to the cluster: objects, nodes and rollouts.
 
 use std::rc::Rc;
 
@@ -23,11 +23,11 @@ use crate::{
     world::{VOLUMES, World},
 };
 
-/// Generations that are kept of an object.
+/// The number of generations kept per object.
 const GENERATIONS: u64 = 10;
 const GROUP: &str = "app";
 
-/// A change of the cluster.
+/// A change to the cluster.
 #[derive(Debug, Clone)]
 pub(crate) enum Change {
     Apply(&'static str, Box<ContainersSpec>),
@@ -45,17 +45,17 @@ pub(crate) enum Change {
     RestartAll(&'static str),
 }
 
-/// Why a definition is stored.
+/// The reason a definition is stored.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Why {
-    /// Somebody applied it, and with it chose a node.
+    /// A user applied it, which also sets the node it was applied at.
     Apply,
     Undo,
     Restart,
 }
 
 impl World {
-    /// Something a user may want.
+    /// Generates a random change.
     pub(crate) fn change(&mut self) -> Change {
         let random = &mut self.random;
         let name = ["a", "b", "c", "d"][random.below(4) as usize];
@@ -84,7 +84,7 @@ impl World {
     }
 }
 
-/// A definition somebody may write.
+/// Generates a random definition.
 fn spec(random: &mut Random) -> ContainersSpec {
     let mut spec = ContainersSpec {
         image: "app".to_owned(),
@@ -133,7 +133,7 @@ fn spec(random: &mut Random) -> ContainersSpec {
             ..Volume::default()
         });
     }
-    // One per object, so that what it needs is in one place.
+    // At most one volume per object, so that all its data is on one node.
     if spec.volumes.is_empty() && !spec.is_global() && random.chance(250) {
         spec.volumes.push(Volume {
             name: VOLUMES[random.below(2) as usize].to_owned(),
@@ -159,7 +159,8 @@ fn unchanged(key: String, seen: u64) -> Compare {
 }
 
 impl Change {
-    /// What the node asked would write, on what it knows; `None` when there is nothing to do.
+    /// Returns the transaction that the node would write from its current state, or `None` if there
+    /// is nothing to do.
     pub(super) fn txn(&self, node: &Node, now: Ms) -> Option<Txn> {
         let mirror = &node.mirror;
         let object = |name: &str| ObjectKey::new(Kind::Containers, GROUP, name);
@@ -208,7 +209,8 @@ impl Change {
             }
             Self::RemoveNode(id) => {
                 let (_, seen) = mirror.members.get(id)?;
-                // Nobody listens to who is removed: those that are left have to be able to take its vote.
+                // A removed node is ignored at once, so the remaining voters must form a quorum
+                // without it.
                 let stays = |voter: u64| {
                     voter != *id && mirror.members.contains_key(&voter) && !mirror.is_down(voter)
                 };
@@ -312,7 +314,7 @@ fn apply(node: &Node, now: Ms, name: &str, spec: &ContainersSpec, why: Why) -> O
         .then(Op::put(path, json(&object)))
         .then(Op::put(keyspace::history(&key, generation), json(&object)));
     if generation > GENERATIONS {
-        // What replicas are assigned is kept, however old.
+        // Keep every generation that is still assigned, however old.
         let assigned = node.mirror.assignments.iter().filter(|(it, _)| it.object() == key);
         let oldest = generation - GENERATIONS + 1;
         let oldest = assigned.map(|(_, (it, _))| it.generation).min().unwrap_or(oldest).min(oldest);
