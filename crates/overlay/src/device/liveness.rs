@@ -207,6 +207,7 @@ impl Liveness {
         let past = |at: Option<Instant>, span: Duration| {
             at.is_none_or(|at| now.saturating_duration_since(at) >= span)
         };
+        // While a handshake is unanswered, retry it on schedule or give up.
         if let Some(tried) = self.tried {
             let pause = if self.alive == Some(true) && self.attempts <= SILENT_FAST_TRIES {
                 (self.round_trip * 2).clamp(RETRY_FAST, RETRY)
@@ -230,6 +231,7 @@ impl Liveness {
         }
         if let Some(seconds) = keepalive.filter(|&seconds| seconds > 0) {
             let span = Duration::from_secs(seconds.into());
+            // The peer's own keepalive is overdue: probe it.
             if self.tried.is_none()
                 && past(self.received, span + LATE)
                 && past(self.initiated, span)
