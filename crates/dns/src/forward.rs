@@ -145,6 +145,7 @@ impl Forwarder {
     pub(crate) async fn resolve(self: &Arc<Self>, query: &Query) -> Option<Arc<Entry>> {
         let now = self.now();
         let stale = self.cache.get(query.key()).filter(|entry| entry.is_usable(now));
+        // The upstreams failed recently: serve the expired response without retrying.
         if let Some(entry) = stale.as_ref().filter(|entry| entry.rests(now)) {
             self.counters.stale.fetch_add(1, Relaxed);
             return Some(Arc::clone(entry));
@@ -161,6 +162,7 @@ impl Forwarder {
             None => Asked::Failed,
         };
         if let Asked::Answered(entry) = asked {
+            // Prefer an expired response to an upstream error.
             let useless = matches!(entry.reply.rcode, rcode::SERVFAIL | rcode::REFUSED);
             if !useless || stale.is_none() {
                 return Some(entry);
