@@ -129,6 +129,7 @@ pub enum Step {
 /// reached its lifetime or that a rotation was requested.
 pub fn step(keys: &OwnKeys, lease: &Announced, due: bool, audience: &Audience) -> Step {
     let first = keys.first;
+    // No rotation is in progress: repair the lease if needed, or start one when it is due.
     let Some(second) = keys.second else {
         return match *lease == Announced::only(first) {
             false => Step::Announce(Announced::only(first)),
@@ -142,6 +143,7 @@ pub fn step(keys: &OwnKeys, lease: &Announced, due: bool, audience: &Audience) -
     };
     let both = Announced { in_use: first, next: Some(second), previous: None };
     let changed = Announced { in_use: second, next: None, previous: Some(first) };
+    // Advance from the state in the lease; the last two branches repair any other state.
     if *lease == Announced::only(second) {
         Step::Finish
     } else if *lease == changed {
