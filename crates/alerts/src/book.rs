@@ -83,6 +83,7 @@ impl Book {
         let mut wake: Vec<Timestamp> = survey.unsettled.values().flatten().copied().collect();
         self.wrong.retain(|object, _| !survey.is_well(object));
         self.well.retain(|object, _| survey.is_well(object));
+        // Update active alerts, and fire those whose condition has lasted long enough.
         for (object, condition) in &survey.conditions {
             if let Some(alert) = self.alerts.get_mut(object).filter(|it| it.ended.is_none()) {
                 if renew(alert, condition) {
@@ -99,6 +100,7 @@ impl Book {
             self.wrong.remove(object);
             self.begin(object, condition, now);
         }
+        // Resolve alerts whose object was removed or has been healthy long enough.
         for (object, alert) in &mut self.alerts {
             if alert.ended.is_some() || !survey.is_well(object) {
                 continue;
