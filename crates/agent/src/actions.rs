@@ -261,6 +261,6 @@ async fn turn(semaphore: &Semaphore) -> Result<SemaphorePermit<'_>, Problem> {
     semaphore.acquire().await.map_err(|_| Problem {
         kind: ProblemKind::Cancelled,
         code: "Cancelled".to_owned(),
-        message: "the node is being stopped".to_owned(),
+        message: "the node is shutting down".to_owned(),
     })
 }

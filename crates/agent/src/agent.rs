@@ -230,7 +230,7 @@ impl Agent {
         // A finished task must not be awaited again.
         drop(self.tasks.swap_remove(index));
         if let Err(error) = ended {
-            tracing::error!(%error, "a task of the agent panicked");
+            tracing::error!(%error, "an agent task panicked");
         }
     }
 
@@ -240,7 +240,7 @@ impl Agent {
         self.stop.cancel();
         for task in self.tasks {
             if let Err(error) = task.await {
-                tracing::error!(%error, "a task of the agent panicked");
+                tracing::error!(%error, "an agent task panicked");
             }
         }
         // The loop held the only sender, so the reporter exits once everything is stored.

@@ -167,7 +167,7 @@ impl ContainerRoutes {
                 }
             } else {
                 let text = format!(
-                    "`{}` has no route to containers of other nodes: {}",
+                    "`{}` has no route to containers on other nodes: {}",
                     container.name,
                     errors.join("; ")
                 );

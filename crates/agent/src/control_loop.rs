@@ -243,7 +243,7 @@ impl ControlLoop {
             Some(revision) if revision > self.controller.revision() => self.reload(changes),
             Some(_) => {}
             None => {
-                tracing::warn!("the cluster does not answer; this node goes on with what it knows");
+                tracing::warn!("the cluster is unreachable; this node continues with its last known state");
             }
         }
         self.controller.begin();
@@ -254,7 +254,7 @@ impl ControlLoop {
         match read_all(&self.parts.control) {
             Ok((revision, kvs)) => self.controller.load(revision, &kvs, &self.records),
             Err(error) => {
-                tracing::warn!(%error, "objects cannot be read, trying again");
+                tracing::warn!(%error, "failed to read objects, retrying");
                 changes.again();
             }
         }
@@ -268,7 +268,7 @@ impl ControlLoop {
     fn resync(&mut self) {
         let statuses = self.parts.control.store().range(&RangeQuery::prefix(keyspace::STATUSES));
         let statuses = statuses.inspect_err(|error| {
-            tracing::warn!(%error, "statuses cannot be read");
+            tracing::warn!(%error, "failed to read statuses");
         });
         self.controller.resync(&statuses.map(|found| found.kvs).unwrap_or_default());
         self.parts.routes.forget_all();
@@ -323,7 +323,7 @@ impl ControlLoop {
         self.parts.published_ports.update(&report.key, report.status.as_deref());
         let number = self.parts.publisher.publish(&report.key, report.status.as_deref());
         if self.parts.reports.send(Item::Report { report, number }).is_err() {
-            tracing::error!("the reporter is gone; statuses are not stored any more");
+            tracing::error!("the status reporter has exited; statuses are no longer stored");
         }
     }
 }

@@ -15,14 +15,14 @@ const MASK: &str = "******";
 /// Returns a failure message with the last line of the health check's output.
 pub(crate) fn describe(output: &str, spec: &EngineSpec) -> String {
     let Some(line) = output.lines().map(str::trim).rfind(|line| !line.is_empty()) else {
-        return "the health check fails without output".to_owned();
+        return "the health check failed with no output".to_owned();
     };
     let line = masked(line, spec);
     let mut shown: String = line.chars().filter(|c| !c.is_control()).take(LONGEST).collect();
     if line.chars().count() > LONGEST {
         shown.push_str("...");
     }
-    format!("the health check fails: {shown}")
+    format!("the health check failed: {shown}")
 }
 
 fn masked(line: &str, spec: &EngineSpec) -> String {

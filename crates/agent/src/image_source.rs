@@ -89,7 +89,7 @@ impl ImageSource {
         let image = wanted.image;
         let had = local_name(&*self.engine, image).await.map_err(|error| problem(&error))?;
         let pushed = self.control.pushed_image(image).unwrap_or_else(|error| {
-            tracing::warn!(%error, "what was pushed as `{image}` cannot be read");
+            tracing::warn!(%error, "failed to read the push record of image `{image}`");
             None
         });
         let mut refused = None;
@@ -185,7 +185,7 @@ impl ImageSource {
         match self.transfer(others, holder, offer, present, progress).await {
             // A skipped layer may have been deleted, or be stored where the engine does not look.
             Err(why) if present > 0 => {
-                tracing::debug!(image = %offer.id, %why, "the whole image is copied");
+                tracing::debug!(image = %offer.id, %why, "retrying the copy with all image layers");
                 self.transfer(others, holder, offer, 0, progress).await
             }
             sent => sent,
@@ -301,8 +301,8 @@ fn may_be_elsewhere(image: &str, error: &Error) -> bool {
 fn missing(image: &str, pushed: Option<&PushedImage>, why: &str) -> Problem {
     let message = match pushed {
         Some(pushed) => format!(
-            "image `{image}` was pushed to node `{}`, and no node that answers has it; push it again, or let its \
-             registry's count with `smrctl image forget {}`",
+            "image `{image}` was pushed to node `{}`, but no reachable node has it; push it again, or run `smrctl \
+             image forget {}` to use the image from its registry",
             pushed.node, pushed.image
         ),
         None => format!("image `{image}` is not on this node and pullPolicy is Never"),

@@ -96,7 +96,7 @@ impl LogFilter {
 /// Builds an API error that says what is wrong with an expression, and where.
 fn refusal(find: &str, error: &regex::Error) -> ApiError {
     let place = |what: String, column: usize| {
-        format!("{what} at character {column}; `\\` before a character takes it as it is")
+        format!("{what} at character {column}; escape a character with `\\` to match it literally")
     };
     let hint = match regex_syntax::parse(find) {
         Err(regex_syntax::Error::Parse(wrong)) => {
@@ -106,12 +106,12 @@ fn refusal(find: &str, error: &regex::Error) -> ApiError {
             place(wrong.kind().to_string(), character(find, wrong.span().start.offset))
         }
         _ if matches!(error, regex::Error::CompiledTooBig(_)) => {
-            "it takes too much memory; use a shorter one, or smaller numbers in `{}`".to_owned()
+            "the expression needs too much memory; use a shorter one, or smaller counts in `{}`".to_owned()
         }
         _ => "use a regular expression".to_owned(),
     };
     let parameter = Parameter { name: "find".to_owned(), value: find.to_owned() };
-    let message = format!("parameter `find` cannot be `{find}`");
+    let message = format!("invalid value `{find}` for parameter `find`");
     ApiError {
         parameter: Some(Box::new(parameter)),
         ..ApiError::new(Code::BadRequest, message).hint(hint)

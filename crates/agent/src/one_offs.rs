@@ -200,12 +200,13 @@ async fn remove(engine: &dyn ContainerEngine, id: &str, timeout: Duration) {
         engine.remove_with_volumes(id).await
     };
     if let Err(error) = removed.await {
-        tracing::warn!(container = id, error = %chain(&error), "a one-off container is left until the next start");
+        tracing::warn!(container = id, error = %chain(&error), "failed to remove a one-off container; it will be \
+            removed when the node restarts");
     }
 }
 
 fn cancelled() -> Problem {
-    let (code, message) = ("Cancelled".to_owned(), "the node is being stopped".to_owned());
+    let (code, message) = ("Cancelled".to_owned(), "the node is shutting down".to_owned());
     Problem { kind: ProblemKind::Cancelled, code, message }
 }
 

@@ -65,9 +65,9 @@ impl PastLogs {
                 Err(error) => error.to_string(),
             },
             Ok(Err(error)) => chain(&error),
-            Err(_) => "the engine takes too long".to_owned(),
+            Err(_) => "the engine timed out".to_owned(),
         };
-        tracing::debug!(%replica, why, "what its container wrote is not kept");
+        tracing::debug!(%replica, why, "failed to save the container's logs");
     }
 
     /// Reads the log of the previous container, or returns `None` if there is none. Ignores

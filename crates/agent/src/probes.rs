@@ -42,7 +42,7 @@ pub(crate) async fn readiness(
         // `Duration::MAX` means no timeout and would overflow.
         let deadline = Instant::now() + probe.timeout.min(LONGEST);
         let mut pause = FIRST_PAUSE;
-        let mut last = "was not answered".to_owned();
+        let mut last = "no response".to_owned();
         loop {
             let left = deadline.saturating_duration_since(Instant::now());
             if left.is_zero() {
@@ -82,7 +82,7 @@ pub(crate) async fn liveness(engine: &dyn ContainerEngine, id: &str, probes: &[P
             Ok(()) => {}
             Err(Miss::Over(problem)) => return Outcome::Failed(problem),
             Err(Miss::Unhealthy(_)) => {
-                let why = "the engine calls it unhealthy".to_owned();
+                let why = "the engine reports the container as unhealthy".to_owned();
                 return failed(engine, "LivenessFailed", "liveness", probe, why).await;
             }
             Err(Miss::NotYet(why) | Miss::Never(why)) => {
@@ -102,7 +102,7 @@ async fn failed(
 ) -> Outcome {
     let is_from_host = !matches!(probe.check, ProbeCheck::Command(_));
     if is_from_host && engine.info().await.is_ok_and(|info| info.rootless) {
-        why += "; the engine runs without root, and this host does not reach its containers: check by `command`";
+        why += "; the engine is rootless, so its containers are unreachable from the host: use a `command` check";
     }
     let within = match probe.timeout {
         Duration::MAX => String::new(),
@@ -125,7 +125,7 @@ async fn attempt(
             match tokio::time::timeout(limit, TcpStream::connect((address, *port))).await {
                 Ok(Ok(_)) => Ok(()),
                 Ok(Err(error)) => Err(Miss::NotYet(format!("port {port}: {error}"))),
-                Err(_) => Err(Miss::NotYet(format!("port {port} does not answer"))),
+                Err(_) => Err(Miss::NotYet(format!("connection to port {port} timed out"))),
             }
         }
         ProbeCheck::Healthcheck => health(engine, id).await,
@@ -145,11 +145,11 @@ async fn run_command(
 ) -> Result<(), Miss> {
     match engine.exec_check(id, command, limit).await {
         Ok(outcome) if outcome.timed_out => {
-            Err(Miss::NotYet(format!("command did not end within {limit:?}")))
+            Err(Miss::NotYet(format!("command timed out after {limit:?}")))
         }
         Ok(outcome) if outcome.exit_code == 0 => Ok(()),
         // Omit the output, which may echo secret arguments.
-        Ok(outcome) => Err(Miss::NotYet(format!("command ended with {}", outcome.exit_code))),
+        Ok(outcome) => Err(Miss::NotYet(format!("command exited with code {}", outcome.exit_code))),
         Err(error) => Err(match error.class() {
             ErrorClass::Unavailable | ErrorClass::NotFound | ErrorClass::Conflict => {
                 Miss::Over(Problem { kind: ProblemKind::NotFound, ..problem(&error) })
@@ -165,7 +165,7 @@ async fn health(engine: &dyn ContainerEngine, id: &str) -> Result<(), Miss> {
     match container.health {
         Health::Healthy => Ok(()),
         Health::Starting => {
-            Err(Miss::NotYet("the engine has not called it healthy yet".to_owned()))
+            Err(Miss::NotYet("the engine has not reported the container as healthy yet".to_owned()))
         }
         Health::Unhealthy => Err(Miss::Unhealthy(container.health_output)),
         Health::None => {
@@ -180,7 +180,7 @@ async fn running(engine: &dyn ContainerEngine, id: &str) -> Result<Container, Mi
     };
     match engine.inspect(id).await {
         Ok(Some(container)) if container.is_running() => Ok(container),
-        Ok(_) => Err(gone("the container does not run".to_owned())),
+        Ok(_) => Err(gone("the container is not running".to_owned())),
         Err(error) => Err(Miss::Over(problem(&error))),
     }
 }
@@ -204,12 +204,12 @@ async fn url_of_container(
     url: &str,
 ) -> Result<reqwest::Url, Miss> {
     let mut url: reqwest::Url =
-        url.parse().map_err(|_| Miss::NotYet("the check's `url` is not an address".to_owned()))?;
+        url.parse().map_err(|_| Miss::NotYet("the check's `url` is not a valid URL".to_owned()))?;
     let host = url.host_str().unwrap_or_default();
     if matches!(host, "localhost" | "127.0.0.1" | "[::1]") || host.ends_with(".private") {
         let address = address(engine, id).await?;
         if url.set_ip_host(address).is_err() {
-            return Err(Miss::NotYet("the check's `url` cannot carry an address".to_owned()));
+            return Err(Miss::NotYet("cannot use the container's IP address in the check's `url`".to_owned()));
         }
     }
     Ok(url)
@@ -239,5 +239,5 @@ async fn ask(
     }
     let response = request.send().await.map_err(|error| chain(&error.without_url()))?;
     let status = response.status();
-    if status.is_success() { Ok(()) } else { Err(format!("answered with status {status}")) }
+    if status.is_success() { Ok(()) } else { Err(format!("responded with status {status}")) }
 }

@@ -40,7 +40,7 @@ impl smr_replicas::Records for Records {
     }
 
     fn decode(&self, kv: &KeyValue) -> Option<OpenObject> {
-        let unreadable = |error: &Error| tracing::error!(key = %kv.key, %error, "object cannot be read and is left alone");
+        let unreadable = |error: &Error| tracing::error!(key = %kv.key, %error, "cannot read object, skipping it");
         self.0.decode(kv).inspect_err(unreadable).ok()
     }
 
@@ -50,7 +50,7 @@ impl smr_replicas::Records for Records {
             kv.map(|kv| self.0.decode_history(&kv)).transpose()
         };
         let unreadable = |error: &Error| {
-            tracing::error!(object = %key, generation, %error, "a former definition of `{key}` cannot be read");
+            tracing::error!(object = %key, generation, %error, "cannot read a previous definition of `{key}`");
         };
         read().inspect_err(unreadable).ok()?
     }
@@ -62,7 +62,7 @@ impl smr_replicas::Records for Records {
         self.0.lookups_at(object).map_err(|error| {
             let (key, generation) = (object.key(), object.generation);
             let message =
-                format!("what `{key}` looks up at generation {generation} cannot be read");
+                format!("cannot read the objects that `{key}` references at generation {generation}");
             tracing::error!(object = %key, generation, %error, "{message}");
             Reason::new("UnreadableObject", message)
         })

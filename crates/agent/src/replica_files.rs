@@ -51,6 +51,6 @@ fn remove(path: &Path) {
     if let Err(error) = std::fs::remove_file(path)
         && error.kind() != io::ErrorKind::NotFound
     {
-        tracing::warn!(path = %path.display(), %error, "the file of a removed replica cannot be deleted");
+        tracing::warn!(path = %path.display(), %error, "failed to delete the file of a removed replica");
     }
 }

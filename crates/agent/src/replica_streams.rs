@@ -57,8 +57,8 @@ impl LocalReplicas {
             |own: &smr_engine::Ownership| own.cluster == owner.cluster && own.node == owner.node;
         match found {
             Some(container) if container.ownership.as_ref().is_some_and(ours) => Ok(container.id),
-            _ => Err(ApiError::new(Code::NotFound, format!("there is no container `{name}`"))
-                .hint("`smrctl ps` shows in which state the replica is")),
+            _ => Err(ApiError::new(Code::NotFound, format!("container `{name}` not found"))
+                .hint("run `smrctl ps` to see the replica's state")),
         }
     }
 
@@ -79,12 +79,12 @@ impl LocalReplicas {
             return self.engine.logs(&dead.id, request).await.map_err(|e| engine_error(&e));
         }
         let kept = self.past_logs.read(replica, &request).await.map_err(|error| {
-            ApiError::new(Code::Internal, format!("the former log cannot be read: {error}"))
+            ApiError::new(Code::Internal, format!("cannot read the previous container's logs: {error}"))
         })?;
         let Some(chunks) = kept else {
-            let message = format!("there was no container of `{name}` before the present one");
+            let message = format!("`{name}` has no previous container");
             return Err(ApiError::new(Code::NotFound, message)
-                .hint("without `--previous`, `smrctl logs` shows what the present one writes"));
+                .hint("run `smrctl logs` without `--previous` to see the current container's logs"));
         };
         Ok(stream::iter(chunks.into_iter().map(Ok)).boxed())
     }
@@ -102,7 +102,7 @@ impl ReplicaStreams for LocalReplicas {
             None | Some("main") => replica.generated_name(),
             Some("init") => replica.init_name(),
             Some(other) => {
-                let message = format!("`{other}` is not a container of a replica");
+                let message = format!("unknown replica container `{other}`");
                 let error = ApiError::new(Code::BadRequest, message);
                 return Err(error.hint("container can be only `main` or `init`"));
             }
@@ -158,7 +158,7 @@ impl ReplicaStreams for LocalReplicas {
                     }
                     Ok(_) => {}
                     Err(broadcast::error::RecvError::Lagged(missed)) => {
-                        let line = format!("({missed} lines were missed)\n");
+                        let line = format!("({missed} lines were dropped)\n");
                         return Some((Bytes::from(line), (feed, replica)));
                     }
                     Err(broadcast::error::RecvError::Closed) => return None,
@@ -189,7 +189,7 @@ impl ReplicaStreams for LocalReplicas {
         let started = self.one_offs.start(replica, exec_request(query)?, query.entrypoint.clone());
         started.await.map(bridge).map_err(|problem| {
             let message =
-                format!("no container can be started beside `{replica}`: {}", problem.message);
+                format!("cannot start a one-off container for `{replica}`: {}", problem.message);
             ApiError::new(Code::Conflict, message)
         })
     }
@@ -197,7 +197,7 @@ impl ReplicaStreams for LocalReplicas {
 
 fn exec_request(query: &ExecQuery) -> Result<ExecRequest, ApiError> {
     let command = serde_json::from_str(&query.command)
-        .map_err(|_| ApiError::new(Code::BadRequest, "`command` is not a JSON array of texts"))?;
+        .map_err(|_| ApiError::new(Code::BadRequest, "`command` is not a JSON array of strings"))?;
     let size = query.width.zip(query.height);
     Ok(ExecRequest {
         command,
@@ -230,7 +230,7 @@ fn bridge(session: smr_engine::ExecSession) -> ExecSession {
                 ExecInput::Resize(size) => {
                     let size = TerminalSize { columns: size.width, rows: size.height };
                     if let Err(error) = resizer.resize(size).await {
-                        tracing::debug!(%error, "terminal cannot be resized");
+                        tracing::debug!(%error, "failed to resize the terminal");
                     }
                 }
             }

@@ -128,11 +128,11 @@ async fn store(
                     break;
                 }
                 Err(error) if inbox.is_closed() => {
-                    tracing::warn!(%error, "the last statuses could not be stored");
+                    tracing::warn!(%error, "failed to store the final statuses");
                     return None;
                 }
                 Err(error) => {
-                    tracing::warn!(%error, "statuses cannot be stored, trying again");
+                    tracing::warn!(%error, "failed to store statuses, retrying");
                     tokio::time::sleep(delay).await;
                     delay = (delay * 2).min(LAST_RETRY);
                 }

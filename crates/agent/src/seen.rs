@@ -40,7 +40,7 @@ pub(crate) fn problem(error: &Error) -> Problem {
         HOST_PORT_TAKEN.clone_into(&mut problem.code);
         if let Some(holder) = holder(port) {
             problem.message =
-                format!("host port `{port}` is held by {holder}: {}", problem.message);
+                format!("host port `{port}` is in use by {holder}: {}", problem.message);
         }
     }
     problem

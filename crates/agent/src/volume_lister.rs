@@ -84,7 +84,7 @@ impl VolumeLister {
             }
             let is_search = question.searches != answered.searches;
             if let Err(why) = self.answer(&question, is_search).await {
-                tracing::debug!(error = %why, "the list of volumes could not be stored; trying again");
+                tracing::debug!(error = %why, "failed to store the volume list, retrying");
                 tokio::time::sleep(RETRY).await;
                 continue;
             }
@@ -130,12 +130,12 @@ impl VolumeLister {
             Ok(Err(error)) if error.class() == ErrorClass::NotFound => false,
             Ok(Err(error)) => {
                 tracing::warn!(volume = %name, error = %chain(&error),
-                    "whether volume `{name}` is empty cannot be told; it counts as full");
+                    "cannot check whether volume `{name}` is empty; assuming it has data");
                 true
             }
             Err(_) => {
-                tracing::warn!(volume = %name, "the engine takes too long to say whether volume `{name}` is empty; \
-                    it counts as full");
+                tracing::warn!(volume = %name, "timed out checking whether volume `{name}` is empty; assuming it has \
+                    data");
                 true
             }
         };

@@ -69,7 +69,7 @@ impl VolumeSeeds {
         }
         let is_known = |mount: &Mount| known.contains(&mount.target);
         if let Err(error) = self.sync(engine, replica, spec, is_known).await {
-            tracing::warn!(%replica, error = %chain(&error), "files in its volumes are not up to date");
+            tracing::warn!(%replica, error = %chain(&error), "failed to update files in the replica's volumes");
         }
         // The engine would refill an empty read-only volume every time. A volume that was seeded
         // before and is empty now was emptied by others, so leave it.
@@ -159,7 +159,7 @@ impl Volume<'_> {
                 self.engine.delete_volume_files(self.name, self.image, &remove).await
         {
             tracing::warn!(volume = self.name, files = %remove.join(", "), error = %chain(&error),
-                "files that are no longer in the definitions stay in a volume");
+                "failed to delete volume files that are no longer in the definitions");
         }
         if !write.is_empty() {
             before_write(write.iter().map(|file| file.path.clone()).collect());
@@ -179,7 +179,8 @@ impl Volume<'_> {
         let names = kept[..kept.len() - more].join("`, `");
         let more = if more == 0 { String::new() } else { format!(" and {more} more") };
         format!(
-            "changes of `{names}`{more} do not reach the volume `{}`: the container has changed or removed them there",
+            "changes to `{names}`{more} were not copied to volume `{}`: the container has modified or removed these \
+             files",
             self.name
         )
     }
@@ -200,6 +201,6 @@ fn write(path: &Path, record: &Record) {
         std::fs::rename(&unfinished, path)
     });
     if let Err(error) = written {
-        tracing::warn!(%error, "what was copied into volumes is not written down");
+        tracing::warn!(%error, "failed to record which files were copied into volumes");
     }
 }

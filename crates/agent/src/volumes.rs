@@ -41,7 +41,7 @@ pub(crate) async fn check_known(
     let known = spec.mounts.iter().filter(|it| it.is_known && it.kind == MountKind::Volume);
     for mount in known {
         if !engine.volume_exists(&mount.source).await.map_err(|it| problem(&it))? {
-            let message = format!("the volume `{}` does not exist any more", mount.source);
+            let message = format!("volume `{}` no longer exists", mount.source);
             return Err(gone(key, &message));
         }
     }
@@ -66,8 +66,8 @@ fn gone(key: &ReplicaKey, what: &str) -> Problem {
         kind: ProblemKind::NotFound,
         code: "VolumeMissing".to_owned(),
         message: format!(
-            "{what}, and the data of this replica were there: bring it back (is a disk not mounted?), \
-             or begin without them by `smrctl volume forget {replica}`"
+            "{what}, but it held this replica's data: restore it (check for an unmounted disk), or run `smrctl volume \
+             forget {replica}` to start without the data"
         ),
     }
 }
@@ -94,7 +94,7 @@ pub(crate) async fn claim(
         ClaimError::Reassigned => refused(NOT_CLAIMED, error.to_string()),
         ClaimError::Other(error) => refused(
             NOT_CLAIMED,
-            format!("it cannot be written down that its data are here: {}", chain(&error)),
+            format!("failed to record that the replica's data is on this node: {}", chain(&error)),
         ),
     })
 }
@@ -120,7 +120,7 @@ pub(crate) async fn discard(
             && error.class() != ErrorClass::NotFound
         {
             tracing::warn!(replica = %key, volume = %name, error = %chain(&error),
-                "a volume that nobody needs any more is left");
+                "failed to remove an unused volume");
         }
     }
     Ok(Outcome::Done)

@@ -17,7 +17,7 @@ pub(super) async fn caught_up(store: Store) -> Option<u64> {
         loop {
             match store.barrier().await {
                 Ok(revision) => return revision,
-                Err(error) => tracing::debug!(%error, "the cluster does not answer yet"),
+                Err(error) => tracing::debug!(%error, "the cluster is not reachable yet"),
             }
             tokio::time::sleep(RETRY / 5).await;
         }

@@ -153,7 +153,7 @@ impl ControlLoop {
             let synced = seeds.sync(engine.as_ref(), &key, &spec, |_| true).await;
             let kept = synced.inspect_err(|error| {
                 tracing::warn!(replica = %key, error = %chain(error),
-                    "{key}: files in its volumes are not up to date");
+                    "{key}: failed to update files in its volumes");
             });
             let _ = messages.send(Message::SeedsSynced { key, kept: kept.ok() });
         });
@@ -168,9 +168,9 @@ impl ControlLoop {
             for network in networks {
                 match engine.join(&id, &spec, &network).await {
                     Ok(()) => tracing::info!(replica = %key, network,
-                        "{key} was taken from network `{network}` and is on it again"),
+                        "{key} was disconnected from network `{network}` and has been reconnected"),
                     Err(error) => tracing::warn!(replica = %key, network, error = %chain(&error),
-                        "{key} cannot be joined to network `{network}` again"),
+                        "failed to reconnect {key} to network `{network}`"),
                 }
             }
         });

@@ -46,7 +46,7 @@ impl ControlLoop {
     pub(super) fn engine_down(&mut self, why: &str) {
         let status = EngineStatus::Down(why.to_owned());
         if self.parts.status.send_replace(status.clone()) != status {
-            tracing::warn!(error = %why, "the container engine does not answer, waiting for it");
+            tracing::warn!(error = %why, "the container engine is unreachable, waiting for it");
         }
         self.parts.desired.send_if_modified(|desired| std::mem::take(&mut desired.engine_up));
         self.controller.engine_down(why);
@@ -67,7 +67,7 @@ impl ControlLoop {
         let ours: Vec<ListedContainer> =
             containers.iter().filter_map(|it| self.listed_container(it)).collect();
         if self.controller.listed(Timestamp::now(), touched, &ours) {
-            tracing::info!(containers = containers.len(), "the container engine answers");
+            tracing::info!(containers = containers.len(), "the container engine is reachable");
             one_offs::remove_leftovers(&self.parts.engine, &containers);
             self.parts.status.send_replace(EngineStatus::Ready);
             self.parts.desired.send_modify(|desired| {
@@ -143,10 +143,10 @@ impl ControlLoop {
             for replica in replicas {
                 let gone = control.release_volumes(&replica, |it| is_volume(it, &name), false);
                 match gone.await {
-                    Ok(_) => tracing::info!(%replica, volume = %name, "its volume was removed"),
+                    Ok(_) => tracing::info!(%replica, volume = %name, "the replica's volume was removed"),
                     // The claim stays, so the replica waits for the volume and reports that.
                     Err(error) => tracing::warn!(%replica, volume = %name, %error,
-                        "that its volume was removed could not be written down"),
+                        "failed to record the removal of the replica's volume"),
                 }
             }
         });

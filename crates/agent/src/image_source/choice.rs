@@ -67,14 +67,14 @@ pub(super) fn choose(
     let chosen = groups.pop()?;
     let warning = (!groups.is_empty() && !image.contains('@')).then(|| {
         let why = match () {
-            () if chosen.replicas() > 0 => "replicas run already",
+            () if chosen.replicas() > 0 => "other replicas already run",
             () if is_pushed(&chosen) => "was pushed last",
             () => "was built last",
         };
         let others: Vec<String> = groups.iter().rev().map(Group::told).collect();
         format!(
-            "`{image}` is not the same image on all nodes: this replica has the one that {why} ({}), there is also {}; \
-             `smrctl image push {image}` settles what it means",
+            "image `{image}` differs between nodes: this replica uses the one that {why} ({}), but there is also {}; \
+             run `smrctl image push {image}` to choose one for all nodes",
             chosen.told(),
             others.join(" and ")
         )

@@ -41,7 +41,7 @@ pub(super) async fn run(
                 GATHER
             }
             Err(error) => {
-                tracing::debug!(%error, "what became of networks and volumes is not stored yet");
+                tracing::debug!(%error, "failed to store the status of networks and volumes, retrying");
                 RETRY
             }
         };

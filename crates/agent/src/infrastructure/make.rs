@@ -64,14 +64,15 @@ impl Maker<'_> {
             let message = differences.join("; ");
             if !found.ours {
                 let message = format!(
-                    "the engine has a network `{}` that smr has not made, which is used as it is: {message}",
+                    "network `{}` already exists on the engine and was not created by smr, so it is used as is: \
+                     {message}",
                     request.name
                 );
                 return Outcome::new(MadeState::Differs, message);
             }
             if let Err(error) = self.engine.remove_network(&request.name).await {
                 let why = if error.class() == ErrorClass::Conflict {
-                    "it is made anew as soon as no container is on it".to_owned()
+                    "it will be recreated once no containers are connected to it".to_owned()
                 } else {
                     chain(&error)
                 };
@@ -122,7 +123,7 @@ impl Maker<'_> {
                 return Outcome::failed(&error);
             }
             let message =
-                format!("the engine chose a range for it: {why}; give it an `ipv4AddressPool`");
+                format!("the engine chose its address range: {why}; set `ipv4AddressPool`");
             return Outcome::new(MadeState::Failed, message);
         }
         Outcome::ready()
@@ -157,12 +158,12 @@ impl Maker<'_> {
             let project = there.and_then(|there| there.labels.get(COMPOSE_PROJECT).cloned());
             let message = match project {
                 Some(project) => format!(
-                    "there is a network `{name}` of the Compose project `{project}`; stop that with \
-                     `docker compose -p {project} down`, which keeps volumes"
+                    "network `{name}` already exists and belongs to the Compose project `{project}`; stop the project \
+                     with `docker compose -p {project} down`, which keeps volumes"
                 ),
                 None => {
                     format!(
-                        "there is a network `{name}` that smr has not made; rename or remove it"
+                        "network `{name}` already exists and was not created by smr; rename or remove it"
                     )
                 }
             };
@@ -170,19 +171,19 @@ impl Maker<'_> {
         }
         if !differences.iter().any(|it| it.starts_with("address range") || it.starts_with("driver"))
         {
-            tracing::debug!(network = %request.name, differs = %message, "the network stays as it is");
+            tracing::debug!(network = %request.name, differs = %message, "leaving the network unchanged");
             return if is_lost { self.restore(request).await } else { Outcome::ready() };
         }
         if self.engine.remove_network(&request.name).await.is_ok() {
-            tracing::info!(network = %request.name, differs = %message, "the network is made anew");
+            tracing::info!(network = %request.name, differs = %message, "recreating the network");
             return match self.engine.ensure_network(request).await {
                 Ok(_) => Outcome::ready(),
                 Err(error) => Outcome::failed(&error),
             };
         }
         let message = format!(
-            "the network `{}` on the engine is of another subnet than this node has now ({message}), and \
-             containers are on it; it is made anew as soon as they are gone",
+            "network `{}` on the engine does not match this node's current subnet ({message}); it will be recreated \
+             once no containers are connected to it",
             request.name
         );
         Outcome::new(MadeState::Waiting, message)
@@ -193,7 +194,7 @@ impl Maker<'_> {
         let Some(host) = self.host else { return Outcome::ready() };
         let network = match self.engine.network(&request.name).await {
             Ok(Some(network)) => network,
-            Ok(None) => return Outcome::new(MadeState::Waiting, "the engine has lost it"),
+            Ok(None) => return Outcome::new(MadeState::Waiting, "it no longer exists on the engine"),
             Err(error) => return Outcome::failed(&error),
         };
         let range = request.subnet.parse::<IpNet>().ok();
@@ -204,7 +205,7 @@ impl Maker<'_> {
         let Some(gateway) = gateway else { return Outcome::ready() };
         match host.restore_bridge(&bridge_of(&network), gateway).await {
             Ok(()) => Outcome::ready(),
-            Err(why) => Outcome::new(MadeState::Failed, format!("its bridge is gone: {why}")),
+            Err(why) => Outcome::new(MadeState::Failed, format!("its bridge is missing: {why}")),
         }
     }
 
@@ -216,7 +217,7 @@ impl Maker<'_> {
             Ok(Some(there)) if !self.engine.owner().owns(&there.labels) => {
                 match self.remove_foreign_cluster().await {
                     Ok(()) => {
-                        waiting("a network of another program was in its place, and is removed")
+                        waiting("removed a network with the same name that another program created")
                     }
                     Err(outcome) => outcome,
                 }
@@ -231,14 +232,14 @@ impl Maker<'_> {
         match self.engine.take_network_away(CLUSTER).await {
             Ok(users) if users.is_empty() => {
                 tracing::info!(
-                    "removed a network `{CLUSTER}` of another program, which no container was on"
+                    "removed an unused network `{CLUSTER}` that another program created"
                 );
                 Ok(())
             }
             Ok(users) => {
                 let message = format!(
-                    "there is a network `{CLUSTER}` that smr has not made, with containers on it ({}); remove them, \
-                     or turn smr's network off (`overlay.enabled`)",
+                    "network `{CLUSTER}` was not created by smr and has containers connected ({}); remove them, or \
+                     disable the overlay network (`overlay.enabled`)",
                     users.join(", ")
                 );
                 Err(Outcome::new(MadeState::Failed, message))
@@ -261,8 +262,8 @@ impl Maker<'_> {
             Ok(found) => match found.ensured {
                 Ensured::Differs(differences) => {
                     let message = format!(
-                        "{}; a volume stays as it was made, for it holds data: remove the object and apply it again, \
-                         which deletes them, or give it another name",
+                        "{}; an existing volume cannot be changed because it holds data: remove the object and apply \
+                         it again, which deletes the data, or use a different name",
                         differences.join("; ")
                     );
                     Outcome { state: MadeState::Differs, message, again: false }
@@ -273,7 +274,7 @@ impl Maker<'_> {
             Err(error) if error.class() == ErrorClass::NotFound => {
                 let why = std::error::Error::source(&error).map_or_else(|| chain(&error), chain);
                 let driver = if request.driver.is_empty() { "local" } else { &request.driver };
-                let message = format!("the engine has no driver `{driver}` for it: {why}");
+                let message = format!("volume driver `{driver}` not found on the engine: {why}");
                 Outcome::new(MadeState::Failed, message)
             }
             Err(error) => Outcome::failed(&error),

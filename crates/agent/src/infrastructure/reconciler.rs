@@ -139,7 +139,7 @@ impl Reconciler {
             Ok(Done::Made(key, outcome)) => {
                 if queue.is_news(&key, &outcome) {
                     match outcome.state {
-                        MadeState::Ready => tracing::info!(object = %key, "{key} is on the engine"),
+                        MadeState::Ready => tracing::info!(object = %key, "{key} is ready on the engine"),
                         MadeState::Waiting => {
                             tracing::debug!(object = %key, "{key}: {}", outcome.message)
                         }
@@ -158,7 +158,7 @@ impl Reconciler {
                 queue.listed(revision, Some(ours), now);
             }
             Ok(Done::Listed(revision, Err(error))) => {
-                tracing::debug!(error = %chain(&error), "the engine cannot tell what it has");
+                tracing::debug!(error = %chain(&error), "failed to list the engine's networks and volumes");
                 queue.listed(revision, None, now);
             }
             Ok(Done::Removed(kind, name, Ok(()))) => {
@@ -175,7 +175,7 @@ impl Reconciler {
                 queue.removed(kind, &name, Some(why), now);
             }
             // The next change triggers another reconciliation.
-            Err(error) => tracing::error!(%error, "a look at the engine panicked"),
+            Err(error) => tracing::error!(%error, "a network or volume task panicked"),
         }
     }
 }

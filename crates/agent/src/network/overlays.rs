@@ -38,7 +38,7 @@ impl NodeNetwork {
     pub(crate) fn desire(&self, key: &ObjectKey, request: NetworkRequest, desired: &mut Desired) {
         let why = match self.overlays.get(&key.name) {
             _ if self.cluster == ClusterNetwork::Off => {
-                "this node takes no part in the overlay (`overlay.enabled` is false)".to_owned()
+                "the overlay network is disabled on this node (`overlay.enabled` is false)".to_owned()
             }
             Some(ClusterNetwork::Here { subnet, bridge, mtu }) => {
                 let own = ClusterNetwork::request(subnet, bridge, *mtu, request.labels);
@@ -55,7 +55,7 @@ impl NodeNetwork {
                 ClusterNetwork::Missing(why) => why.clone(),
                 _ => {
                     desired.unused.insert(key.clone());
-                    "this node is getting a subnet of it".to_owned()
+                    "this node is waiting for a subnet of the network".to_owned()
                 }
             },
         };
