@@ -146,7 +146,7 @@ impl ContainerEngine for DockerEngine {
     }
 
     async fn info(&self) -> Result<EngineInfo, Error> {
-        let task = Task::engine("tell about itself");
+        let task = Task::engine("get system information");
         let (info, api) = self
             .connection
             .call(&task, self.connection.limits.read, |api| async move {

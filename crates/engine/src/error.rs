@@ -57,8 +57,8 @@ impl std::fmt::Display for Conflict {
             Self::InUse(what) => write!(f, "{what} is still in use"),
             Self::Compose { what, container, project } => write!(
                 f,
-                "{what} is used by container `{container}` of the Compose project `{project}`; stop \
-                 that with `docker compose -p {project} down`, which keeps volumes"
+                "{what} is used by container `{container}` of the Compose project `{project}`; stop the project with \
+                 `docker compose -p {project} down`, which keeps volumes"
             ),
             Self::Paused => f.write_str("the container is paused"),
         }
@@ -86,13 +86,13 @@ impl std::fmt::Display for PullFailure {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str(match self {
             Self::Denied => "access denied; check the registry credentials and the image name",
-            Self::NotFound => "the registry has no such image; check name and tag",
-            Self::Busy => "the registry does not serve this node for now",
+            Self::NotFound => "image not found in the registry; check the name and tag",
+            Self::Busy => "the registry is temporarily unavailable or is rate-limiting this node",
             Self::Untrusted => {
                 "the engine does not trust the registry; check its certificate, or the engine's \
                  `insecure-registries`"
             }
-            Self::DiskFull => "the disk of the engine is full",
+            Self::DiskFull => "the engine's disk is full",
             Self::Network => "the registry could not be reached",
         })
     }
@@ -102,7 +102,7 @@ impl std::fmt::Display for PullFailure {
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// The engine is unreachable.
-    #[error("the container engine at `{endpoint}` does not answer")]
+    #[error("the container engine at `{endpoint}` is unreachable")]
     Unavailable {
         /// Socket path or address.
         endpoint: String,
@@ -110,7 +110,7 @@ pub enum Error {
         source: Source,
     },
     /// The request timed out and may or may not have taken effect.
-    #[error("the container engine did not finish to {operation} within {limit:?}")]
+    #[error("timed out after {limit:?} waiting for the container engine to {operation}")]
     Timeout {
         /// The operation, for example `create container `a-b-1``.
         operation: String,
@@ -154,7 +154,7 @@ pub enum Error {
         source: Source,
     },
     /// The image is not available for this node's architecture.
-    #[error("image `{image}` is not made for the processor of this node")]
+    #[error("image `{image}` is not available for this node's CPU architecture")]
     WrongPlatform {
         /// Image reference.
         image: String,
@@ -178,7 +178,7 @@ pub enum Error {
         source: Source,
     },
     /// The resource is not owned by this node.
-    #[error("{what} was not made by this node of this cluster and is left alone")]
+    #[error("{what} is not managed by this node of this cluster and was left unchanged")]
     NotOurs {
         /// For example `container `a-b-1``.
         what: String,

@@ -30,7 +30,7 @@ impl DockerEngine {
     ) -> Result<ExecSession, Error> {
         let task = Task::container("attach to", id);
         if !is_name(id) {
-            return Err(task.refused("not a container name"));
+            return Err(task.refused("invalid container name"));
         }
         let (api, limit) = (self.connection.api().await?, self.connection.limits.read);
         let options = AttachContainerOptionsBuilder::new().stream(true).stdout(true).stderr(true);

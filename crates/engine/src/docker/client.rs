@@ -134,7 +134,7 @@ impl Connection {
         if let Some(api) = known {
             return Ok(api);
         }
-        let task = Task::engine("tell its version");
+        let task = Task::engine("report its version");
         let negotiation = negotiate(&self.endpoint, &self.watchman);
         let api = match tokio::time::timeout(self.limits.read, negotiation).await {
             Ok(result) => Arc::new(result.map_err(|e| classify(&self.endpoint, &task, e))?),

@@ -104,7 +104,7 @@ impl DockerEngine {
     pub(super) async fn inspect_container(&self, id: &str) -> Result<Option<Container>, Error> {
         let task = Task::container("inspect", id);
         if !is_name(id) {
-            return Err(task.refused("not a container name"));
+            return Err(task.refused("invalid container name"));
         }
         let result = self
             .connection
@@ -149,10 +149,10 @@ impl DockerEngine {
             return Err(task.not_ours());
         }
         if !is_name(&spec.name) {
-            return Err(task.refused("letters, digits, `.`, `_` and `-` make a container name"));
+            return Err(task.refused("a container name may contain only letters, digits, `.`, `_` and `-`"));
         }
         if !is_image_reference(&spec.image) {
-            return Err(task.refused(format!("`{}` is not an image reference", spec.image)));
+            return Err(task.refused(format!("invalid image reference `{}`", spec.image)));
         }
         if let Some(reason) = spec.files.iter().find_map(files::path_error) {
             return Err(task.refused(reason));
@@ -174,7 +174,7 @@ impl DockerEngine {
             if spec.originals.len() == count {
                 return created;
             }
-            tracing::info!(container = %spec.name, path, "is not there any more; its copy is used");
+            tracing::info!(container = %spec.name, path, "bind mount source no longer exists; using the stored copy");
         }
     }
 
@@ -239,7 +239,7 @@ impl DockerEngine {
         let finished = self.finish_creation(task, &id, spec, afterwards).await;
         if let Err(error) = finished {
             if let Err(left) = self.remove_container(&id, false).await {
-                tracing::warn!(container = %spec.name, error = %left, "half-made container is left");
+                tracing::warn!(container = %spec.name, error = %left, "failed to remove a partially created container");
             }
             return Err(error);
         }
@@ -255,7 +255,7 @@ impl DockerEngine {
     async fn check_networks(&self, task: &Task, spec: &EngineSpec) -> Result<(), Error> {
         let wanted = user_networks(spec);
         if let Some(bad) = wanted.iter().find(|name| !is_name(name)) {
-            return Err(task.refused(format!("`{bad}` is not a network name")));
+            return Err(task.refused(format!("invalid network name `{bad}`")));
         }
         if wanted.is_empty() {
             return Ok(());
@@ -339,7 +339,7 @@ impl DockerEngine {
     pub(super) async fn start_container(&self, id: &str) -> Result<(), Error> {
         let task = Task::container("start", id);
         if !is_name(id) {
-            return Err(task.refused("not a container name"));
+            return Err(task.refused("invalid container name"));
         }
         self.forget_start(id);
         self.connection
@@ -420,7 +420,7 @@ impl DockerEngine {
     pub(super) async fn rename_container(&self, id: &str, name: &str) -> Result<(), Error> {
         let task = Task { name: name.to_owned(), ..Task::container("rename", id) };
         if !is_name(name) {
-            return Err(task.refused(format!("`{name}` is not a container name")));
+            return Err(task.refused(format!("invalid container name `{name}`")));
         }
         let Some(id) = self.our_id(&task, id).await? else { return Err(task.not_found()) };
         let id = id.as_str();
@@ -481,7 +481,7 @@ impl DockerEngine {
     pub(super) async fn wait_for(&self, id: &str, condition: &str) -> Result<i64, Error> {
         let task = Task::container("wait for", id);
         if !is_name(id) {
-            return Err(task.refused("not a container name"));
+            return Err(task.refused("invalid container name"));
         }
         let api = self.connection.api().await?;
         let options = WaitContainerOptionsBuilder::new().condition(condition).build();

@@ -114,7 +114,7 @@ impl DockerEngine {
         if let (true, Some(size)) = (request.tty, request.size) {
             // The command may have exited already, which is not an error.
             if let Err(error) = control.resize(size).await {
-                tracing::debug!(%error, "terminal keeps its default size");
+                tracing::debug!(%error, "failed to resize the terminal; keeping the default size");
             }
         }
         let output =
@@ -133,7 +133,7 @@ impl DockerEngine {
         config: ExecConfig,
     ) -> Result<(Arc<Api>, String), Error> {
         if !is_name(id) {
-            return Err(task.refused("not a container name"));
+            return Err(task.refused("invalid container name"));
         }
         self.connection
             .call(task, self.connection.limits.read, |api| {

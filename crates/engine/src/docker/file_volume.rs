@@ -254,7 +254,7 @@ impl DockerEngine {
     /// Returns whether a volume is empty. Uses a helper container, so that it also works with
     /// remote and rootless engines.
     pub(super) async fn is_volume_empty(&self, name: &str) -> Result<bool, Error> {
-        let task = Task::volume("look into", name);
+        let task = Task::volume("check the contents of", name);
         // Mounting a missing volume would create it.
         if self.find_volume(name).await?.is_none() {
             return Err(task.not_found());
@@ -262,7 +262,7 @@ impl DockerEngine {
         let images = self.list_images().await?;
         let smallest = images.iter().min_by_key(|image| image.size);
         let Some(image) = smallest else {
-            return Err(task.refused("the engine has no image that a container could be made of"));
+            return Err(task.refused("no image is available for a helper container"));
         };
         let helper = self.lend_volume(&task, name, &image.id).await?;
         let is_empty = self.is_empty(&task, &helper, POINT).await;
@@ -331,7 +331,7 @@ impl DockerEngine {
             async move { api.docker.remove_container(helper, Some(options)).await }
         });
         if let Err(error) = removed.await {
-            tracing::warn!(%error, "a container that was never started is left for now");
+            tracing::warn!(%error, "failed to remove a helper container");
         }
     }
 
@@ -339,7 +339,7 @@ impl DockerEngine {
     pub(super) async fn clear_file_volume(&self, volume: &str) {
         let is_ours = |it: &Volume| self.owner.owns(&it.labels);
         if let Err(error) = self.delete_volume(volume, is_ours).await {
-            tracing::warn!(volume, %error, "a volume with files is left for now");
+            tracing::warn!(volume, %error, "failed to remove a file volume; will retry later");
         }
     }
 

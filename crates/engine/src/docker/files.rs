@@ -88,12 +88,12 @@ pub(super) fn path_error(file: &ContainerFile) -> Option<String> {
         return Some(format!("`{path}` is not an absolute path"));
     };
     if inner.is_empty() || inner.ends_with('/') {
-        return Some(format!("`{path}` is not the path of a file"));
+        return Some(format!("`{path}` is not a file path"));
     }
     inner
         .split('/')
         .any(|part| part == ".." || part.contains('\0'))
-        .then(|| format!("`{path}` leaves its directory"))
+        .then(|| format!("`{path}` escapes its directory"))
 }
 
 #[cfg(test)]

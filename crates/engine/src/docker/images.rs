@@ -50,9 +50,9 @@ impl DockerEngine {
     }
 
     pub(super) async fn has_image(&self, reference: &str) -> Result<bool, Error> {
-        let task = Task::image("look for", reference);
+        let task = Task::image("inspect", reference);
         if !is_image_reference(reference) {
-            return Err(task.refused("not an image reference"));
+            return Err(task.refused("invalid image reference"));
         }
         let result = self
             .connection
@@ -74,9 +74,9 @@ impl DockerEngine {
         reference: &str,
         auth: Option<&RegistryAuth>,
     ) -> Result<String, Error> {
-        let task = Task::engine(&format!("ask the registry about image `{reference}`"));
+        let task = Task::engine(&format!("query the registry for image `{reference}`"));
         if !is_image_reference(reference) {
-            return Err(task.refused("not an image reference"));
+            return Err(task.refused("invalid image reference"));
         }
         let parsed = ImageReference::parse(reference);
         let credentials = auth.map(|auth| credentials(&parsed, auth));
@@ -87,7 +87,7 @@ impl DockerEngine {
                 async move { api.docker.inspect_registry_image(reference, credentials).await }
             })
             .await?;
-        found.descriptor.digest.ok_or_else(|| task.other("the registry tells no digest"))
+        found.descriptor.digest.ok_or_else(|| task.other("the registry returned no digest"))
     }
 
     pub(super) async fn pull_image(
@@ -97,7 +97,7 @@ impl DockerEngine {
         progress: Progress<'_>,
     ) -> Result<(), Error> {
         if !is_image_reference(reference) {
-            return Err(Task::image("pull", reference).refused("not an image reference"));
+            return Err(Task::image("pull", reference).refused("invalid image reference"));
         }
         let parsed = ImageReference::parse(reference);
         let credentials = auth.map(|auth| credentials(&parsed, auth));

@@ -47,7 +47,7 @@ impl DockerEngine {
     }
 
     pub(super) async fn find_network(&self, name: &str) -> Result<Option<Network>, Error> {
-        let task = Task::network("look for", name);
+        let task = Task::network("inspect", name);
         Ok(self.networks_named(&task, &[name.to_owned()]).await?.into_iter().next())
     }
 
@@ -67,7 +67,7 @@ impl DockerEngine {
     ) -> Result<NetworkOutcome, Error> {
         let task = Task::network("create", &request.name);
         if !is_name(&request.name) {
-            return Err(task.refused("letters, digits, `.`, `_` and `-` make a network name"));
+            return Err(task.refused("a network name may contain only letters, digits, `.`, `_` and `-`"));
         }
         let limit = self.connection.limits.change;
         let work = async {
@@ -175,10 +175,10 @@ impl DockerEngine {
     ) -> Result<(), Error> {
         let task = Task::network("join", network);
         let Some(container) = self.inspect_container(id).await? else {
-            return Err(Task::container("join to a network", id).not_found());
+            return Err(Task::container("connect a network to", id).not_found());
         };
         if !self.owner.owns(&container.labels) {
-            return Err(Task::container("join to a network", id).not_ours());
+            return Err(Task::container("connect a network to", id).not_ours());
         }
         if container.addresses.contains_key(network) {
             return Ok(());

@@ -179,7 +179,7 @@ impl NodeContainer {
     /// # Errors
     /// Fails if the engine is unreachable.
     pub async fn has_image(&self, reference: &str) -> Result<bool, Error> {
-        let task = Task::image("look for", reference);
+        let task = Task::image("inspect", reference);
         if !is_image_reference(reference) {
             return Ok(false);
         }

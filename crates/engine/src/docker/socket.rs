@@ -48,7 +48,7 @@ impl Watchman {
         if !self.answered.load(Ordering::Relaxed) || !self.sleeps(socket) {
             return Ok(());
         }
-        let message = "it was stopped; `systemctl start docker` starts it again";
+        let message = "the engine is stopped; start it with `systemctl start docker`";
         Err(io::Error::new(io::ErrorKind::ConnectionRefused, message))
     }
 

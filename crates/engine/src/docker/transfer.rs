@@ -53,9 +53,9 @@ fn remember(known: &Mutex<HashMap<String, Vec<String>>>, id: &str, list: &[Strin
 #[async_trait]
 impl ImageStore for DockerEngine {
     async fn image_content(&self, reference: &str) -> Result<Option<ImageContent>, Error> {
-        let task = Task::image("look at", reference);
+        let task = Task::image("inspect", reference);
         if !is_image_reference(reference) {
-            return Err(task.refused("not an image reference"));
+            return Err(task.refused("invalid image reference"));
         }
         let found = self
             .connection
@@ -146,15 +146,15 @@ impl ImageStore for DockerEngine {
                 Ok(None) => break,
             }
         }
-        let loaded = loaded.ok_or_else(|| task.other("it does not say which one"))?;
+        let loaded = loaded.ok_or_else(|| task.other("the response does not name the loaded image"))?;
         let found = self.image_content(&loaded).await?;
-        found.map(|image| image.id).ok_or_else(|| task.other(format!("`{loaded}` is not there")))
+        found.map(|image| image.id).ok_or_else(|| task.other(format!("`{loaded}` not found after loading")))
     }
 
     async fn tag_image(&self, id: &str, reference: &str) -> Result<(), Error> {
         let task = Task::image("tag", reference);
         if !is_image_reference(id) || !is_image_reference(reference) || reference.contains('@') {
-            return Err(task.refused("not an image reference"));
+            return Err(task.refused("invalid image reference"));
         }
         let parsed = ImageReference::parse(reference);
         let options =
@@ -171,7 +171,7 @@ impl ImageStore for DockerEngine {
 impl DockerEngine {
     /// Returns whether the engine uses the containerd image store, which keeps registry blobs.
     async fn keeps_blobs(&self) -> Result<bool, Error> {
-        let task = Task::engine("tell about itself");
+        let task = Task::engine("get system information");
         let limit = self.connection.limits.read;
         let info = self.connection.call(&task, limit, |api| async move { api.docker.info().await });
         let status = info.await?.driver_status.unwrap_or_default();

@@ -13,7 +13,7 @@ use crate::{error::Error, types::Usage};
 
 impl DockerEngine {
     pub(super) async fn container_usage(&self, id: &str) -> Result<Option<Usage>, Error> {
-        let task = Task::container("ask for the use of", id);
+        let task = Task::container("get the resource usage of", id);
         let options = StatsOptionsBuilder::new().stream(false).one_shot(true).build();
         let answer = self
             .connection

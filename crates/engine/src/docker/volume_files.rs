@@ -38,7 +38,7 @@ impl DockerEngine {
         image: &str,
         paths: &[String],
     ) -> Result<BTreeMap<String, VolumeFile>, Error> {
-        let task = Task::volume("read files of", volume);
+        let task = Task::volume("read files from", volume);
         self.look_for_volume(&task, volume).await?;
         let helper = self.lend_volume(&task, volume, image).await?;
         let read = async {
@@ -106,7 +106,7 @@ impl DockerEngine {
         image: &str,
         paths: &[String],
     ) -> Result<(), Error> {
-        let task = Task::volume("remove files of", volume);
+        let task = Task::volume("remove files from", volume);
         self.look_for_volume(&task, volume).await?;
         let words = ["rm", "-f", "--"].map(str::to_owned).into_iter();
         let command = words.chain(paths.iter().map(|path| inside(path))).collect();
@@ -117,7 +117,7 @@ impl DockerEngine {
             self.start_container(&helper).await?;
             match tokio::time::timeout(limit, self.wait_for(&helper, "not-running")).await {
                 Ok(Ok(0)) => Ok(()),
-                Ok(Ok(code)) => Err(task.refused(format!("`rm` ended with code {code}"))),
+                Ok(Ok(code)) => Err(task.refused(format!("`rm` exited with code {code}"))),
                 Ok(Err(error)) => Err(error),
                 Err(_) => Err(task.timeout(limit)),
             }

@@ -66,9 +66,9 @@ impl DockerEngine {
     }
 
     pub(super) async fn find_volume(&self, name: &str) -> Result<Option<Volume>, Error> {
-        let task = Task::volume("look for", name);
+        let task = Task::volume("inspect", name);
         if !is_name(name) {
-            return Err(task.refused("letters, digits, `.`, `_` and `-` make a volume name"));
+            return Err(task.refused("a volume name may contain only letters, digits, `.`, `_` and `-`"));
         }
         let result = self
             .connection
@@ -119,9 +119,9 @@ impl DockerEngine {
 
     /// Returns the mount points of the volumes that an image declares.
     pub(super) async fn declared_volumes(&self, reference: &str) -> Result<Vec<String>, Error> {
-        let task = Task::image("look for", reference);
+        let task = Task::image("inspect", reference);
         if !is_image_reference(reference) {
-            return Err(task.refused("not an image reference"));
+            return Err(task.refused("invalid image reference"));
         }
         let result = self
             .connection

@@ -28,7 +28,7 @@ impl MemoryEngine {
         if !cell.container.is_running() {
             return Err(Error::Other {
                 operation: format!("run a command in container `{id_or_name}`"),
-                source: "the container does not run".into(),
+                source: "the container is not running".into(),
             });
         }
         let arranged = command.first().and_then(|word| world.programs.get(word)).cloned();

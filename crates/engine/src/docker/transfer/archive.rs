@@ -66,7 +66,7 @@ pub(super) async fn layers(archive: Archive<Error>) -> Vec<String> {
     match read.await {
         Ok(Ok(layers)) => layers,
         Ok(Err(error)) => {
-            tracing::debug!(%error, "the layers in the archive of an image are not known");
+            tracing::debug!(%error, "cannot determine the layers in the image archive");
             Vec::new()
         }
         Err(_) => Vec::new(),
