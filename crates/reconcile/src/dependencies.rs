@@ -101,7 +101,7 @@ pub fn dependencies(
             continue;
         }
         if matching.is_empty() {
-            return waiting(format!("waits for `{shown}`, which does not exist yet"), false);
+            return waiting(format!("waiting for `{shown}`, which does not exist yet"), false);
         }
         let condition = dependency.condition;
         let of = |standing| {
@@ -116,9 +116,9 @@ pub fn dependencies(
             let jobs = of(Standing::Waits)
                 .all(|peer| ends || peer.is_job && condition != Condition::Started);
             let what = if jobs {
-                format!("waits until `{shown}` has completed")
+                format!("waiting for `{shown}` to complete")
             } else {
-                format!("waits for `{shown}`")
+                format!("waiting for `{shown}`")
             };
             return waiting(format!("{what}: {}", named(of(Standing::Waits))), jobs);
         }
@@ -164,7 +164,7 @@ fn named<'a>(peers: impl Iterator<Item = &'a Peer>) -> String {
             None if peer.seen.is_some_and(|seen| seen.generation < peer.generation)
                 && matches!(state, ReplicaState::Completed | ReplicaState::Failed) =>
             {
-                format!("{name} (has an earlier definition)")
+                format!("{name} (previous generation)")
             }
             None => format!("{name} ({state})"),
         }

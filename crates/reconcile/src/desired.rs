@@ -56,7 +56,7 @@ impl Desired {
         let Some(assignment) = view.assignment else {
             // The object was just created, or was stored by a version without assignments.
             return if runs_here && !present.is_global() && key.index <= present.replica_count() {
-                Self::Unchanged(Reason::new("Unassigned", "no node has been chosen for it yet"))
+                Self::Unchanged(Reason::new("Unassigned", "not scheduled on a node yet"))
             } else {
                 Self::Absent
             };
@@ -67,10 +67,10 @@ impl Desired {
             ReplicaRole::Leave => return Self::Absent,
             ReplicaRole::Run => None,
             ReplicaRole::Wait(node) => {
-                Some(transfering(format!("waits until {} has stopped it", name(node))))
+                Some(transfering(format!("waiting for {} to stop it", name(node))))
             }
             ReplicaRole::Keep(node) => {
-                return Self::Unchanged(transfering(format!("{} takes it over", name(node))));
+                return Self::Unchanged(transfering(format!("moving to {}", name(node))));
             }
         };
         let generation = assignment.generation;
@@ -79,7 +79,7 @@ impl Desired {
                 Self::Present { generation, order: replacement_mode(spec, volumes), transfer }
             }
             None => {
-                let message = format!("the definition of generation {generation} is not known");
+                let message = format!("the definition of generation {generation} was not found");
                 Self::Unchanged(Reason::new("UnknownGeneration", message))
             }
         }
@@ -100,7 +100,7 @@ impl Located {
             _ => None,
         });
         let elsewhere = kept.filter(|volume| volume.node != me).map(|volume| {
-            let message = format!("its data (`{}`) are on {}", volume.source, name(volume.node));
+            let message = format!("its data (`{}`) is on {}", volume.source, name(volume.node));
             Reason::new(DATA_ELSEWHERE, message)
         });
         Self { node: me, volumes, elsewhere, is_removed: definition.is_none() }

@@ -432,7 +432,7 @@ impl Planner<'_> {
         }
         if main.state == EngineState::Paused {
             // A paused container cannot answer probes, which is not a failure.
-            let text = "the container is paused; `docker unpause` lets it go on";
+            let text = "the container is paused; resume it with `docker unpause`";
             self.replica.status.reason = Some(Reason::new("Paused", text));
             return;
         }

@@ -438,12 +438,12 @@ fn files(at: &str, spec: &ContainersSpec, scope: &Scope<'_>) -> Result<Vec<Conta
             let rendered = scope.text(&format!("{shown} spec.{field}.{}", mount.key), text);
             let rendered = rendered.map_err(|mut reason| {
                 if reason.code == "TemplateFailed" && binary.is_none() {
-                    reason.message.push_str("; with `raw: true` the file is placed as it is");
+                    reason.message.push_str("; set `raw: true` to use the file without templating");
                 }
                 reason
             })?;
             if binary.is_some() && STANDARD.decode(&rendered).is_err() {
-                let message = format!("{shown} spec.binaryData.{}: is not base64", mount.key);
+                let message = format!("{shown} spec.binaryData.{}: invalid base64", mount.key);
                 return Err(Reason::new("InvalidDefinition", message));
             }
             rendered
@@ -478,7 +478,7 @@ fn registry_auth(scope: &Scope<'_>, at: &str, text: &str) -> Result<Option<Regis
     match auth {
         Some(auth) => Ok(Some(auth)),
         None => {
-            let message = format!("{at}.registryAuth: is not base64 of `user:password`");
+            let message = format!("{at}.registryAuth: expected base64-encoded `user:password`");
             Err(Reason::new("InvalidRegistryAuth", message))
         }
     }
@@ -507,7 +507,7 @@ fn rendered_probe(field: &str, probe: &spec::Probe, scope: &Scope<'_>) -> Result
         let text = scope.text(&format!("{field}.tcp"), &probe.tcp)?;
         let port = text.trim().parse().map_err(|_| {
             // The rendered value may be secret, so show only the template.
-            let message = format!("{field}.tcp: `{}` does not give a port", probe.tcp);
+            let message = format!("{field}.tcp: `{}` does not evaluate to a port number", probe.tcp);
             Reason::new("InvalidDefinition", message)
         })?;
         ProbeCheck::Tcp(port)

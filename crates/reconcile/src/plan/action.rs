@@ -203,17 +203,17 @@ impl fmt::Display for Action {
             Self::Create { spec, .. } => write!(f, "create container `{}`", spec.name),
             Self::Start { id, .. } => write!(f, "start container {}", short(id)),
             Self::Stop { id, .. } => write!(f, "stop container {}", short(id)),
-            Self::SetAside { id, .. } => write!(f, "set container {} aside", short(id)),
-            Self::TakeBack { id, .. } => write!(f, "take container {} back", short(id)),
-            Self::Revive { id } => write!(f, "start former container {}", short(id)),
-            Self::Retire { id, .. } => write!(f, "remove former container {}", short(id)),
+            Self::SetAside { id, .. } => write!(f, "keep container {} as the previous container", short(id)),
+            Self::TakeBack { id, .. } => write!(f, "restore previous container {}", short(id)),
+            Self::Revive { id } => write!(f, "start previous container {}", short(id)),
+            Self::Retire { id, .. } => write!(f, "remove previous container {}", short(id)),
             Self::Remove { ids, .. } => {
                 let ids: Vec<_> = ids.iter().map(|id| short(id)).collect();
                 write!(f, "remove container {}", ids.join(", "))
             }
             Self::Claim { claims } => {
                 let names: Vec<_> = claims.iter().map(|it| it.volume.source.as_str()).collect();
-                write!(f, "note that the data of {} are here", names.join(", "))
+                write!(f, "record that the data of {} is on this node", names.join(", "))
             }
             Self::Discard { volumes } => write!(f, "remove volume {}", volumes.join(", ")),
             Self::Readiness { id, .. } => write!(f, "check readiness of {}", short(id)),

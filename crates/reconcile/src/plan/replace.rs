@@ -18,7 +18,7 @@ use crate::{backoff::crash_delay, seen::ObservedContainer};
 pub const PREVIOUS: &str = ".previous";
 /// Reason code: the previous container is still serving.
 const SERVES: &str = "PreviousServes";
-const TOLD: &str = "the container from before goes on until the new one is ready";
+const TOLD: &str = "the previous container keeps running until the new one is ready";
 
 /// Returns whether this is the name of a previous container.
 pub fn is_previous(name: &str) -> bool {

@@ -413,7 +413,7 @@ impl<'a> Planner<'a> {
             return None;
         }
         self.wake_at(recovered);
-        let message = format!("has died {deaths} times in a row, and has only just been restarted");
+        let message = format!("exited {deaths} times in a row and was restarted recently");
         Some(Reason::new(Reason::CRASH_LOOP, message))
     }
 
@@ -453,7 +453,7 @@ impl<'a> Planner<'a> {
         }
         if deaths >= CRASH_LOOP {
             let message = format!(
-                "{} ({deaths} times in a row); started again in {:.1} s",
+                "{} ({deaths} times in a row); restarting in {:.1} s",
                 reason.message,
                 delay.as_secs_f64()
             );
@@ -472,14 +472,14 @@ impl Replica {
 fn exit_text(seen: &ObservedContainer) -> String {
     let text = match seen.exit_code {
         Some(KILLED) | None if seen.oom_killed => {
-            return "was killed for want of memory".to_owned();
+            return "was killed (out of memory)".to_owned();
         }
-        Some(code) => format!("ended with exit code {code}"),
-        None => "ended".to_owned(),
+        Some(code) => format!("terminated with exit code {code}"),
+        None => "terminated".to_owned(),
     };
     // The OOM killer may have hit any process in the container, not just the main one.
     if seen.oom_killed {
-        format!("{text}, after a process was killed for want of memory")
+        format!("{text} after a process was killed (out of memory)")
     } else {
         text
     }

@@ -35,7 +35,7 @@ impl Planner<'_> {
         self.replica.status.ready = false;
         // The engine may have rejected the last attempt.
         let problem = self.replica.memory.problem.as_ref().map(|it| format!(": {}", it.message));
-        let message = format!("is being stopped{}", problem.unwrap_or_default());
+        let message = format!("stopping{}", problem.unwrap_or_default());
         self.enter(ReplicaState::Kill, Some(Reason::new(STOPPING, message)));
         if !self.waits_for_retry() {
             self.act(action, &hash);

@@ -57,12 +57,12 @@ fn directory(
     let file = |(path, text, base64): (&String, &String, bool)| {
         let leaves = |part: &str| matches!(part, "" | "." | "..") || part.contains('\0');
         if path.split('/').any(leaves) {
-            let message = format!("{field}: `{path}` of `{shown}` is no path of a file");
+            let message = format!("{field}: `{path}` in `{shown}` is not a valid file path");
             return Err(Reason::new("InvalidDefinition", message));
         }
         if base64 && text.contains("((") {
             let message = format!(
-                "{field}: `{path}` of `{shown}` is a template, which is rendered for `resources` only"
+                "{field}: `{path}` in `{shown}` is a template; templates are rendered only in `resources`"
             );
             return Err(Reason::new("InvalidDefinition", message));
         }
