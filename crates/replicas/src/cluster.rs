@@ -273,7 +273,7 @@ fn name_of(key: &str) -> Option<u64> {
 
 pub(crate) fn read<T: DeserializeOwned>(kv: &KeyValue) -> Option<T> {
     serde_json::from_slice(&kv.value)
-        .inspect_err(|error| tracing::error!(key = %kv.key, %error, "cannot be read"))
+        .inspect_err(|error| tracing::error!(key = %kv.key, %error, "cannot decode stored value"))
         .ok()
 }
 

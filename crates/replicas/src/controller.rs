@@ -79,7 +79,7 @@ impl<R: Records> Controller<R> {
             cancelled: BTreeSet::new(),
             infrastructure_revision: revision,
             touched: 0,
-            engine_down: Some("the engine has not answered yet".to_owned()),
+            engine_down: Some("the engine has not responded yet".to_owned()),
             was_down: false,
             is_behind: true,
         }
@@ -367,7 +367,7 @@ impl<R: Records> Controller<R> {
             self.commands.push(Command::Cancel(key.clone()));
         }
         if gone {
-            tracing::info!(target: "smr_agent", replica = %key, "{key} is gone");
+            tracing::info!(target: "smr_agent", replica = %key, "{key} was removed");
             events.push(event(key, now, "deleted", ""));
             self.remove(key);
             self.moved.insert(key.clone());

@@ -25,7 +25,7 @@ impl<R: Records> Controller<R> {
                 self.world.left_networks(container, &target)
             };
             let disconnected = (!networks.is_empty())
-                .then(|| format!("it was taken from network `{}`", networks.join("`, `")));
+                .then(|| format!("the container was disconnected from network `{}`", networks.join("`, `")));
             if let Some(slot) = self.world.slots.get_mut(key)
                 && slot.disconnected != disconnected
             {

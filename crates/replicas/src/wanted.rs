@@ -223,10 +223,10 @@ impl<R: Records> World<R> {
     /// Returns the reason that the running container is disconnected from a network, if it is.
     fn cut_off(&self, key: &ReplicaKey, target: &Target) -> Option<Reason> {
         let lost = target.rendered.needs.iter().find(|object| self.lost.contains(*object));
-        let lost = lost.map(|object| format!("the host has lost the bridge of `{object}`"));
+        let lost = lost.map(|object| format!("the bridge of `{object}` is missing on the host"));
         let disconnected = || self.slots.get(key)?.disconnected.clone();
         let why = lost.or_else(disconnected)?;
-        Some(Reason::new("NetworkLost", format!("{why}; it is being connected again")))
+        Some(Reason::new("NetworkLost", format!("{why}; reconnecting")))
     }
 
     /// Returns the reason that a required network or volume is missing, if one is.
@@ -234,9 +234,9 @@ impl<R: Records> World<R> {
         target.rendered.needs.iter().find_map(|object| match self.infrastructure.get(object) {
             Some(Ok(())) => None,
             Some(Err(why)) => {
-                Some(Reason::new("MissingObject", format!("`{object}` cannot be made: {why}")))
+                Some(Reason::new("MissingObject", format!("cannot create `{object}`: {why}")))
             }
-            None => Some(Reason::new("MissingObject", format!("`{object}` is being made"))),
+            None => Some(Reason::new("MissingObject", format!("`{object}` is being created"))),
         })
     }
 }

@@ -116,7 +116,7 @@ impl<R: Records> World<R> {
             tracing::error!(
                 revision,
                 known = self.revision,
-                "the keyspace went back; not followed"
+                "the store revision went backwards; ignoring the update"
             );
             return;
         }
@@ -166,7 +166,7 @@ impl<R: Records> World<R> {
                     slot.reported = Some(status);
                     self.slots.insert(key, slot);
                 }
-                Err(error) => tracing::error!(key = %kv.key, %error, "a status cannot be read"),
+                Err(error) => tracing::error!(key = %kv.key, %error, "cannot decode a replica status"),
             }
         }
     }
