@@ -110,7 +110,7 @@ impl Words<'_> {
         });
         let total = refusals.len();
         let mut text = match total {
-            0 => return "the cluster has no node".to_owned(),
+            0 => return "the cluster has no nodes".to_owned(),
             1 => "1 node: ".to_owned(),
             _ => format!("{total} nodes: "),
         };
@@ -135,18 +135,18 @@ impl Words<'_> {
         let does = |verb: &str| if one { format!("{verb}s") } else { verb.to_owned() };
         let has = if one { "has" } else { "have" };
         match refusal {
-            Refusal::Removed => format!("{is} not a member any more"),
+            Refusal::Removed => format!("{is} no longer in the cluster"),
             Refusal::Down => format!("{is} down"),
-            Refusal::Engine => format!("{has} no engine that answers"),
+            Refusal::Engine => format!("{has} an unreachable engine"),
             Refusal::Drained => format!("{is} drained"),
             Refusal::Paused => format!("{is} paused"),
             Refusal::Elsewhere => match &self.rules.mode {
                 crate::rules::Mode::Home => format!(
-                    "{is} not the node it was applied at ({}; `spread: uniform` uses all)",
+                    "{is} not the node it was applied at ({}; `spread: uniform` uses all nodes)",
                     self.origin
                 ),
                 crate::rules::Mode::Specific(_) => format!("{is} not in `spread.agents`"),
-                _ => format!("{is} not its node"),
+                _ => format!("{is} not its assigned node"),
             },
             Refusal::Constraint(position) => {
                 let test = self.rules.tests.get(usize::from(position));
@@ -166,19 +166,19 @@ impl Words<'_> {
                     format!("{} not run `{}`", does_not(one), short(text))
                 }
             }
-            Refusal::Guarded => format!("{} what must be apart from it", does("run")),
+            Refusal::Guarded => format!("{} a replica with anti-affinity to it", does("run")),
             Refusal::MaxPerNode => {
                 let most = self.rules.max_per_node.unwrap_or_default();
-                format!("{has} {most} of it already, the most per node")
+                format!("{has} reached the limit of {most} per node")
             }
-            Refusal::Foreign => format!("{has} its host port taken by another program"),
+            Refusal::Foreign => format!("{has} the host port in use by another program"),
             Refusal::Port(protocol, port) => match protocol {
-                Protocol::Tcp => format!("{has} port {port} taken"),
-                other => format!("{has} port {port}/{} taken", other.as_str()),
+                Protocol::Tcp => format!("{has} port {port} in use"),
+                other => format!("{has} port {port}/{} in use", other.as_str()),
             },
             Refusal::Cpu { .. } => {
                 let (need, free) = (Cpus(self.cpu_millis), Cpus(free));
-                format!("{} processors (need {need}, {}free {free})", does("lack"), at_most(one))
+                format!("{} CPU (need {need}, {}free {free})", does("lack"), at_most(one))
             }
             Refusal::Memory { .. } => {
                 let (need, free) = (size(self.memory), size(free));

@@ -44,12 +44,13 @@ impl Scheduler {
                     let share = load.reserved_with(job.request(item)) / 20_000;
                     let preferences = match score.broken {
                         0 => String::new(),
-                        1 => "1 preference broken, ".to_owned(),
-                        n => format!("{n} preferences broken, "),
+                        1 => "1 preference not met, ".to_owned(),
+                        n => format!("{n} preferences not met, "),
                     };
                     let own = view.own[node as usize];
                     format!(
-                        "{preferences}{own} other of its replicas, {} replicas, {share} % reserved",
+                        "{preferences}{own} of this workload's other replicas, {} replicas in total, {share} % \
+                         reserved",
                         load.count
                     )
                 }),

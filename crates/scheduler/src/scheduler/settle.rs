@@ -381,8 +381,8 @@ impl Scheduler {
         let availability = self.nodes.info(node).map(|info| info.availability);
         if availability == Some(Availability::Drain) {
             let others = match self.nodes.members().count() {
-                1 => "the cluster has no other one".to_owned(),
-                _ => format!("no other one fits: {}", self.refused(view, job, item)),
+                1 => "the cluster has no other node".to_owned(),
+                _ => format!("no other node fits: {}", self.refused(view, job, item)),
             };
             let text = format!("node {} is drained, and {others}", self.name(node));
             let reason = Reason::new(Assignment::STAYS_ON_DRAINED, text);
@@ -499,7 +499,7 @@ fn verdict(nodes: &Nodes, job: &Job, item: &Item, now: Timestamp) -> (Verdict, O
             return (waits("is down".to_owned()), None);
         }
         if item.data_on == Some(id) {
-            return (waits("is down, and has the data of its volumes".to_owned()), None);
+            return (waits("is down and holds the replica's volume data".to_owned()), None);
         }
         if never {
             return (waits("is down, and `reschedule` is `never`".to_owned()), None);
@@ -509,7 +509,7 @@ fn verdict(nodes: &Nodes, job: &Job, item: &Item, now: Timestamp) -> (Verdict, O
         let until = until.unwrap_or(Timestamp::MAX);
         if !grace.is_zero() && now < until {
             let text =
-                format!("is down; another one is taken {} after that", GoDuration(rules.grace));
+                format!("is down; the replica is rescheduled after {} of downtime", GoDuration(rules.grace));
             return (waits(text), Some(until));
         }
         return (Verdict::Place, None);
