@@ -69,7 +69,7 @@ impl Meter {
 
     /// Charges one Compose file of `text` bytes.
     pub(crate) fn read(&mut self, text: usize) -> Result<(), Excess> {
-        let hint = "each file counts as often as it is included or extended; split the project";
+        let hint = "a file counts each time it is included or extended; split the project";
         match (self.left.files.checked_sub(1), self.left.text.checked_sub(text)) {
             _ if self.is_over => Err(self.excess()),
             (Some(files), Some(text)) => {
@@ -79,10 +79,10 @@ impl Meter {
             (files, _) => {
                 self.is_over = true;
                 let limit = match files {
-                    None => format!("are more than {}", self.given.files),
-                    Some(_) => format!("have more than {}", size(self.given.text)),
+                    None => format!("exceed the limit of {} files", self.given.files),
+                    Some(_) => format!("exceed {} in total", size(self.given.text)),
                 };
-                Err(Excess::new(format!("the Compose files of the project {limit}"), hint))
+                Err(Excess::new(format!("the project's Compose files {limit}"), hint))
             }
         }
     }
@@ -107,8 +107,8 @@ impl Meter {
     }
 
     fn excess(&self) -> Excess {
-        let message = format!("the project becomes larger than {} here", size(self.given.made));
-        let hint = "variables, anchors, `extends`, port ranges and files multiply each other; split the project";
+        let message = format!("the expanded project exceeds {} here", size(self.given.made));
+        let hint = "variables, anchors, `extends`, port ranges and files multiply its size; split the project";
         Excess::new(message, hint)
     }
 }

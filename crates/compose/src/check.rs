@@ -18,12 +18,12 @@ use crate::{
 pub(crate) fn all(project: &Project, inactive: &Table<Service>, report: &mut Report) {
     if project.services.entries.is_empty() && !report.has_errors() {
         let message = match inactive.names().next() {
-            Some(_) => "all services need a profile that is not active",
+            Some(_) => "all services require a profile that is not active",
             None => "the project has no services",
         };
         let at = inactive.entries.first().map(|(_, service)| service.place.clone());
         if let Some(at) = at {
-            report.error(&at, "services", message, "name the profile: `--profile NAME`");
+            report.error(&at, "services", message, "activate a profile with `--profile NAME`");
         }
     }
     for (name, service) in &project.services.entries {
@@ -83,7 +83,7 @@ impl One<'_> {
         let service = self.service;
         if let (Some(mode), Some(networks)) = (&service.network_mode, &service.networks) {
             let hint = "remove one of the two";
-            let message = format!("`network_mode: {}` does not go with `networks`", mode.value);
+            let message = format!("`network_mode: {}` cannot be combined with `networks`", mode.value);
             self.error(&networks.place, "network_mode", &message, hint);
         }
         for (name, at) in service.networks.iter().flat_map(|it| &it.entries) {
@@ -104,7 +104,7 @@ impl One<'_> {
             if self.project.volumes.get(name).is_none() && !self.report.is_done() {
                 let message = format!("volume `{name}` is not declared");
                 let hint = if name.contains('/') {
-                    format!("write `./{name}` for a path beside the file")
+                    format!("use `./{name}` for a path relative to the Compose file")
                 } else {
                     undeclared(name, "volumes", &self.project.volumes)
                 };
@@ -114,7 +114,7 @@ impl One<'_> {
         for tmpfs in service.tmpfs.iter().flat_map(|it| &it.0) {
             let target = tmpfs.split_once(':').map_or(tmpfs.as_str(), |(path, _)| path);
             if points.contains_key(target) {
-                let message = format!("`{target}` is mounted in `volumes` too");
+                let message = format!("`{target}` is also mounted in `volumes`");
                 self.error(&tmpfs.place, "tmpfs", &message, "keep one of the two");
             }
         }
@@ -141,11 +141,11 @@ impl One<'_> {
             if let Some(inactive) = self.inactive.get(other) {
                 let profile = inactive.profiles.iter().flat_map(|it| &it.0).next();
                 let profile = profile.map_or("", |it| it.value.as_str());
-                let message = format!("`{other}` runs only with a profile that is not active");
+                let message = format!("`{other}` requires a profile that is not active");
                 let hint = format!("use `--profile {profile}`, or write `required: false`");
                 self.error(&at.place, "depends_on", &message, &hint);
             } else {
-                let message = format!("there is no service `{other}`");
+                let message = format!("service `{other}` is not defined");
                 let hint =
                     meant(other, self.project.services.names().filter(|it| *it != self.name));
                 self.error(&at.place, "depends_on", &message, &hint);
@@ -160,16 +160,16 @@ impl One<'_> {
             && scale.value != replicas.value
         {
             let message =
-                format!("`{}` is not `deploy.replicas`, `{}`", scale.value.0, replicas.value.0);
+                format!("`{}` conflicts with `deploy.replicas`, which is `{}`", scale.value.0, replicas.value.0);
             self.error(&scale.place, "scale", &message, "remove one of the two");
         }
         let many = service.scale.as_ref().or(replicas).filter(|it| it.value.0 > 1);
         if let (Some(name), Some(many)) = (&service.container_name, many) {
             let message = format!(
-                "`{}` is the name of one container, and {} are to run",
+                "the container name `{}` cannot be shared by {} replicas",
                 name.value, many.value.0
             );
-            let hint = "remove it; services find each other by their own names";
+            let hint = "remove it; services reach each other by service name";
             self.error(&name.place, "container_name", &message, hint);
         }
     }
@@ -180,7 +180,7 @@ impl One<'_> {
         let limits = resources.and_then(|it| it.limits.as_ref());
         let reserved = resources.and_then(|it| it.reservations.as_ref());
         let mut differ = |at: &Place, field: &str, other: &str| {
-            let message = format!("says something else than `deploy.resources.{other}`");
+            let message = format!("conflicts with `deploy.resources.{other}`");
             self.error(at, field, &message, "remove one of the two");
         };
         let memory = |it: Option<&At<crate::deploy::Resource>>| it?.memory.as_ref().map(|it| it.0);
@@ -213,7 +213,7 @@ impl One<'_> {
         for port in self.service.ports.iter().flat_map(|it| &it.0) {
             let Ok((first, last)) = range(port.host()) else {
                 if !port.host().is_empty() {
-                    let message = format!("`{}` is not a port of the host", port.host());
+                    let message = format!("invalid host port `{}`", port.host());
                     self.error(&port.place, "ports", &message, "write a number from 1 to 65535");
                 }
                 continue;
@@ -224,7 +224,7 @@ impl One<'_> {
             let key = (first, port.transport().to_owned(), port.address().to_owned());
             if let Some(other) = taken.insert(key, port.container()) {
                 let message = format!(
-                    "port {first} of the host is published twice, for {other} and for {}",
+                    "host port {first} is published twice, for {other} and for {}",
                     port.container()
                 );
                 self.error(&port.place, "ports", &message, "give one of them another port");
@@ -249,9 +249,9 @@ fn shared_ports(project: &Project, report: &mut Report) {
             let key = (port.host(), port.transport(), port.address());
             let other = *taken.entry(key).or_insert(name);
             if other != name {
-                let message = format!("port {} of the host is that of `{other}`, too", port.host());
+                let message = format!("host port {} is also published by `{other}`", port.host());
                 let path = field_path(&field_path("services", name), "ports");
-                let hint = "the two never run on one node; give one of them another port";
+                let hint = "the two services cannot run on the same node; give one of them another port";
                 report.warning(&port.place, &path, &message, hint);
             }
         }
@@ -289,7 +289,7 @@ fn cycles(project: &Project, report: &mut Report) {
                     let names = way.iter().map(|(name, _)| *name).skip_while(|it| it != next);
                     let names: Vec<&str> = names.chain([next.as_str()]).collect();
                     let path = field_path(&field_path("services", name), "depends_on");
-                    let message = format!("services wait for each other: {}", names.join(" -> "));
+                    let message = format!("dependency cycle: {}", names.join(" -> "));
                     report.error(&at.place, &path, &message, "remove one of these dependencies");
                     if report.is_done() {
                         return;

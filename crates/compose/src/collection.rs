@@ -96,7 +96,7 @@ impl<T: Item> Read for List<T> {
             }
             reader.within(&format!("[{index}]"), |reader| {
                 if item.is_null() {
-                    reader.error(item, "is empty", "write a value behind `-`, or remove the line");
+                    reader.error(item, "is empty", "add a value after `-`, or remove the line");
                     return;
                 }
                 for value in T::read_item(item, reader) {
@@ -108,7 +108,7 @@ impl<T: Item> Read for List<T> {
                     if list.put(At { place, value })
                         && let Some(message) = twice
                     {
-                        reader.warning(item, &message, "the last one counts; remove the other");
+                        reader.warning(item, &message, "the last one is used; remove the other");
                     }
                 }
             });
@@ -194,7 +194,7 @@ impl<T: Read> Read for Table<T> {
             let is_name = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '_' | '-');
             if entry.key.starts_with("x-") {
                 if is_service(&entry.value) {
-                    let message = format!("`{}` is an extension and does not run", entry.key);
+                    let message = format!("`{}` is an extension field and is not run as a service", entry.key);
                     let hint = "rename it if it is a service, or move it to the top level";
                     reader.warning(&Node::text(entry.position, ""), &message, hint);
                 }
@@ -205,14 +205,14 @@ impl<T: Read> Read for Table<T> {
             }
             if entry.key.len() > LONGEST {
                 let key = Node::text(entry.position, "");
-                let message = format!("the name is longer than {LONGEST} letters");
-                reader.error(&key, &message, "give it a shorter one");
+                let message = format!("the name is longer than {LONGEST} characters");
+                reader.error(&key, &message, "use a shorter name");
                 continue;
             }
             if entry.key.is_empty() || !entry.key.chars().all(is_name) {
                 let key = Node::text(entry.position, entry.key.clone());
                 let hint = "allowed: letters, digits, `.`, `_` and `-`";
-                reader.error(&key, &format!("`{}` is not a name", entry.key), hint);
+                reader.error(&key, &format!("invalid name `{}`", entry.key), hint);
                 continue;
             }
             if let Some(mut value) = reader.field(entry, &mut table.marks) {
@@ -290,7 +290,7 @@ impl Read for Pairs {
                     if let Content::Map(_) = item.content {
                         reader.within(&format!("[{index}]"), |reader| {
                             let hint = "write `- KEY=VALUE`, or `KEY: VALUE` without `-`";
-                            reader.error(item, "is both an item and a mapping", hint);
+                            reader.error(item, "mixes list and mapping syntax", hint);
                         });
                         continue;
                     }
@@ -327,7 +327,7 @@ impl Read for Pairs {
                                 let found = what(&entry.value);
                                 reader.error(
                                     &entry.value,
-                                    &format!("expected a text, found {found}"),
+                                    &format!("expected a string, found {found}"),
                                     "",
                                 );
                             });
@@ -338,8 +338,8 @@ impl Read for Pairs {
                 }
             }
             Content::Scalar { .. } => {
-                let hint = "write `KEY: VALUE` on lines of their own";
-                reader.error(node, "expected a mapping or a list, found a text", hint);
+                let hint = "write each `KEY: VALUE` on its own line";
+                reader.error(node, "expected a mapping or a list, found a string", hint);
                 return None;
             }
         }

@@ -26,13 +26,13 @@ impl Read for Command {
             // Compose rejects this input, but projects written for smr may rely on it.
             let words = shell_words::split(text);
             if words.is_err() {
-                let hint = "close it, or write the command as a list of words";
-                reader.error(node, "a quote in the command is not closed", hint);
+                let hint = "close the quote, or write the command as a list of arguments";
+                reader.error(node, "unterminated quote in the command", hint);
             }
             return words.ok().map(Self);
         };
         if let Some(operator) = operator {
-            let message = format!("no shell runs the command, so it ends before `{operator}`");
+            let message = format!("the command is not run in a shell, so it is truncated at `{operator}`");
             let hint = "write `sh -c '...'`, or quote the character if it belongs to an argument";
             reader.warning(node, &message, hint);
         }

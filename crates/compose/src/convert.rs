@@ -143,13 +143,13 @@ impl Converter<'_> {
             }
             let object = service_object_name(&self.group, name);
             if let Some(other) = names.insert(object.clone(), name) {
-                let message = format!("`{other}` and `{name}` are both `{object}` in the cluster");
+                let message = format!("`{other}` and `{name}` both map to the object name `{object}`");
                 let path = format!("services.{name}");
                 self.report.error(&service.place, &path, &message, "rename one of them");
             }
             if object != object_name(name) {
                 let message =
-                    format!("is too long for a host name, so its object is called `{object}`");
+                    format!("is too long for a host name, so its object is named `{object}`");
                 self.report.note(&service.place, &format!("services.{name}"), &message, "");
             }
             let spec = self.service(name, service);

@@ -86,8 +86,8 @@ impl Parser<'_> {
         let is_name = |c: char| c.is_alphanumeric() || matches!(c, '_' | '.' | '-' | '[' | ']');
         if key.is_empty() || !key.chars().all(is_name) {
             // Do not quote the line: it may contain a secret.
-            let message = "does not begin with the name of a variable".to_owned();
-            return Err(self.mistake(message, "write `KEY=VALUE`, and `#` before a comment"));
+            let message = "does not start with a variable name".to_owned();
+            return Err(self.mistake(message, "use `KEY=VALUE`, and start comments with `#`"));
         }
         let separator = self.rest[end..].chars().next();
         if !matches!(separator, Some('=' | ':')) {
@@ -154,7 +154,7 @@ impl Parser<'_> {
             escaped = false;
             text.push(c);
         }
-        Err(self.mistake("this quote is not closed".to_owned(), "close it"))
+        Err(self.mistake("unterminated quote".to_owned(), "add the closing quote"))
     }
 
     /// Interpolates variables from `outside`, falling back to earlier lines.
@@ -172,7 +172,7 @@ impl Parser<'_> {
         filled.map_err(|fault| match fault {
             Fault::Excess(excess) => self.mistake(excess.message, excess.hint),
             fault => {
-                let hint = "put the value in single quotes if `$` belongs to it";
+                let hint = "put the value in single quotes if the `$` is literal";
                 self.mistake(fault.told().0, hint)
             }
         })

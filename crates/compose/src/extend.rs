@@ -75,8 +75,8 @@ impl<'l, 'f, 'm> Extending<'l, 'f, 'm> {
                 2 * size_of::<Service>() + own.weight() + below.map_or(0, |it| it.service.weight());
             if depth > DEPTH {
                 let at = field_path(&field_path("services", &id.1), "extends");
-                let message = format!("more than {DEPTH} services extend each other in a row");
-                let excess = Excess::new(message, "put what they share into one service");
+                let message = format!("the `extends` chain is longer than {DEPTH} services");
+                let excess = Excess::new(message, "move the shared settings into one service");
                 self.loader.report.refuse(&own.place, &at, &excess);
             }
             if self.loader.report.is_done() || !self.loader.report.make(&own.place, size) {
@@ -156,7 +156,7 @@ impl<'l, 'f, 'm> Extending<'l, 'f, 'm> {
                 let name = self.loader.name_of(&self.files[file].path);
                 format!("`{name}` has no service `{}`", wanted.value)
             }
-            None => format!("there is no service `{}`", wanted.value),
+            None => format!("service `{}` is not defined", wanted.value),
         };
         let hint = nearest(wanted, self.files[file].services.names());
         let hint = hint.map(|it| format!("did you mean `{it}`?")).unwrap_or_default();

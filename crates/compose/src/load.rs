@@ -185,7 +185,7 @@ impl<'a> Loader<'a> {
         let text = match self.text(path) {
             Ok(Some(text)) => text,
             other => {
-                let why = other.err().unwrap_or_else(|| "there is no such file".to_owned());
+                let why = other.err().unwrap_or_else(|| "file not found".to_owned());
                 let at = Position::default();
                 let issue = tree::issue(Severity::Error, &SourceName::new(name), at, "", &why, "");
                 self.report.extend(vec![issue]);
@@ -220,7 +220,7 @@ impl<'a> Loader<'a> {
             |name: &str| (1..=LONGEST).contains(&name.len()) && normalized_name(name) == name;
         let hint =
             "allowed: lower-case letters, digits, `-` and `_`, beginning with a letter or digit";
-        let message = |name: &str| format!("`{name}` is not the name of a project");
+        let message = |name: &str| format!("invalid project name `{name}`");
         if let Some(name) = given.filter(|name| !name.is_empty()) {
             if !is_name(name) {
                 let source = SourceName::new("--project-name");
@@ -252,7 +252,7 @@ impl<'a> Loader<'a> {
                 if !is_name(&name) {
                     self.report.error(&place, "name", &message(text), hint);
                 } else if name != *text {
-                    let message = format!("the project is called `{name}`, as in Compose");
+                    let message = format!("the project name is normalized to `{name}`, as in Compose");
                     self.report.note(&place, "name", &message, "");
                 }
                 return name;
@@ -314,10 +314,9 @@ impl<'a> Loader<'a> {
                 }
                 Ok(name) if missing.insert(name.to_owned()) => {
                     let message =
-                        format!("variable `{name}` is not set, and nothing is in its place");
+                        format!("variable `{name}` is not set, defaulting to an empty string");
                     let hint = format!(
-                        "set it in `.env`, write `${{{name}:-default}}`, or `$$` for a `$` that belongs to \
-                         the text"
+                        "set it in `.env`, use `${{{name}:-default}}`, or write `$$` for a literal `$`"
                     );
                     report.warning(&place, "", &message, &hint);
                 }
@@ -376,7 +375,7 @@ impl<'a> Loader<'a> {
                 &include.place,
                 "include",
                 "`path` is missing",
-                "name a Compose file",
+                "specify a Compose file",
             );
             return Model::default();
         };
@@ -386,8 +385,8 @@ impl<'a> Loader<'a> {
             return Model::default();
         }
         if chain.len() > DEPTH {
-            let message = format!("files include each other in more than {DEPTH} levels");
-            let excess = Excess::new(message, "include them in the first file");
+            let message = format!("includes are nested more than {DEPTH} levels deep");
+            let excess = Excess::new(message, "include the files from the top-level file");
             self.report.refuse(&include.place, "include", &excess);
         }
         if self.report.is_done() {
@@ -453,7 +452,7 @@ impl<'a> Loader<'a> {
             Ok(Some(text)) => text,
             Ok(None) => {
                 if let Some(place) = needed {
-                    let hint = "make it, or write `required: false` beside its path";
+                    let hint = "create it, or set `required: false` next to its path";
                     self.report.error(place, "env_file", &format!("`{name}` does not exist"), hint);
                 }
                 return Vec::new();
@@ -491,8 +490,8 @@ impl<'a> Loader<'a> {
                     }
                     let variable =
                         name.map_or("a variable".to_owned(), |it| format!("variable `{it}`"));
-                    let message = format!("{variable} is not set, and nothing is in its place");
-                    let hint = "set it, or put the value in single quotes if `$` belongs to it";
+                    let message = format!("{variable} is not set, defaulting to an empty string");
+                    let hint = "set it, or put the value in single quotes if the `$` is literal";
                     self.report.warning(&place, "", &message, hint);
                 }
                 pairs

@@ -29,7 +29,7 @@ fields! {
 impl Read for Model {
     fn read(node: &Node, reader: &mut Reader<'_>) -> Option<Self> {
         let elsewhere: &[(&str, &[&str])] =
-            &[("it belongs to a service; indent it below its name", Service::FIELDS)];
+            &[("this is a service field; indent it under the service name", Service::FIELDS)];
         Self::read_fields(node, reader, elsewhere)
     }
 

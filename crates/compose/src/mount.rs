@@ -126,8 +126,8 @@ impl Mount {
             None => vec![text],
         };
         if parts.iter().any(|part| part.is_empty()) || parts.len() > 3 {
-            let fault = if parts.len() > 3 { "too many colons" } else { "a part is empty" };
-            reader.error(node, &format!("`{text}` is not a mount: {fault}"), HINT);
+            let fault = if parts.len() > 3 { "too many colons" } else { "empty section" };
+            reader.error(node, &format!("invalid mount `{text}`: {fault}"), HINT);
             return None;
         }
         let (source, target) = match parts.as_slice() {
@@ -163,8 +163,8 @@ impl Mount {
                 "cached" | "delegated" | "consistent" => {}
                 _ => {
                     let hint =
-                        "allowed: `ro`, `rw`, `z`, `Z`, `nocopy` and the kinds of propagation";
-                    let message = format!("`{option}` is not an option of a mount, and is ignored");
+                        "allowed: `ro`, `rw`, `z`, `Z`, `nocopy` and the propagation modes";
+                    let message = format!("unknown mount option `{option}` is ignored");
                     reader.warning(node, &message, hint);
                 }
             }
@@ -186,12 +186,12 @@ impl Mount {
             return None;
         };
         if !kinds.contains(&kind.as_str()) {
-            let message = format!("`{}` is not a type of mount", kind.value);
+            let message = format!("unknown mount type `{}`", kind.value);
             reader.error(node, &message, "allowed: `bind`, `volume`, `tmpfs`, `image`");
             return None;
         }
         if mount.target.is_none() {
-            reader.error(node, "`target` is missing", "name a path in the container");
+            reader.error(node, "`target` is missing", "specify a path in the container");
             return None;
         }
         if let Some(target) = &mut mount.target {
@@ -199,7 +199,7 @@ impl Mount {
         }
         if kind.value == "bind" {
             let Some(At { place, value: MountSource::Name(source) }) = mount.source else {
-                reader.error(node, "`source` is missing", "name a path of the host");
+                reader.error(node, "`source` is missing", "specify a host path");
                 return None;
             };
             let path = MountSource::Path(FilePath::new(&source, reader));
@@ -227,7 +227,7 @@ impl Item for Mount {
     }
 
     fn twice(&self) -> Option<String> {
-        Some(format!("two things are mounted on `{}`", self.target()))
+        Some(format!("duplicate mount point `{}`", self.target()))
     }
 }
 

@@ -294,8 +294,8 @@ fn names(project_name: &str, project: &mut Project, report: &mut Report) {
             let name = value.value.name().get_or_insert_with(|| At { place, value: name });
             // Limit the length, because each service that uses the resource repeats the name.
             if name.len() > 2 * LONGEST {
-                let message = format!("the name is longer than {} letters", 2 * LONGEST);
-                report.error(&name.place, key, &message, "give it a shorter one");
+                let message = format!("the name is longer than {} characters", 2 * LONGEST);
+                report.error(&name.place, key, &message, "use a shorter name");
             }
         }
     }
@@ -345,7 +345,7 @@ pub(crate) fn meant<'a>(word: &str, names: impl Iterator<Item = &'a str>) -> Str
         None if names.is_empty() => String::new(),
         None => {
             let more = if names.len() > MOST { ", ..." } else { "" };
-            format!("there are: {}{more}", names[..names.len().min(MOST)].join(", "))
+            format!("available: {}{more}", names[..names.len().min(MOST)].join(", "))
         }
     }
 }

@@ -63,7 +63,7 @@ impl Item for Port {
         if let Content::Map(_) = node.content {
             let port = Self::read(node, reader);
             if port.as_ref().is_some_and(|port| port.target.is_none()) {
-                reader.error(node, "`target` is missing", "name the port in the container");
+                reader.error(node, "`target` is missing", "specify the container port");
                 return Vec::new();
             }
             return port.into_iter().collect();
@@ -101,7 +101,7 @@ impl Item for Port {
 
     fn twice(&self) -> Option<String> {
         let host = if self.host().is_empty() { String::new() } else { format!("{}:", self.host()) };
-        Some(format!("port `{host}{}` is given twice", self.container()))
+        Some(format!("duplicate port `{host}{}`", self.container()))
     }
 }
 
@@ -117,7 +117,7 @@ fn short(text: &str) -> Result<Vec<Short>, String> {
     let (ports, protocol) = text.split_once('/').unwrap_or((text, "tcp"));
     let protocol = if protocol.is_empty() { "tcp" } else { protocol }.to_ascii_lowercase();
     if !matches!(protocol.as_str(), "tcp" | "udp" | "sctp") {
-        return Err(format!("`{protocol}` is not a protocol"));
+        return Err(format!("unknown protocol `{protocol}`"));
     }
     let (rest, container) = ports.rsplit_once(':').unwrap_or(("", ports));
     let (address, host) = match rest.rsplit_once(':') {
@@ -127,7 +127,7 @@ fn short(text: &str) -> Result<Vec<Short>, String> {
     };
     let address = address.trim_start_matches('[').trim_end_matches(']');
     if !address.is_empty() && address.parse::<std::net::IpAddr>().is_err() {
-        return Err(format!("`{address}` is not an address"));
+        return Err(format!("invalid IP address `{address}`"));
     }
     let (first, last) = range(container)?;
     let count = last - first + 1;
@@ -137,7 +137,7 @@ fn short(text: &str) -> Result<Vec<Short>, String> {
         && count != 1
     {
         let published = high - low + 1;
-        return Err(format!("{count} container ports do not go with {published} host ports"));
+        return Err(format!("cannot map {count} container ports to {published} host ports"));
     }
     let published = |offset: u16| match hosts {
         None => host.to_owned(),
@@ -157,14 +157,14 @@ fn short(text: &str) -> Result<Vec<Short>, String> {
 pub(crate) fn range(text: &str) -> Result<(u16, u16), String> {
     let port = |text: &str| {
         let port = text.trim().parse::<u16>().ok().filter(|port| *port > 0);
-        port.ok_or_else(|| format!("`{text}` is not a port"))
+        port.ok_or_else(|| format!("invalid port `{text}`"))
     };
     let (first, last) = match text.split_once('-') {
         Some((first, last)) => (port(first)?, port(last)?),
         None => (port(text)?, port(text)?),
     };
     if first > last {
-        return Err(format!("range `{text}` ends before it begins"));
+        return Err(format!("invalid range `{text}`: the start is greater than the end"));
     }
     Ok((first, last))
 }

@@ -178,7 +178,7 @@ impl<'a> Reader<'a> {
         match &node.content {
             Content::Scalar { text, .. } => Some(text),
             _ => {
-                self.error(node, &format!("expected a text, found {}", what(node)), "");
+                self.error(node, &format!("expected a string, found {}", what(node)), "");
                 None
             }
         }
@@ -187,9 +187,9 @@ impl<'a> Reader<'a> {
     /// Reports tags, quotes and invisible characters that are probably unintended.
     fn check_tag(&mut self, node: &Node) {
         if let Some(tag) = node.tag().filter(|tag| !matches!(*tag, "!reset" | "!override")) {
-            let message = format!("`{tag}` is a tag that means nothing here");
+            let message = format!("unknown YAML tag `{tag}`");
             let hint =
-                "put a text that begins with `!` in quotes; Compose knows `!reset` and `!override`";
+                "quote strings that start with `!`; Compose supports only `!reset` and `!override`";
             self.error(node, &message, hint);
         }
         if let Some((severity, message, hint)) = node.unseen() {
@@ -235,8 +235,8 @@ impl<'a> Reader<'a> {
             Some(meant) => format!("did you mean `{meant}`?"),
             None => match elsewhere.iter().find(|(_, names)| names.contains(&entry.key.as_str())) {
                 Some((what, _)) => (*what).to_owned(),
-                None if known.len() < 16 => format!("known here: {}", known.join(", ")),
-                None => "begin the name with `x-` if it is for another program".to_owned(),
+                None if known.len() < 16 => format!("valid fields: {}", known.join(", ")),
+                None => "prefix the name with `x-` if it is an extension field".to_owned(),
             },
         };
         self.report.error(&place, &path, "unknown field", &hint);
@@ -269,7 +269,7 @@ pub(crate) fn is_service(node: &Node) -> bool {
 pub(crate) fn what(node: &Node) -> &'static str {
     match &node.content {
         _ if node.is_null() => "nothing",
-        Content::Scalar { .. } => "a text",
+        Content::Scalar { .. } => "a string",
         Content::List(_) => "a list",
         Content::Map(_) => "a mapping",
     }

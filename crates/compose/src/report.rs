@@ -115,7 +115,7 @@ fn list(issues: &mut Vec<Issue>, count: &mut usize, mut issue: Issue) {
     *count += 1;
     if *count == MOST + 1 {
         issue.path = String::new();
-        issue.message = format!("there is more to say than these {MOST}");
+        issue.message = format!("only the first {MOST} messages of this severity are shown");
         issue.hint = String::new();
     }
     if *count <= MOST + 1 {

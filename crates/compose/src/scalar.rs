@@ -94,7 +94,7 @@ impl Read for Count {
         let number = whole(node, reader)?;
         let count = u32::try_from(number).ok();
         if count.is_none() {
-            reader.error(node, &format!("`{number}` is not a count"), "write a number from 0 on");
+            reader.error(node, &format!("invalid count `{number}`"), "use a non-negative integer");
         }
         count.map(Self)
     }
@@ -211,12 +211,12 @@ impl Read for Mode {
             _ => text.parse().ok(),
         };
         let Some(mode) = mode.filter(|mode| *mode <= 0o7777) else {
-            let hint = "write it in octal, with a 0 in front: `0440`";
-            reader.error(node, &format!("`{text}` is not the mode of a file"), hint);
+            let hint = "use octal with a leading 0: `0440`";
+            reader.error(node, &format!("invalid file mode `{text}`"), hint);
             return None;
         };
         if octal.is_none() && text.len() == 3 && text.chars().all(|c| ('0'..'8').contains(&c)) {
-            let message = format!("`{text}` without a 0 in front is decimal and means 0{mode:o}");
+            let message = format!("`{text}` has no leading 0, so it is decimal and means 0{mode:o}");
             reader.warning(node, &message, &format!("write `0{text}`"));
         }
         Some(Self(mode))

@@ -120,9 +120,9 @@ impl Read for Service {
         let swarm = ["replicas", "placement", "resources", "update_config", "restart_policy"];
         let check = ["interval", "retries", "test", "start_period"];
         let elsewhere: &[(&str, &[&str])] = &[
-            ("it belongs to `deploy`", &swarm),
-            ("it belongs to `healthcheck`", &check),
-            ("it belongs to `build`", &["dockerfile", "context", "args"]),
+            ("move it under `deploy`", &swarm),
+            ("move it under `healthcheck`", &check),
+            ("move it under `build`", &["dockerfile", "context", "args"]),
             ("write it as `logging: {driver: ..., options: ...}`", &["log_driver", "log_opt"]),
             ("write `environment`", &["env", "envs"]),
             ("write `ports`", &["publish"]),
@@ -212,7 +212,7 @@ impl Item for Grant {
         if let Content::Map(_) = node.content {
             let grant = Self::read(node, reader);
             if grant.as_ref().is_some_and(|grant| grant.source.is_none()) {
-                reader.error(node, "`source` is missing", "name a config or secret of the project");
+                reader.error(node, "`source` is missing", "specify a config or secret of the project");
                 return Vec::new();
             }
             return grant.into_iter().collect();
@@ -244,7 +244,7 @@ impl Read for Dependency {
             && !known.contains(&condition.as_str())
         {
             let allowed = known.map(|it| format!("`{it}`")).join(", ");
-            let message = format!("`{}` is not a condition", condition.value);
+            let message = format!("unknown condition `{}`", condition.value);
             reader.error(node, &message, &format!("allowed: {allowed}"));
         }
         Some(dependency)
@@ -330,8 +330,8 @@ impl Read for Test {
         let first = words.first().map_or("", String::as_str);
         if !items.is_empty() && !matches!(first, "CMD" | "CMD-SHELL" | "NONE") {
             let hint =
-                "begin with `CMD` for a program, `CMD-SHELL` for a line of the shell, or `NONE`";
-            reader.error(node, &format!("`{first}` does not say how the check is run"), hint);
+                "start with `CMD` for a program, `CMD-SHELL` for a shell command, or `NONE`";
+            reader.error(node, &format!("unknown health check type `{first}`"), hint);
             return None;
         }
         Some(Self(words))
@@ -380,7 +380,7 @@ impl Read for Extends {
         if let Content::Map(_) = node.content {
             let extends = Self::read_fields(node, reader, &[])?;
             if extends.service.is_none() {
-                reader.error(node, "`service` is missing", "name the service to extend");
+                reader.error(node, "`service` is missing", "specify the service to extend");
             }
             return Some(extends);
         }
@@ -401,7 +401,7 @@ impl Item for EnvFile {
         if let Content::Map(_) = node.content {
             let file = Self::read(node, reader);
             if file.as_ref().is_some_and(|file| file.path.is_none()) {
-                reader.error(node, "`path` is missing", "name a file with lines of `KEY=VALUE`");
+                reader.error(node, "`path` is missing", "specify a file of `KEY=VALUE` lines");
                 return Vec::new();
             }
             return file.into_iter().collect();
@@ -459,7 +459,7 @@ impl Item for Device {
             [source, target, access] => (*source, *target, *access),
             _ => {
                 let hint = "write `/dev/ttyUSB0:/dev/ttyUSB0`";
-                reader.error(node, &format!("`{text}` is not a device"), hint);
+                reader.error(node, &format!("invalid device `{text}`"), hint);
                 return Vec::new();
             }
         };
@@ -506,7 +506,7 @@ impl Read for Ulimit {
         }
         let both = SoftAndHard::read_fields(node, reader, &[])?;
         let (Some(soft), Some(hard)) = (both.soft, both.hard) else {
-            reader.error(node, "`soft` and `hard` belong together", "write both, or one number");
+            reader.error(node, "`soft` and `hard` must be set together", "set both, or use a single number");
             return None;
         };
         Some(Self { soft: soft.0, hard: hard.0, single: false })
@@ -575,7 +575,7 @@ impl Read for Hosts {
                 }
             }
             Content::Scalar { .. } => {
-                reader.error(node, "expected a list, found a text", "write `- NAME=ADDRESS`");
+                reader.error(node, "expected a list, found a string", "write `- NAME=ADDRESS`");
                 return None;
             }
         }

@@ -48,8 +48,8 @@ impl Fault {
             }
             Self::Syntax(text) => {
                 let hint =
-                    "write `${NAME}` or `${NAME:-default}`; `$$` is a `$` that belongs to the text";
-                (format!("`{text}` is not a variable"), hint.to_owned())
+                    "use `${NAME}` or `${NAME:-default}`; write `$$` for a literal `$`";
+                (format!("invalid variable reference `{text}`"), hint.to_owned())
             }
             Self::Excess(Excess { message, hint }) => (message.clone(), (*hint).to_owned()),
         }
@@ -80,7 +80,7 @@ impl<'a> Lookup<'a> {
     /// Interpolates text nested inside a variable reference.
     fn nested(&mut self, text: &str) -> Result<String, Fault> {
         if self.depth == DEPTH {
-            let hint = "set the inner ones in `.env`, and name them here";
+            let hint = "define the inner variables in `.env` and reference them here";
             let message = format!("variables are nested deeper than {DEPTH} levels");
             return Err(Fault::Excess(Excess::new(message, hint)));
         }

@@ -28,13 +28,13 @@ impl Converter<'_> {
                 let Some((address, owner)) = numbers.find_map(|it| owners.get_key_value(it)) else {
                     return;
                 };
-                let message = format!("`{owner}` does not get the address `{address}`");
+                let message = format!("`{owner}` will not be assigned the address `{address}`");
                 let hint = match field {
                     "dns" => {
-                        format!("publish port 53 of `{owner}`, and write the address of its node")
+                        format!("publish port 53 of `{owner}` and use the address of its node")
                     }
                     "extra_hosts" => format!("add the name to the `aliases` of `{owner}` instead"),
-                    _ => format!("write the name `{owner}` instead"),
+                    _ => format!("use the name `{owner}` instead"),
                 };
                 let report = if is_error { Self::error } else { Self::warning };
                 report(self, name, field, place, &message, &hint);

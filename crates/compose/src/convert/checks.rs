@@ -54,14 +54,14 @@ impl Converter<'_> {
             "on-failure" => "on-failure",
             "no" | "none" | "false" | "never" => "never",
             other => {
-                let message = format!("`{other}` is not a policy");
+                let message = format!("unknown restart policy `{other}`");
                 let hint = "allowed: `always`, `unless-stopped`, `on-failure`, `\"no\"`";
                 return self.error(name, "restart", &written.place, &message, hint);
             }
         };
         if tries.is_some() || policy.is_some_and(|it| it.max_attempts.is_some()) {
-            let message = "the number of tries does not count: it is tried again and again";
-            let hint = "with pauses that grow to five minutes";
+            let message = "the retry limit is ignored: the container is restarted indefinitely";
+            let hint = "the delay between restarts grows to at most five minutes";
             self.note(name, "restart", &written.place, message, hint);
         }
         spec.put("restart", word, &written.place);
@@ -87,8 +87,8 @@ impl Converter<'_> {
             let at = |place: &Place| (place.line, place.column);
             let is_written = |it: &&At<bool>| it.value && at(&it.place) != at(&dependency.place);
             if let Some(restart) = dependency.restart.as_ref().filter(is_written) {
-                let message = format!("changes of `{other}` do not restart `{name}`");
-                let hint = "connect again where it is used, or `smrctl restart` it";
+                let message = format!("changes to `{other}` do not restart `{name}`");
+                let hint = "make the service reconnect, or restart it with `smrctl restart`";
                 self.warning(name, "depends_on", &restart.place, &message, hint);
             }
             items.push((Yaml::Map(map), Some(dependency.place.clone())));
@@ -111,13 +111,13 @@ impl Converter<'_> {
                 checked = Some(check.place.clone());
             } else {
                 let message =
-                    "changes the check of the image, which cannot be done without its command";
-                let hint = "write `test: [CMD, ...]`; the check of the image is used as it is";
+                    "cannot override the image's health check without a `test` command";
+                let hint = "add `test: [CMD, ...]`; otherwise the image's health check is used unchanged";
                 self.warning(name, "healthcheck", &check.place, message, hint);
             }
             if is_off && self.waited.healthy.contains(name) {
-                let message = "is off, and another service waits until this one is healthy";
-                let hint = "write a `test`, or wait with `condition: service_started`";
+                let message = "is disabled, but another service waits for this one to be healthy";
+                let hint = "add a `test`, or use `condition: service_started`";
                 self.error(name, "healthcheck", &check.place, message, hint);
                 return;
             }

@@ -176,7 +176,7 @@ fn below(dir: &Path, entry: &dyn Fn(&Path) -> Entry) -> Result<Vec<Found>, Strin
                 open.extend(names.iter().rev().map(|it| (name(it), depth + 1)));
             }
             Entry::Directory(_) => {
-                return Err(format!("has directories in more than {DEEPEST} levels"));
+                return Err(format!("has more than {DEEPEST} levels of nested directories"));
             }
             Entry::File { size, executable, private } => {
                 found.push(Found { path: inner, size, executable, private });
@@ -188,11 +188,11 @@ fn below(dir: &Path, entry: &dyn Fn(&Path) -> Entry) -> Result<Vec<Found>, Strin
         }
     }
     if let Some(large) = found.iter().find(|file| file.size > LARGEST_FILE) {
-        return Err(format!("has `{}` with {} MiB", large.path, large.size.div_ceil(1 << 20)));
+        return Err(format!("contains `{}`, which is {} MiB", large.path, large.size.div_ceil(1 << 20)));
     }
     let total: u64 = found.iter().map(|file| file.size).sum();
     if total > LARGEST_DIRECTORY {
-        return Err(format!("has {} MiB", total.div_ceil(1 << 20)));
+        return Err(format!("is {} MiB in total", total.div_ceil(1 << 20)));
     }
     Ok(found)
 }
@@ -256,9 +256,9 @@ impl Converter<'_> {
         match self.files.read(path) {
             Ok(Some(bytes)) if bytes.len() as u64 > LARGEST_FILE => {
                 let size = bytes.len().div_ceil(1 << 20);
-                let message = format!("`{}` has {size} MiB", self.files.name(path));
+                let message = format!("`{}` is {size} MiB", self.files.name(path));
                 let hint =
-                    "at most 1 MiB travels with a project; put it into the image or a volume";
+                    "files uploaded with a project are limited to 1 MiB; put it in the image or a volume";
                 self.report.error(place, "", &message, hint);
                 None
             }

@@ -58,8 +58,8 @@ pub(super) fn destination(
     match directories.entry(&path.path, files) {
         Entry::File { size, executable, private } => {
             if size > content::LARGEST_FILE {
-                let why = format!("`{name}` has {} MiB", size.div_ceil(1 << 20));
-                return stays(why, "at most 1 MiB travels; put it into the image or a volume");
+                let why = format!("`{name}` is {} MiB", size.div_ceil(1 << 20));
+                return stays(why, "uploaded files are limited to 1 MiB; put it in the image or a volume");
             }
             let ending = path.written.rsplit('.').next().unwrap_or_default();
             let is_data = size == 0 || ["db", "sqlite", "sqlite3", "log"].contains(&ending);
@@ -73,7 +73,7 @@ pub(super) fn destination(
             }
             if is_data && !mount.is_read_only() {
                 let why = format!("`{name}` is a file that the service writes to");
-                return stays(why, "mount the directory that it is in, or write `:ro`");
+                return stays(why, "mount its parent directory, or add `:ro`");
             }
             Destination::File { executable, private }
         }
@@ -93,17 +93,18 @@ pub(super) fn destination(
                     Destination::Host { is_data: true }
                 } else if let Some((file, _)) = private.first() {
                     let why = format!(
-                        "`{name}/{file}` is private, and every viewer of the cluster could read a copy of it"
+                        "`{name}/{file}` is private, but any cluster user with the viewer role could read its copy"
                     );
-                    let hint = "mount the directory with `:ro`, declare the file in `secrets`, or apply on the \
-                                machine of a node, where the directory itself is mounted";
+                    let hint = "mount the directory with `:ro`, declare the file in `secrets`, or apply from a node, \
+                        where the directory is mounted directly";
                     Destination::Refused(why, hint)
                 } else {
                     Destination::Volume { is_empty: found.is_empty(), executable }
                 }
             }
             Err(why) => {
-                let hint = "at most 8 MiB travel, 1 MiB a file; put it into the image, or into a volume by hand";
+                let hint = "uploads are limited to 8 MiB per directory and 1 MiB per file; put it in the image, or \
+                    copy it to a volume manually";
                 stays(format!("`{name}` {why}"), hint)
             }
         },
@@ -112,7 +113,7 @@ pub(super) fn destination(
             let is_file = last.trim_start_matches('.').contains('.');
             if is_file {
                 let why = format!("`{name}` does not exist");
-                let hint = "make it; Compose would make an empty directory of this name";
+                let hint = "create it; Compose would create an empty directory with this name";
                 return Destination::Refused(why, hint);
             }
             if local {
@@ -122,7 +123,7 @@ pub(super) fn destination(
             }
         }
         Entry::Other => {
-            let hint = "name it by its absolute path if all nodes have it";
+            let hint = "use its absolute path if it exists on all nodes";
             stays(format!("`{name}` is neither a file nor a directory"), hint)
         }
     }
@@ -205,8 +206,8 @@ impl Converter<'_> {
     fn volumes_of(&mut self, name: &str, from: &At<String>, fields: &mut Fields) {
         let (other, access) = from.split_once(':').unwrap_or((from, ""));
         let Some(service) = self.project.services.get(other) else {
-            let message = format!("there is no service `{other}`");
-            let hint = "name the volumes in `volumes` instead";
+            let message = format!("service `{other}` is not defined");
+            let hint = "list the volumes in `volumes` instead";
             return self.error(name, "volumes_from", &from.place, &message, hint);
         };
         for mount in service.volumes.iter().flat_map(|it| &it.0) {
@@ -269,15 +270,15 @@ impl Converter<'_> {
                         map = runnable(map.with("mountPoint", target), executable);
                         if !self.target.local && self.directories.is_written_within(&path.path) {
                             let message = format!(
-                                "`{}` is a copy, in which nothing is seen of what other services write there",
+                                "`{}` is a copy, so changes that other services make there are not visible",
                                 path.written
                             );
-                            let hint = "mount the same directory as they do";
+                            let hint = "mount the same directory as those services";
                             self.warning(name, "volumes", &mount.place, &message, hint);
                         }
                         if self.target.local && !self.neighbours.is_at_home(name) {
                             let message = format!(
-                                "on other nodes than this one `{}` is a copy, which the next apply renews",
+                                "on other nodes, `{}` is a copy that is updated on the next apply",
                                 path.written
                             );
                             self.note(name, "volumes", &mount.place, &message, "");
@@ -303,8 +304,8 @@ impl Converter<'_> {
                             map = map.with("seed", seed).with("syncSeed", true);
                             map = runnable(map, executable);
                             let message = format!(
-                                "`{}` is copied into the volume `{volume}`; what changes here later reaches the files that \
-                                 the service has not changed there",
+                                "`{}` is copied into the volume `{volume}`; later local changes are applied only to \
+                                 files that the service has not modified",
                                 path.written
                             );
                             self.note(name, "volumes", &mount.place, &message, "");
@@ -316,9 +317,9 @@ impl Converter<'_> {
                 }
             }
             other => {
-                let message = format!("`type: {other}` cannot be mounted");
+                let message = format!("mount `type: {other}` is not supported");
                 let hint =
-                    "write `volume`, `bind` or `tmpfs`; files of an image belong into the image";
+                    "use `volume`, `bind` or `tmpfs`; copy files from another image into the service's image";
                 return self.error(name, "volumes", &mount.place, &message, hint);
             }
         }
@@ -330,7 +331,7 @@ impl Converter<'_> {
                 bind.propagation.as_ref().filter(|it| it.as_str() != "rprivate")
             {
                 let message = format!("`{}` has no effect", propagation.value);
-                let hint = "what is mounted on the host later is not seen in the container";
+                let hint = "later mounts on the host are not visible in the container";
                 self.warning(name, "volumes", &propagation.place, &message, hint);
             }
         }
@@ -373,15 +374,15 @@ impl Converter<'_> {
     fn volume(&mut self, name: &str, mount: &At<Mount>, map: Map) -> Map {
         let target = mount.target();
         if let Some(path) = mount.volume.as_ref().and_then(|it| it.subpath.as_ref()) {
-            let message = format!("a part of a volume, `{}`, cannot be mounted", path.value);
-            let hint = "make a volume of its own for it";
+            let message = format!("mounting the volume subpath `{}` is not supported", path.value);
+            let hint = "use a separate volume";
             self.error(name, "volumes", &path.place, &message, hint);
         }
         if let Some(nocopy) = mount.volume.as_ref().and_then(|it| it.nocopy.as_ref())
             && nocopy.value
         {
             let message =
-                "`nocopy` has no effect: a new volume begins with what the image has there";
+                "`nocopy` has no effect: a new volume is populated from the image";
             self.warning(name, "volumes", &nocopy.place, message, "");
         }
         let mut map = map.with("type", "volume");
@@ -458,7 +459,7 @@ impl Converter<'_> {
                 Ok(number) => permissions = permissions.with(owner, number),
                 Err(_) => {
                     let message = format!("`{}` is not a number", id.value);
-                    self.error(name, field, &id.place, &message, "write the id, not the name");
+                    self.error(name, field, &id.place, &message, "use the numeric ID, not the name");
                 }
             }
         }

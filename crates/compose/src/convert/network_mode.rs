@@ -20,9 +20,9 @@ impl Converter<'_> {
             spec.put("network_mode", format!("container:{}-{owner}-1", self.group), &mode.place);
         } else if let Some(container) = mode.strip_prefix("container:") {
             let message =
-                format!("the cluster does not know on which node container `{container}` runs");
-            let hint = "run it as a service of this project and write `service:NAME`; without `network_mode` \
-                        the traffic would go around it";
+                format!("cannot determine which node runs container `{container}`");
+            let hint = "run it as a service of this project and use `service:NAME`; without `network_mode`, traffic \
+                would bypass it";
             self.error(name, "network_mode", &mode.place, &message, hint);
         } else {
             let network = if mode.value == "default" { "bridge" } else { mode.as_str() };
@@ -38,7 +38,7 @@ impl Converter<'_> {
                 && written_count(it).is_none_or(|it| it.0 <= 1)
         });
         if !is_single {
-            let message = format!("`{owner}` has to run as one container to share its network");
+            let message = format!("`{owner}` must run as a single container to share its network");
             let hint = "give it one replica, and activate its profile if it has one";
             return self.error(name, "network_mode", place, &message, hint);
         }
@@ -51,13 +51,13 @@ impl Converter<'_> {
         ];
         for (field, place) in conflicts {
             if let Some(place) = place {
-                let message = format!("cannot be set in the network of `{owner}`");
+                let message = format!("cannot be set when sharing the network of `{owner}`");
                 self.error(name, field, place, &message, &format!("move it to `{owner}`"));
             }
         }
-        let message = format!("has no network after `{owner}` was restarted or replaced");
+        let message = format!("loses network access when `{owner}` is restarted or replaced");
         let object = service_object_name(&self.group, name);
-        let hint = format!("`smrctl restart containers/{}/{object}` connects it again", self.group);
+        let hint = format!("reconnect it with `smrctl restart containers/{}/{object}`", self.group);
         self.note(name, "network_mode", place, &message, &hint);
     }
 }

@@ -64,9 +64,9 @@ impl Converter<'_> {
                 ];
                 for (field, place) in fixed {
                     if let Some(place) = place.cloned() {
-                        let message = "has no effect: addresses are given by the cluster";
+                        let message = "has no effect: the cluster assigns addresses";
                         let field = format!("networks.{key}.{field}");
-                        self.warning(name, &field, &place, message, "use the name of the service");
+                        self.warning(name, &field, &place, message, "use the service name");
                     }
                 }
             }
@@ -97,7 +97,7 @@ impl Converter<'_> {
             "vip" if has_addresses => return spec.put("endpoint", "vip", &mode.place),
             "dnsrr" if has_addresses => return spec.put("endpoint", "dns", &mode.place),
             "vip" | "dnsrr" => ("has no effect with this `network_mode`", ""),
-            _ => ("is not known, and has no effect", "write `vip` or `dnsrr`"),
+            _ => ("is unknown and has no effect", "write `vip` or `dnsrr`"),
         };
         self.warning(name, "deploy.endpoint_mode", &mode.place, message, hint);
     }
@@ -169,12 +169,12 @@ impl Converter<'_> {
                 );
             }
             if spare {
-                let message = format!("of `{}` the first one is taken", first.host());
-                self.warning(name, "ports", &first.place, &message, "write one port of the host");
+                let message = format!("only the first port of `{}` is used", first.host());
+                self.warning(name, "ports", &first.place, &message, "specify a single host port");
             } else if host.is_empty() {
                 let port = first.container();
-                let message = format!("port {port} gets no port of the host");
-                let hint = format!("write `{port}:{port}` to reach it from outside of the cluster");
+                let message = format!("port {port} is not published on the host");
+                let hint = format!("use `{port}:{port}` to reach it from outside the cluster");
                 self.note(name, "ports", &first.place, &message, &hint);
             }
             items.push((map.into(), Some(first.place.clone())));

@@ -18,9 +18,9 @@ impl Converter<'_> {
                     && let name = fitted(loose_name(written))
                     && name != written.value
                 {
-                    let message = format!("`{}` has to be a network of the engine", written.value);
+                    let message = format!("`{}` must be an existing Docker network", written.value);
                     let hint = format!(
-                        "if another project of the cluster declares it, write `name: {name}`"
+                        "if another project in the cluster declares it, use `name: {name}`"
                     );
                     self.report.note(&written.place, &path, &message, &hint);
                 }
@@ -30,9 +30,9 @@ impl Converter<'_> {
             let driver = network.driver.as_ref().map_or("", |it| it.as_str());
             if !matches!(driver, "" | "bridge" | "overlay" | "default") {
                 let at = &network.driver.as_ref().map_or(&network.place, |it| &it.place);
-                let message = format!("driver `{driver}` reaches one node only");
-                let hint = "the services are on a network of the cluster instead; for the engine's own \
-                            network write `external: true`";
+                let message = format!("driver `{driver}` is limited to a single node");
+                let hint = "the services use a cluster network instead; to use an existing Docker network, set \
+                    `external: true`";
                 self.report.warning(at, &path, &message, hint);
             }
             spec.put("driver", "overlay", &network.place);
@@ -41,9 +41,9 @@ impl Converter<'_> {
             }
             let ipam = network.ipam.as_ref();
             if let Some(pool) = ipam.and_then(|it| it.config.as_ref()).and_then(|it| it.0.first()) {
-                let message = "addresses are given by the cluster";
-                let hint = "services find each other by name; a range is set by `ipv4AddressPool` of a \
-                            `network` object";
+                let message = "the cluster assigns addresses";
+                let hint = "services reach each other by name; to set a range, use `ipv4AddressPool` in a `network` \
+                    object";
                 self.report.warning(&pool.place, &format!("{path}.ipam"), message, hint);
             }
             if let Some(ipv6) = network.enable_ipv6.as_ref().filter(|it| it.value) {
@@ -51,7 +51,7 @@ impl Converter<'_> {
                 self.report.warning(
                     &ipv6.place,
                     &path,
-                    "has no effect: the network has IPv4 only",
+                    "has no effect: the network is IPv4-only",
                     "",
                 );
             }
@@ -63,7 +63,7 @@ impl Converter<'_> {
                     spec.put("options", value, &mtu_value.place);
                 }
                 if let Some((key, value)) = given.iter().find(|(key, _)| *key != mtu) {
-                    let message = format!("`{key}` has no effect on a network of the cluster");
+                    let message = format!("`{key}` has no effect on a cluster network");
                     self.report.warning(&value.place, &format!("{path}.driver_opts"), &message, "");
                 }
             }
@@ -72,7 +72,7 @@ impl Converter<'_> {
             if let Some(written) =
                 network.name.as_ref().filter(|it| it.value != name && it.value != implied)
             {
-                let message = format!("`{}` is called `{name}` in the cluster", written.value);
+                let message = format!("`{}` is named `{name}` in the cluster", written.value);
                 let hint = format!("write `name: {name}` here and in the projects that use it");
                 self.report.warning(&written.place, &path, &message, &hint);
             }

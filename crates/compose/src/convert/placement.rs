@@ -168,7 +168,7 @@ impl Converter<'_> {
         if let Some(mode) = mode
             && !matches!(mode.as_str(), "replicated" | "global" | "replicated-job" | "global-job")
         {
-            let message = format!("`{}` is not a mode", mode.value);
+            let message = format!("unknown mode `{}`", mode.value);
             let hint = "allowed: `replicated`, `global`, `replicated-job`, `global-job`";
             self.error(name, "deploy.mode", &mode.place, &message, hint);
         }
@@ -179,7 +179,7 @@ impl Converter<'_> {
             is_global || constraints.is_some() || preferences.is_some() || most.is_some();
         if self.neighbours.is_at_home(name) && !is_ruled {
             let message =
-                "runs on the node that the definitions are applied at, where its directories are";
+                "runs on the node where the definitions are applied, because its directories are there";
             self.note(name, "volumes", &service.place, message, "");
             return;
         }
@@ -213,7 +213,7 @@ impl Converter<'_> {
     pub(super) fn update(&mut self, name: &str, service: &At<Service>, spec: &mut Map) {
         let deploy = service.deploy.as_ref();
         if let Some(rollback) = deploy.and_then(|it| it.rollback_config.as_ref()) {
-            let message = "has no effect: going back is done as `update_config` says";
+            let message = "has no effect: rollbacks use `update_config`";
             self.warning(name, "deploy.rollback_config", &rollback.place, message, "");
         }
         let Some(update) = deploy.and_then(|it| it.update_config.as_ref()) else { return };

@@ -44,8 +44,8 @@ impl Converter<'_> {
         spec.put("tag", tag, place);
         if let Some(build) = built {
             let message =
-                format!("is built on one machine, and the nodes need the image `{image}`");
-            let hint = format!("`docker compose build {name}` makes it");
+                format!("is built on one machine, but the nodes need the image `{image}`");
+            let hint = format!("build it with `docker compose build {name}`");
             self.note(name, "build", &build.place, &message, &hint);
             spec.put("pullPolicy", "IfNotPresent", &build.place);
             return;
@@ -59,13 +59,13 @@ impl Converter<'_> {
                 if matches!(other, "refresh" | "daily" | "weekly")
                     || other.starts_with("every_") =>
             {
-                let hint = "`smrctl restart --pull` looks for a newer image";
-                let message = format!("`{other}` has no effect: an image that is there is used");
+                let hint = "`smrctl restart --pull` checks for a newer image";
+                let message = format!("`{other}` has no effect: the image is pulled only if it is missing");
                 self.warning(name, "pull_policy", &policy.place, &message, hint);
                 "IfNotPresent"
             }
             other => {
-                let message = format!("`{other}` is not a policy");
+                let message = format!("unknown pull policy `{other}`");
                 let hint = "allowed: `always`, `missing`, `never`, `build`";
                 self.error(name, "pull_policy", &policy.place, &message, hint);
                 return;
@@ -99,8 +99,8 @@ impl Converter<'_> {
         if let Some(swap) = service.memswap_limit.as_ref().filter(|it| it.0 < 0)
             && memory.is_some()
         {
-            let message = "is limited to as much again as memory";
-            self.warning(name, "memswap_limit", &swap.place, message, "write a size");
+            let message = "unlimited swap is not supported: swap is limited to the size of the memory limit";
+            self.warning(name, "memswap_limit", &swap.place, message, "specify a size");
         }
         size(spec, "shmSize", service.shm_size.as_ref());
         let pids = limits.and_then(|it| it.pids.as_ref()).or(service.pids_limit.as_ref());
@@ -123,7 +123,7 @@ impl Converter<'_> {
             let count = request.count.as_ref().map_or(-1, |it| it.0);
             if !is_gpu {
                 let message = "only devices with the capability `gpu` can be reserved";
-                self.warning(name, "deploy", &request.place, message, "name others in `devices`");
+                self.warning(name, "deploy", &request.place, message, "list other devices in `devices`");
             } else if !ids.is_empty() {
                 spec.put("gpus", ids, &request.place);
             } else if count < 0 {
@@ -132,7 +132,7 @@ impl Converter<'_> {
                 spec.put("gpus", count.to_string(), &request.place);
             }
             if devices.is_some_and(|it| it.0.len() > 1) {
-                let message = "the first request for devices counts";
+                let message = "only the first device request is used";
                 self.warning(name, "gpus", &request.place, message, "");
                 break;
             }
@@ -223,8 +223,8 @@ impl Converter<'_> {
                     |it: &Option<At<String>>| it.as_ref().map_or("", |it| it.as_str()).to_owned();
                 let (source, target) = (field(&device.source), field(&device.target));
                 if !source.starts_with('/') {
-                    let message = format!("`{source}` is no path of a device");
-                    let hint = "write `/dev/NAME`; graphics processors are named in `gpus`";
+                    let message = format!("invalid device path `{source}`");
+                    let hint = "use `/dev/NAME`; request GPUs with `gpus`";
                     self.error(name, "devices", &device.place, &message, hint);
                     continue;
                 }
@@ -247,7 +247,7 @@ impl Converter<'_> {
                 if seen.insert(host.0.as_str()) {
                     map.put(&host.0, host.1.as_str(), &host.place);
                 } else {
-                    let message = format!("`{}` has one address; the first one counts", host.0);
+                    let message = format!("`{}` can have only one address; the first one is used", host.0);
                     self.warning(name, "extra_hosts", &host.place, &message, "");
                 }
             }
