@@ -30,25 +30,25 @@ pub(crate) enum Scheme {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum AddressError {
     /// The URL is empty.
-    #[error("an address is missing; write for example `https://git.example.com/team/app.git`")]
+    #[error("the repository URL is missing; use for example `https://git.example.com/team/app.git`")]
     Empty,
     /// The scheme is unknown or unsupported.
-    #[error("`{0}://` is no protocol for repositories; use https, ssh, git or file")]
+    #[error("unsupported protocol `{0}://`; use https, ssh, git or file")]
     Scheme(String),
     /// The text has no scheme and is neither scp-style nor an absolute path.
-    #[error("`{0}` does not say how the repository is reached; write `https://{0}`")]
+    #[error("`{0}` has no protocol; use `https://{0}`")]
     NoScheme(String),
     /// The host is missing.
-    #[error("the address has no host")]
+    #[error("the URL has no host")]
     NoHost,
     /// The port is not a valid number.
-    #[error("`{0}` is no port")]
+    #[error("invalid port `{0}`")]
     Port(String),
     /// The path is missing.
-    #[error("the address names a host, but no repository on it")]
+    #[error("the URL has a host but no repository path")]
     NoPath,
     /// The URL contains a space or control character.
-    #[error("the address has a space or a control character in it")]
+    #[error("the URL contains a space or a control character")]
     Character,
 }
 

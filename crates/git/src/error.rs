@@ -25,7 +25,7 @@ pub enum Error {
         retry_after: Option<Duration>,
     },
     /// The operation timed out.
-    #[error("`{address}` did not finish within {seconds} s")]
+    #[error("`{address}` timed out after {seconds} s")]
     TimedOut {
         /// The repository.
         address: String,
@@ -34,7 +34,8 @@ pub enum Error {
     },
     /// The download exceeds the size limit.
     #[error(
-        "`{address}` sends more than {limit} MiB; name a smaller repository, or raise `gitops.fetch_limit` in smr.toml"
+        "the download from `{address}` exceeds {limit} MiB; use a smaller repository, or raise `gitops.fetch_limit` \
+         in smr.toml"
     )]
     TooLarge {
         /// The repository.
@@ -43,7 +44,7 @@ pub enum Error {
         limit: u64,
     },
     /// Credentials are missing or were rejected.
-    #[error("`{address}` does not let {who} in; {remedy}")]
+    #[error("`{address}` denied access to {who}; {remedy}")]
     Unauthorized {
         /// The repository.
         address: String,
@@ -53,13 +54,13 @@ pub enum Error {
         remedy: &'static str,
     },
     /// The repository does not exist or is hidden from this user.
-    #[error("there is no repository at `{address}`, or it is hidden from whoever asks")]
+    #[error("repository `{address}` does not exist or is not visible to this user")]
     NoRepository {
         /// The repository.
         address: String,
     },
     /// The response is not from a Git server.
-    #[error("`{address}` answers, but not as a Git server ({why})")]
+    #[error("`{address}` did not respond like a Git server ({why})")]
     NotGit {
         /// The repository.
         address: String,
@@ -68,8 +69,8 @@ pub enum Error {
     },
     /// The host key of an SSH server differs from the known one.
     #[error(
-        "`{host}` shows another host key than before ({found}, not {known}): somebody may be in between; if the \
-         server was given a new key, set `hostKey` to it"
+        "the host key of `{host}` has changed ({found}, expected {known}): this may be a man-in-the-middle attack; if \
+         the server has a new key, set `hostKey` to it"
     )]
     HostKeyChanged {
         /// The server.
@@ -86,7 +87,7 @@ pub enum Error {
         why: String,
     },
     /// The server refused the request.
-    #[error("`{address}` refuses: {said}")]
+    #[error("`{address}` refused the request: {said}")]
     Refused {
         /// The repository.
         address: String,
@@ -110,19 +111,19 @@ pub enum Error {
         known: String,
     },
     /// The push target is not a branch.
-    #[error("`{revision}` is no branch: only a branch can be changed")]
+    #[error("`{revision}` is not a branch: changes can only be pushed to a branch")]
     NoBranch {
         /// The requested revision.
         revision: String,
     },
     /// Another client pushed to the branch since it was fetched.
-    #[error("branch `{branch}` was changed by somebody else meanwhile")]
+    #[error("branch `{branch}` was updated by another client since it was fetched")]
     Moved {
         /// The branch.
         branch: String,
     },
     /// The server rejected the push.
-    #[error("`{address}` does not take the change: {said}")]
+    #[error("`{address}` rejected the push: {said}")]
     Rejected {
         /// The repository.
         address: String,
@@ -130,7 +131,7 @@ pub enum Error {
         said: String,
     },
     /// The commit has no such directory.
-    #[error("there is no directory `{directory}` in commit {commit}")]
+    #[error("directory `{directory}` not found in commit {commit}")]
     NoDirectory {
         /// The directory.
         directory: String,
@@ -138,7 +139,7 @@ pub enum Error {
         commit: String,
     },
     /// A symlink points outside the repository.
-    #[error("`{path}` is a link to `{target}`, which is not in the repository")]
+    #[error("`{path}` is a symlink to `{target}`, which is not in the repository")]
     LeadsOut {
         /// The path of the symlink.
         path: String,
@@ -146,7 +147,7 @@ pub enum Error {
         target: String,
     },
     /// A directory exceeds the limit on file count, size or depth.
-    #[error("`{directory}` has more than {limit}; name the directory with the definitions")]
+    #[error("`{directory}` has more than {limit}; specify the directory that contains the definitions")]
     TooManyFiles {
         /// The directory.
         directory: String,
@@ -164,7 +165,7 @@ pub enum Error {
         limit: usize,
     },
     /// The ref advertisement exceeds the size limit.
-    #[error("`{address}` has more branches and tags than fit into {limit} MiB")]
+    #[error("the list of branches and tags from `{address}` exceeds {limit} MiB")]
     TooManyNames {
         /// The repository.
         address: String,
@@ -173,8 +174,8 @@ pub enum Error {
     },
     /// A packfile is corrupt, has too many objects, or has one that is too large when inflated.
     #[error(
-        "`{address}` sends what is not taken: {why}; a file may have {size} MiB when it is unpacked (`gitops.fetch_limit` \
-         in smr.toml), and a commit {objects} files and folders"
+        "rejected the packfile from `{address}`: {why}; the limits are {size} MiB per unpacked file \
+         (`gitops.fetch_limit` in smr.toml) and {objects} files and directories per commit"
     )]
     Pack {
         /// The repository.
@@ -187,7 +188,7 @@ pub enum Error {
         objects: usize,
     },
     /// The server sent a redirect that cannot be followed.
-    #[error("`{address}` redirects to `{to}`, {why}; set `repoURL` to the address that is meant")]
+    #[error("`{address}` redirects to `{to}`, {why}; set `repoURL` to the correct URL")]
     Redirected {
         /// The repository.
         address: String,
@@ -197,7 +198,7 @@ pub enum Error {
         why: &'static str,
     },
     /// The operation was cancelled, because the caller gave up or timed out.
-    #[error("the work on the repository was ended")]
+    #[error("the Git operation was cancelled")]
     Ended,
     /// An I/O error in the local clone.
     #[error("cannot use `{}`", path.display())]

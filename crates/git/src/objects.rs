@@ -52,7 +52,7 @@ impl<'r> Objects<'r> {
 
     /// Loads a tree.
     pub(crate) fn tree(&self, id: Oid) -> Result<git2::Tree<'r>, Error> {
-        let wrong = |_| Error::Git(format!("object {id} is no directory"));
+        let wrong = |_| Error::Git(format!("object {id} is not a directory"));
         self.find(id)?.into_tree().map_err(wrong)
     }
 
@@ -64,12 +64,12 @@ impl<'r> Objects<'r> {
             match object.as_tag() {
                 Some(tag) => next = tag.target_id(),
                 None => {
-                    let wrong = |_| Error::Git(format!("object {id} is no commit"));
+                    let wrong = |_| Error::Git(format!("object {id} is not a commit"));
                     return object.into_commit().map_err(wrong);
                 }
             }
         }
-        Err(Error::Git(format!("tag {id} stands for a tag of a tag, more than {TAGS} times")))
+        Err(Error::Git(format!("tag {id} is nested more than {TAGS} levels deep")))
     }
 
     /// Loads the commit with this ID prefix, which must be unambiguous.

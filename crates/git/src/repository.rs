@@ -180,7 +180,7 @@ impl Repository {
         find().map_err(|_| Error::NoRevision {
             address: connection.address(),
             revision: id.to_owned(),
-            known: "none that begins like this".to_owned(),
+            known: "no commit with this prefix".to_owned(),
         })
     }
 

@@ -14,7 +14,7 @@ pub enum SignatureError {
     #[error("commit {0} is not signed")]
     Missing(String),
     /// The signature is not an SSH signature.
-    #[error("commit {0} is signed with something else than an SSH key; sign with `gpg.format ssh`")]
+    #[error("commit {0} is not signed with an SSH key; sign with `gpg.format ssh`")]
     Kind(String),
     /// The signing key is not trusted.
     #[error("commit {commit} is signed with the key {key}, which is not trusted")]
@@ -25,10 +25,10 @@ pub enum SignatureError {
         key: String,
     },
     /// The signature does not match the commit.
-    #[error("the signature of commit {0} does not fit: it was altered")]
+    #[error("invalid signature on commit {0}: the commit was modified after signing")]
     Altered(String),
     /// A trusted key is not a valid SSH public key.
-    #[error("`{0}` is no public key of SSH; write a line such as `ssh-ed25519 AAAA...`")]
+    #[error("`{0}` is not an SSH public key; expected a line such as `ssh-ed25519 AAAA...`")]
     Key(String),
 }
 

@@ -87,7 +87,7 @@ fn set_up() -> Result<(), git2::Error> {
         let number = remote.url()?.rsplit('/').next().and_then(|it| it.parse::<u64>().ok());
         let sessions = SESSIONS.lock().unwrap_or_else(PoisonError::into_inner);
         let session = number.and_then(|number| sessions.get(&number)).map(Arc::clone);
-        let session = session.ok_or_else(|| git2::Error::from_str("the session is over"))?;
+        let session = session.ok_or_else(|| git2::Error::from_str("the session is closed"))?;
         let is_rpc = matches!(session.source.address.scheme, Scheme::Http | Scheme::Https);
         Transport::smart(remote, is_rpc, Subtransport(session))
     };
@@ -159,7 +159,7 @@ impl Connection {
     /// Converts a libgit2 error that occurred during a transfer.
     pub(crate) fn transfer_error(&self, error: git2::Error) -> Error {
         match error.code() {
-            ErrorCode::Eof => self.session.unreachable("it closed the connection"),
+            ErrorCode::Eof => self.session.unreachable("the server closed the connection"),
             _ => error.into(),
         }
     }

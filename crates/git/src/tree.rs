@@ -110,7 +110,7 @@ impl Reader<'_> {
         wanted: &dyn Fn(&str) -> bool,
     ) -> Result<(), Error> {
         if depth > DEPTH {
-            return Err(self.too_many(format!("{DEPTH} folders inside one another")));
+            return Err(self.too_many(format!("{DEPTH} levels of nested directories")));
         }
         for entry in &self.objects.tree(tree)? {
             if self.ending.is_cancelled() {
@@ -180,7 +180,7 @@ impl Reader<'_> {
     fn take(&mut self, path: String, id: Oid, mode: i32) -> Result<(), Error> {
         self.bytes = self.bytes.saturating_add(self.objects.size(id)?);
         if self.bytes > BYTES {
-            return Err(self.too_many(format!("{} MiB in its files", BYTES >> 20)));
+            return Err(self.too_many(format!("{} MiB of files", BYTES >> 20)));
         }
         let bytes = self.objects.file(id)?;
         self.files.push(File { path, bytes, executable: mode == PROGRAM });

@@ -130,22 +130,22 @@ impl Exchange {
         let status = response.status();
         let is_login = matches!(status, StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN);
         if is_login && self.login().is_some() && !self.is_own(response.url()) {
-            let why = "which does not get the user and password of another server";
+            let why = "but credentials are not forwarded to another server";
             return Err(self.redirected(response.url(), why));
         }
         if is_login {
             let remedy = match (self.login(), &self.service) {
-                (None, _) => "name an `httpauth` object in `httpAuthRef`",
+                (None, _) => "set `httpAuthRef` to an `httpauth` object",
                 (_, Service::ReceivePackLs | Service::ReceivePack) => {
-                    "the user or token needs the right to write"
+                    "the user or token needs write permission"
                 }
-                _ => "look at user and password, or whether the token has expired",
+                _ => "check the username and password, and whether the token has expired",
             };
             let who = match (&self.session.source.credentials, self.login()) {
                 (Credentials::Password { user, .. }, _) => format!("user `{user}`"),
                 // Hide the user name: it may be a token.
-                (_, Some(_)) => "the user of its address".to_owned(),
-                (_, None) => "anybody".to_owned(),
+                (_, Some(_)) => "the user in the URL".to_owned(),
+                (_, None) => "anonymous users".to_owned(),
             };
             return Err(Error::Unauthorized { address, who, remedy });
         }
@@ -163,9 +163,9 @@ impl Exchange {
             return Err(Error::NotGit { address, why: format!("status {status}") });
         }
         let kind = response.headers().get(header::CONTENT_TYPE).and_then(|it| it.to_str().ok());
-        let kind = kind.unwrap_or("nothing");
+        let kind = kind.unwrap_or("none");
         if kind.split(';').next().map(str::trim) != Some(wanted) {
-            return Err(Error::NotGit { address, why: format!("it sends `{kind}`") });
+            return Err(Error::NotGit { address, why: format!("content type `{kind}`") });
         }
         Ok(())
     }
@@ -274,13 +274,13 @@ fn redirect(response: &Response) -> Option<Url> {
 /// Returns the reason not to follow a redirect, if any.
 fn refusal(from: &Url, to: &Url, count: usize, is_list: bool) -> Option<&'static str> {
     if !matches!(to.scheme(), "http" | "https") {
-        Some("which is no address of a Git server")
+        Some("which is not an HTTP or HTTPS URL")
     } else if from.scheme() == "https" && to.scheme() != "https" {
         Some("which is not encrypted")
     } else if count > REDIRECTS {
-        Some("after other redirects")
+        Some("after too many redirects")
     } else if !is_list {
-        Some("but not for all that it is asked")
+        Some("but only the initial request may be redirected")
     } else {
         None
     }

@@ -64,8 +64,8 @@ async fn connect(session: &Arc<Session>) -> Result<client::Handle<HostKey>, Erro
     let Credentials::Key { private_key, passphrase } = &source.credentials else {
         return Err(Error::Unauthorized {
             address: session.address(),
-            who: "anybody".to_owned(),
-            remedy: "name a `certkey` object with a private key in `certKeyRef`",
+            who: "anonymous users".to_owned(),
+            remedy: "set `certKeyRef` to a `certkey` object with a private key",
         });
     };
     let passphrase = passphrase.as_ref().map(|it| it.expose_secret());
