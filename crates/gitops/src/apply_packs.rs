@@ -44,7 +44,7 @@ impl Gitops {
         let mut wanted: Vec<Wanted> = definitions.into_iter().map(of_source).collect();
         for pack in asked.packs {
             let bundle: Bundle = serde_json::from_value(pack).map_err(|error| {
-                ApiError::new(Code::BadRequest, format!("a pack cannot be read: {error}"))
+                ApiError::new(Code::BadRequest, format!("invalid pack: {error}"))
             })?;
             policy.check(&bundle).map_err(Failure::refused)?;
             let inputs = Inputs { set: asked.set.clone(), ..Inputs::default() };

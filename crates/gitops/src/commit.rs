@@ -37,7 +37,7 @@ impl Gitops {
         actor: &Actor,
     ) -> Result<GitopsCommitted, ApiError> {
         if asked.patch.as_object().is_none_or(serde_json::Map::is_empty) {
-            let hint = "write what is to be changed, for example `spec: {tag: \"1.36\"}`";
+            let hint = "specify the fields to change, for example `spec: {tag: \"1.36\"}`";
             return Err(ApiError::new(Code::BadRequest, "patch spec can't be empty").hint(hint));
         }
         let control = self.control();
@@ -48,8 +48,8 @@ impl Gitops {
             return Err(missing());
         };
         if is_pack(&spec) {
-            let hint = "change its files and push it again: `smrctl pack push REPOSITORY`";
-            let message = format!("`{key}` names a pack, and a registry changes none");
+            let hint = "edit the pack's files and push it again: `smrctl pack push REPOSITORY`";
+            let message = format!("`{key}` refers to a pack in a registry, which cannot be patched");
             return Err(ApiError::new(Code::Conflict, message).hint(hint));
         }
         let known = control.gitops_status(group, name)?.unwrap_or_default().host_key;
@@ -90,7 +90,7 @@ impl Gitops {
                 let text = String::from_utf8(place.bytes.clone()).map_err(|_| {
                     Failure::definitions(
                         "Encoding",
-                        format!("`{file}` is not UTF-8; change it by hand"),
+                        format!("`{file}` is not UTF-8; edit it manually"),
                         Vec::new(),
                     )
                 })?;
@@ -109,7 +109,7 @@ impl Gitops {
                     Err(error) => return Err(error.into()),
                 }
             }
-            Err(Failure::git("Moved", "the branch is being changed all the time; try again"))
+            Err(Failure::git("Moved", "the branch keeps changing during the push; try again"))
         };
         let committed = self.with_clone(&address, &revision, work).await;
         let (commit, file) = committed.map_err(Failure::refused)?;
@@ -124,7 +124,7 @@ fn find<'w>(wanted: &'w [Wanted], key: &ObjectKey) -> Result<(String, &'w Defini
 }
 
 fn no_definition(key: &ObjectKey) -> Failure {
-    let message = format!("definition not found: no file of the repository defines `{key}`");
+    let message = format!("definition not found: no file in the repository defines `{key}`");
     Failure::definitions("NoDefinition", message, Vec::new())
 }
 
@@ -156,8 +156,8 @@ fn check(
         return Ok(());
     }
     let message = format!(
-        "only modifications allowed - file {file} has unsupported changes: it is not written so that this \
-         field can be changed alone; change it by hand"
+        "only modifications allowed - file {file} has unsupported changes: this field cannot be changed without \
+         affecting others; edit the file manually"
     );
     Err(Failure::definitions("Edit", message, Vec::new()))
 }

@@ -92,9 +92,9 @@ pub(crate) fn compare(
     let mine = stored.iter().filter(|(_, stored)| is_mine(stored));
     for (key, stored) in mine.filter(|(key, _)| !defined.contains(key)) {
         let why = match (key.kind, stored.is_protected) {
-            (_, true) => format!("its label `{PRUNE_LABEL}` keeps it"),
+            (_, true) => format!("protected by its label `{PRUNE_LABEL}`"),
             (Kind::Volume, _) => {
-                "a volume with its data is removed by `smrctl remove` only".to_owned()
+                "a volume and its data can only be removed with `smrctl remove`".to_owned()
             }
             _ => String::new(),
         };

@@ -97,7 +97,7 @@ impl Gitops {
         let mut entries: BTreeMap<Name, Entry> = BTreeMap::new();
         let mut running: JoinSet<(Name, Result<Reconciled, Failure>)> = JoinSet::new();
         if let Err(error) = self.prune_clones().await {
-            tracing::debug!(%error, "old copies of repositories stay");
+            tracing::debug!(%error, "failed to prune old repository clones");
         }
         loop {
             let now = Timestamp::now();
@@ -131,7 +131,7 @@ impl Gitops {
                 change = changes.next() => match change {
                     Change::One(batch) => changed(&batch, &mut entries),
                     Change::Everything => if let Err(error) = self.list(&mut entries) {
-                        tracing::warn!(%error, "repositories cannot be listed, trying again");
+                        tracing::warn!(%error, "failed to list repositories, retrying");
                         changes.again();
                     },
                 },
@@ -142,7 +142,7 @@ impl Gitops {
                         let found =
                             entries.iter_mut().find(|(_, it)| it.running.as_ref().is_some_and(is_it));
                         if let Some(((group, name), entry)) = found {
-                            tracing::error!(%error, "the work on gitops/{group}/{name} panicked");
+                            tracing::error!(%error, "reconciliation of gitops/{group}/{name} panicked");
                             entry.running = None;
                             entry.schedule(Timestamp::now() + AFTER_PANIC);
                         }
@@ -211,7 +211,7 @@ fn done(name: Name, reconciled: Result<Reconciled, Failure>, entries: &mut BTree
         }
         Err(failure) => {
             let reason = failure.reason.message;
-            tracing::warn!(reason, "gitops/{}/{} cannot be reconciled at now", name.0, name.1);
+            tracing::warn!(reason, "failed to reconcile gitops/{}/{}, retrying", name.0, name.1);
             entry.schedule(Timestamp::now() + RETRY);
         }
     }

@@ -63,7 +63,7 @@ impl Read {
         let mut remarks: Vec<String> = all.clone().take(REMARKS).map(short).collect();
         let more = all.count() - remarks.len();
         if more > 0 {
-            remarks.push(format!("{more} more are not listed; `smrctl template` shows all"));
+            remarks.push(format!("{more} more not shown; `smrctl template` lists all"));
         }
         remarks
     }
@@ -112,12 +112,12 @@ pub(crate) fn read(tree: &Tree, scratch: &Path, inputs: &Inputs) -> Result<Read,
     let read = read_all(tree, scratch, inputs)?;
     if read.wanted.is_empty() {
         let place = match tree.directory.as_str() {
-            "" => "at the top of the repository".to_owned(),
+            "" => "in the repository root".to_owned(),
             directory => format!("in `{directory}`"),
         };
         let message = format!(
-            "there are no definitions {place}, nor in a folder `definitions` there; `directoryPath` names the \
-             directory that has them; to remove everything that came from it, remove the `gitops` object"
+            "no definitions found {place} or in its `definitions` subdirectory; set `directoryPath` to the directory \
+             that contains them; to remove all synced objects, remove the `gitops` object"
         );
         return Err(Failure::definitions("NoDefinitions", message, Vec::new()));
     }
@@ -153,7 +153,7 @@ pub(crate) fn read_all(tree: &Tree, scratch: &Path, inputs: &Inputs) -> Result<R
     // Called for each file, so it doubles as the cancellation point.
     let decrypt = |piece: Piece| {
         if inputs.ending.is_cancelled() {
-            let why = "reading was ended".to_owned();
+            let why = "reading was cancelled".to_owned();
             return Err(PackError::Encrypted { file: piece.file, why });
         }
         decryptor.open(piece)
@@ -236,8 +236,8 @@ pub(crate) fn read_all(tree: &Tree, scratch: &Path, inputs: &Inputs) -> Result<R
 /// Builds the error for definitions that are too large once their aliases are expanded.
 fn too_much(file: &str) -> Failure {
     let message = format!(
-        "the definitions up to `{file}` have more than {} MiB with their YAML aliases written out; use fewer aliases, or \
-         divide them among several `gitops` objects",
+        "the definitions up to `{file}` exceed {} MiB with YAML aliases expanded; use fewer aliases, or split the \
+         definitions across several `gitops` objects",
         LARGEST >> 20
     );
     Failure::definitions("TooLarge", message.clone(), vec![message])
@@ -279,7 +279,7 @@ pub(crate) fn twice(wanted: &[Wanted]) -> Vec<ErrorDetail> {
     for it in wanted {
         let key = it.definition.key();
         if let Some(first) = files.get(&key) {
-            let message = format!("`{key}` is defined in `{first}` already");
+            let message = format!("`{key}` is already defined in `{first}`");
             let hint = Some("keep one of the two, or give them different names".to_owned());
             mistakes.push(ErrorDetail {
                 file: it.file.clone(),

@@ -11,7 +11,7 @@ use yaml_edit::{Mapping, ScalarValue, Sequence, YamlFile, YamlValue};
 pub(crate) fn edit(text: &str, key: &ObjectKey, patch: &Value) -> Result<String, String> {
     let parsed = YamlFile::parse(text);
     if parsed.has_errors() {
-        return Err("it is no YAML before its templates are rendered; change it by hand".to_owned());
+        return Err("the file is not valid YAML until its templates are rendered; edit it manually".to_owned());
     }
     let file = parsed.tree();
     let documents: Vec<Mapping> = file.documents().filter_map(|it| it.as_mapping()).collect();
@@ -25,7 +25,7 @@ pub(crate) fn edit(text: &str, key: &ObjectKey, patch: &Value) -> Result<String,
     };
     let document = match (documents.iter().find(is_it), documents.as_slice()) {
         (Some(document), _) | (None, [document]) => document,
-        _ => return Err(format!("no document has `{key}` written out; change it by hand")),
+        _ => return Err(format!("no document defines `{key}` literally; edit the file manually")),
     };
     merge(document, patch.as_object().ok_or("the patch changes no field")?);
     Ok(file.to_string())

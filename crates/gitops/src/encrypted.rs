@@ -13,8 +13,8 @@ use crate::failure::describe;
 const SHORTEST: usize = 4;
 
 /// The error for a file with encrypted values that cannot be decrypted.
-const STILL_ENCRYPTED: &str = "has a value that SOPS has encrypted, but not what is needed to decrypt it: it was taken \
-                               out of its file, or encrypted twice; encrypt the file as a whole with `sops`";
+const STILL_ENCRYPTED: &str = "contains a SOPS-encrypted value without the metadata needed to decrypt it: the value \
+    was copied from another file or encrypted twice; encrypt the whole file with `sops`";
 
 /// A decryptor for the files of one directory, which remembers the decrypted values.
 pub(crate) struct Decryptor<'k> {
@@ -49,7 +49,7 @@ impl<'k> Decryptor<'k> {
         }
         if self.age_key.trim().is_empty() {
             let why =
-                "is encrypted; put the age key into a `certkey` object and name it in `ageKeyRef`";
+                "is encrypted; store the age key in a `certkey` object and reference it in `ageKeyRef`";
             return Err(failed(why.to_owned()));
         }
         let keys = Keys::parse(self.age_key).map_err(|error| failed(describe(&error)))?;

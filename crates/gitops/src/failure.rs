@@ -65,8 +65,7 @@ impl Failure {
     /// Creates a failure for untrusted input that took too long to process.
     pub(crate) fn too_long(limit: Duration) -> Self {
         let message = format!(
-            "reading it takes longer than {} s and was ended; make it smaller, or raise `gitops.fetch_timeout` in \
-             smr.toml",
+            "reading the source timed out after {} s; reduce its size, or raise `gitops.fetch_timeout` in smr.toml",
             limit.as_secs()
         );
         Self { is_costly: true, ..Self::definitions("TimedOut", message, Vec::new()) }
@@ -74,14 +73,14 @@ impl Failure {
 
     /// Creates a failure for a panic triggered by this commit.
     pub(crate) fn panicked() -> Self {
-        let message = "reading it failed because of a fault of smr, which the log of the leader describes; push \
-                       another commit, or report it";
+        let message = "internal error in smr while reading the source (see the leader's log); push another commit, or \
+            report the bug";
         Self { is_costly: true, ..Self::definitions("Internal", message, Vec::new()) }
     }
 
     /// Creates a failure for work that was cancelled because the object was changed or removed.
     pub(crate) fn ended() -> Self {
-        Self::internal("its object was changed meanwhile")
+        Self::internal("cancelled because the `gitops` object changed")
     }
 
     /// Creates a transient internal failure.
@@ -129,18 +128,18 @@ impl From<RegistryError> for Failure {
             RegistryError::Busy { .. } => ("Unreachable", ""),
             RegistryError::Timeout { .. } => ("TimedOut", ""),
             RegistryError::Unauthorized { user: None, .. } => {
-                ("Unauthorized", "; name an `httpauth` object in `httpAuthRef`")
+                ("Unauthorized", "; set `httpAuthRef` to an `httpauth` object")
             }
             RegistryError::Unauthorized { .. } => {
-                ("Unauthorized", "; correct the `httpauth` object that `httpAuthRef` names")
+                ("Unauthorized", "; check the `httpauth` object that `httpAuthRef` references")
             }
             RegistryError::Forbidden { .. } => ("Unauthorized", ""),
             RegistryError::NotFound { .. } => {
-                ("NoRevision", "; `smrctl pack ls` shows which versions there are")
+                ("NoRevision", "; `smrctl pack ls` lists the available versions")
             }
             RegistryError::TooLarge { .. } => ("TooLarge", ""),
             RegistryError::Altered { .. } => {
-                ("Altered", "; do not use it before it is pushed again")
+                ("Altered", "; do not use it until it is pushed again")
             }
             RegistryError::NotAPack { .. } | RegistryError::Archive(_) => ("NotAPack", ""),
             _ => ("Registry", ""),

@@ -164,7 +164,7 @@ fn remove_others(dir: &Path, folders: &[String]) {
         if !folders.contains(&entry.file_name().to_string_lossy().into_owned())
             && let Err(error) = std::fs::remove_dir_all(entry.path())
         {
-            tracing::debug!(dir = %entry.path().display(), %error, "an old copy cannot be removed");
+            tracing::debug!(dir = %entry.path().display(), %error, "failed to remove an old clone");
         }
     }
 }

@@ -35,7 +35,7 @@ pub(crate) async fn run<T: Send + 'static>(
         let _ = sender.send(catch_unwind(AssertUnwindSafe(|| work(&of_work))));
     };
     let started = thread::Builder::new().name("gitops".to_owned()).stack_size(STACK).spawn(body);
-    started.map_err(|error| Failure::internal(&format!("no thread can be started: {error}")))?;
+    started.map_err(|error| Failure::internal(&format!("cannot start a thread: {error}")))?;
     tokio::select! {
         done = receiver => match done {
             // After cancellation, the result says nothing about the repository.

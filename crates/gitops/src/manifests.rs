@@ -48,7 +48,7 @@ pub async fn keep_manifests(dir: PathBuf, control: Control) {
     });
     let watcher = watcher.inspect_err(|error| {
         tracing::error!(dir = %dir.display(), %error,
-            "the manifests directory cannot be watched; changes are not seen until a restart");
+            "cannot watch the manifests directory; changes are not detected until a restart");
     });
     let mut objects = Reflector::new(control.store(), [KeyRange::prefix(keyspace::OBJECTS)]);
     let mut manifests = Manifests::new(dir, control);
@@ -96,7 +96,7 @@ impl Manifests {
     async fn apply(&mut self) -> bool {
         let outcome = self.apply_all().await;
         if let Err(failure) = &outcome {
-            self.said.error(&self.dir, failure, "the manifests directory cannot be applied");
+            self.said.error(&self.dir, failure, "failed to apply the manifests directory");
         }
         self.said.turn();
         outcome.unwrap_or_default()
@@ -111,7 +111,7 @@ impl Manifests {
         for (path, text) in files {
             if let Err(failure) = self.apply_file(&path, &text, &inventory, &mut before).await {
                 is_complete &= !failure.is_passing;
-                self.said.error(&path, &failure, "manifest cannot be applied");
+                self.said.error(&path, &failure, "failed to apply manifest");
             }
         }
         Ok(is_complete)
@@ -222,7 +222,7 @@ fn read(dir: &Path, said: &mut Said) -> Result<BTreeMap<PathBuf, String>, Failur
         if path.is_dir() {
             match entries(&path) {
                 Ok(more) => open.extend(more),
-                Err(error) => said.warning(&path, &format!("left out: cannot be read: {error}")),
+                Err(error) => said.warning(&path, &format!("skipped: cannot read directory: {error}")),
             }
             continue;
         }
@@ -231,11 +231,11 @@ fn read(dir: &Path, said: &mut Said) -> Result<BTreeMap<PathBuf, String>, Failur
             FileName::Definitions if matches!(name, "Pack.yaml" | "variables.yaml") => {}
             FileName::Definitions => match text(&path) {
                 Ok(text) => drop(files.insert(path, text)),
-                Err(error) => said.warning(&path, &format!("manifest left out: {error}")),
+                Err(error) => said.warning(&path, &format!("manifest skipped: {error}")),
             },
             FileName::Disguised => {
                 let doubt =
-                    "left out: its name does not end in `.yaml`, `.yml` or `.json`; rename it";
+                    "skipped: the file name does not end in `.yaml`, `.yml` or `.json`; rename it";
                 said.warning(&path, doubt);
             }
             FileName::Other => {}

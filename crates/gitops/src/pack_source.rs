@@ -85,7 +85,7 @@ impl Gitops {
         let kept = [commit.id.clone(), synced.unwrap_or_default()];
         let keep = move |dir: &Path, _: &CancellationToken| {
             save(&dir.join("packs"), &kept, &bundle)
-                .map_err(|error| Failure::internal(&format!("a pack cannot be kept: {error}")))
+                .map_err(|error| Failure::internal(&format!("failed to cache the pack: {error}")))
         };
         self.in_folder(&folder, keep).await?;
         Ok(fetched(commit))

@@ -108,8 +108,8 @@ impl Gitops {
     ) -> Result<(), Failure> {
         let control = self.control();
         if is_released {
-            tracing::info!(gitops = %key, "{key} is gone, and what came from its repository stays");
-            let text = "what came from its repository stays".to_owned();
+            tracing::info!(gitops = %key, "{key} was removed; its synced objects were kept");
+            let text = "its synced objects were kept".to_owned();
             let events = vec![event(control, key, "deleted", text)];
             control.report_gitops(term, key, None, events).await?;
             // Clear the marker last, so that a new leader repeats an interrupted cleanup.
@@ -125,7 +125,7 @@ impl Gitops {
         if count > 0 {
             control.delete_all(keys, Some(me), &actor(me)).await?;
         }
-        tracing::info!(gitops = %key, objects = count, "{key} is gone, and what came from its repository");
+        tracing::info!(gitops = %key, objects = count, "{key} was removed along with its synced objects");
         let text = format!("{count} objects were removed with it");
         control.report_gitops(term, key, None, vec![event(control, key, "deleted", text)]).await?;
         self.prune_clones().await?;
@@ -305,7 +305,7 @@ impl Round<'_> {
             None => Ok(true),
             Some(object) => {
                 let message = format!(
-                    "`{}` was applied by hand and differs; `smrctl gitops sync {}` takes it over",
+                    "`{}` was applied manually and differs; run `smrctl gitops sync {}` to take ownership of it",
                     object.key, self.key
                 );
                 Err(Failure::definitions("AppliedByHand", message, Vec::new()))
@@ -328,7 +328,7 @@ impl Round<'_> {
                 reason: None,
                 ..self.status.clone()
             };
-            let text = format!("syncs {} ({})", commit.short(), commit.subject);
+            let text = format!("syncing {} ({})", commit.short(), commit.subject);
             let events = vec![event(&control, &key, "syncing", text)];
             control.report_gitops(self.term, &key, Some(&status), events).await?;
         }
@@ -429,7 +429,7 @@ impl Round<'_> {
 }
 
 /// The message for a manually applied object that differs from its definition.
-const BY_HAND: &str = "was applied by hand and differs";
+const BY_HAND: &str = "was applied manually and differs";
 
 /// Returns the actor that the repository's changes are attributed to.
 fn actor(me: &Owner) -> Actor {

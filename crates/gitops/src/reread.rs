@@ -11,7 +11,7 @@ use crate::{compare::is_same, inventory::Inventory};
 
 /// The message for an object that was translated differently.
 const REREAD: &str =
-    "this version reads the commit differently; the next commit or sync applies that";
+    "this version of smr interprets the commit differently; the next commit or sync applies the difference";
 
 /// Suppresses differences from a fully applied commit for objects last written by `me`, the
 /// repository's own actor. `before` is the result of the previous comparison.

@@ -43,16 +43,16 @@ impl SignaturePolicy {
             let why = match bundle.judge(trusted) {
                 Judgement::Signed(_) => continue,
                 Judgement::Unsigned => format!(
-                    "`{pack}` is not signed, and node `{node}` asks for that (`packs.require_signature`); sign it \
-                     with `smrctl pack push REPOSITORY --sign KEY`"
+                    "`{pack}` is not signed, but node `{node}` requires a signature (`packs.require_signature`); sign \
+                     it with `smrctl pack push REPOSITORY --sign KEY`"
                 ),
                 Judgement::OtherKey(keys) => format!(
-                    "`{pack}` is signed by others only ({}); node `{node}` trusts the keys of \
+                    "`{pack}` is signed only with untrusted keys ({}); node `{node}` trusts the keys in \
                      `packs.trusted_keys`",
                     keys.join(", ")
                 ),
                 Judgement::Altered => format!(
-                    "`{pack}` was altered after it was signed; do not use it, and tell whoever made it"
+                    "`{pack}` was modified after it was signed; do not use it, and notify its publisher"
                 ),
             };
             return Err(Failure::git("Signature", why));

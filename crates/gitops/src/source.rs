@@ -60,7 +60,7 @@ pub(crate) async fn look_up(
         Some(object) => Ok(object.definition.spec),
         None => Err(Failure::git(
             "NoCredentials",
-            format!("gitops reference {kind} not found: there is no `{key}`"),
+            format!("gitops reference {kind} not found: `{key}` does not exist"),
         )),
     }
 }
