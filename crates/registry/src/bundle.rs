@@ -64,7 +64,7 @@ impl Bundle {
     fn manifest(&self) -> Result<Manifest, Error> {
         serde_json::from_slice(&self.manifest).map_err(|_| Error::NotAPack {
             reference: self.reference.clone(),
-            why: "it has another kind of manifest",
+            why: "unsupported manifest type",
         })
     }
 }
@@ -80,7 +80,7 @@ mod base64_text {
 
     pub(super) fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<u8>, D::Error> {
         let text = String::deserialize(from)?;
-        BASE64_STANDARD.decode(text).map_err(|_| D::Error::custom("is not base64"))
+        BASE64_STANDARD.decode(text).map_err(|_| D::Error::custom("invalid base64"))
     }
 }
 

@@ -106,7 +106,7 @@ impl Client {
         let response = self.send(&self.ask(Method::GET, self.base.clone())).await?;
         match response.status() {
             StatusCode::OK => Ok(()),
-            StatusCode::NOT_FOUND => Err(self.protocol("it has no `/v2/`")),
+            StatusCode::NOT_FOUND => Err(self.protocol("`/v2/` not found")),
             _ => Err(self.refusal(response).await),
         }
     }
@@ -123,7 +123,7 @@ impl Client {
     }
 
     fn join(&self, base: &Url, address: &str) -> Result<Url, Error> {
-        base.join(address).map_err(|_| self.protocol("it gives an address that is none"))
+        base.join(address).map_err(|_| self.protocol("it returned an invalid URL"))
     }
 
     fn ask(&self, method: Method, url: Url) -> Ask {
@@ -187,7 +187,7 @@ impl Client {
             method = %ask.method,
             path = ask.url.path(),
             status = response.status().as_u16(),
-            "asked a registry"
+            "registry request"
         );
         Ok(response)
     }
@@ -205,7 +205,7 @@ impl Client {
             access_token: Option<String>,
         }
         let mut url =
-            Url::parse(realm).map_err(|_| self.protocol("it names no address for tokens"))?;
+            Url::parse(realm).map_err(|_| self.protocol("invalid token endpoint URL"))?;
         self.check_encryption(&url)?;
         {
             let mut query = url.query_pairs_mut();
@@ -221,11 +221,11 @@ impl Client {
             StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => return Err(self.unauthorized()),
             _ => return Err(self.refusal(response).await),
         }
-        let answer = Zeroizing::new(self.body(response, ANSWER_LIMIT, "the answer", |_| ()).await?);
+        let answer = Zeroizing::new(self.body(response, ANSWER_LIMIT, "the response", |_| ()).await?);
         let answer = serde_json::from_slice::<Answer>(&answer).ok();
         let token = answer.and_then(|it| it.token.or(it.access_token)).map(Zeroizing::new);
         let value = token.and_then(|token| secret_header(&format!("Bearer {}", *token)));
-        value.ok_or_else(|| self.protocol("it gives no token"))
+        value.ok_or_else(|| self.protocol("it returned no token"))
     }
 
     /// Rejects an unencrypted URL, unless it is on the registry's host and the registry uses plain
@@ -267,7 +267,7 @@ impl Client {
     /// Converts an error response to an error that includes the registry's message.
     async fn refusal(&self, response: Response) -> Error {
         let status = response.status();
-        let body = self.body(response, ANSWER_LIMIT, "the answer", |_| ()).await;
+        let body = self.body(response, ANSWER_LIMIT, "the response", |_| ()).await;
         let (registry, message) = (self.registry.clone(), words(&body.unwrap_or_default()));
         match status {
             StatusCode::UNAUTHORIZED => self.unauthorized(),

@@ -12,7 +12,7 @@ pub struct Digest(String);
 
 /// The error for an invalid digest string.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("`{0}` is not `sha256:` and 64 hexadecimal digits")]
+#[error("invalid digest `{0}`: expected `sha256:` and 64 hexadecimal digits")]
 pub struct NotADigest(pub String);
 
 const PREFIX: &str = "sha256:";

@@ -12,13 +12,13 @@ pub enum Error {
     #[error(transparent)]
     Reference(#[from] ReferenceError),
     /// The reference lacks a required version.
-    #[error("`{reference}` does not say which version")]
+    #[error("`{reference}` does not specify a version")]
     NoVersion {
         /// The given reference.
         reference: String,
     },
     /// The push target is a digest, which only the contents can determine.
-    #[error("a pack cannot be pushed as `{reference}`: its digest follows from its files")]
+    #[error("cannot push a pack as `{reference}`: the digest is computed from its files")]
     PushToDigest {
         /// The given reference.
         reference: String,
@@ -32,7 +32,7 @@ pub enum Error {
         source: Cause,
     },
     /// The TLS handshake failed.
-    #[error("no secure connection to the registry `{registry}`")]
+    #[error("TLS connection to the registry `{registry}` failed")]
     Tls {
         /// The registry.
         registry: String,
@@ -48,7 +48,7 @@ pub enum Error {
         source: Cause,
     },
     /// The request timed out.
-    #[error("the registry `{registry}` did not answer within {} s", after.as_secs())]
+    #[error("the registry `{registry}` did not respond within {} s", after.as_secs())]
     Timeout {
         /// The registry.
         registry: String,
@@ -56,7 +56,7 @@ pub enum Error {
         after: Duration,
     },
     /// The registry redirected to an unacceptable URL, such as an unencrypted one.
-    #[error("the registry `{registry}` sends on to an address that is not asked")]
+    #[error("refused to follow a redirect from the registry `{registry}`")]
     Redirect {
         /// The registry.
         registry: String,
@@ -66,7 +66,7 @@ pub enum Error {
     /// Credentials are missing or were rejected.
     #[error("the registry `{registry}` refused {}", match user {
         Some(user) => format!("the password of `{user}`"),
-        None => "to answer without a password".to_owned(),
+        None => "anonymous access".to_owned(),
     })]
     Unauthorized {
         /// The registry.
@@ -75,7 +75,7 @@ pub enum Error {
         user: Option<String>,
     },
     /// The user lacks permission.
-    #[error("the registry `{registry}` does not allow that{}", said(message))]
+    #[error("the registry `{registry}` denied access{}", said(message))]
     Forbidden {
         /// The registry.
         registry: String,
@@ -89,7 +89,7 @@ pub enum Error {
         what: String,
     },
     /// The registry rate-limits requests or has a server error.
-    #[error("the registry `{registry}` cannot answer now: status {status}{}", said(message))]
+    #[error("the registry `{registry}` is temporarily unavailable: status {status}{}", said(message))]
     Busy {
         /// The registry.
         registry: String,
@@ -99,7 +99,7 @@ pub enum Error {
         message: String,
     },
     /// Any other error response.
-    #[error("the registry `{registry}` refused: status {status}{}", said(message))]
+    #[error("the registry `{registry}` rejected the request: status {status}{}", said(message))]
     Refused {
         /// The registry.
         registry: String,
@@ -109,7 +109,7 @@ pub enum Error {
         message: String,
     },
     /// The response violates the registry protocol.
-    #[error("`{registry}` does not answer as a registry does: {what}")]
+    #[error("unexpected response from the registry `{registry}`: {what}")]
     Protocol {
         /// The registry.
         registry: String,
@@ -125,7 +125,7 @@ pub enum Error {
         limit: u64,
     },
     /// The contents do not match their digest.
-    #[error("what the registry `{registry}` has as `{digest}` was altered")]
+    #[error("content from the registry `{registry}` does not match its digest `{digest}`")]
     Altered {
         /// The registry.
         registry: String,
@@ -133,7 +133,7 @@ pub enum Error {
         digest: Digest,
     },
     /// The artifact is not a pack.
-    #[error("`{reference}` is no pack: {why}")]
+    #[error("`{reference}` is not a pack: {why}")]
     NotAPack {
         /// The requested reference.
         reference: String,
@@ -144,13 +144,13 @@ pub enum Error {
     #[error(transparent)]
     Archive(#[from] BadArchive),
     /// The directory has no `Pack.yaml`.
-    #[error("`{}` is no pack: it has no `Pack.yaml`", dir.display())]
+    #[error("`{}` is not a pack: it has no `Pack.yaml`", dir.display())]
     NoPackFile {
         /// The directory.
         dir: PathBuf,
     },
     /// `Pack.yaml` lacks a required field.
-    #[error("`{}` does not say the {field} of the pack", path.display())]
+    #[error("`{}` does not specify the {field} of the pack", path.display())]
     PackField {
         /// The file.
         path: PathBuf,
@@ -158,7 +158,7 @@ pub enum Error {
         field: &'static str,
     },
     /// A file is not valid YAML or has the wrong structure.
-    #[error("`{}` cannot be understood", path.display())]
+    #[error("cannot parse `{}`", path.display())]
     Yaml {
         /// The file.
         path: PathBuf,
@@ -178,7 +178,7 @@ pub enum Error {
         dir: PathBuf,
     },
     /// The target of a pull exists and has different contents.
-    #[error("`{}` exists and is not the same", path.display())]
+    #[error("`{}` already exists with different contents", path.display())]
     Exists {
         /// The target path.
         path: PathBuf,
@@ -200,7 +200,7 @@ pub enum Error {
         source: io::Error,
     },
     /// A credentials file is malformed. Its contents are never quoted.
-    #[error("the credentials in `{}` cannot be understood", path.display())]
+    #[error("cannot parse the credentials in `{}`", path.display())]
     Credentials {
         /// The file.
         path: PathBuf,
@@ -215,7 +215,7 @@ pub enum Error {
         registry: String,
     },
     /// A credential helper failed.
-    #[error("`{program}` did not give the password for `{registry}`: {why}")]
+    #[error("`{program}` did not return credentials for `{registry}`: {why}")]
     Helper {
         /// The helper binary.
         program: String,
@@ -228,7 +228,7 @@ pub enum Error {
     #[error(transparent)]
     Key(#[from] KeyError),
     /// The CA certificates are unusable.
-    #[error("the certificates to trust cannot be used")]
+    #[error("invalid CA certificates")]
     Authorities {
         /// The cause.
         source: Cause,
@@ -240,19 +240,19 @@ pub enum Error {
 #[non_exhaustive]
 pub enum HelperFailure {
     /// The helper could not be started.
-    #[error("it cannot be run: {0}")]
+    #[error("failed to run it: {0}")]
     Run(io::Error),
     /// The helper exited with an error. Its output is omitted because it may be confidential.
-    #[error("it ended with {0}")]
+    #[error("it failed with {0}")]
     Ended(ExitStatus),
     /// The helper timed out.
-    #[error("it did not end within {} s", .0.as_secs())]
+    #[error("it timed out after {} s", .0.as_secs())]
     Timeout(Duration),
     /// The helper's output violates the protocol.
-    #[error("its answer cannot be understood")]
+    #[error("its output is invalid")]
     Answer,
     /// The helper returned an identity token, which requires a token exchange.
-    #[error("it has an identity token, which is not supported")]
+    #[error("it returned an identity token, which is not supported")]
     IdentityToken,
 }
 
@@ -271,56 +271,56 @@ impl Error {
             Self::Reference(err) => return Some(err.hint()),
             Self::Key(err) => return Some(err.hint().to_owned()),
             Self::NoVersion { reference } => {
-                return Some(format!("`smrctl pack ls {reference}` shows the versions there are"));
+                return Some(format!("`smrctl pack ls {reference}` lists the available versions"));
             }
-            Self::PushToDigest { .. } => "leave the digest out",
+            Self::PushToDigest { .. } => "omit the digest",
             Self::Unreachable { .. } | Self::Lost { .. } | Self::Timeout { .. } => {
-                "check its name and the network, then try again"
+                "check the registry name and the network, then try again"
             }
             Self::Tls { .. } => {
-                "if its certificate is from an authority of your own, name that with `--ca FILE`; if it has none, \
-                 allow a connection without encryption with `--plain-http`"
+                "if the registry uses a private CA, pass its certificate with `--ca FILE`; if it does not use TLS, \
+                 allow an unencrypted connection with `--plain-http`"
             }
-            Self::Redirect { .. } => "whoever runs it has to correct the addresses that it gives",
+            Self::Redirect { .. } => "ask the registry administrator to correct the URLs that it returns",
             Self::Unauthorized { registry, .. } => {
                 return Some(format!("log in with `smrctl pack login {registry}`"));
             }
             Self::Forbidden { .. } => {
-                "log in as a user who may, or ask whoever runs the registry for the permission"
+                "log in as a user with permission, or ask the registry administrator for access"
             }
             Self::NotFound { .. } => {
-                "`smrctl pack ls REPOSITORY` shows the versions there are; some registries say this also of what a \
-                 user may not see"
+                "`smrctl pack ls REPOSITORY` lists the available versions; some registries also return this error \
+                 when the user lacks access"
             }
             Self::Busy { .. } => "try again in a moment",
-            Self::Refused { .. } => "the log of the registry says more",
+            Self::Refused { .. } => "see the registry's log for details",
             Self::Protocol { .. } => "check that this is the address of a registry",
             Self::TooLarge { .. } | Self::TooManyFiles { .. } => {
-                "a pack has at most 10000 files of 256 MiB together, compressed to 64 MiB; large files belong in \
-                 images or volumes"
+                "a pack is limited to 10000 files, 256 MiB in total and 64 MiB compressed; put large files in images \
+                 or volumes"
             }
             Self::Altered { .. } => {
-                "do not use it; whoever runs the registry has to remove it before it can be pushed again"
+                "do not use it; the registry administrator must remove it before it can be pushed again"
             }
             Self::NotAPack { .. } => {
                 "packs are pushed with `smrctl pack push`; images are pulled by nodes"
             }
-            Self::Archive(_) => "do not use it; get it again from whoever made it",
-            Self::NoPackFile { .. } => "`smrctl pack init NAME` makes a pack to begin with",
-            Self::PackField { .. } => "write `name: NAME` and `version: 1.2.3` into it",
-            Self::Yaml { .. } | Self::Credentials { .. } => "repair the file, or move it away",
+            Self::Archive(_) => "do not use it; get a new copy from its publisher",
+            Self::NoPackFile { .. } => "create a pack with `smrctl pack init NAME`",
+            Self::PackField { .. } => "add `name: NAME` and `version: 1.2.3` to the file",
+            Self::Yaml { .. } | Self::Credentials { .. } => "fix the file, or move it elsewhere",
             Self::NotAFile { .. } => {
-                "put a copy of what it means in its place, or take it out of the pack"
+                "replace it with a copy of its target, or remove it from the pack"
             }
-            Self::Exists { .. } => "move it away first",
+            Self::Exists { .. } => "move or remove it first",
             Self::IdentityToken { .. } | Self::Helper { why: HelperFailure::IdentityToken, .. } => {
-                "log in with a name and password: `smrctl registry login REGISTRY --username NAME` for images, \
+                "log in with a username and password: `smrctl registry login REGISTRY --username NAME` for images, \
                  `smrctl pack login REGISTRY` for packs"
             }
             Self::Helper { .. } => {
-                "log in with `smrctl pack login REGISTRY`, which needs no such program"
+                "log in with `smrctl pack login REGISTRY`, which needs no credential helper"
             }
-            Self::Authorities { .. } => "the file has to hold certificates in PEM form",
+            Self::Authorities { .. } => "the file must contain PEM-encoded certificates",
             Self::Read { .. } | Self::Write { .. } => return None,
         };
         Some(hint.to_owned())

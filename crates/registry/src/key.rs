@@ -18,19 +18,19 @@ use sha2::{Digest as _, Sha256};
 #[non_exhaustive]
 pub enum KeyError {
     /// The input has no PEM private key.
-    #[error("there is no private key in PEM form")]
+    #[error("no PEM-encoded private key found")]
     NoPrivateKey,
     /// The input has no PEM public key.
-    #[error("there is no public key in PEM form")]
+    #[error("no PEM-encoded public key found")]
     NoPublicKey,
     /// A private key was given where a public key is required.
-    #[error("this is a private key, and a public one is needed")]
+    #[error("expected a public key, found a private key")]
     Private,
     /// The key is protected by a passphrase.
     #[error("the private key is encrypted")]
     Encrypted,
     /// The key is not a P-256 key.
-    #[error("the key is none of the curve P-256")]
+    #[error("the key is not a P-256 key")]
     OtherKind,
     /// The private key lacks its public part.
     #[error("the private key lacks its public part")]
@@ -42,15 +42,15 @@ impl KeyError {
     pub fn hint(self) -> &'static str {
         match self {
             Self::NoPrivateKey | Self::OtherKind => {
-                "`openssl ecparam -name prime256v1 -genkey -noout -out key.pem` makes one"
+                "generate one with `openssl ecparam -name prime256v1 -genkey -noout -out key.pem`"
             }
             Self::NoPublicKey | Self::Private => {
-                "`openssl ec -in key.pem -pubout -out key.pub` writes the public key of a private one"
+                "extract the public key with `openssl ec -in key.pem -pubout -out key.pub`"
             }
             Self::Encrypted => {
-                "`openssl ec -in key.pem -out plain.pem` writes it without encryption"
+                "decrypt it with `openssl ec -in key.pem -out plain.pem`"
             }
-            Self::NoPublicPart => "`openssl ec -in key.pem -out whole.pem` adds it",
+            Self::NoPublicPart => "add it with `openssl ec -in key.pem -out whole.pem`",
         }
     }
 }

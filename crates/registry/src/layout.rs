@@ -64,7 +64,7 @@ pub(crate) fn layer<'a>(manifest: &'a Manifest, reference: &str) -> Result<&'a D
     let wrong = |why| Error::NotAPack { reference: reference.to_owned(), why };
     match manifest.layers.as_slice() {
         [layer] if [LAYER, DOCKER_LAYER].contains(&layer.media_type.as_str()) => Ok(layer),
-        [_] => Err(wrong("what it holds is no compressed tar archive")),
-        _ => Err(wrong("it has not exactly one layer")),
+        [_] => Err(wrong("its layer is not a compressed tar archive")),
+        _ => Err(wrong("expected exactly one layer")),
     }
 }

@@ -32,7 +32,7 @@ pub enum Version {
 #[non_exhaustive]
 pub enum ReferenceError {
     /// The scheme is not `oci`.
-    #[error("`{text}` is no reference: `{scheme}://` is not `oci://`")]
+    #[error("invalid reference `{text}`: expected `oci://`, found `{scheme}://`")]
     Scheme {
         /// The input.
         text: String,
@@ -40,21 +40,21 @@ pub enum ReferenceError {
         scheme: String,
     },
     /// The repository is missing.
-    #[error("`{text}` is no reference: it names no repository")]
+    #[error("invalid reference `{text}`: the repository is missing")]
     NoRepository {
         /// The input.
         text: String,
     },
     /// The registry is not a valid host name.
-    #[error("`{registry}` is no registry: it has to be `HOST` or `HOST:PORT`")]
+    #[error("invalid registry `{registry}`: expected `HOST` or `HOST:PORT`")]
     Registry {
         /// The invalid name.
         registry: String,
     },
     /// The repository name is invalid.
     #[error(
-        "`{repository}` is no repository: its parts have lower-case letters and digits, with `.`, `_` or `-` \
-         between them"
+        "invalid repository `{repository}`: each component must consist of lower-case letters and digits, optionally \
+         separated by `.`, `_` or `-`"
     )]
     Repository {
         /// The invalid name.
@@ -62,7 +62,7 @@ pub enum ReferenceError {
     },
     /// The tag is invalid.
     #[error(
-        "`{tag}` is no version: it has 1 to 128 letters, digits, `.`, `_` and `-`, and begins with neither `.` nor `-`"
+        "invalid version `{tag}`: expected 1 to 128 letters, digits, `.`, `_` and `-`, not starting with `.` or `-`"
     )]
     Tag {
         /// The invalid tag.
@@ -78,7 +78,7 @@ impl ReferenceError {
     pub fn hint(&self) -> String {
         match self {
             Self::Registry { .. } => "write it as `registry.example.com` or `localhost:5000`",
-            Self::Tag { .. } => "versions are written as `1.2.3`; a `+` cannot be part of them",
+            Self::Tag { .. } => "use a version such as `1.2.3`; `+` is not allowed",
             _ => "write `GROUP/NAME:VERSION`, or `oci://HOST/GROUP/NAME:VERSION` for another registry",
         }
         .to_owned()

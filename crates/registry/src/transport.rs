@@ -11,7 +11,7 @@ use crate::{
 };
 
 /// The reason for rejecting an unencrypted URL.
-pub(crate) const NO_ENCRYPTION: &str = "it has no encryption";
+pub(crate) const NO_ENCRYPTION: &str = "the URL is not HTTPS";
 
 /// Connection options for a registry.
 #[derive(Debug, Clone)]
@@ -60,7 +60,7 @@ pub(crate) fn http_client(registry: &str, options: &Options) -> Result<reqwest::
     if let Some(pem) = &options.authorities {
         let own = Certificate::from_pem_bundle(pem).map_err(unusable)?;
         if own.is_empty() {
-            return Err(Error::Authorities { source: Cause::new("there is none in it") });
+            return Err(Error::Authorities { source: Cause::new("no certificates found") });
         }
         roots.extend(own);
     }
@@ -81,7 +81,7 @@ fn redirects(plain: bool) -> Policy {
         let first = attempt.previous().first().and_then(|url| url.host_str());
         let is_open = attempt.url().scheme() != "https";
         if attempt.previous().len() > 5 {
-            attempt.error("too many redirections")
+            attempt.error("too many redirects")
         } else if is_open && !(plain && first == attempt.url().host_str()) {
             attempt.error(NO_ENCRYPTION)
         } else {

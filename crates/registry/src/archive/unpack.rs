@@ -20,7 +20,7 @@ use crate::{Error, FILE_LIMIT, UNPACKED_LIMIT};
 #[non_exhaustive]
 pub enum BadArchive {
     /// A path escapes the target directory.
-    #[error("invalid file path: `{path}` leads out of the pack")]
+    #[error("invalid file path: `{path}` points outside the pack")]
     Outside {
         /// Its path.
         path: String,
@@ -44,7 +44,7 @@ pub enum BadArchive {
     #[error("the files of the pack are larger than {} MiB", UNPACKED_LIMIT >> 20)]
     TooLarge,
     /// The archive is invalid or truncated.
-    #[error("the archive of the pack is damaged")]
+    #[error("the pack archive is corrupt")]
     Damaged {
         /// The cause.
         source: io::Error,

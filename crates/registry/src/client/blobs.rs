@@ -67,7 +67,7 @@ impl Client {
             return Err(self.refusal(response).await);
         }
         let location = response.headers().get(LOCATION).and_then(|value| value.to_str().ok());
-        let location = location.ok_or_else(|| self.protocol("it does not say where to send to"))?;
+        let location = location.ok_or_else(|| self.protocol("it returned no upload location"))?;
         let mut ask = self.ask(Method::PUT, self.upload_url(&begin.url, location)?);
         ask.url.query_pairs_mut().append_pair("digest", digest.as_str());
         ask.timeout = self.transfer_timeout;

@@ -84,7 +84,7 @@ impl Client {
         match response.status() {
             StatusCode::OK => said_digest(&response)
                 .map(Some)
-                .ok_or_else(|| self.protocol("it does not say the digest of a manifest")),
+                .ok_or_else(|| self.protocol("it returned no manifest digest")),
             StatusCode::NOT_FOUND => Ok(None),
             _ => Err(self.refusal(response).await),
         }
@@ -110,7 +110,7 @@ impl Client {
             return Err(self.refusal(response).await);
         }
         if said_digest(&response).is_some_and(|said| said != digest) {
-            return Err(self.protocol("it keeps another manifest than it was given"));
+            return Err(self.protocol("the stored manifest differs from the uploaded one"));
         }
         Ok(response.headers().contains_key("oci-subject"))
     }

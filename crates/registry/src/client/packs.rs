@@ -149,7 +149,7 @@ impl Client {
         let is_image = [IMAGE_MANIFEST, DOCKER_MANIFEST].contains(&raw.media_type.as_str());
         let manifest = raw.parse().filter(|_| is_image).ok_or_else(|| Error::NotAPack {
             reference: name.clone(),
-            why: "it has another kind of manifest",
+            why: "unsupported manifest type",
         })?;
         let layer = layout::layer(&manifest, &name)?.clone();
         Ok((raw, layer))

@@ -62,7 +62,7 @@ impl Client {
         entry.annotations.clone_from(&manifest.annotations);
         let list = self.tagged_referrers(repository, &subject.digest).await?;
         let list = with_entry(list.as_deref(), &entry)
-            .ok_or_else(|| self.protocol("its list of signatures is none"))?;
+            .ok_or_else(|| self.protocol("invalid signature list"))?;
         let tag = Version::Tag(subject.digest.as_tag());
         self.put_manifest(repository, &tag, IMAGE_INDEX, list).await.map(drop)
     }

@@ -45,13 +45,13 @@ impl Client {
             if let Some(link) = next_link(response.headers()) {
                 let url = self.join(&ask.url, &link)?;
                 if url.origin() != self.base.origin() {
-                    return Err(self.protocol("its list of tags goes on somewhere else"));
+                    return Err(self.protocol("the next page of the tag list is on another server"));
                 }
                 next = Some(url);
             }
             let body = self.body(response, MANIFEST_LIMIT, "the list of tags", |_| ()).await?;
             let page = serde_json::from_slice::<Page>(&body)
-                .map_err(|_| self.protocol("its list of tags is none"))?;
+                .map_err(|_| self.protocol("invalid tag list"))?;
             tags.extend(page.tags.unwrap_or_default());
         }
         Ok(tags)

@@ -7,11 +7,11 @@ impl Credential {
     /// token.
     pub fn expiry_warning(&self) -> Option<String> {
         let (issuer, lifetime, remedy) = match self.username.as_str() {
-            "AWS" => ("Amazon ECR", "12 hours", "repeat this login from a timer, every 6 hours"),
+            "AWS" => ("Amazon ECR", "12 hours", "schedule this login to repeat every 6 hours"),
             "oauth2accesstoken" | "_dcgcloud_token" => (
                 "Google Cloud",
                 "an hour",
-                "use the key of a service account, with `--username _json_key_base64`",
+                "use a service account key with `--username _json_key_base64`",
             ),
             "00000000-0000-0000-0000-000000000000" => (
                 "Azure",
@@ -21,7 +21,7 @@ impl Credential {
             _ => return None,
         };
         Some(format!(
-            "this token of {issuer} expires within {lifetime}, and pulls fail from then on; {remedy}"
+            "this {issuer} token expires within {lifetime}, after which pulls will fail; {remedy}"
         ))
     }
 }
