@@ -1,4 +1,4 @@
-//! Makes types and services of `proto/`, without `protoc`.
+//! Generates types and services from `proto/`, without `protoc`.
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {
     println!("cargo:rerun-if-changed=proto");

@@ -1,12 +1,13 @@
-//! What clients may see and change, and how stored keys and values look to them.
+//! The keys that clients may read and write, and the mapping from stored keys and values to visible
+//! ones.
 //!
-//! | visible key | stored key | |
+//! | visible key | stored key | access |
 //! |---|---|---|
 //! | `/coreos.com/network/...` | the same | read and write |
 //! | `/<prefix>/<version>/kind/custom/<group>/<name>` | that of the `custom` object | read |
 //!
-//! Both orders agree, so a visible range is one range of stored keys per area; stored keys in it that
-//! belong to something else are left out.
+//! The mapping preserves order, so a visible range corresponds to one stored range per area.
+//! Unrelated stored keys in that range are filtered out.
 
 use serde_json::Value;
 use smr_control::keyspace::{self, OBJECTS};
@@ -18,29 +19,29 @@ use crate::{
     span::{Span, text_range},
 };
 
-/// Where clients may write.
+/// The only prefix that clients may write to.
 pub(crate) const NETWORK: &str = "/coreos.com/network/";
-/// First key after it.
+/// First key after that prefix.
 pub(crate) const NETWORK_END: &str = "/coreos.com/network0";
 /// First key after all objects.
 const OBJECTS_END: &str = "/smr/object0";
-/// Prefixes of objects that would mix with other areas: first one, and first one after them.
+/// Object prefixes that would collide with other areas, as inclusive start and exclusive end.
 const HIDDEN: [(&str, &str); 2] =
     [("coreos.com/network/", "coreos.com/network0"), ("smr/", "smr0")];
-/// What the visible key of an object has between version and group.
+/// The part of an object's visible key between version and group.
 const CUSTOM: &[u8] = b"kind/custom/";
 
 /// The stored keys behind a visible range.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Target {
-    /// Keys of the network.
+    /// Range in the network area.
     pub(crate) network: Option<KeyRange>,
-    /// Keys of objects, of any kind.
+    /// Range of stored objects, of any kind.
     pub(crate) views: Option<KeyRange>,
 }
 
 impl Target {
-    /// What of `span` a client may see.
+    /// Resolves the part of `span` that a client may see.
     pub(crate) fn new(access: Access, span: &Span) -> Self {
         let network = match access {
             Access::Full | Access::ReadOnly => span.clip(NETWORK, NETWORK_END),
@@ -49,13 +50,13 @@ impl Target {
         Self { network, views: views(span) }
     }
 
-    /// Whether a stored key lies in it.
+    /// Returns whether a stored key is in the target.
     pub(crate) fn contains(&self, stored: &str) -> bool {
         let inside = |range: &Option<KeyRange>| range.as_ref().is_some_and(|r| r.contains(stored));
         inside(&self.network) || inside(&self.views)
     }
 
-    /// One stored range that covers it; a key that cannot exist when nothing is visible.
+    /// Returns one stored range that covers the target, or an impossible key if nothing is visible.
     pub(crate) fn cover(&self) -> KeyRange {
         match (&self.network, &self.views) {
             (Some(range), None) | (None, Some(range)) => range.clone(),
@@ -66,7 +67,7 @@ impl Target {
         }
     }
 
-    /// The stored range, when every key in it is visible: compares need that.
+    /// Returns the stored range if every key in it is visible, as compares require.
     pub(crate) fn exact(&self) -> Option<KeyRange> {
         match (&self.network, &self.views) {
             (None, None) => Some(nowhere()),
@@ -77,17 +78,17 @@ impl Target {
     }
 }
 
-/// A key nobody can write.
+/// Returns a key that can never exist.
 pub(crate) fn nowhere() -> KeyRange {
     KeyRange::key("")
 }
 
-/// Whether clients may write every key of `span`.
+/// Returns whether clients may write every key of `span`.
 pub(crate) fn writable(access: Access, span: &Span) -> bool {
     access == Access::Full && span.within(NETWORK, NETWORK_END)
 }
 
-/// The stored keys of objects behind a visible range.
+/// Returns the stored range of the objects in a visible range.
 fn views(span: &Span) -> Option<KeyRange> {
     if span.single {
         let key = std::str::from_utf8(&span.start).ok()?;
@@ -95,7 +96,7 @@ fn views(span: &Span) -> Option<KeyRange> {
     }
     let start = stored_bound(&span.start);
     let end = span.end.as_deref().map_or_else(|| OBJECTS_END.as_bytes().to_vec(), stored_bound);
-    // Objects that are not shown need not be looked at either.
+    // Skip a range that contains only hidden objects.
     let is_hidden = HIDDEN.iter().any(|(from, to)| {
         let (from, to) = (format!("{OBJECTS}{from}"), format!("{OBJECTS}{to}"));
         start.as_slice() >= from.as_bytes() && end.as_slice() <= to.as_bytes()
@@ -103,7 +104,7 @@ fn views(span: &Span) -> Option<KeyRange> {
     if is_hidden { None } else { text_range(&start, &end) }
 }
 
-/// The object behind a visible key.
+/// Parses a visible key into its object key.
 fn parse_view(key: &str) -> Option<ObjectKey> {
     let mut parts = key.strip_prefix('/')?.split('/');
     let (prefix, version) = (parts.next()?, parts.next()?);
@@ -117,7 +118,7 @@ fn parse_view(key: &str) -> Option<ObjectKey> {
     (whole && is_shown(&object)).then_some(object)
 }
 
-/// The visible key of an object that is shown.
+/// Returns the visible key of an object, unless it is hidden.
 fn view_key(object: &ObjectKey) -> Option<String> {
     is_shown(object)
         .then(|| format!("/{}/kind/custom/{}/{}", object.prefix, object.group, object.name))
@@ -128,7 +129,8 @@ fn is_shown(object: &ObjectKey) -> bool {
         && HIDDEN.iter().all(|(from, _)| !format!("{}/", object.prefix).starts_with(from))
 }
 
-/// The stored bound such that a stored object lies behind it if its visible key lies behind `bound`.
+/// Maps a visible bound to a stored one, such that an object sorts after it if its visible key
+/// sorts after `bound`.
 fn stored_bound(bound: &[u8]) -> Vec<u8> {
     let Some(rest) = bound.strip_prefix(b"/") else {
         let all = if bound < b"/".as_slice() { OBJECTS } else { OBJECTS_END };
@@ -144,7 +146,7 @@ fn stored_bound(bound: &[u8]) -> Vec<u8> {
     }
 }
 
-/// Whether a range of stored keys lies inside the `custom` objects of one prefix that is shown.
+/// Returns whether a stored range is within the `custom` objects of one visible prefix.
 fn only_visible(range: &KeyRange) -> bool {
     let (start, end) = range.bounds();
     let Ok(start) = String::from_utf8(start) else { return false };
@@ -161,7 +163,7 @@ fn only_visible(range: &KeyRange) -> bool {
     is_shown(&probe) && end.is_some_and(|end| end.as_slice() <= last.as_bytes())
 }
 
-/// How a stored key looks to clients; `None` when it does not exist for them.
+/// Converts a stored key-value pair to its visible form, or returns `None` if it is hidden.
 pub(crate) fn show(kv: KeyValue) -> Option<KeyValue> {
     if kv.key.starts_with(NETWORK) {
         return Some(kv);
@@ -171,19 +173,19 @@ pub(crate) fn show(kv: KeyValue) -> Option<KeyValue> {
     Some(KeyValue { key, value, ..kv })
 }
 
-/// Whether a stored key exists for clients.
+/// Returns whether a stored key is visible to clients.
 pub(crate) fn is_visible(stored: &str) -> bool {
     stored.starts_with(NETWORK)
         || keyspace::parse_object(stored).is_some_and(|object| is_shown(&object))
 }
 
-/// How an event looks to clients.
+/// Converts an event to its visible form.
 pub(crate) fn show_event(event: Event) -> Option<Event> {
     Some(Event { kind: event.kind, kv: show(event.kv)?, prev: event.prev.and_then(show) })
 }
 
-/// The definition in the record of an object, as its author wrote it; empty when something in it is
-/// sealed or it is not understood.
+/// Extracts the definition from an object's record, as its author wrote it. Returns an empty value
+/// if the record has encrypted fields or cannot be parsed.
 fn definition(record: &[u8]) -> Vec<u8> {
     let Ok(Value::Object(mut record)) = serde_json::from_slice(record) else { return Vec::new() };
     if record.get("sealed").is_some_and(|sealed| !sealed.is_null()) {
@@ -220,10 +222,10 @@ mod tests {
         for key in ["/smr/token/x", "/smr/object/a/b/custom/g/n", "/a/b/kind/secret/g/n", "x"] {
             assert_eq!(target(key, ""), Target { network: None, views: None }, "{key}");
         }
-        // All of the network is the network only, as transactions need it.
+        // The whole network prefix maps to the network area only, as transactions require.
         let network = KeyRange::prefix(NETWORK);
         assert_eq!(target(NETWORK, NETWORK_END).exact(), Some(network));
-        // An object that pretends to be of another area is shown nowhere.
+        // An object whose key would fall into another area is hidden.
         assert_eq!(target("/coreos.com/network/kind/custom/g/n", "").views, None);
         assert_eq!(target("/smr/x/kind/custom/g/n", "").views, None);
 

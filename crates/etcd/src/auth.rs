@@ -1,5 +1,5 @@
-//! The service `Auth`, as etcd answers when authentication is off. It cannot be turned on: who may
-//! connect is decided by the listener.
+//! The `Auth` service, which responds like etcd with authentication disabled. It cannot be enabled;
+//! the listener controls access.
 
 use tonic::{Request, Response, Status};
 

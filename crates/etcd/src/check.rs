@@ -1,4 +1,4 @@
-//! What etcd refuses before it looks at the keyspace.
+//! Request validation, as etcd performs it before accessing the keyspace.
 
 use tonic::Status;
 
@@ -40,7 +40,8 @@ pub(crate) fn delete(request: &DeleteRangeRequest) -> Result<(), Status> {
     if request.key.is_empty() { Err(status::empty_key()) } else { Ok(()) }
 }
 
-/// Checks a transaction with those inside; each level may have as many parts as the ones above left.
+/// Validates a transaction and its nested ones. Each level may use the operations that the outer
+/// levels leave of the limit.
 pub(crate) fn txn(request: &TxnRequest, most: usize) -> Result<(), Status> {
     let parts = request.compare.len().max(request.success.len()).max(request.failure.len());
     let Some(left) = most.checked_sub(parts) else { return Err(status::too_many_ops()) };

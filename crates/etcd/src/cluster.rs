@@ -1,4 +1,4 @@
-//! The service `Cluster`: the list of members. Members are changed by `smrctl`.
+//! The `Cluster` service, which only lists members. Use `smrctl` to change them.
 
 use tonic::{Request, Response, Status};
 

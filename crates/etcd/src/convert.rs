@@ -1,4 +1,4 @@
-//! Keys and events of the keyspace as messages.
+//! Converts keys and events to protobuf messages.
 
 use smr_state::{Event, EventKind, KeyValue};
 

@@ -1,4 +1,4 @@
-//! Accepts connections, no more at a time than allowed, and tells by whom.
+//! Accepts connections up to a limit and identifies their local user.
 
 use std::{
     io,
@@ -23,14 +23,15 @@ use tokio::{
 };
 use tonic::transport::server::Connected;
 
-/// A connection with its place among those that are allowed, and among those of other users.
+/// A connection with its permits: one for the overall limit, and one for the limit on unprivileged
+/// users.
 pub(crate) struct Connection {
     stream: TcpStream,
     _place: OwnedSemaphorePermit,
     _other: Option<OwnedSemaphorePermit>,
 }
 
-/// Connections as they come; while none is allowed, they wait in the system's queue.
+/// Returns a stream of accepted connections. At the limit, new ones wait in the listen backlog.
 pub(crate) fn connections(
     listener: TcpListener,
     most: usize,
@@ -43,9 +44,11 @@ pub(crate) fn connections(
     })
 }
 
-/// Parts connections from this host: first those of root and of the user this process runs as, then all others, of
-/// which there are at most `others`; further ones are closed, so that nobody takes root's place. They come as long as
-/// the future is polled; it ends when nobody takes the former any more.
+/// Splits local connections into two streams: those of root and this process's user, and all
+/// others. The second is limited to `others` connections and closes the excess, so that other users
+/// cannot lock root out.
+///
+/// The returned future drives both streams and ends when the first is dropped.
 pub(crate) fn by_user(
     connections: impl Stream<Item = io::Result<Connection>>,
     others: usize,
@@ -93,11 +96,12 @@ fn own_user() -> u32 {
     rustix::process::geteuid().as_raw()
 }
 
-/// The user whose process on this host has the other end of a connection open. A socket that its process has closed is
-/// listed as root's, whoever had it, and does not count.
+/// Returns the user of the local process at the other end of a connection. A closed socket gives
+/// `None`, because the kernel lists it as root's regardless of its owner.
 fn user(client: SocketAddr, server: SocketAddr) -> io::Result<Option<u32>> {
     let Some(found) = socket(client, server)? else {
-        // A kernel without the means to tell says the same as of a socket that is not there. Ours is.
+        // A kernel without socket diagnostics also reports "not found". Tell the cases apart by
+        // looking up our own socket, which exists.
         return match socket(server, client)? {
             Some(_) => Ok(None),
             None => {
@@ -109,7 +113,7 @@ fn user(client: SocketAddr, server: SocketAddr) -> io::Result<Option<u32>> {
     Ok(is_open.then_some(found.uid))
 }
 
-/// What the kernel knows of the socket of this host with these addresses, its own first.
+/// Looks up a local socket by its local and remote address, through netlink.
 fn socket(from: SocketAddr, to: SocketAddr) -> io::Result<Option<InetResponseHeader>> {
     let (source, destination) = (from.ip().to_canonical(), to.ip().to_canonical());
     let mut header = NetlinkHeader::default();
@@ -125,7 +129,7 @@ fn socket(from: SocketAddr, to: SocketAddr) -> io::Result<Option<InetResponseHea
             source_address: source,
             destination_address: destination,
             interface_id: 0,
-            // Any socket with these addresses.
+            // Match any socket with these addresses.
             cookie: [0xff; 8],
         },
     });
@@ -207,7 +211,7 @@ mod tests {
             let ends = (client.local_addr().unwrap(), client.peer_addr().unwrap());
             assert_eq!(user(ends.0, ends.1).unwrap(), Some(own_user()), "{address}");
             let _ours = listener.accept().await.unwrap();
-            // Whoever has closed it may have been anybody.
+            // The owner of a closed socket is unknown.
             drop(client);
             assert_eq!(user(ends.0, ends.1).unwrap(), None, "{address}");
         }

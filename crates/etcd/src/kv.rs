@@ -1,4 +1,4 @@
-//! The service `KV`.
+//! The `KV` service.
 
 use smr_state::{OpResponse, Txn};
 use tonic::{Request, Response, Status};
@@ -46,7 +46,7 @@ impl Kv for KvService {
         self.fits(&request)?;
         let outcome = match self.0.commit(Txn::new().then(op)).await {
             Ok(outcome) => outcome,
-            // etcd looks at the lease first.
+            // etcd reports a missing lease before a missing key.
             Err(error)
                 if request.lease != 0 && error.message() == status::key_not_found().message() =>
             {
@@ -105,7 +105,8 @@ impl Kv for KvService {
         self.0.led(&request)?;
         let wanted = request.into_inner().revision;
         self.0.barrier().await?;
-        // What the keyspace drops ends one before the first revision clients may still use.
+        // etcd's compaction revision stays readable, so the keyspace compacts up to the one before
+        // it.
         let first = self.0.first_revision() as i64;
         if wanted <= first && first > 0 || wanted < 0 {
             return Err(status::compacted());

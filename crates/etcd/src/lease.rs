@@ -1,4 +1,4 @@
-//! The service `Lease`, and how long leases have left.
+//! The `Lease` service, and tracking of remaining TTLs.
 
 use std::{
     collections::HashMap,
@@ -22,18 +22,18 @@ use crate::{
     status,
 };
 
-/// Shortest life of a lease in seconds, as in an etcd with default timing: shorter ones would end
+/// Minimum lease TTL in seconds, as in etcd with default timing. A shorter lease could expire
 /// during an election.
 const MIN_TTL_SECONDS: u64 = 2;
-/// Leases remembered before those that ended are looked for.
+/// Number of tracked leases at which expired ones are pruned.
 const TIDY_AT: usize = 1024;
 
-/// When leases were granted or renewed, as far as this node saw.
+/// The times at which this node saw leases granted or renewed.
 #[derive(Debug, Default)]
 pub(crate) struct Clock(Mutex<HashMap<LeaseId, (u64, Instant)>>);
 
 impl Clock {
-    /// Notes that a lease lives its full time from now.
+    /// Records that a lease's TTL was reset just now.
     fn renewed(&self, shared: &Shared, lease: &Stored) {
         let mut seen = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if seen.len() >= TIDY_AT
@@ -44,7 +44,8 @@ impl Clock {
         seen.insert(lease.id, (lease.renewals, Instant::now()));
     }
 
-    /// How long a lease has left. One that was renewed elsewhere counts from when it is first asked for.
+    /// Returns a lease's remaining TTL. A lease renewed on another node counts from the first query
+    /// here.
     fn left(&self, lease: &Stored) -> Duration {
         let mut seen = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let now = Instant::now();
@@ -60,7 +61,7 @@ impl Clock {
 pub(crate) struct LeaseService(pub(crate) Shared);
 
 impl LeaseService {
-    /// The keys of a lease. One that has keys clients may not see does not exist for them.
+    /// Returns the keys of a lease. A lease with hidden keys is reported as not found.
     fn keys(&self, id: i64) -> Result<Vec<String>, Status> {
         let keys = self.0.store().lease_keys(id as u64).map_err(status::of)?;
         if keys.iter().all(|key| key.starts_with(area::NETWORK)) {
@@ -136,7 +137,8 @@ impl Lease for LeaseService {
         self.0.led(&request)?;
         let place = self.0.stream()?;
         let start = Some((self.clone(), request.into_inner(), place));
-        // One request at a time: a client that does not read its answers is not read from either.
+        // Handle one request at a time, which applies backpressure to a client that does not read
+        // its responses.
         let answers = stream::unfold(start, |state| async move {
             let (service, mut requests, place) = state?;
             let stop = service.0.stop.clone();

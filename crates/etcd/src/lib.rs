@@ -1,21 +1,19 @@
-//! etcd's v3 API over the keyspace, so that flannel, Traefik providers and `etcdctl` find what they
-//! expect.
+//! etcd's v3 API on top of the keyspace, for flannel, Traefik providers and `etcdctl`.
 //!
-//! Start reading at [`Etcd`]. Each gRPC service is one module (`kv`, `watch`, `lease`, `cluster`,
-//! `maintenance`, `auth`): it checks a request as etcd does, translates it into reads and
-//! transactions of [`smr_store::Store`], and the answer back. What is visible, and under which key, is
-//! decided in `area` only; what an error is called in etcd, in `status`.
+//! Start reading at [`Etcd`]. Each gRPC service has a module (`kv`, `watch`, `lease`, `cluster`,
+//! `maintenance`, `auth`) that validates a request as etcd does, translates it into reads and
+//! transactions on [`smr_store::Store`], and translates the result back. Only `area` decides what
+//! is visible and under which key; `status` maps errors to etcd's.
 //!
-//! Visible are keys under `/coreos.com/network/`, to read and write, and `custom` objects as
-//! `/<prefix>/<version>/kind/custom/<group>/<name>`, to read. Everything else does not exist for a
-//! client; writing to it is refused. Revisions are those of the keyspace.
+//! Clients can read and write keys under `/coreos.com/network/`, and read `custom` objects as
+//! `/<prefix>/<version>/kind/custom/<group>/<name>`. All other keys are hidden, and writes to them
+//! are rejected. Revisions are those of the keyspace.
 //!
-//! Not here: meaning of transactions (`smr-state`), consensus and disk (`smr-store`), who may connect
-//! (the listener is on loopback, or shows views only).
+//! Out of scope: transaction semantics (`smr-state`), consensus and storage (`smr-store`), and
+//! authentication (a listener is either on loopback or serves only views).
 //!
-//! Invariants: no request makes anything visible that `area` does not name; nothing a client sends or
-//! fails to read makes memory grow without a limit; without a quorum only reads that ask for it
-//! (`serializable`) are answered.
+//! Invariants: no request exposes a key that `area` does not allow; memory is bounded regardless of
+//! what a client sends or fails to read; without a quorum, only `serializable` reads are served.
 
 mod area;
 mod auth;

@@ -1,4 +1,4 @@
-//! The service `Maintenance`: status, and that there are no alarms. Backups are made by `smrctl`.
+//! The `Maintenance` service: status and an always empty alarm list. Use `smrctl` for backups.
 
 use tonic::{Request, Response, Status};
 
@@ -10,7 +10,7 @@ use crate::{
     shared::Shared,
 };
 
-/// The release of etcd whose API this is; clients look at the first two numbers.
+/// The reported etcd version. Clients check its major and minor numbers.
 const VERSION: &str = "3.4.23";
 
 pub(crate) struct MaintenanceService(pub(crate) Shared);

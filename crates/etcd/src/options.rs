@@ -1,26 +1,27 @@
-//! How the server is started.
+//! Server options.
 
 use std::{fmt, net::SocketAddr, sync::Arc, time::Duration};
 
 use smr_store::Store;
 
-/// What clients may do.
+/// The access level of clients.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Access {
-    /// Reads and writes under `/coreos.com/network/`, reads of the views of `custom` objects. Only on
-    /// loopback addresses, and for root and the user this process runs as; others have [`ReadOnly`](Self::ReadOnly).
+    /// Read and write under `/coreos.com/network/`, and read the views of `custom` objects. Only on
+    /// loopback, and only for root and this process's user; other users get
+    /// [`ReadOnly`](Self::ReadOnly).
     #[default]
     Full,
-    /// Reads of the same.
+    /// Read-only access to the same keys.
     ReadOnly,
-    /// Reads of the views of `custom` objects; for containers of this node.
+    /// Read-only access to the views of `custom` objects, for this node's containers.
     ReadOnlyViews,
 }
 
-/// A member of the cluster, as clients are told.
+/// A cluster member, as reported to clients.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct MemberInfo {
-    /// Its identity.
+    /// Its ID.
     pub id: u64,
     /// Its name.
     pub name: String,
@@ -28,29 +29,29 @@ pub struct MemberInfo {
     pub peer_urls: Vec<String>,
     /// URLs clients reach it at.
     pub client_urls: Vec<String>,
-    /// Whether it has no vote.
+    /// Whether it is a non-voting member.
     pub learner: bool,
 }
 
-/// Limits that keep memory bounded whatever clients do.
+/// Limits that bound memory use regardless of client behavior.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Limits {
-    /// Open connections; further ones wait to be accepted.
+    /// Maximum open connections; further ones wait to be accepted.
     pub connections: usize,
-    /// Streams of one connection.
+    /// Maximum streams per connection.
     pub streams_per_connection: u32,
-    /// Watch and keepalive streams of all connections together.
+    /// Maximum watch and keepalive streams across all connections.
     pub streams: usize,
-    /// Watches of all streams together.
+    /// Maximum watches across all streams.
     pub watches: usize,
-    /// Requests worked on at a time; further ones wait.
+    /// Maximum concurrent requests; further ones wait.
     pub requests: usize,
-    /// Largest request, in bytes; etcd's `--max-request-bytes`.
+    /// Maximum request size in bytes; etcd's `--max-request-bytes`.
     pub request_bytes: usize,
-    /// Most compares, then- or else-operations of a transaction; etcd's `--max-txn-ops`.
+    /// Maximum compares, then- or else-operations in a transaction; etcd's `--max-txn-ops`.
     pub txn_ops: usize,
-    /// Longest a request may take to arrive and be answered.
+    /// Timeout for receiving and answering a request.
     pub request_time: Duration,
 }
 
@@ -69,31 +70,31 @@ impl Default for Limits {
     }
 }
 
-/// Tells who is in the cluster.
+/// A function that lists the cluster's members.
 pub(crate) type Members = Arc<dyn Fn() -> Vec<MemberInfo> + Send + Sync>;
 
-/// Settings of a server; [`Options::new`] has sane ones.
+/// Settings of a server. [`Options::new`] provides defaults.
 #[derive(Clone)]
 #[non_exhaustive]
 pub struct Options {
-    /// Where to listen; port 0 lets the system choose.
+    /// Listen address; port 0 picks a free port.
     pub listen: SocketAddr,
     /// The keyspace.
     pub store: Store,
-    /// What clients may do.
+    /// The access level of clients.
     pub access: Access,
-    /// Identity of the cluster in the header of every answer.
+    /// Cluster ID for the header of every response.
     pub cluster_id: u64,
-    /// Tells who is in the cluster; asked on every request for the members.
+    /// The source of the member list, called on every request for it.
     pub members: Members,
     /// Limits.
     pub limits: Limits,
-    /// How often a watch that asked for it is told the revision when nothing happens.
+    /// Interval between progress notifications on idle watches that requested them.
     pub progress_interval: Duration,
 }
 
 impl Options {
-    /// Full access on `listen`, members as the store knows them.
+    /// Returns options for full access on `listen`, with the store's member list.
     pub fn new(listen: SocketAddr, store: Store) -> Self {
         let known = store.clone();
         Self {
@@ -107,21 +108,21 @@ impl Options {
         }
     }
 
-    /// Shows views of `custom` objects only, to read.
+    /// Restricts clients to reading the views of `custom` objects.
     #[must_use]
     pub fn read_only_views(mut self) -> Self {
         self.access = Access::ReadOnlyViews;
         self
     }
 
-    /// Sets the identity of the cluster.
+    /// Sets the cluster ID.
     #[must_use]
     pub fn cluster_id(mut self, id: u64) -> Self {
         self.cluster_id = id;
         self
     }
 
-    /// Sets who tells the members.
+    /// Sets the source of the member list.
     #[must_use]
     pub fn members(
         mut self,
@@ -131,7 +132,7 @@ impl Options {
         self
     }
 
-    /// Sets how often a watch that asked for it is told the revision when nothing happens.
+    /// Sets the interval between progress notifications.
     #[must_use]
     pub fn progress_interval(mut self, interval: Duration) -> Self {
         self.progress_interval = interval;

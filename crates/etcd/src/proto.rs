@@ -1,4 +1,4 @@
-//! Messages, services and clients made from `proto/`.
+//! Messages, services and clients generated from `proto/`.
 #![allow(
     missing_docs,
     unreachable_pub,
@@ -12,7 +12,7 @@ pub mod mvccpb {
     tonic::include_proto!("mvccpb");
 }
 
-/// Requests, answers and services.
+/// Requests, responses and services.
 pub mod etcdserverpb {
     tonic::include_proto!("etcdserverpb");
 }

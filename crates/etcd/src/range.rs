@@ -13,7 +13,7 @@ use crate::{
     status,
 };
 
-/// Answers from the local copy.
+/// Serves a range request from the local copy.
 pub(crate) fn read(shared: &Shared, request: &RangeRequest) -> Result<RangeResponse, Status> {
     let target = shared.target(&request.key, &request.range_end);
     let query = query(shared, request, area::nowhere())?;
@@ -29,14 +29,15 @@ pub(crate) fn read(shared: &Shared, request: &RangeRequest) -> Result<RangeRespo
     Ok(RangeResponse { header: shared.header(revision), ..response(request, outcome) })
 }
 
-/// Reads of all keys of the areas a request concerns; [`gather`] makes its outcome of them.
+/// Builds a transaction that reads all keys in a request's areas. [`gather`] turns its responses
+/// into the result.
 pub(crate) fn areas(network: Option<KeyRange>, views: KeyRange, revision: Option<Revision>) -> Txn {
     network.into_iter().chain([views]).fold(Txn::new(), |txn, range| {
         txn.then(Op::range(RangeQuery { revision, ..RangeQuery::new(range) }))
     })
 }
 
-/// The outcome of a request from the keys of several areas.
+/// Merges the keys read from several areas into the result of a request.
 pub(crate) fn gather(
     request: &RangeRequest,
     responses: Vec<OpResponse>,
@@ -49,7 +50,7 @@ pub(crate) fn gather(
     select(request, &options(request), found.filter_map(area::show).collect(), revision)
 }
 
-/// The message without a header.
+/// Builds the response, without a header.
 pub(crate) fn response(request: &RangeRequest, mut outcome: RangeOutcome) -> RangeResponse {
     if orders_what_it_cut(request) {
         sort(request, &mut outcome.kvs);
@@ -67,8 +68,8 @@ pub(crate) fn response(request: &RangeRequest, mut outcome: RangeOutcome) -> Ran
     }
 }
 
-/// A request with a field to order by, but no order, is cut in the order of keys, one later than the
-/// limit, and what is left is ordered. That is what etcd does.
+/// Returns whether the request has a limit and a sort target but no sort order. etcd then takes
+/// `limit + 1` keys in key order and sorts only those.
 fn orders_what_it_cut(request: &RangeRequest) -> bool {
     request.limit > 0
         && request.sort_order() == range_request::SortOrder::None
@@ -89,7 +90,7 @@ fn sort(request: &RangeRequest, kvs: &mut [KeyValue]) {
     }
 }
 
-/// The request as a query of stored keys.
+/// Converts a request into a query of stored keys.
 pub(crate) fn query(
     shared: &Shared,
     request: &RangeRequest,
@@ -104,8 +105,8 @@ pub(crate) fn query(
     Ok(RangeQuery { range, revision, ..options(request) })
 }
 
-/// Everything of a request but keys and revision. What etcd takes for "no filter" and "nothing passes"
-/// is kept.
+/// Converts a request's options, without keys and revision. Preserves etcd's meaning of filter
+/// values that match everything or nothing.
 pub(crate) fn options(request: &RangeRequest) -> RangeQuery {
     let mut query = RangeQuery::new(area::nowhere());
     query.limit = usize::try_from(request.limit).unwrap_or(0);
@@ -123,7 +124,7 @@ pub(crate) fn options(request: &RangeRequest) -> RangeQuery {
         range_request::SortOrder::Descend => SortOrder::Descending,
     };
     let at_least = |bound: i64| Revision::try_from(bound).unwrap_or(0);
-    // No key is as old as revision 1, so this lets nothing pass.
+    // A negative maximum matches nothing, and so does 1, because no key is that old.
     let at_most = |bound: i64| Revision::try_from(bound).unwrap_or(1);
     query.min_mod_revision = at_least(request.min_mod_revision);
     query.max_mod_revision = at_most(request.max_mod_revision);
@@ -137,7 +138,7 @@ pub(crate) fn options(request: &RangeRequest) -> RangeQuery {
     query
 }
 
-/// Does with keys of several areas what the keyspace does with those of one.
+/// Filters, sorts and limits keys from several areas, as the keyspace does for a single range.
 fn select(
     request: &RangeRequest,
     query: &RangeQuery,

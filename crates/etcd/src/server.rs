@@ -25,20 +25,20 @@ use crate::{
     watch::WatchService,
 };
 
-/// What a request may have around keys and values, in bytes; as in etcd.
+/// Allowance for request overhead beyond keys and values, in bytes, as in etcd.
 const OVERHEAD_BYTES: usize = 512 * 1024;
-/// Largest message of the services that carry no values, in bytes.
+/// Maximum message size for services that carry no values, in bytes.
 const SMALL_BYTES: usize = 64 * 1024;
-/// Largest headers of a request, in bytes.
+/// Maximum size of request headers, in bytes.
 const HEADER_BYTES: u32 = 16 * 1024;
-/// Silence after which a client is asked whether it lives.
+/// HTTP/2 ping interval.
 const KEEPALIVE: Duration = Duration::from_secs(30);
-/// How long it may take to answer that.
+/// Timeout for a ping response.
 const KEEPALIVE_ANSWER: Duration = Duration::from_secs(20);
-/// How long clients have to take their last answers when the server stops.
+/// Grace period for clients to read their last responses at shutdown.
 const GRACE: Duration = Duration::from_secs(2);
 
-/// Why the server did not start.
+/// An error starting the server.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
@@ -47,10 +47,10 @@ pub enum Error {
     Listen {
         /// The address.
         address: SocketAddr,
-        /// What the system said.
+        /// The I/O error.
         source: io::Error,
     },
-    /// Clients that may write are not asked who they are, so they have to be on this host.
+    /// Write access requires a loopback address, because clients present no credentials.
     #[error(
         "`{address}` is not a loopback address; etcd clients that may write are served there only"
     )]
@@ -73,7 +73,7 @@ impl Etcd {
     ///
     /// # Errors
     ///
-    /// [`Error::NotLoopback`] for full access elsewhere, [`Error::Listen`].
+    /// [`Error::NotLoopback`] for full access on a non-loopback address, and [`Error::Listen`].
     pub async fn start(options: Options) -> Result<Self, Error> {
         let wanted = options.listen;
         if options.access == Access::Full && !wanted.ip().is_loopback() {
@@ -89,7 +89,7 @@ impl Etcd {
         let task = if access == Access::Full {
             let (parting, [trusted, others]) =
                 incoming::by_user(connections, limits.connections / 2);
-            // With limits of its own: who may only read keeps nobody else from writing.
+            // Use separate limits, so that read-only clients cannot starve writers.
             let others = serve(shared.read_only(), others);
             let trusted = serve(shared, trusted);
             tokio::spawn(async move {
@@ -102,12 +102,12 @@ impl Etcd {
         Ok(Self { address, stop, task })
     }
 
-    /// Where it listens.
+    /// Returns the bound address.
     pub fn address(&self) -> SocketAddr {
         self.address
     }
 
-    /// Stops: streams end, requests under way are answered if they are within two seconds.
+    /// Stops the server. Streams end, and requests in progress get two seconds to finish.
     pub async fn stop(mut self) {
         self.stop.cancel();
         if timeout(GRACE, &mut self.task).await.is_err() {
@@ -123,7 +123,7 @@ impl Drop for Etcd {
     }
 }
 
-/// Answers these clients, which may do what `shared` says, until the server stops.
+/// Serves these connections with the access level of `shared` until the server stops.
 async fn serve(shared: Shared, connections: impl Stream<Item = io::Result<Connection>>) {
     let limits = shared.options.limits;
     let large = limits.request_bytes + OVERHEAD_BYTES;

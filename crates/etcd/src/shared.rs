@@ -1,4 +1,4 @@
-//! What all services share.
+//! State shared by all services.
 
 use std::sync::Arc;
 
@@ -17,7 +17,7 @@ use crate::{
     status,
 };
 
-/// A cheap handle, with what its clients may do.
+/// A cheap handle to the shared state, with an access level.
 #[derive(Clone)]
 pub(crate) struct Shared {
     inner: Arc<Inner>,
@@ -55,7 +55,7 @@ impl Shared {
         Self::with(inner, access)
     }
 
-    /// The same for clients that may only read, with as much room for them.
+    /// Returns a handle for read-only clients, with separate limits of the same size.
     pub(crate) fn read_only(&self) -> Self {
         Self::with(Arc::clone(&self.inner), Access::ReadOnly)
     }
@@ -71,7 +71,7 @@ impl Shared {
         &self.options.store
     }
 
-    /// The header of an answer.
+    /// Returns a response header for `revision`.
     pub(crate) fn header(&self, revision: Revision) -> Option<ResponseHeader> {
         Some(ResponseHeader {
             cluster_id: self.options.cluster_id,
@@ -81,15 +81,16 @@ impl Shared {
         })
     }
 
-    /// The header of an answer that concerns no revision in particular.
+    /// Returns a response header for the current revision.
     pub(crate) fn header_now(&self) -> Option<ResponseHeader> {
         self.header(self.store().revision())
     }
 
-    /// The oldest revision clients may read at or watch from; 0 when nothing was compacted.
+    /// Returns the oldest revision that clients may read at or watch from, or 0 if nothing is
+    /// compacted.
     ///
-    /// The keyspace can still read at the newest compacted revision, but not watch from it. In etcd
-    /// both begin at the same revision, so it is the one after.
+    /// The keyspace can read at its newest compacted revision but not watch from it. In etcd both
+    /// start at the same revision, so this returns the next one.
     pub(crate) fn first_revision(&self) -> Revision {
         match self.store().status().compacted {
             0 => 0,
@@ -97,18 +98,18 @@ impl Shared {
         }
     }
 
-    /// The stored keys a client may see of `key` and `range_end`.
+    /// Resolves `key` and `range_end` to the stored keys that the client may see.
     pub(crate) fn target(&self, key: &[u8], range_end: &[u8]) -> Target {
         Target::new(self.access, &Span::new(key, range_end))
     }
 
-    /// Refuses writes to keys clients may not write.
+    /// Rejects writes to keys that the client may not write.
     pub(crate) fn may_write(&self, key: &[u8], range_end: &[u8]) -> Result<(), Status> {
         if self.access == Access::ReadOnly {
             return Err(status::not_root());
         }
         let span = Span::new(key, range_end);
-        // An empty range writes nothing, but may not be used to look around either.
+        // An empty range writes nothing, but must not be usable for probing other keys.
         let allowed = if span.is_empty() {
             self.access == Access::Full && key.starts_with(area::NETWORK.as_bytes())
         } else {
@@ -117,7 +118,7 @@ impl Shared {
         if allowed { Ok(()) } else { Err(status::outside(key)) }
     }
 
-    /// Refuses what changes more than keys to who may not write.
+    /// Rejects mutating operations, such as lease grants, from clients without write access.
     pub(crate) fn writes(&self) -> Result<(), Status> {
         match self.access {
             Access::Full => Ok(()),
@@ -126,7 +127,7 @@ impl Shared {
         }
     }
 
-    /// Refuses what is not for those who see views only.
+    /// Rejects clients that are restricted to views.
     pub(crate) fn reads(&self) -> Result<(), Status> {
         match self.access {
             Access::Full | Access::ReadOnly => Ok(()),
@@ -134,8 +135,8 @@ impl Shared {
         }
     }
 
-    /// Refuses a request that wants a leader when there is none. Asks the store itself: its news of a leader come a
-    /// moment after the first write succeeds.
+    /// Rejects a request that requires a leader if there is none. Queries the store directly,
+    /// because its leadership notification arrives slightly after writes start to succeed.
     pub(crate) fn led<T>(&self, request: &Request<T>) -> Result<(), Status> {
         if wants_leader(request) && self.store().leader().is_none() {
             return Err(status::no_leader());
@@ -143,17 +144,17 @@ impl Shared {
         Ok(())
     }
 
-    /// Follows who leads.
+    /// Subscribes to leadership changes.
     pub(crate) fn leadership(&self) -> watch::Receiver<Leadership> {
         self.leadership.clone()
     }
 
-    /// Waits until a read of the local copy sees everything that was committed before.
+    /// Waits until the local copy has everything committed before this call.
     pub(crate) async fn barrier(&self) -> Result<(), Status> {
         self.store().barrier().await.map(|_| ()).map_err(status::of)
     }
 
-    /// Runs a transaction that only reads on the local copy.
+    /// Runs a read-only transaction on the local copy.
     pub(crate) fn read(&self, txn: &Txn) -> Result<TxnOutcome, Status> {
         self.store().read_txn(txn).map_err(status::of)
     }
@@ -168,18 +169,18 @@ impl Shared {
         self.store().txn(txn).await.map_err(status::of)
     }
 
-    /// Room for one more stream.
+    /// Acquires a permit for a stream.
     pub(crate) fn stream(&self) -> Result<OwnedSemaphorePermit, Status> {
         Arc::clone(&self.streams).try_acquire_owned().map_err(|_| status::too_many_requests())
     }
 
-    /// Room for one more watch.
+    /// Acquires a permit for a watch.
     pub(crate) fn watch(&self) -> Option<OwnedSemaphorePermit> {
         Arc::clone(&self.watches).try_acquire_owned().ok()
     }
 }
 
-/// Whether a client wants to be told at once when there is no leader.
+/// Returns whether the client asked to fail fast when there is no leader.
 pub(crate) fn wants_leader<T>(request: &Request<T>) -> bool {
     request.metadata().get("hasleader").is_some_and(|value| value == "true")
 }

@@ -1,5 +1,4 @@
-//! The range of keys a request names, in bytes as etcd has them, and its way into a keyspace whose
-//! keys are text.
+//! etcd's byte key ranges, and their conversion to the keyspace's UTF-8 key ranges.
 
 use smr_state::KeyRange;
 
@@ -13,7 +12,7 @@ pub(crate) struct Span {
 }
 
 impl Span {
-    /// As etcd reads `key` and `range_end`.
+    /// Interprets `key` and `range_end` as etcd does.
     pub(crate) fn new(key: &[u8], range_end: &[u8]) -> Self {
         let (end, single) = match range_end {
             [] => {
@@ -27,12 +26,12 @@ impl Span {
         Self { start: key.to_vec(), end, single }
     }
 
-    /// Whether no key can lie in it.
+    /// Returns whether the span cannot contain any key.
     pub(crate) fn is_empty(&self) -> bool {
         self.end.as_ref().is_some_and(|end| *end <= self.start)
     }
 
-    /// The part that lies in `[start, end)`, as text.
+    /// Returns the intersection with `[start, end)` as a UTF-8 range.
     pub(crate) fn clip(&self, start: &str, end: &str) -> Option<KeyRange> {
         if self.single {
             let key = std::str::from_utf8(&self.start).ok()?;
@@ -43,14 +42,14 @@ impl Span {
         text_range(from, to)
     }
 
-    /// Whether all of it lies in `[start, end)`.
+    /// Returns whether the span is entirely within `[start, end)`.
     pub(crate) fn within(&self, start: &str, end: &str) -> bool {
         self.start.as_slice() >= start.as_bytes()
             && self.end.as_deref().is_some_and(|own| own <= end.as_bytes())
     }
 }
 
-/// The range of text keys between two bounds in bytes; `None` when it holds none.
+/// Returns the range of UTF-8 keys between two byte bounds, or `None` if it is empty.
 pub(crate) fn text_range(from: &[u8], to: &[u8]) -> Option<KeyRange> {
     if from >= to {
         return None;
@@ -67,7 +66,7 @@ pub(crate) fn text_range(from: &[u8], to: &[u8]) -> Option<KeyRange> {
     })
 }
 
-/// The first bytes after all that start with `prefix`, when its last byte can be counted up.
+/// Returns the exclusive end of `prefix`, if its last byte can be incremented.
 fn next_prefix(prefix: &str) -> Option<Vec<u8>> {
     let mut next = prefix.as_bytes().to_vec();
     let last = next.last_mut()?;
@@ -75,7 +74,8 @@ fn next_prefix(prefix: &str) -> Option<Vec<u8>> {
     Some(next)
 }
 
-/// The smallest text that is not less than `bytes`, in byte order; `None` when every text is.
+/// Returns the smallest UTF-8 string that is not less than `bytes` in byte order, or `None` if
+/// there is none.
 pub(crate) fn ceil(bytes: &[u8]) -> Option<String> {
     let valid = match std::str::from_utf8(bytes) {
         Ok(text) => return Some(text.to_owned()),
@@ -87,7 +87,7 @@ pub(crate) fn ceil(bytes: &[u8]) -> Option<String> {
         text.push(next);
         return Some(text);
     }
-    // No character is that high: the one before has to grow.
+    // No character sorts that high, so increment the previous one.
     loop {
         let last = text.pop()?;
         let next = match last {
@@ -101,9 +101,10 @@ pub(crate) fn ceil(bytes: &[u8]) -> Option<String> {
     }
 }
 
-/// The first character whose bytes are not less than `bytes`, which start with no character.
+/// Returns the first character whose encoding is not less than `bytes`, which do not start with a
+/// valid character.
 fn first_char_from(bytes: &[u8]) -> Option<char> {
-    // The order of characters is that of their bytes, so it can be searched.
+    // UTF-8 preserves the order of characters, so binary search works.
     let at = |index: u32| char::from_u32(if index < 0xd800 { index } else { index + 0x800 });
     let count = 0x11_0000 - 0x800;
     let (mut low, mut high) = (0, count);

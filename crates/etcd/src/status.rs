@@ -1,4 +1,4 @@
-//! What errors are called in etcd: clients compare code and text.
+//! etcd's gRPC errors. Clients compare both the code and the text.
 
 use smr_state::Refusal;
 use tonic::{Code, Status};
@@ -59,7 +59,7 @@ pub(crate) fn too_many_requests() -> Status {
     Status::resource_exhausted("etcdserver: too many requests")
 }
 
-/// Writing where clients may not.
+/// Returns the error for a write outside the network prefix.
 pub(crate) fn outside(key: &[u8]) -> Status {
     let network = crate::area::NETWORK;
     denied(&format!(
@@ -68,29 +68,29 @@ pub(crate) fn outside(key: &[u8]) -> Status {
     ))
 }
 
-/// Writing as a user of the host who may not.
+/// Returns the error for a write by an unprivileged local user.
 pub(crate) fn not_root() -> Status {
     denied("only root may change the network here; other users may read")
 }
 
-/// Asking a server that shows views only for more.
+/// Returns the error for an operation that a views-only server does not allow.
 pub(crate) fn views_only() -> Status {
     denied("containers read `custom` objects, nothing else")
 }
 
-/// Clients know this error by its exact text, so the reason is in the node's log. It is not a warning there, as a container
-/// may ask as often as it likes.
+/// Returns etcd's permission error. Clients match its exact text, so the reason is logged instead,
+/// at debug level because a container could flood the log.
 fn denied(why: &str) -> Status {
     tracing::debug!("an etcd client was refused: {why}");
     Status::permission_denied("etcdserver: permission denied")
 }
 
-/// What a compare cannot do with views of objects.
+/// Returns the error for a compare that is unsupported on views of objects.
 pub(crate) fn compare_of_view(what: &str) -> Status {
     Status::unimplemented(format!("{what} is not supported; read it by a range request"))
 }
 
-/// What the store could not do.
+/// Converts a store error.
 pub(crate) fn of(error: smr_store::Error) -> Status {
     use smr_store::Error;
     match error {

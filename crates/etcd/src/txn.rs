@@ -1,4 +1,4 @@
-//! Transactions: translated to those of the keyspace, and their outcome back.
+//! Translates etcd transactions to keyspace transactions, and their results back.
 
 use smr_state::{
     CmpOp, Compare, Op, OpResponse, Put, RangeQuery, Revision, Target, Txn, TxnOutcome,
@@ -19,7 +19,7 @@ use crate::{
     status,
 };
 
-/// The transaction to run.
+/// Translates a request into a keyspace transaction.
 pub(crate) fn translate(shared: &Shared, request: &TxnRequest) -> Result<Txn, Status> {
     let ops = |ops: &[RequestOp]| -> Result<Vec<Op>, Status> {
         ops.iter().map(|op| operation(shared, op)).collect()
@@ -35,7 +35,7 @@ pub(crate) fn translate(shared: &Shared, request: &TxnRequest) -> Result<Txn, St
     })
 }
 
-/// Whether no branch writes.
+/// Returns whether neither branch writes.
 pub(crate) fn only_reads(request: &TxnRequest) -> bool {
     request.success.iter().chain(&request.failure).all(|op| match &op.request {
         Some(Request::RequestRange(_)) | None => true,
@@ -44,7 +44,7 @@ pub(crate) fn only_reads(request: &TxnRequest) -> bool {
     })
 }
 
-/// Whether every read is content with the local copy.
+/// Returns whether every operation is a serializable read, which the local copy can serve.
 pub(crate) fn serializable(request: &TxnRequest) -> bool {
     request.success.iter().chain(&request.failure).all(|op| match &op.request {
         Some(Request::RequestRange(range)) => range.serializable,
@@ -64,13 +64,14 @@ fn operation(shared: &Shared, op: &RequestOp) -> Result<Op, Status> {
 }
 
 fn read(shared: &Shared, request: &RangeRequest) -> Op {
-    // Whether the revision is gone matters only in the branch that runs, so the keyspace decides. It
-    // would still read at the newest revision that is compacted.
+    // Compaction matters only in the branch that runs, so let the keyspace check it. It would
+    // accept the newest compacted revision, so map that to an older one.
     let revision = match Revision::try_from(request.revision) {
         Ok(0) => None,
         Ok(revision) if revision + 1 == shared.first_revision() => Some(revision - 1),
         Ok(revision) => Some(revision),
-        // Outside of a transaction the current one; inside etcd takes it for one that is gone.
+        // A negative revision means the current one outside a transaction; inside, etcd treats it
+        // as compacted.
         Err(_) => (shared.first_revision() > 0).then_some(0),
     };
     let target = shared.target(&request.key, &request.range_end);
@@ -84,7 +85,7 @@ fn read(shared: &Shared, request: &RangeRequest) -> Op {
     }
 }
 
-/// A put as an operation.
+/// Translates a put request.
 pub(crate) fn put(shared: &Shared, request: &PutRequest) -> Result<Op, Status> {
     shared.may_write(&request.key, &[])?;
     let key = String::from_utf8(request.key.to_vec())
@@ -99,7 +100,7 @@ pub(crate) fn put(shared: &Shared, request: &PutRequest) -> Result<Op, Status> {
     }))
 }
 
-/// A delete as an operation.
+/// Translates a delete request.
 pub(crate) fn delete(shared: &Shared, request: &DeleteRangeRequest) -> Result<Op, Status> {
     shared.may_write(&request.key, &request.range_end)?;
     let target = shared.target(&request.key, &request.range_end);
@@ -152,7 +153,7 @@ fn translate_compare(shared: &Shared, compare: &etcdserverpb::Compare) -> Result
     Ok(Compare { range, op, target })
 }
 
-/// A compare of a stored number, which is never negative, with a wanted one that may be.
+/// Translates a compare of an unsigned stored number with an operand that may be negative.
 fn number(op: CmpOp, wanted: i64, target: fn(u64) -> Target) -> (CmpOp, Target) {
     match (u64::try_from(wanted), op) {
         (Ok(wanted), op) => (op, target(wanted)),
@@ -161,10 +162,10 @@ fn number(op: CmpOp, wanted: i64, target: fn(u64) -> Target) -> (CmpOp, Target) 
     }
 }
 
-/// The answer to a whole transaction.
+/// Builds the response to a transaction.
 pub(crate) fn response(shared: &Shared, request: &TxnRequest, outcome: TxnOutcome) -> TxnResponse {
     let end = outcome.revision;
-    // The keyspace tells the revision afterwards; etcd tells in each part how far the changes went.
+    // The keyspace reports only the final revision; etcd reports the revision as of each operation.
     let begin = if changes(&outcome) { end - 1 } else { end };
     let mut changed = false;
     let responses = parts(request, outcome.succeeded, outcome.responses, begin, &mut changed);
@@ -223,7 +224,7 @@ fn parts(
                 let header = plain_header(0);
                 Response::ResponseTxn(TxnResponse { header, succeeded, responses })
             }
-            // The keyspace answers each operation with its kind of answer.
+            // Unreachable: the keyspace returns the matching response type for each operation.
             (_, OpResponse::Range(_) | OpResponse::Txn(_)) => return ResponseOp::default(),
         };
         ResponseOp { response: Some(response) }
@@ -231,17 +232,17 @@ fn parts(
     ops.iter().zip(responses).map(part).collect()
 }
 
-/// The header of a part: only a revision.
+/// Returns the header of an operation's response, which has only a revision.
 fn plain_header(revision: Revision) -> Option<ResponseHeader> {
     Some(ResponseHeader { revision: revision as i64, ..ResponseHeader::default() })
 }
 
-/// The answer to a put, without a header.
+/// Builds a put response, without a header.
 pub(crate) fn put_response(prev: Option<smr_state::KeyValue>) -> PutResponse {
     PutResponse { header: None, prev_kv: prev.map(convert::kv) }
 }
 
-/// The answer to a delete, without a header.
+/// Builds a delete response, without a header.
 pub(crate) fn delete_response(deleted: u64, prev: Vec<smr_state::KeyValue>) -> DeleteRangeResponse {
     let prev_kvs = prev.into_iter().map(convert::kv).collect();
     DeleteRangeResponse { header: None, deleted: deleted as i64, prev_kvs }

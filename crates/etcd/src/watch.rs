@@ -1,7 +1,7 @@
-//! The service `Watch`: one stream carries many watches.
+//! The `Watch` service, which multiplexes many watches on one stream.
 //!
-//! One task per stream reads requests, waits for all its watches and writes answers; a client that
-//! does not read stops the task, and its watches fall back to history, which costs no memory.
+//! One task per stream reads requests, polls its watches and writes responses. A client that does
+//! not read blocks that task, and its watches fall back to history, which uses no memory.
 
 mod stream;
 mod watcher;
@@ -18,7 +18,7 @@ use crate::{
     watch::stream::WatchStream,
 };
 
-/// Answers that wait to be sent on one stream.
+/// Maximum queued responses per stream.
 const WAITING: usize = 8;
 
 pub(crate) struct WatchService(pub(crate) Shared);

@@ -1,4 +1,4 @@
-//! Clients that send anything: no panic, no growth, and the next client is served.
+//! Arbitrary client input must cause no panic or memory growth, and the next client must be served.
 
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
@@ -48,7 +48,7 @@ async fn connect(address: SocketAddr) -> Channel {
     Endpoint::from_shared(format!("http://{address}")).unwrap().connect().await.unwrap()
 }
 
-/// The server answers, and shows nothing it must not.
+/// Asserts that the server responds and exposes no hidden keys.
 async fn is_well(server: &Server) {
     let mut kv = KvClient::new(connect(server.etcd.address()).await);
     let all = RangeRequest {
@@ -271,7 +271,7 @@ fn any_request_is_answered() {
     runtime.block_on(is_well(&server));
 }
 
-/// Resident memory of this process in MiB.
+/// Returns the resident memory of this process in MiB.
 fn resident() -> u64 {
     let text = std::fs::read_to_string("/proc/self/statm").unwrap();
     let pages: u64 = text.split(' ').nth(1).unwrap().parse().unwrap();
@@ -294,7 +294,7 @@ impl Random {
     }
 }
 
-/// Bytes of a client: nothing sensible, or frames of HTTP/2 with anything in them.
+/// Generates client input: random bytes, or HTTP/2 frames with random contents.
 fn noise(random: &mut Random) -> Vec<u8> {
     let mut bytes = Vec::new();
     if !random.next().is_multiple_of(4) {
@@ -322,7 +322,7 @@ async fn random_bytes_on_the_socket_do_no_harm() {
     for round in 0..3000 {
         let mut stream = TcpStream::connect(server.etcd.address()).await.unwrap();
         let bytes = noise(&mut random);
-        // The server may hang up in the middle.
+        // The server may close the connection at any point.
         let _ = stream.write_all(&bytes).await;
         if random.next().is_multiple_of(2) {
             let _ = stream.shutdown().await;

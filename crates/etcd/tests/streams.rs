@@ -1,5 +1,5 @@
-//! Watch streams beyond what a real etcd shows in a short time: progress, fragments, limits; and a
-//! node without a quorum.
+//! Watch behavior that is slow to reproduce against a real etcd (progress, fragments, limits), and
+//! a node without a quorum.
 
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
@@ -97,7 +97,7 @@ async fn progress_is_told_after_everything_before_it() {
         assert_eq!((progress.watch_id, progress.events.len()), (-1, 0));
         assert_eq!(progress.header.unwrap().revision, written);
     }
-    // A watch that asked for it is told by itself, one that did not is not.
+    // Only a watch that requested progress notifications gets them.
     let quiet = stream.create(|request| request.progress_notify = true).await;
     for _ in 0..2 {
         let told = stream.next().await;
@@ -145,7 +145,7 @@ async fn watches_are_named_cancelled_and_refused() {
     for watch_id in [5, 7] {
         stream.ask(RequestUnion::CancelRequest(WatchCancelRequest { watch_id })).await;
     }
-    // The one that is not there is not answered for.
+    // Cancelling an unknown watch produces no response.
     let cancelled = stream.next().await;
     assert!(cancelled.canceled && cancelled.watch_id == 7);
     assert_eq!(stream.create(|request| request.watch_id = 7).await.watch_id, 7);
@@ -184,7 +184,8 @@ async fn a_server_that_stopped_leaves_its_address_to_the_next() {
     }
 }
 
-/// A client that wants to be told of a missing leader is answered as soon as writes are: news of the leader come later.
+/// A client that requires a leader is served as soon as writes succeed, even though the leadership
+/// notification comes later.
 #[tokio::test]
 async fn whoever_wants_a_leader_is_answered_from_the_first_moment() {
     for _ in 0..20 {
@@ -200,7 +201,7 @@ async fn whoever_wants_a_leader_is_answered_from_the_first_moment() {
 
 #[tokio::test]
 async fn without_a_quorum_only_serializable_reads_are_answered() {
-    // A member that was never taken into a cluster knows no leader.
+    // A member that never joined a cluster has no leader.
     let (store, _dir) = store(false).await;
     let etcd = Etcd::start(options(&store)).await.unwrap();
     let channel = connect(etcd.address()).await;
@@ -224,7 +225,7 @@ async fn without_a_quorum_only_serializable_reads_are_answered() {
         let known = ["etcdserver: no leader", "etcdserver: request timed out"];
         assert!(known.contains(&refused.message()), "{refused:?}");
     }
-    // A client that wants a leader is told at once.
+    // A client that requires a leader fails at once.
     let mut request = Call::new(read(true));
     request.metadata_mut().insert("hasleader", "true".parse().unwrap());
     assert_eq!(kv.range(request).await.unwrap_err().message(), "etcdserver: no leader");

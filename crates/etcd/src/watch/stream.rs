@@ -1,4 +1,4 @@
-//! One stream: reads requests, waits for its watches, writes answers.
+//! One watch stream: reads requests, polls its watches and writes responses.
 
 use std::{collections::HashMap, pin::Pin, time::Duration};
 
@@ -25,18 +25,18 @@ use crate::{
     watch::watcher::{Watcher, open, published},
 };
 
-/// The watch id of answers that concern no watch, or one that was not made.
+/// The watch ID in responses that concern no watch, or a watch that was not created.
 const NO_WATCH: i64 = -1;
-/// How long there may be no leader before a client that wants one is told.
+/// Time without a leader before the stream of a client that requires one fails.
 const LEADERLESS: Duration = Duration::from_secs(3);
-/// Batches sent before an answer about progress is given up: somebody writes faster than the client
-/// reads.
+/// Maximum batches to send before abandoning a progress notification, when writes outpace the
+/// client.
 const MOST_BEFORE_PROGRESS: usize = 10_000;
 
 type Next = Option<Result<WatchBatch, Error>>;
 type Waiting = Pin<Box<dyn Future<Output = (i64, u64, Watch, Next)> + Send>>;
 
-/// The client is gone, or was told why the stream ends.
+/// Marks the end of the stream: the client disconnected or was sent the reason.
 struct Ended;
 
 pub(super) struct WatchStream {
@@ -77,7 +77,7 @@ impl WatchStream {
             Ended = self.serve() => {}
             () = answers.closed() => {}
             () = stop.cancelled() => {
-                // A client that does not read now finds the connection closed.
+                // If the queue is full, the client just sees the connection close.
                 let _ = answers.try_send(Err(status::stopped()));
             }
         }
@@ -117,7 +117,7 @@ impl WatchStream {
     }
 
     async fn create(&mut self, request: &WatchCreateRequest) -> Result<(), Ended> {
-        // An empty key stands for the first one there can be.
+        // An empty key means the smallest possible key.
         let key = if request.key.is_empty() { &b"\0"[..] } else { &request.key };
         let span = Span::new(key, &request.range_end);
         let refusal = if span.is_empty() {
@@ -159,7 +159,7 @@ impl WatchStream {
         }
     }
 
-    /// The next id that is not taken.
+    /// Returns the next unused watch ID.
     fn free_id(&mut self) -> i64 {
         while self.watchers.contains_key(&self.next_id) {
             self.next_id = self.next_id.wrapping_add(1);
@@ -185,7 +185,7 @@ impl WatchStream {
         next: Result<(i64, u64, Watch, Next), Aborted>,
     ) -> Result<(), Ended> {
         let Ok((id, serial, watch, next)) = next else { return Ok(()) };
-        // One with the same id may have been made since.
+        // The ID may have been reused by a newer watch.
         let is_current = self.watchers.get(&id).is_some_and(|(known, _)| known.serial == serial);
         let Some((mut watcher, _)) = is_current.then(|| self.watchers.remove(&id)).flatten() else {
             return Ok(());
@@ -211,7 +211,7 @@ impl WatchStream {
     }
 
     async fn cancel(&mut self, id: i64) -> Result<(), Ended> {
-        // etcd does not answer for a watch it does not know.
+        // etcd sends no response for an unknown watch.
         let Some((_, handle)) = self.watchers.remove(&id) else { return Ok(()) };
         handle.abort();
         let header = self.shared.header_now();
@@ -219,14 +219,14 @@ impl WatchStream {
             .await
     }
 
-    /// Tells the revision up to which everything was sent on this stream.
+    /// Sends the revision up to which this stream has delivered all events.
     async fn progress(&mut self) -> Result<(), Ended> {
         let Some(revision) = self.catch_up().await? else { return Ok(()) };
         let header = self.shared.header(revision);
         self.send(WatchResponse { header, watch_id: NO_WATCH, ..Default::default() }).await
     }
 
-    /// Tells watches that asked for it and had nothing to tell lately.
+    /// Sends progress notifications to idle watches that requested them.
     async fn tell_progress(&mut self) -> Result<(), Ended> {
         if !self.watchers.values().any(|(watcher, _)| watcher.progress_notify) {
             return Ok(());
@@ -245,12 +245,13 @@ impl WatchStream {
         Ok(())
     }
 
-    /// Sends what the watches have at hand; afterwards everything up to the revision was sent.
+    /// Sends all pending events and returns the revision up to which the stream is complete, or
+    /// `None` if it cannot catch up.
     async fn catch_up(&mut self) -> Result<Option<Revision>, Ended> {
         let revision = published(&self.shared);
         let mut pending = 0;
         for _ in 0..MOST_BEFORE_PROGRESS {
-            // One look may end early although more is at hand, two in a row do not.
+            // One poll may return pending although more is ready; two in a row do not.
             match self.waiting.next().now_or_never() {
                 Some(Some(next)) => {
                     pending = 0;

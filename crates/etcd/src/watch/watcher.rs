@@ -14,11 +14,11 @@ use crate::{
     shared::Shared,
 };
 
-/// What a client asked for, beside the keys.
+/// A watch with the options that the client requested.
 #[derive(Debug)]
 pub(super) struct Watcher {
     pub(super) id: i64,
-    /// Tells watches apart that had the same id one after the other.
+    /// Distinguishes successive watches with the same ID.
     pub(super) serial: u64,
     target: Target,
     prev_kv: bool,
@@ -26,7 +26,7 @@ pub(super) struct Watcher {
     no_puts: bool,
     no_deletes: bool,
     pub(super) progress_notify: bool,
-    /// Whether something was sent since the last round of progress notices.
+    /// Whether anything was sent since the last round of progress notifications.
     pub(super) active: bool,
     _place: OwnedSemaphorePermit,
 }
@@ -54,7 +54,7 @@ impl Watcher {
         }
     }
 
-    /// The events of a revision as messages; none when no event is for this client.
+    /// Converts the events of a revision into responses. Returns none if no event matches.
     pub(super) fn responses(
         &self,
         shared: &Shared,
@@ -103,7 +103,8 @@ impl Watcher {
     }
 }
 
-/// Opens the watch in the store. `Ok(Err(first))` when history is gone, with the first revision there is.
+/// Opens the watch in the store. Returns `Ok(Err(first))` with the oldest available revision if the
+/// start is compacted.
 pub(super) fn open(
     shared: &Shared,
     target: &Target,
@@ -111,7 +112,7 @@ pub(super) fn open(
 ) -> Result<Result<Watch, Revision>, Error> {
     let from = match start_revision {
         0 => None,
-        // Everything there is, as in etcd.
+        // A negative revision means from the beginning, as in etcd.
         revision => Some(Revision::try_from(revision).unwrap_or(1)),
     };
     match shared.store().watch(target.cover(), from) {
@@ -121,7 +122,7 @@ pub(super) fn open(
     }
 }
 
-/// Revision up to which everything has been handed to the watches of the store.
+/// Returns the revision up to which the store has dispatched all events to its watches.
 pub(super) fn published(shared: &Shared) -> Revision {
     match shared.store().watch(area::nowhere(), None) {
         Ok(watch) => watch.next_revision().saturating_sub(1),
