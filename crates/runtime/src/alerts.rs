@@ -1,4 +1,4 @@
-//! Test messages to the receivers of alerts, which the node that leads sends.
+//! Test notifications to alert receivers, which the leader sends.
 
 use async_trait::async_trait;
 use smr_alerts::Alerting;
@@ -7,11 +7,11 @@ use smr_wire::{AlertTest, ApiError, Code};
 
 use crate::other_nodes::OtherNodes;
 
-/// The receivers of whichever node leads.
+/// The alert receivers of the current leader.
 pub struct LeadersReceivers {
-    /// Who sends them when this node leads.
+    /// The sender to use when this node is the leader.
     pub own: Alerting,
-    /// The way to other nodes.
+    /// Clients for other nodes.
     pub others: OtherNodes,
 }
 

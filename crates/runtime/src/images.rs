@@ -18,37 +18,37 @@ use smr_wire::{
 };
 use tokio::sync::Semaphore;
 
-/// Images that are sent at a time: each costs the engine a copy on its disk.
+/// Maximum concurrent image exports. Each makes the engine write a copy to disk.
 const SENT: usize = 2;
-/// Longest silence within an image.
+/// Idle timeout while receiving an image.
 const SILENCE: Duration = Duration::from_mins(5);
-/// Largest image that is taken.
+/// Maximum size of a pushed image.
 const LARGEST: u64 = 64 << 30;
 
-/// The images of this node, for other nodes.
+/// This node's images, as served to other nodes.
 pub struct OwnImages {
     engine: Arc<dyn ContainerEngine>,
     turns: Arc<Semaphore>,
 }
 
 impl OwnImages {
-    /// Those that the engine has.
+    /// Creates a source for the images in `engine`.
     pub fn new(engine: Arc<dyn ContainerEngine>) -> Self {
         Self { engine, turns: Arc::new(Semaphore::new(SENT)) }
     }
 
-    /// The images that a question is about.
+    /// Returns the images that match a query.
     ///
     /// # Errors
-    /// An engine that does not answer.
+    /// Fails if the engine is unreachable.
     pub async fn offers(&self, question: &ImageQuestion) -> Result<Vec<ImageOffer>, ServiceError> {
         image_offers(&*self.engine, question).await.map_err(failed)
     }
 
-    /// An image; who comes late waits for a turn.
+    /// Streams an image, first waiting for a free export slot.
     ///
     /// # Errors
-    /// An image that is not here, an engine that does not answer, a node that stops.
+    /// Fails if the image is missing, the engine is unreachable or the node is stopping.
     pub async fn open(&self, request: &ImageRequest) -> Result<ImageStream, ServiceError> {
         let turn = Arc::clone(&self.turns).acquire_owned().await;
         let turn = turn.map_err(|_| ServiceError("the node is being stopped".to_owned()))?;
@@ -67,16 +67,16 @@ fn failed(error: smr_engine::Error) -> ServiceError {
     ServiceError(error.full_message())
 }
 
-/// The images of other nodes, for this one.
+/// Access to the images of other nodes.
 pub struct PeerImages {
-    /// What is known of the cluster.
+    /// The cluster state.
     pub control: Control,
     /// The connections to other nodes.
     pub peers: Peers,
 }
 
 impl PeerImages {
-    /// What every other member says, if it says anything.
+    /// Queries every other member. A member that does not respond gives `None`.
     async fn ask(&self, question: &ImageQuestion) -> Vec<(Holder, Option<Vec<ImageOffer>>)> {
         let members = self.control.members().unwrap_or_default();
         let others = members.into_iter().filter(|member| member.id != self.control.node_id());
@@ -84,7 +84,7 @@ impl PeerImages {
             let holder = Holder { id: member.id, name: member.name };
             let offers = match self.peers.images(holder.id, question).await {
                 Ok(offers) => Some(offers),
-                // One of the release before has none to give.
+                // A node of the previous release cannot serve images.
                 Err(PeerError::Refused { refusal: Refusal::Path, .. }) => Some(Vec::new()),
                 Err(error) => {
                     tracing::debug!(node = %holder.name, error = error.report(), "does not tell its images");
@@ -110,7 +110,7 @@ impl OtherNodesImages for PeerImages {
     }
 }
 
-/// The same pieces, and an error when none comes for too long.
+/// Wraps a stream with an idle timeout.
 fn lively(pieces: ImageStream) -> Archive<io::Error> {
     let next = |pieces: Option<ImageStream>| async move {
         let mut pieces = pieces?;
@@ -125,11 +125,11 @@ fn lively(pieces: ImageStream) -> Archive<io::Error> {
     stream::unfold(Some(pieces), next).boxed()
 }
 
-/// Images, for users.
+/// The image operations of the control API.
 pub struct NodeImages {
-    /// What is known of the cluster.
+    /// The cluster state.
     pub control: Control,
-    /// Has the images of this node.
+    /// The engine that holds this node's images.
     pub engine: Arc<dyn ContainerEngine>,
     /// The images of other nodes.
     pub others: PeerImages,
@@ -228,7 +228,7 @@ fn refused(error: smr_engine::Error) -> ApiError {
     ApiError::new(Code::Unavailable, format!("the image was not taken: {}", error.full_message()))
 }
 
-/// Only a tag can be given a meaning.
+/// Rejects anything but an image name with a tag, such as a digest or an ID.
 fn check_name(image: &str) -> Result<(), ApiError> {
     let hint = "write it as `smrctl ps` shows it: `web:dev` or `registry.example.com/web:dev`";
     if image.is_empty() || image.contains('@') || image.starts_with("sha256:") {
@@ -238,7 +238,8 @@ fn check_name(image: &str) -> Result<(), ApiError> {
     Ok(())
 }
 
-/// What to say of an image that is not for this node's processor; `machine` is in the words of the kernel.
+/// Returns a warning if an image's architecture does not match the node's. `machine` is the
+/// kernel's name for it.
 fn other_processor(image: &str, arch: &str, machine: &str) -> Option<String> {
     let own = match machine {
         "x86_64" => "amd64",
@@ -255,7 +256,7 @@ fn other_processor(image: &str, arch: &str, machine: &str) -> Option<String> {
     })
 }
 
-/// Which image is where, by name.
+/// Lists the images by name, each with the nodes that have it.
 fn stored(
     nodes: Vec<(String, Option<Vec<ImageOffer>>)>,
     pushed: &BTreeMap<String, PushedImage>,
@@ -268,7 +269,7 @@ fn stored(
             continue;
         };
         for offer in offers {
-            // Names for copies are nobody's business.
+            // Hide the internal tags of copied images.
             let named = offer.references.iter().filter(|name| copied_digest(name).is_none());
             for name in named {
                 let item = items.entry((name.clone(), offer.digest.clone())).or_insert_with(|| {

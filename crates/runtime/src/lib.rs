@@ -1,12 +1,13 @@
-//! What fronts ask of nodes besides the keyspace, as `smr_control::Runtime` declares it: of this node answered here, of
-//! another one passed on to its control API.
+//! Implements `smr_control::Runtime`: the API operations that do not use the keyspace. Requests for
+//! this node are served locally, and others are forwarded to the target node's control API.
 //!
-//! Start reading at [`OtherNodes`]; each other module fills in one trait.
+//! Start reading at [`OtherNodes`]; each other module implements one trait.
 //!
-//! Not here: the network (`smr-network`), backups and the parts themselves (`smr-node`, `smr-agent`).
+//! Out of scope: the network (`smr-network`), backups and the components themselves (`smr-node`,
+//! `smr-agent`).
 //!
-//! Invariants: a request is passed on once at most; a node that does not answer is named, and those that do are not
-//! held up by it.
+//! Invariants: a request is forwarded at most once; an unresponsive node is reported by name and
+//! does not block the others.
 
 mod alerts;
 mod images;

@@ -8,7 +8,7 @@ use smr_model::Member;
 use smr_pki::Credentials;
 use smr_wire::{ApiError, Code};
 
-/// Makes clients of other nodes.
+/// A factory for clients of other nodes.
 #[derive(Clone)]
 pub struct OtherNodes {
     pub(crate) control: Control,
@@ -16,7 +16,7 @@ pub struct OtherNodes {
 }
 
 impl OtherNodes {
-    /// `credentials` gives the node's present certificate.
+    /// Creates the factory. `credentials` returns the node's current certificate.
     pub fn new(
         control: Control,
         credentials: impl Fn() -> Credentials + Send + Sync + 'static,
@@ -24,10 +24,10 @@ impl OtherNodes {
         Self { control, credentials: Arc::new(credentials) }
     }
 
-    /// A client of the control API of another node.
+    /// Returns a client for another node's control API.
     ///
     /// # Errors
-    /// A node that is not known, or whose address is not.
+    /// Fails if the node or its address is unknown.
     pub fn client(&self, node: u64) -> Result<(Client, Member), ApiError> {
         let member = self.control.member(node)?;
         let name = member.as_ref().map_or_else(|| node.to_string(), |member| member.name.clone());
@@ -44,7 +44,7 @@ impl OtherNodes {
     }
 }
 
-/// What another node answered, as this node's answer.
+/// Converts the error of a forwarded request into this node's response.
 pub(crate) fn passed_on(error: ClientError) -> ApiError {
     match error {
         ClientError::Api(error) => *error,

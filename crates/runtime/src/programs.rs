@@ -1,4 +1,4 @@
-//! The programs of all nodes: of this one here, of others through their control APIs.
+//! Node binaries and upgrades: local for this node, forwarded for others.
 
 use std::sync::Arc;
 
@@ -11,13 +11,13 @@ use smr_wire::{ApiError, ProgramInfo, ProgramQuery, TrialEnd};
 
 use crate::other_nodes::{OtherNodes, passed_on};
 
-/// The programs that nodes run.
+/// The upgrade operations for all nodes.
 pub struct NodePrograms {
-    /// What is known of the cluster.
+    /// The cluster state.
     pub control: Control,
-    /// The one that runs here.
+    /// This node's binary.
     pub program: Arc<Program>,
-    /// The way to other nodes.
+    /// Clients for other nodes.
     pub others: OtherNodes,
 }
 

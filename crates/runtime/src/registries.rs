@@ -1,4 +1,4 @@
-//! Registries, asked through the container engine: it knows mirrors, proxies and authorities.
+//! Registry lookups through the container engine, which knows the mirrors, proxies and CAs.
 
 use std::sync::Arc;
 
@@ -7,7 +7,7 @@ use smr_control::Registries;
 use smr_engine::ContainerEngine;
 use smr_model::RegistryAuth;
 
-/// What the engine of this node is told by registries.
+/// Registry access through this node's engine.
 pub struct EngineRegistries(pub Arc<dyn ContainerEngine>);
 
 impl Registries for EngineRegistries {

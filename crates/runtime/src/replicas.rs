@@ -1,4 +1,4 @@
-//! Logs and commands of replicas: of those on other nodes asked there and handed through here.
+//! Logs and commands of replicas, proxied for replicas on other nodes.
 
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -14,14 +14,14 @@ use crate::other_nodes::{OtherNodes, passed_on};
 
 /// The replicas of all nodes.
 pub struct AllReplicas {
-    /// Those of this node.
+    /// The replicas of this node.
     pub local: LocalReplicas,
-    /// The way to other nodes.
+    /// Clients for other nodes.
     pub others: OtherNodes,
 }
 
 impl AllReplicas {
-    /// The other node to ask; nobody is asked for one who was asked himself.
+    /// Returns the node to forward to, if any. A forwarded request is never forwarded again.
     fn node_of(
         &self,
         replica: &ReplicaKey,
@@ -87,17 +87,17 @@ impl ReplicaStreams for AllReplicas {
     }
 }
 
-/// What a node has to have of a replica to be asked.
+/// The requirement for a node to serve a request about a replica.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Need {
-    /// A container.
+    /// The replica must have a container there.
     Container,
-    /// It is enough that the replica is there.
+    /// The replica only needs a status there.
     Nothing,
 }
 
-/// The control API of the node that has a container of `replica`; `None` when that is this one, or when
-/// no node is known to have one.
+/// Returns a client for the node that has a container of `replica`, or `None` if that is this node
+/// or no such node is known.
 fn node_of(
     others: &OtherNodes,
     replica: &ReplicaKey,
@@ -115,10 +115,10 @@ fn node_of(
         .filter(|status| need == Need::Nothing || !status.container_id.is_empty())
         .collect();
     if holders.is_empty() || holders.iter().any(|status| status.node_id == control.node_id()) {
-        // A node that has one answers itself, so that a request never goes round in circles.
+        // Serve locally if possible, so that a request never loops.
         return Ok(None);
     }
-    // While a replica moves there are two: the newer one is the one that is meant.
+    // A moving replica has two statuses; use the newer one.
     holders.sort_by_key(|status| status.since);
     let Some(holder) = holders.pop() else { return Ok(None) };
     others.client(holder.node_id).map(|(client, _)| Some(client))
@@ -143,11 +143,11 @@ async fn debug_log(
     query: &LogQuery,
 ) -> Result<BoxStream<'static, Bytes>, ApiError> {
     let text = client.debug(&replica.group, &replica.generated_name(), query).await;
-    // An error in the middle ends the text, as a lost connection does.
+    // An error ends the text, like a lost connection.
     Ok(text.map_err(passed_on)?.filter_map(|part| std::future::ready(part.ok())).boxed())
 }
 
-/// A session with another node, as one of this node.
+/// Wraps an exec session on another node as a local one.
 fn relay(exec: Result<smr_client::Exec, ClientError>) -> Result<ExecSession, ApiError> {
     let (mut remote, output) = exec.map_err(passed_on)?.split();
     let (input, mut inbox) = mpsc::channel(16);

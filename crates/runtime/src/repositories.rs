@@ -1,11 +1,11 @@
-//! Git repositories and packs, for the fronts.
+//! Git repository and pack operations for the API frontends.
 
 use async_trait::async_trait;
 use smr_control::{Actor, Repositories};
 use smr_gitops::Gitops;
 use smr_wire::{ApiError, ApplyQuery, ApplyResponse, GitopsCommit, GitopsCommitted, PackApply};
 
-/// What knows where definitions come from.
+/// An adapter from the API to the GitOps controller.
 pub struct NodeRepositories(pub Gitops);
 
 #[async_trait]

@@ -1,4 +1,4 @@
-//! Whether this node works, how far it is, and who leads.
+//! This node's health and progress, and leadership transfer.
 
 use std::collections::BTreeMap;
 
@@ -17,22 +17,22 @@ use crate::other_nodes::OtherNodes;
 
 /// The state of the running node.
 pub struct RunningNode {
-    /// What is known of the cluster.
+    /// The cluster state.
     pub control: Control,
-    /// The way to other nodes.
+    /// Clients for other nodes.
     pub others: OtherNodes,
     /// The connections between nodes.
     pub peers: Peers,
-    /// Whether the container engine answers.
+    /// Whether the container engine is reachable.
     pub engine_status: watch::Receiver<EngineStatus>,
-    /// What the engine says of itself.
+    /// The engine's system information.
     pub engine_info: watch::Receiver<EngineInfo>,
-    /// The revision up to which the agent has done everything.
+    /// The revision up to which the agent has processed all changes.
     pub settled: watch::Receiver<u64>,
 }
 
 impl RunningNode {
-    /// Hands the lead over, which this node has.
+    /// Transfers leadership from this node.
     async fn hand_over(&self, to: Option<u64>) -> Result<(), ApiError> {
         use smr_store::Error;
         let store = self.control.store();
@@ -69,10 +69,10 @@ impl RunningNode {
         Ok(())
     }
 
-    /// Asks the leader to hand the lead over.
+    /// Asks the leader to transfer leadership.
     async fn ask_to_hand_over(&self, leader: u64, to: Option<u64>) -> Result<(), ApiError> {
         let (client, member) = self.others.client(leader)?;
-        // By name: a node may be called as another one is numbered.
+        // Send the name, because an ID could be mistaken for another node's numeric name.
         let to = match to {
             Some(to) => self.control.member(to)?.map(|to| to.name),
             None => None,
@@ -92,7 +92,7 @@ impl RunningNode {
 #[async_trait]
 impl NodeState for RunningNode {
     async fn settled(&self, revision: u64) {
-        // An agent that is gone settles nothing any more; the node is ending then.
+        // Fails only if the agent has stopped, in which case the node is shutting down.
         let _ = self.settled.clone().wait_for(|settled| *settled >= revision).await;
     }
 

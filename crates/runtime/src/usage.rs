@@ -1,5 +1,5 @@
-//! What containers and the machine use of processors and memory: read every few seconds while somebody asks, and not at
-//! all otherwise.
+//! CPU and memory usage of containers and the host. It is sampled every few seconds, but only while
+//! clients are requesting it.
 
 mod machine;
 mod scope;
@@ -31,39 +31,39 @@ use self::{
 };
 use crate::other_nodes::{OtherNodes, passed_on};
 
-/// Time between two readings.
+/// Sampling interval.
 const EVERY: Duration = Duration::from_secs(5);
-/// The first use is known after so long.
+/// Delay before the second reading, which yields the first sample.
 const FIRST: Duration = Duration::from_secs(1);
-/// Nobody has asked for so long: reading ends.
+/// Time without requests after which sampling stops.
 const IDLE: Duration = Duration::from_secs(60);
-/// How long a node may take to answer.
+/// Timeout for a node's response.
 const PATIENCE: Duration = Duration::from_secs(10);
-/// Containers that the engine is asked about at the same time.
+/// Maximum concurrent engine requests for container usage.
 const PARALLEL: usize = 8;
-/// The machine among the replicas, none of which is called so.
+/// The series name of the host, which no replica can have.
 const MACHINE: &str = "";
 
-/// The use of all nodes.
+/// Resource usage of all nodes.
 #[derive(Clone)]
 pub struct Usages {
     control: Control,
     engine: Arc<dyn ContainerEngine>,
     others: OtherNodes,
     known: Arc<Mutex<Known>>,
-    /// How often was read since reading began.
+    /// Number of readings since sampling started.
     readings: watch::Sender<u64>,
 }
 
 #[derive(Default)]
 struct Known {
     series: BTreeMap<String, Series>,
-    /// When somebody asked last; `None` while nothing is read.
+    /// Time of the last request; `None` while sampling is stopped.
     asked: Option<Instant>,
 }
 
 impl Usages {
-    /// Nothing is read before somebody asks.
+    /// Creates the sampler, which stays idle until the first request.
     pub fn new(engine: Arc<dyn ContainerEngine>, others: OtherNodes) -> Self {
         let control = others.control.reading(true);
         let readings = watch::Sender::new(0);
@@ -74,18 +74,18 @@ impl Usages {
         self.known.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Has this node's use read for a while, and waits until there is any.
+    /// Starts or extends sampling on this node and waits for the first sample.
     async fn ask(&self) {
         let mut readings = self.readings.subscribe();
         if self.known().asked.replace(Instant::now()).is_none() {
             self.readings.send_replace(0);
             tokio::spawn(self.clone().read());
         }
-        // Of an engine that does not answer nothing is told.
+        // If the engine does not respond in time, report no usage.
         let _ = timeout(PATIENCE / 2, readings.wait_for(|count| *count >= 2)).await;
     }
 
-    /// Reads until nobody has asked for a while.
+    /// Takes readings until there have been no requests for a while.
     async fn read(self) {
         let begin = Instant::now();
         loop {
@@ -148,7 +148,7 @@ impl Usages {
         readings
     }
 
-    /// The replicas that have a container here.
+    /// Returns the replicas that have a container on this node.
     async fn replicas(&self) -> Vec<ReplicaStatus> {
         let found = self.control.replicas(&ReplicaQuery::default()).await;
         let mut replicas = found.map(|list| list.items).unwrap_or_default();
@@ -201,7 +201,7 @@ impl Usages {
         UsageList { nodes: vec![own], replicas, silent: Vec::new() }
     }
 
-    /// Of this node or another one.
+    /// Returns the usage of one node, local or remote.
     async fn of(
         &self,
         node: &NodeView,

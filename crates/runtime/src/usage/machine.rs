@@ -1,20 +1,20 @@
-//! What the whole machine uses, as the kernel tells in `/proc`.
+//! Host resource usage, read from `/proc`.
 
 use std::{io, time::Duration};
 
-/// Milliseconds in which the kernel counts processor time, whatever its own clock does.
+/// Milliseconds per CPU time unit in `/proc/stat`, independent of the kernel's tick rate.
 const TICK: u64 = 10;
 
-/// What the machine has used and has.
+/// The resource usage of the host.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Machine {
-    /// Time its processors were busy.
+    /// Total busy CPU time.
     pub(super) cpu: Duration,
-    /// Bytes of memory that programs have and could not do without.
+    /// Bytes of memory in use, excluding reclaimable memory.
     pub(super) memory: u64,
 }
 
-/// Reads both.
+/// Reads the CPU and memory usage.
 pub(super) async fn read() -> io::Result<Machine> {
     let stat = tokio::fs::read_to_string("/proc/stat").await?;
     let memory = tokio::fs::read_to_string("/proc/meminfo").await?;
@@ -23,7 +23,7 @@ pub(super) async fn read() -> io::Result<Machine> {
 }
 
 fn parse(stat: &str, meminfo: &str) -> Option<Machine> {
-    // user, nice, system, idle, waiting for disks, two kinds of interrupts, stolen by the host.
+    // Fields: user, nice, system, idle, iowait, irq, softirq, steal.
     let all = stat.lines().find_map(|line| line.strip_prefix("cpu "))?;
     let ticks: Vec<u64> = all.split_whitespace().map_while(|word| word.parse().ok()).collect();
     let busy = |index: usize| ticks.get(index).copied();

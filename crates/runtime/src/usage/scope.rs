@@ -1,21 +1,21 @@
-//! Whose use is told, as a function of what was asked for.
+//! The scope of a usage query.
 
 use smr_model::{Kind, ObjectKey, ReplicaKey};
 use smr_wire::{ApiError, Code, UsageList};
 
-/// Whose use is told.
+/// The nodes and replicas that a usage query covers.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Scope {
-    /// That of nodes and replicas.
+    /// Nodes and replicas.
     All,
-    /// That of nodes.
+    /// Nodes only.
     Nodes,
-    /// That of the replicas of one workload.
+    /// The replicas of one workload.
     Workload(ObjectKey),
 }
 
 impl Scope {
-    /// As [`smr_wire::UsageQuery::of`] says it.
+    /// Parses [`smr_wire::UsageQuery::of`].
     pub(super) fn read(of: Option<&str>) -> Result<Self, ApiError> {
         match of {
             None | Some("") => Ok(Self::All),
@@ -40,7 +40,7 @@ impl Scope {
         }
     }
 
-    /// Leaves out what was not asked for: nodes of the release before tell everything.
+    /// Removes entries outside the scope, because nodes of the previous release return everything.
     pub(super) fn narrow(&self, list: &mut UsageList) {
         match self {
             Self::All => {}

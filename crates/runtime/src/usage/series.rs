@@ -1,29 +1,29 @@
-//! From counters of processor time to what was used, as a function of readings.
+//! Computes usage samples from cumulative CPU time readings.
 
 use std::{collections::VecDeque, time::Duration};
 
 use jiff::Timestamp;
 use smr_wire::UsageSample;
 
-/// Samples that are kept: five minutes of them.
+/// Number of samples retained: five minutes' worth.
 const KEPT: usize = 60;
 
-/// What was read at one time.
+/// One reading of the counters.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Reading {
-    /// Of what: another container of the same replica counts from zero again.
+    /// The measured container. A replica's new container counts from zero again.
     pub(super) source: String,
-    /// Time of a clock that only goes forward.
+    /// Monotonic time of the reading.
     pub(super) clock: Duration,
-    /// The same for people.
+    /// Wall-clock time of the reading.
     pub(super) time: Timestamp,
-    /// Processor time since the source began.
+    /// CPU time since the source started.
     pub(super) cpu: Duration,
-    /// Bytes.
+    /// Memory usage in bytes.
     pub(super) memory: u64,
 }
 
-/// What one replica, or the machine, used lately.
+/// The recent usage of one replica or of the host.
 #[derive(Debug, Default)]
 pub(super) struct Series {
     last: Option<Reading>,
@@ -31,7 +31,7 @@ pub(super) struct Series {
 }
 
 impl Series {
-    /// Takes in a reading. The first one of a source says nothing yet.
+    /// Adds a reading. The first reading of a source yields no sample.
     pub(super) fn add(&mut self, reading: Reading) {
         if let Some(last) = self.last.as_ref().filter(|last| last.source == reading.source)
             && let Some(used) = reading.cpu.checked_sub(last.cpu)
@@ -47,7 +47,7 @@ impl Series {
         self.last = Some(reading);
     }
 
-    /// The newest sample, or all.
+    /// Returns the newest sample, or all samples if `history` is set.
     pub(super) fn samples(&self, history: bool) -> Vec<UsageSample> {
         let skipped = if history { 0 } else { self.samples.len().saturating_sub(1) };
         self.samples.iter().skip(skipped).copied().collect()
