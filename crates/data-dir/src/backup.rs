@@ -1,5 +1,5 @@
-//! Backups on disk: making one of what the store wrote, checking one, and making a stopped node's state
-//! that of one.
+//! Backup files: creating one from a store backup, verifying one, and restoring one on a stopped
+//! node.
 
 mod file;
 mod restore;
@@ -20,11 +20,11 @@ use self::file::{Note, finish};
 pub use self::restore::{Restore, restore_backup};
 use crate::{DATA_KEY, NodeRecord, record::read_damaged};
 
-/// Makes a backup file of the store backup `path`: adds whose it is, the data key under `lock` if
-/// there is one, and the proof that nothing was changed. Blocking.
+/// Turns the store backup at `path` into a complete backup file by appending its origin, the data
+/// key encrypted with `lock` if given, and an HMAC. Blocks.
 ///
 /// # Errors
-/// The file cannot be read or written.
+/// Fails if the file cannot be read or written.
 pub fn complete_backup(
     path: &Path,
     record: &NodeRecord,
@@ -45,21 +45,22 @@ pub fn complete_backup(
     finish(path, &note, data_key)
 }
 
-/// Whether a backup holds the key to what is sealed in it, so that a passphrase is of use. Looks at the
-/// end of the file only.
+/// Returns whether a backup contains the encrypted data key, so that a passphrase applies. Reads
+/// only the end of the file.
 ///
 /// # Errors
-/// A file that cannot be read, or does not end like one.
+/// Fails if the file is unreadable or its trailer is corrupt.
 pub fn backup_is_sealed(file: &Path) -> anyhow::Result<bool> {
     Ok(file::glance(file)?.is_some_and(|note| note.key.is_some()))
 }
 
-/// Reads a backup in full and checks it. Whether somebody changed it on purpose is known only with the
-/// passphrase, or with the data key of its cluster, which `data`, a data directory, may have;
-/// [`BackupInfo::authentic`] says so.
+/// Reads and verifies a whole backup. Tampering can be detected only with the passphrase, or with
+/// the cluster's data key from the data directory `data`; [`BackupInfo::authentic`] reports whether
+/// that check was possible.
 ///
 /// # Errors
-/// A file that cannot be read, is damaged, was changed or is of a newer format; a wrong passphrase.
+/// Fails if the file is unreadable, corrupt, modified or of a newer format, or if the passphrase is
+/// wrong.
 pub fn verify_backup(
     file: &Path,
     data: Option<&Path>,
@@ -71,7 +72,7 @@ pub fn verify_backup(
     Ok(told(&store, &complete, proved.is_some()))
 }
 
-/// The data key that proves the file; `None` when no key is at hand.
+/// Authenticates the file and returns its data key, or `None` if that key is not available.
 fn prove(
     complete: &file::Complete,
     data: Option<&Path>,
@@ -88,7 +89,7 @@ fn prove(
     let Some(data) = data else { return Ok(None) };
     let path = data.join("pki").join(DATA_KEY);
     let key = match DataKey::load(&path) {
-        // Somebody else's is not at hand.
+        // Treat another user's key file as unavailable.
         Err(PkiError::Read { source, .. }) if source.kind() == io::ErrorKind::PermissionDenied => {
             None
         }
@@ -110,7 +111,7 @@ fn prove(
     Ok(None)
 }
 
-/// A running node holds the lock of its store.
+/// Fails if a running node holds the lock of the store.
 pub(crate) fn refuse_a_running_node(dir: &Path) -> anyhow::Result<()> {
     let Ok(lock) = File::open(dir.join("lock")) else { return Ok(()) };
     if flock(&lock, FlockOperation::NonBlockingLockExclusive).is_err() {
@@ -133,7 +134,7 @@ fn told(store: &smr_store::BackupInfo, complete: &file::Complete, authentic: boo
     }
 }
 
-/// Where a node finds its data key.
+/// Returns the path of a node's data key.
 fn data_key_path(config: &Config) -> PathBuf {
     config.data.dir.join("pki").join(DATA_KEY)
 }

@@ -1,7 +1,7 @@
-//! What a damaged data directory still says about its cluster, and how its node gets well again.
+//! Reads cluster information from a corrupt data directory and advises on repair.
 //!
-//! A cluster has everything that its damaged member had, and more than any backup: the member leaves and joins again.
-//! Only a node that is alone needs a backup.
+//! The other members have all the data of a corrupt member, and more than any backup, so it should
+//! leave and rejoin. Only a single node needs a backup.
 
 use std::{collections::BTreeSet, path::Path};
 
@@ -13,11 +13,11 @@ use crate::{
     store_dir,
 };
 
-/// What is known of the cluster that the stopped node of `config` was a member of, even if its log or its record
-/// is damaged; `None` for a directory that never had a node. Fields that nothing is known of are empty.
+/// Returns the last known cluster of the stopped node of `config`, even if its log or record is
+/// corrupt. Unknown fields are empty. Returns `None` if the directory never held a node.
 ///
 /// # Errors
-/// A node that runs.
+/// Fails if the node is running.
 pub fn last_known_cluster(config: &Config) -> anyhow::Result<Option<LocalCopy>> {
     let store = store_dir(config);
     if store.exists() {
@@ -36,7 +36,7 @@ fn known(record: Option<NodeRecord>, log: Option<Inspection>, config: &Config) -
     let name = record.as_ref().map_or(&config.node.name, |it| &it.name).clone();
     let cluster = record.as_ref().map(|it| it.cluster.clone()).unwrap_or_default();
     let epoch = record.as_ref().map_or(0, |it| it.epoch);
-    // The log has the present members; without it those that were written down count.
+    // Prefer the current members from the log; fall back to those in the record.
     let logged = log.as_ref().map(|it| it.members.clone()).unwrap_or_default();
     let mut members: Vec<MemberAddress> =
         logged.into_iter().map(|it| MemberAddress { id: it.id, address: it.address }).collect();
@@ -68,7 +68,7 @@ fn known(record: Option<NodeRecord>, log: Option<Inspection>, config: &Config) -
     }
 }
 
-/// What to do about damage in a data directory, as the end of a sentence.
+/// Returns advice for repairing a data directory, phrased to end a sentence.
 pub fn repair_advice(data: &Path) -> String {
     let record = read_damaged(data);
     let noted = record.as_ref().is_some_and(|it| it.members.keys().any(|id| *id != it.id));

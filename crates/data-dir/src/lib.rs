@@ -1,34 +1,35 @@
-//! The data directory of a node: what it remembers of itself, backup files, and what can be done with the
-//! directory while the node is stopped.
+//! The data directory of a node: its identity record, backup files and offline operations.
 //!
-//! Start reading at [`NodeRecord`]. [`restore_backup`] makes a directory that of a backup, [`recover`] makes
-//! its node the only member of its cluster, [`survey`] says what it knows, [`last_known_cluster`] what it knows
-//! when it is damaged.
+//! Start reading at [`NodeRecord`]. [`restore_backup`] restores a backup into a directory,
+//! [`recover`] makes its node the only member of its cluster, [`survey`] reads its cluster state,
+//! and [`last_known_cluster`] does so for a corrupt directory.
 //!
-//! Not here: the store's own files (`smr-store`), keys and certificates (`smr-pki`).
+//! Out of scope: the store's own files (`smr-store`), and keys and certificates (`smr-pki`).
 //!
-//! Invariants: restore and recovery refuse the directory of a running node; whatever fails leaves it as it was.
+//! Invariants: restore and recovery refuse the directory of a running node, and leave the directory
+//! unchanged on failure.
 //!
-//! # What lies there
+//! # Layout
 //!
-//! `data.dir`, 0700, one node at a time (`smr.lock` has its process id). Nothing is kept elsewhere but the local administrator's context (`contexts.dir`).
+//! `data.dir` has mode 0700 and is used by one node at a time (`smr.lock` holds its process ID).
+//! The only state outside it is the local admin context (`contexts.dir`).
 //!
-//! | path | what it is |
+//! | path | contents |
 //! | --- | --- |
-//! | `node.json` | id, name, cluster, and the *epoch*: how often the directory was opened |
-//! | `pki/ca.crt` | authorities that are trusted. `ca.key` is there only until a founder has put it, sealed, into the keyspace |
-//! | `pki/node.key`, `pki/node.pem` | the node's key, which never changes; its certificate, renewed by itself |
-//! | `pki/data.key` | the cluster's key that seals confidential values, the same on all; **without it they cannot be read, also from a backup** |
-//! | `store/format`, `store/lock` | format of the directory and node id; lock |
-//! | `store/wal/*.wal` | the log: checksummed frames in files that are allocated ahead and used again, synced before an entry counts |
-//! | `store/snapshots/` | the newest snapshot; with the log it rebuilds everything |
-//! | `store/state/` | sled: the applied keyspace and how far it got, and beside it `history/`, files of old revisions; what is newest is in memory only; synced only when it is closed, never the only copy |
-//! | `overlay.key`, `overlay.key.next`, `overlay.subnet` | WireGuard key, which never leaves the node; the next one, while it is being changed; the subnet it had |
-//! | `logs/`, `backup/` | what the last former container of each replica wrote; backups on their way to a client, emptied at start |
-//! | `seeds/` | which files each replica was given into its volumes, by digest; without it they follow from their next change on |
-//! | `gitops/` | copies of Git repositories, which can be had again |
-//! | `upgrade.json` | a program on trial, and the one before it; gone when it is confirmed |
-//! | `store.until-<time>` | what `smr backup restore --force` or `smr recover` has put aside |
+//! | `node.json` | ID, name, cluster and *epoch* (the number of times the directory was opened) |
+//! | `pki/ca.crt` | trusted CAs; `ca.key` exists only until the founder has stored it, encrypted, in the keyspace |
+//! | `pki/node.key`, `pki/node.pem` | the node's permanent key, and its automatically renewed certificate |
+//! | `pki/data.key` | the cluster-wide key that encrypts confidential values; **without it they cannot be read, even from a backup** |
+//! | `store/format`, `store/lock` | format version and node ID; lock file |
+//! | `store/wal/*.wal` | the log: checksummed frames in preallocated, recycled files, synced before an entry counts |
+//! | `store/snapshots/` | the newest snapshot, which together with the log rebuilds everything |
+//! | `store/state/` | sled with the applied keyspace and its log position, and `history/` with old revisions; the newest changes are only in memory; synced only on close, never the only copy |
+//! | `overlay.key`, `overlay.key.next`, `overlay.subnet` | the WireGuard key, which never leaves the node; its successor during a rotation; the node's last subnet |
+//! | `logs/`, `backup/` | output of each replica's previous container; backups being sent to clients, emptied at startup |
+//! | `seeds/` | digests of the files seeded into each replica's volumes; if lost, files are updated again from their next change on |
+//! | `gitops/` | caches of Git repositories |
+//! | `upgrade.json` | the binary on trial and the previous one; removed on confirmation |
+//! | `store.until-<time>` | state moved aside by `smr backup restore --force` or `smr recover` |
 
 mod backup;
 mod damage;
@@ -44,12 +45,12 @@ pub use damage::{last_known_cluster, repair_advice};
 pub use record::NodeRecord;
 pub use recover::{LocalCopy, MemberAddress, recover, survey};
 
-/// Id of a node that names none: the first one of a cluster.
+/// The default node ID, that of a cluster's first node.
 pub const FIRST_NODE: u64 = 1;
-/// File of the cluster's key that seals confidential values, below `pki`.
+/// File in `pki` with the cluster key that encrypts confidential values.
 pub const DATA_KEY: &str = "data.key";
 
-/// Where the replicated state of a node is.
+/// Returns the directory of a node's replicated state.
 pub fn store_dir(config: &Config) -> PathBuf {
     config.data.dir.join("store")
 }

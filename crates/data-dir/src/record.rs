@@ -1,5 +1,4 @@
-//! What a node remembers of itself outside the store: its id, its cluster, and how often it was
-//! started.
+//! The node's identity outside the store: its ID, its cluster and its epoch.
 
 use std::{
     collections::BTreeMap,
@@ -15,8 +14,8 @@ use crate::damage::repair_advice;
 /// Name of the file in the data directory.
 pub(crate) const FILE: &str = "node.json";
 
-/// A node's record of itself. It is written before the node takes part in anything, so a node that is
-/// interrupted while it joins goes on as the same one.
+/// A node's identity record. It is written before the node takes part in the cluster, so an
+/// interrupted join continues with the same identity.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeRecord {
     /// Id in the cluster.
@@ -26,18 +25,17 @@ pub struct NodeRecord {
     /// Id of the cluster; empty until the founder has made it.
     #[serde(default)]
     pub cluster: String,
-    /// Whether the state came from elsewhere (a join) or was begun here.
+    /// Whether the node joined an existing cluster rather than founding one.
     #[serde(default)]
     pub joined: bool,
-    /// How often the data directory was opened. The cluster remembers the highest count it was told:
-    /// a directory with a lower one is an old copy, one with the same is a clone.
+    /// Number of times the data directory has been opened. The cluster records the highest epoch it
+    /// has seen: a directory with a lower one is an old copy, and one with the same is a clone.
     #[serde(default)]
     pub epoch: u64,
-    /// Set by a restore or a recovery: all other members are gone for good.
+    /// Set by a restore or recovery: all other members are permanently gone.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub alone: bool,
-    /// Other members and their addresses, as the node knew them last: whom to ask while there is no state, or when
-    /// it is damaged.
+    /// The last known addresses of the other members, for use while the store is empty or corrupt.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub members: BTreeMap<u64, String>,
 }
@@ -50,7 +48,7 @@ impl NodeRecord {
     /// Reads the record of a data directory, if there is one.
     ///
     /// # Errors
-    /// A file that cannot be read, or is damaged.
+    /// Fails if the file is unreadable or corrupt.
     pub fn load(data: &Path) -> anyhow::Result<Option<Self>> {
         let path = Self::path(data);
         let Some(bytes) = read_private(&path)? else { return Ok(None) };
@@ -70,20 +68,20 @@ impl NodeRecord {
         }
     }
 
-    /// Writes the record; on disk when this returns.
+    /// Writes the record durably.
     ///
     /// # Errors
-    /// It cannot be written.
+    /// Fails if it cannot be written.
     pub fn save(&self, data: &Path) -> anyhow::Result<()> {
         let text = serde_json::to_vec_pretty(self).expect("a record is plain data");
         write_private(&Self::path(data), &text)?;
         Ok(())
     }
 
-    /// The record with one start more, on disk.
+    /// Increments the epoch and saves the record.
     ///
     /// # Errors
-    /// It cannot be written.
+    /// Fails if it cannot be written.
     pub fn started(mut self, data: &Path) -> anyhow::Result<Self> {
         self.epoch += 1;
         self.save(data)?;
@@ -91,7 +89,7 @@ impl NodeRecord {
     }
 }
 
-/// The record of a data directory, if it can be read.
+/// Returns the record of a data directory, or `None` if it is missing or unreadable.
 pub(crate) fn read_damaged(data: &Path) -> Option<NodeRecord> {
     serde_json::from_slice(&read_private(&NodeRecord::path(data)).ok()??).ok()
 }

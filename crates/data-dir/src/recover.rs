@@ -1,4 +1,4 @@
-//! After the loss of a quorum: what this node's disk knows, and how it goes on alone.
+//! Recovery from a lost quorum: inspects this node's state and makes it the only member.
 
 use std::{
     fs, io,
@@ -12,7 +12,7 @@ use smr_store::{Member, OpenError};
 
 use crate::{NodeRecord, backup::refuse_a_running_node, damage::repair_advice, store_dir};
 
-/// What the disk of a stopped node knows.
+/// The cluster state on the disk of a stopped node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LocalCopy {
     /// Id of the node.
@@ -21,7 +21,7 @@ pub struct LocalCopy {
     pub name: String,
     /// Id of its cluster.
     pub cluster: String,
-    /// How often it was started.
+    /// Number of times it has been started.
     pub epoch: u64,
     /// Newest term it took part in.
     pub term: u64,
@@ -31,13 +31,13 @@ pub struct LocalCopy {
     pub last_log_index: u64,
     /// Last entry it knows to be committed.
     pub committed_index: u64,
-    /// Ids of members with a vote, itself included if it has one.
+    /// IDs of the voters, including this node if it is one.
     pub voters: Vec<u64>,
     /// All members as of its last log entry.
     pub members: Vec<MemberAddress>,
 }
 
-/// A member and where other nodes reach it.
+/// A member and its peer address.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct MemberAddress {
     /// Its id.
@@ -46,10 +46,10 @@ pub struct MemberAddress {
     pub address: String,
 }
 
-/// Reads what the disk of the stopped node of `config` knows. Changes nothing.
+/// Reads the cluster state of the stopped node of `config`, without modifying it.
 ///
 /// # Errors
-/// A node that runs; a directory without a member; damaged files.
+/// Fails if the node is running, the directory holds no member, or files are corrupt.
 pub fn survey(config: &Config) -> anyhow::Result<LocalCopy> {
     let data = &config.data.dir;
     let store = store_dir(config);
@@ -80,11 +80,11 @@ pub fn survey(config: &Config) -> anyhow::Result<LocalCopy> {
     })
 }
 
-/// Makes the stopped node of `config` the only member of its cluster; the others are removed when it
-/// starts. What it had in log and snapshots is kept beside it, in the directory that is returned.
+/// Makes the stopped node of `config` the only member of its cluster; the others are removed when
+/// it starts. Returns the directory with a copy of its previous log and snapshots.
 ///
 /// # Errors
-/// Those of [`survey`]; a disk without room. The node is as it was then.
+/// Fails like [`survey`], or if the disk is full. The node is unchanged in that case.
 pub fn recover(config: &Config) -> anyhow::Result<PathBuf> {
     let data = &config.data.dir;
     let local = survey(config)?;
@@ -106,7 +106,7 @@ pub fn recover(config: &Config) -> anyhow::Result<PathBuf> {
     Ok(kept)
 }
 
-/// Everything the applied state can be made of again.
+/// Copies everything needed to rebuild the applied state.
 fn keep(store: &Path, to: &Path) -> io::Result<()> {
     smr_pki::ensure_private_dir(to).map_err(io::Error::other)?;
     fs::copy(store.join("format"), to.join("format"))?;

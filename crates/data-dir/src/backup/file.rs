@@ -1,13 +1,12 @@
-//! The file of a backup: what the store wrote, a note on whose it is, and the proof that nothing was
-//! changed.
+//! The backup file format: the store backup, a note about its origin, and a proof of authenticity.
 //!
 //! ```text
 //! store backup (gzip) | note (JSON) | length of the note (4, big endian)
 //!                     | SHA-256 of all before (32) | proof (64) | "smrbak2\n" (8)
 //! ```
 //!
-//! The proof is an HMAC of the hash with the cluster's data key. That key may be in the note, sealed under
-//! a passphrase. Files of the first format are a store backup and nothing else.
+//! The proof is an HMAC of the hash under the cluster's data key. The note may contain that key,
+//! encrypted with a passphrase. Format 1 files consist of the store backup only.
 
 use std::{
     fs::File,
@@ -22,15 +21,15 @@ use smr_pki::{DataKey, KeyLock, LockedKey, SecretString};
 
 const MAGIC: &[u8; 8] = b"smrbak2\n";
 const PROOF_LEN: usize = 64;
-/// Hash, proof and magic.
+/// Size of the trailer: hash, proof and magic.
 const TAIL: u64 = (SHA256_OUTPUT_LEN + PROOF_LEN + MAGIC.len()) as u64;
-/// A note is a few hundred bytes; whatever says more is not one.
+/// Maximum size of a note. Real ones are a few hundred bytes.
 const MAX_NOTE: u32 = 64 << 10;
 const PIECE: usize = 64 << 10;
-/// What the fingerprint is of.
+/// The fingerprint label of the proof.
 const PROOF: &str = "backup 2";
 
-/// Whose backup it is.
+/// The origin of a backup.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Note {
@@ -40,9 +39,9 @@ pub(crate) struct Note {
     pub(crate) node: u64,
     /// Its name.
     pub(crate) name: String,
-    /// How often that node had been started.
+    /// That node's epoch, the number of times it had been started.
     pub(crate) epoch: u64,
-    /// The data key, unless no passphrase was given.
+    /// The encrypted data key, if a passphrase was given.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) key: Option<LockedKey>,
 }
@@ -52,36 +51,36 @@ impl Note {
         format!("backup of {}", self.cluster)
     }
 
-    /// Puts the data key into the note.
+    /// Encrypts the data key into the note.
     pub(crate) fn seal(&mut self, lock: &KeyLock, key: &DataKey) -> anyhow::Result<()> {
         self.key = Some(lock.seal(key, &self.place())?);
         Ok(())
     }
 
-    /// The data key in the note; `None` when it was made without a passphrase.
+    /// Decrypts the data key. Returns `None` if the backup was made without a passphrase.
     pub(crate) fn open(&self, passphrase: &SecretString) -> anyhow::Result<Option<DataKey>> {
         let Some(locked) = &self.key else { return Ok(None) };
         Ok(Some(locked.open(passphrase, &self.place())?))
     }
 }
 
-/// A file that is complete and undamaged; whether it is authentic only the data key can say.
+/// A file that is complete and passes its checksum. Authenticating it requires the data key.
 #[derive(Debug)]
 pub(crate) struct Complete {
-    /// `None` for a file of the first format.
+    /// `None` for a format 1 file.
     pub(crate) note: Option<Note>,
     hash: Vec<u8>,
     proof: Vec<u8>,
 }
 
 impl Complete {
-    /// Whether the file was written by somebody with this data key, and not changed since.
+    /// Returns whether the file was written with this data key and has not been modified.
     pub(crate) fn is_proved_by(&self, key: &DataKey) -> bool {
         self.note.is_some() && key.fingerprint(PROOF, &self.hash).as_bytes() == self.proof
     }
 }
 
-/// Makes a backup file of the store backup `path`, which it changes. Blocking.
+/// Appends the note and the trailer to the store backup at `path`. Blocks.
 pub(crate) fn finish(path: &Path, note: &Note, key: &DataKey) -> anyhow::Result<()> {
     let failed = || format!("cannot complete `{}`", path.display());
     let mut file = File::options().read(true).append(true).open(path).with_context(failed)?;
@@ -99,14 +98,15 @@ pub(crate) fn finish(path: &Path, note: &Note, key: &DataKey) -> anyhow::Result<
     file.write_all(&end).and_then(|()| file.sync_all()).with_context(failed)
 }
 
-/// The note of a file, unchecked: to know what to ask the user for. `None` for the first format.
+/// Reads the note without verifying it, to find out what to ask the user for. Returns `None` for
+/// format 1.
 pub(crate) fn glance(path: &Path) -> anyhow::Result<Option<Note>> {
     let mut file = open(path)?;
     let length = file.metadata()?.len();
     Ok(ending(&mut file, length)?.map(|(note, _)| note))
 }
 
-/// Reads all of `path` once and hands it to `copy`; what is told afterwards is true of the copy. Blocking.
+/// Reads `path` once and writes it to `copy`, so that the result also holds for the copy. Blocks.
 pub(crate) fn read(path: &Path, copy: &mut impl Write) -> anyhow::Result<Complete> {
     let failed = || format!("cannot read or copy `{}`", path.display());
     let mut file = open(path)?;
@@ -134,8 +134,8 @@ fn open(path: &Path) -> anyhow::Result<File> {
     File::open(path).with_context(|| format!("cannot open `{}`", path.display()))
 }
 
-/// The note, and how much of the file the hash is of. `None` when the file does not end like one of
-/// this format.
+/// Returns the note and the length of the hashed part, or `None` if the file has no trailer of this
+/// format.
 fn ending(file: &mut File, length: u64) -> anyhow::Result<Option<(Note, u64)>> {
     let damaged = "it is damaged: it does not say whose it is; use another copy";
     let mut magic = [0; MAGIC.len()];
@@ -160,17 +160,18 @@ fn ending(file: &mut File, length: u64) -> anyhow::Result<Option<(Note, u64)>> {
     Ok(Some((serde_json::from_slice(&text).context(damaged)?, hashed)))
 }
 
-/// Whether nothing comes after the store backup: else the end of a newer file is missing or damaged.
+/// Returns whether the file ends with the store backup. Trailing data indicates a newer format with
+/// a truncated or corrupt trailer.
 fn ends_with_the_store(path: &Path) -> anyhow::Result<bool> {
     let mut stream = flate2::bufread::GzDecoder::new(BufReader::new(open(path)?));
-    // What does not unzip is told better by the store, which looks at all of it.
+    // Leave gzip errors to the store's verification, which reports them better.
     if io::copy(&mut stream, &mut io::sink()).is_err() {
         return Ok(true);
     }
     Ok(stream.into_inner().fill_buf()?.is_empty())
 }
 
-/// Hands exactly `length` bytes on, in pieces.
+/// Copies and hashes exactly `length` bytes.
 fn pass(from: &mut impl Read, length: u64, hash: &mut Hash, to: &mut impl Write) -> io::Result<()> {
     let mut piece = vec![0; PIECE];
     let mut left = length;
@@ -206,7 +207,7 @@ pub(super) mod tests {
         Note { cluster: "c".into(), node: 3, name: "n3".into(), epoch: 7, key: None }
     }
 
-    /// Anything zipped is a store backup to this module.
+    /// Writes a fake store backup; this module accepts any gzip stream.
     fn zipped(dir: &Path) -> PathBuf {
         let path = dir.join("b");
         let mut stream = flate2::write::GzEncoder::new(
@@ -234,7 +235,7 @@ pub(super) mod tests {
         let found = |bytes: &[u8]| {
             std::fs::write(&path, bytes).unwrap();
             let read = read(&path, &mut io::sink());
-            // A file of the first format is what the store alone can judge.
+            // Only the store can verify a format 1 file.
             !read.is_ok_and(|it| it.is_proved_by(&key))
         };
         for at in 0..good.len() {
@@ -270,7 +271,7 @@ pub(super) mod tests {
         note.seal(&KeyLock::new(&phrase(), CHEAP).unwrap(), &key).unwrap();
         let opened = note.open(&phrase()).unwrap().unwrap();
         assert_eq!(opened.fingerprint("a", b"b"), key.fingerprint("a", b"b"));
-        // A note of another cluster does not take it over.
+        // The key cannot be decrypted from a note that names another cluster.
         note.cluster = "d".into();
         assert!(note.open(&phrase()).is_err());
     }

@@ -1,4 +1,4 @@
-//! A backup becomes the state of a stopped node, here or on another machine.
+//! Restores a backup on a stopped node, on the same or another host.
 
 use std::{
     fs::{self, File, OpenOptions},
@@ -20,26 +20,26 @@ use crate::{
     store_dir,
 };
 
-/// How a backup is restored.
+/// Options for a restore.
 #[derive(Debug, Default)]
 pub struct Restore<'a> {
     /// Passphrase the backup was made with.
     pub passphrase: Option<&'a SecretString>,
-    /// Name of the node from now on; what it was called before, or the configured one, unless given.
+    /// New name of the node. Defaults to its previous name, or else the configured one.
     pub name: Option<String>,
-    /// Whether state that is there is put aside.
+    /// Whether to move existing state aside.
     pub replace: bool,
-    /// Whether a file of the first format, which proves nothing, is taken.
+    /// Whether to accept a format 1 file, which cannot be authenticated.
     pub unproved: bool,
 }
 
-/// Makes the state of the stopped node of `config` that of the backup `path`. At its next start the node is
-/// the only member of the cluster; all other members that the backup knows are removed then. What is
-/// there already stays beside the new state, with the time in its name.
+/// Restores the backup at `path` on the stopped node of `config`. On its next start the node
+/// becomes the only member, and all other members in the backup are removed. Existing state is kept
+/// under a timestamped name.
 ///
 /// # Errors
-/// A backup that is damaged, was changed, or cannot be proved to be authentic; a node that runs; state
-/// that is there without [`Restore::replace`]. Nothing is changed then.
+/// Fails without changing anything if the backup is corrupt, modified or cannot be authenticated,
+/// if the node is running, or if state exists and [`Restore::replace`] is not set.
 pub fn restore_backup(
     path: &Path,
     config: &Config,
@@ -59,11 +59,11 @@ pub fn restore_backup(
     file::read(path, &mut io::sink())?;
     ensure_private_dir(data)?;
     let scratch = Scratch::new(data)?;
-    // From here on only the copy is looked at: the file may be in a place where others write.
+    // Use only the copy from here on, because others may be able to modify the original.
     let complete = file::read(path, &mut scratch.copy()?)?;
     let key = prove(&complete, Some(data), how.passphrase)?;
     refuse_what_nobody_vouches_for(&complete, key.as_ref(), how, config)?;
-    // A damaged record is one of the reasons to restore.
+    // Tolerate a corrupt record, which may be the reason for the restore.
     let before = record::read_damaged(data);
     let record = record(&complete, before.as_ref(), config, how);
     let new_store = scratch.dir.join("store");
@@ -75,7 +75,7 @@ pub fn restore_backup(
         if let Some(key) = &key
             && !is_that_of(key, config)?
         {
-            // Node key and certificates there are of another cluster.
+            // The existing node key and certificates belong to another cluster.
             swap.put_aside(&pki)?;
             ensure_private_dir(&pki)?;
             swap.made(&pki);
@@ -86,7 +86,7 @@ pub fn restore_backup(
         fs::rename(&new_store, &store)
             .with_context(|| format!("cannot move the state to `{}`", store.display()))?;
         swap.made(&store);
-        // Last: a node without it never takes others for gone.
+        // Write the record last: without it, a node never treats the other members as gone.
         record.save(data)
     })();
     if let Err(error) = swapped {
@@ -131,14 +131,14 @@ fn refuse_what_nobody_vouches_for(
     )
 }
 
-/// Whether the data key at hand is this one.
+/// Returns whether `key` is the node's current data key.
 fn is_that_of(key: &DataKey, config: &Config) -> anyhow::Result<bool> {
     let print = |key: &DataKey| key.fingerprint("same", b"");
     Ok(DataKey::load(&data_key_path(config))?.is_some_and(|here| print(&here) == print(key)))
 }
 
-/// Who the node is from now on. It keeps its id when it was a member of that cluster, and takes that of the
-/// node the backup was made on else: that node's replicas then have a home.
+/// Builds the restored node's record. A member of the same cluster keeps its ID. Any other node
+/// takes the ID of the node that made the backup, so that it inherits that node's replicas.
 fn record(
     complete: &file::Complete,
     before: Option<&NodeRecord>,
@@ -164,7 +164,7 @@ fn record(
     }
 }
 
-/// Where a restore works until everything is known to be good.
+/// The staging directory of a restore, removed on drop.
 struct Scratch {
     dir: PathBuf,
 }
@@ -197,7 +197,7 @@ impl Drop for Scratch {
     }
 }
 
-/// What was moved and made so far, to be undone in reverse.
+/// An undo log of moved and created paths.
 struct Swap {
     suffix: String,
     steps: Vec<Step>,
@@ -213,7 +213,7 @@ impl Swap {
         Self { suffix: format!("until-{}", Timestamp::now().as_second()), steps: Vec::new() }
     }
 
-    /// Moves what is at `path`, if anything is, to a name with the time in it.
+    /// Renames `path`, if it exists, to a timestamped name.
     fn put_aside(&mut self, path: &Path) -> anyhow::Result<()> {
         let name = path.file_name().unwrap_or_default().to_string_lossy();
         let to = path.with_file_name(format!("{name}.{}", self.suffix));
@@ -232,7 +232,7 @@ impl Swap {
         self.steps.push(Step::Made(path.to_owned()));
     }
 
-    /// Brings back what was there; as much of it as possible.
+    /// Rolls back all steps, on a best-effort basis.
     fn undo(self) {
         for step in self.steps.into_iter().rev() {
             let _ = match step {

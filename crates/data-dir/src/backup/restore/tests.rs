@@ -1,4 +1,4 @@
-//! Backups come back on fresh, foreign and former members' directories.
+//! Restores into an empty directory, another cluster's directory and a former member's.
 
 use smr_pki::KeyLock;
 use smr_store::{Options, Store};
@@ -24,7 +24,7 @@ fn key() -> DataKey {
     DataKey::from_bytes(&[7; 32])
 }
 
-/// What the store writes, of a store with `/a = b`.
+/// Creates a store backup that contains `/a = b`.
 async fn store_backup(dir: &Path) -> PathBuf {
     let store = Store::open(Options::new(dir.join("origin"))).await.unwrap();
     store.put("/a", "b").await.unwrap();
@@ -44,7 +44,7 @@ async fn backup(dir: &Path, sealed: bool) -> PathBuf {
     path
 }
 
-/// Names in a directory, sorted; times in names are left out.
+/// Returns the sorted names in a directory, without timestamps.
 fn names(dir: &Path) -> Vec<String> {
     let Ok(entries) = fs::read_dir(dir) else { return Vec::new() };
     let name = |entry: io::Result<fs::DirEntry>| {
@@ -148,7 +148,7 @@ async fn without_a_passphrase_only_the_data_key_proves_the_file() {
     assert!(verify_backup(&path, Some(&config.data.dir), None).unwrap().authentic);
     assert!(restore_backup(&path, &config, &Restore::default()).unwrap().authentic);
 
-    // The same key and cluster, another content: somebody changed it.
+    // The same key and cluster with different content: a tampered file.
     let bytes = fs::read(&path).unwrap();
     let other = dir.path().join("forged");
     fs::write(&other, &bytes[..bytes.len() - 200]).unwrap();
