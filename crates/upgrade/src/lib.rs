@@ -1,15 +1,17 @@
-//! Another program for this node: taken, tried, put in the place of the running one, and run by the
-//! same process. Containers do not notice.
+//! In-place upgrade of a running node's binary, with automatic rollback. Containers are unaffected.
 //!
-//! The new program is on [`Trial`] until somebody confirms it. Whatever happens before that - it does
-//! not start, it hangs, it ends, nobody confirms it - leads back to the former one.
+//! The new binary is on [`Trial`] until a client confirms it. If it fails to start, hangs, exits or
+//! is not confirmed in time, the previous binary is restored.
 //!
 //! # How it works
 //!
-//! **Another program**: a node takes a file over its API, has it say its version, exchanges it with its own by a rename and
-//! goes on with it by `exec`, as the same process. `Trial` begins before anything else in `main`, so that an error, a hang, or nobody's confirmation ends
-//! in the former program again; a mark in the data directory does the same after a kill. `smrctl upgrade` is the client of this that goes from node to node
-//! (`smr-ctl`, `upgrade.rs`): `upgrade/gate.rs` compares what it sees with what it saw before, and says when the next node may follow.
+//! The node receives a file through its API, runs it to read its version, renames it over its own
+//! binary and `exec`s it in the same process. `Trial` starts first in `main`, so that any later
+//! failure rolls back; a marker file in the data directory does the same after a kill.
+//!
+//! `smrctl upgrade` drives this node by node (`smr-ctl`, `upgrade.rs`). Its `upgrade/gate.rs`
+//! compares the cluster's state with that before the upgrade and decides when the next node may
+//! follow.
 
 mod place;
 mod program;

@@ -1,4 +1,4 @@
-//! The files: the running program, the new one and the former one beside it.
+//! File operations on the running binary and the new and previous ones next to it.
 
 use std::{
     ffi::{OsStr, OsString},
@@ -13,10 +13,10 @@ use std::{
 use ring::digest::{Context, SHA256};
 use rustix::fs::{Access, access};
 
-/// How long a program may take to say its version.
+/// Timeout for a binary to print its version.
 const PATIENCE: Duration = Duration::from_secs(10);
 
-/// Where the running program is, or was before another one took its place.
+/// Returns the path of the running binary, even if the file has since been replaced.
 pub(crate) fn own() -> io::Result<PathBuf> {
     let path = std::env::current_exe()?;
     Ok(match path.as_os_str().as_bytes().strip_suffix(b" (deleted)") {
@@ -25,14 +25,14 @@ pub(crate) fn own() -> io::Result<PathBuf> {
     })
 }
 
-/// The path with this after its name.
+/// Returns `path` with `ending` appended to its file name.
 pub(crate) fn beside(path: &Path, ending: &str) -> PathBuf {
     let mut name: OsString = path.file_name().unwrap_or_default().to_owned();
     name.push(ending);
     path.with_file_name(name)
 }
 
-/// Why the program in this place cannot be exchanged by the node.
+/// Returns the reason the node cannot replace the binary at this path, if any.
 pub(crate) fn refused(place: &Path) -> Option<String> {
     let shown = place.display();
     if place.starts_with("/nix/store") {
@@ -49,7 +49,7 @@ pub(crate) fn refused(place: &Path) -> Option<String> {
     ))
 }
 
-/// Bytes as hexadecimal digits.
+/// Encodes bytes as hex.
 pub(crate) fn hex(bytes: &[u8]) -> String {
     use std::fmt::Write as _;
     bytes.iter().fold(String::new(), |mut text, byte| {
@@ -58,7 +58,7 @@ pub(crate) fn hex(bytes: &[u8]) -> String {
     })
 }
 
-/// The SHA-256 of a file.
+/// Returns the SHA-256 of a file.
 pub(crate) fn sha256_of(path: &Path) -> io::Result<String> {
     let mut file = File::open(path)?;
     let (mut digest, mut buffer) = (Context::new(&SHA256), vec![0; 1 << 16]);
@@ -70,8 +70,8 @@ pub(crate) fn sha256_of(path: &Path) -> io::Result<String> {
     }
 }
 
-/// Whether the first bytes of a file are those of a program for the same kind of machine as `own`: an
-/// ELF file of the same class, byte order and machine.
+/// Checks that `head` is an ELF header with the same class, byte order and machine as the binary
+/// `own`.
 pub(crate) fn check_machine(head: &[u8; 20], own: &Path) -> Result<(), String> {
     if !head.starts_with(b"\x7fELF") {
         return Err("it is no Linux program".to_owned());
@@ -88,12 +88,12 @@ pub(crate) fn check_machine(head: &[u8; 20], own: &Path) -> Result<(), String> {
     Err(format!("it is for another kind of machine than this one, {}", std::env::consts::ARCH))
 }
 
-/// Gives a file the permissions of another one.
+/// Copies the permissions of `other` to `file`.
 pub(crate) fn like(file: &Path, other: &Path) -> io::Result<()> {
     fs::set_permissions(file, fs::metadata(other)?.permissions())
 }
 
-/// What a program says of its version: that it can be run here at all, and is smr.
+/// Runs a binary to read its version, which shows that it is smr and works on this host.
 pub(crate) async fn version(program: &Path) -> Result<String, String> {
     let mut command = tokio::process::Command::new(program);
     command.args(["version", "--client"]).env_clear().stdin(Stdio::null()).kill_on_drop(true);
@@ -101,7 +101,7 @@ pub(crate) async fn version(program: &Path) -> Result<String, String> {
     let output = loop {
         match tokio::time::timeout(PATIENCE, command.output()).await {
             Err(_) => return Err("`version --client` does not end".to_owned()),
-            // Another thread was starting a process while the file was open for writing.
+            // Another thread forked while the file was open for writing; retry.
             Ok(Err(error)) if error.kind() == io::ErrorKind::ExecutableFileBusy && tries < 20 => {
                 tries += 1;
                 tokio::time::sleep(Duration::from_millis(50)).await;
@@ -121,9 +121,9 @@ pub(crate) async fn version(program: &Path) -> Result<String, String> {
     }
 }
 
-/// Puts `new` into the place, in one step; what was there is kept as `former`.
+/// Atomically replaces `place` with `new` and keeps the previous file as `former`.
 pub(crate) fn exchange(new: &Path, place: &Path, former: &Path) -> io::Result<()> {
-    // The place is never empty, not even for a moment.
+    // Link instead of renaming, so that `place` exists at all times.
     match fs::remove_file(former) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
         _ => {}
@@ -133,13 +133,13 @@ pub(crate) fn exchange(new: &Path, place: &Path, former: &Path) -> io::Result<()
     sync_dir(place)
 }
 
-/// Puts `former` back into the place.
+/// Restores `former` to `place`.
 pub(crate) fn take_back(place: &Path, former: &Path) -> io::Result<()> {
     fs::rename(former, place)?;
     sync_dir(place)
 }
 
-/// A power cut does not undo what was renamed.
+/// Syncs the directory, so that a rename survives a power loss.
 fn sync_dir(place: &Path) -> io::Result<()> {
     File::open(place.parent().unwrap_or(Path::new("/")))?.sync_all()
 }

@@ -1,4 +1,4 @@
-//! The program of this node, and how it gets another one.
+//! This node's binary and its replacement.
 
 use std::{
     path::{Path, PathBuf},
@@ -22,24 +22,24 @@ use crate::{
     trial::{self, Mark, Trial},
 };
 
-/// Largest program.
+/// Maximum size of a binary.
 const MOST_BYTES: u64 = 512 << 20;
-/// Seconds a program is on trial when nobody says how long.
+/// Default length of a trial in seconds.
 const CONFIRM: u64 = 120;
 
-/// The program of this node.
+/// This node's binary.
 pub struct Program {
     place: PathBuf,
     data: PathBuf,
     sha256: OnceCell<String>,
     restart: watch::Sender<bool>,
-    /// Held while a program is being taken.
+    /// Held while a new binary is being received and installed.
     taking: AsyncMutex<()>,
-    /// What became of the last one.
+    /// The reason the last upgrade was rolled back, if it was.
     undone: Mutex<Option<String>>,
 }
 
-/// What a request is refused with.
+/// Builds the error for a rejected request.
 fn refused(code: Code, message: impl Into<String>) -> ApiError {
     ApiError::new(code, message)
 }
@@ -49,8 +49,8 @@ fn internal(what: &str, error: impl std::fmt::Display) -> ApiError {
 }
 
 impl Program {
-    /// The running program, for a node whose data are there. A program that was on trial when the node
-    /// ended is taken back, and this process goes on with the former one.
+    /// Locates the running binary of the node with data directory `data`. If the node died during a
+    /// trial, rolls back and `exec`s the previous binary.
     pub fn find(data: &Path) -> anyhow::Result<Arc<Self>> {
         let (restart, _) = watch::channel(false);
         let undone = match (Mark::load(data)?, Trial::current()) {
@@ -85,24 +85,23 @@ impl Program {
         }))
     }
 
-    /// Waits until the node is to go on with another program, which is in the place of this one.
+    /// Waits until the binary has been replaced and the node must re-execute.
     pub async fn replaced(&self) {
-        // It cannot fail: this holds the other end.
+        // Cannot fail, because `self` holds the sender.
         let _ = self.restart.subscribe().wait_for(|restart| *restart).await;
     }
 
-    /// Whether the node is to go on with another program.
+    /// Returns whether the binary has been replaced and the node must re-execute.
     pub fn is_replaced(&self) -> bool {
         *self.restart.borrow()
     }
 
-    /// What became of the program the node was given last, if it went back from it.
+    /// Returns the reason the last upgrade was rolled back, if it was.
     pub fn undone(&self) -> Option<String> {
         self.undone.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// Goes on with the program in the place of this one, in the same process; returns only when that
-    /// fails.
+    /// `exec`s the binary now installed at this one's path. Returns only on failure.
     pub fn run_again(&self) -> anyhow::Error {
         let mark = Mark::load(&self.data).ok().flatten().filter(|mark| mark.undone.is_none());
         let mark = mark.map(|_| Mark::path(&self.data));
@@ -110,10 +109,10 @@ impl Program {
         anyhow::Error::new(error).context(format!("cannot run `{}`", self.place.display()))
     }
 
-    /// Which program this is.
+    /// Returns information about the running binary.
     pub async fn info(&self, node: &str) -> Result<ProgramInfo, ApiError> {
         let sha256 = self.sha256.get_or_try_init(|| async {
-            // What runs, not what is in its place now.
+            // Hash the running binary, not the file now at its path.
             let read = || place::sha256_of(Path::new("/proc/self/exe"));
             let read = tokio::task::spawn_blocking(read).await;
             read.map_err(std::io::Error::other)
@@ -140,7 +139,8 @@ impl Program {
         })
     }
 
-    /// Takes another program, tries it, puts it in the place of the running one and asks for a restart.
+    /// Receives a new binary, verifies it, installs it in place of the running one and requests a
+    /// restart.
     pub async fn exchange(
         &self,
         node: &str,
@@ -188,7 +188,7 @@ impl Program {
         Ok(ProgramInfo { version, sha256, former, undone: None, ..running })
     }
 
-    /// Writes the file, checks it and has it tell its version.
+    /// Writes the file, verifies it and returns the version it reports.
     async fn take(
         &self,
         new: &Path,
@@ -211,7 +211,7 @@ impl Program {
         }
         file.flush().await.map_err(failed)?;
         file.sync_all().await.map_err(failed)?;
-        // Closed: a file that is written cannot be run.
+        // Close the file: it cannot be executed while open for writing.
         drop(file.into_std().await);
         if !place::hex(digest.finish().as_ref()).eq_ignore_ascii_case(&query.sha256) {
             let message = format!("what arrived, {length} bytes, has another SHA-256");
@@ -233,7 +233,7 @@ impl Program {
         place::version(new).await.map_err(not_ours)
     }
 
-    /// Puts the file into the place of the running program.
+    /// Records the trial and installs the file in place of the running binary.
     fn put(
         &self,
         new: &Path,
@@ -261,7 +261,7 @@ impl Program {
         Ok(version)
     }
 
-    /// Keeps the program on trial, or goes back to the former one.
+    /// Ends the trial: confirms the new binary or rolls back to the previous one.
     pub async fn end(&self, node: &str, end: TrialEnd) -> Result<ProgramInfo, ApiError> {
         let Some(trial) = Trial::current().filter(|trial| trial.is_running()) else {
             let message = "no program is on trial on this node";
@@ -282,7 +282,7 @@ impl Program {
     }
 }
 
-/// How long a node that goes back may take to stop in order.
+/// Grace period for a node to stop during a rollback.
 pub(crate) const STOP: Duration = Duration::from_secs(20);
 
 #[cfg(test)]

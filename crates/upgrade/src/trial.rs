@@ -1,4 +1,4 @@
-//! The time between a new program and its confirmation.
+//! The trial period between starting a new binary and confirming it.
 
 use std::{
     ffi::OsString,
@@ -17,29 +17,30 @@ use tokio::sync::watch;
 
 use crate::{place, program::STOP};
 
-/// Name of the mark in the data directory.
+/// Name of the marker file in the data directory.
 const FILE: &str = "upgrade.json";
-/// Tells a process that its program is on trial: its own id, and where the mark is.
+/// Environment variable that puts a process on trial. It holds the process ID and the marker's
+/// path.
 const VARIABLE: &str = "SMR_TRIAL";
 
 static TRIAL: OnceLock<Trial> = OnceLock::new();
 
-/// What is remembered of a program on trial, outside the process.
+/// The marker file: the persistent state of a trial.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Mark {
-    /// Where it is.
+    /// Path of the new binary.
     pub(crate) program: PathBuf,
-    /// Where the former one is kept.
+    /// Path at which the previous binary is kept.
     pub(crate) former: PathBuf,
-    /// Its SHA-256.
+    /// SHA-256 of the new binary.
     pub(crate) sha256: String,
-    /// The former version.
+    /// The previous version.
     pub(crate) from: String,
-    /// Its version.
+    /// The new version.
     pub(crate) to: String,
-    /// Seconds until it has to be confirmed.
+    /// Seconds within which it must be confirmed.
     pub(crate) confirm: u64,
-    /// Why it was taken back; told once by the former one.
+    /// The reason for a rollback, which the previous binary reports once.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) undone: Option<String>,
 }
@@ -72,7 +73,7 @@ impl Mark {
         remove(&Self::path(data))
     }
 
-    /// Puts the former program back and notes why; gives where it is.
+    /// Restores the previous binary, records the reason and returns the binary's path.
     pub(crate) fn take_back(self, data: &Path, why: String) -> anyhow::Result<PathBuf> {
         self.undo(&Self::path(data), why)
     }
@@ -103,24 +104,24 @@ enum State {
     Undone,
 }
 
-/// The trial of the program that runs. It ends well only when it is confirmed.
+/// The trial of the running binary. It succeeds only if it is confirmed.
 #[derive(Debug)]
 pub struct Trial {
     path: PathBuf,
     mark: Mark,
     state: Mutex<State>,
     changed: Condvar,
-    /// Restarts the node in order, once there is one.
+    /// Triggers a graceful restart; set once the node is running.
     restart: OnceLock<watch::Sender<bool>>,
 }
 
 impl Trial {
-    /// Begins the trial of this program, if it is on trial. To be called first of all, so that whatever
-    /// goes wrong later leads back.
+    /// Starts the trial if this binary is on one. Call it first in `main`, so that any later
+    /// failure rolls back.
     pub fn begin() -> Option<&'static Self> {
         let value = std::env::var_os(VARIABLE)?.into_string().ok()?;
         let (pid, path) = value.split_once(':')?;
-        // A child of the process that is on trial is not.
+        // A child process inherits the variable but is not on trial.
         if pid != std::process::id().to_string() {
             return None;
         }
@@ -141,13 +142,13 @@ impl Trial {
         Some(trial)
     }
 
-    /// The trial this process is on, or was.
+    /// Returns this process's trial, whether running or finished.
     pub(crate) fn current() -> Option<&'static Self> {
         TRIAL.get()
     }
 
-    /// To be called when the program ends, with whether it was told to. A program that ends by itself
-    /// before it was confirmed is taken back, and this process goes on with the former one.
+    /// Handles the end of the program; `was_told` is whether it was asked to stop. If it exits on
+    /// its own before confirmation, rolls back and `exec`s the previous binary.
     pub fn ended(&self, was_told: bool) {
         if was_told || !self.is_running() {
             return;
@@ -161,7 +162,7 @@ impl Trial {
         tracing::error!(%error, "cannot run the former program");
     }
 
-    /// The version before.
+    /// Returns the previous version.
     pub(crate) fn former(&self) -> &str {
         &self.mark.from
     }
@@ -170,12 +171,12 @@ impl Trial {
         *self.state.lock().unwrap_or_else(PoisonError::into_inner) == State::Running
     }
 
-    /// From now on the node can be stopped in order.
+    /// Registers the channel for restarting the node gracefully.
     pub(crate) fn serve(&self, restart: watch::Sender<bool>) {
         let _ = self.restart.set(restart);
     }
 
-    /// The program stays.
+    /// Confirms the new binary.
     pub(crate) fn confirm(&self) -> anyhow::Result<()> {
         let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
         anyhow::ensure!(*state == State::Running, "the node is going back already");
@@ -185,7 +186,7 @@ impl Trial {
         Ok(())
     }
 
-    /// Puts the former program back into its place; it runs from the next restart on.
+    /// Restores the previous binary, which runs from the next restart on.
     pub(crate) fn undo(&self, why: String) -> anyhow::Result<()> {
         let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
         anyhow::ensure!(*state == State::Running, "the trial is over");
@@ -195,7 +196,8 @@ impl Trial {
         Ok(())
     }
 
-    /// Goes back when nobody confirms in time, and when a node that goes back does not stop.
+    /// Rolls back if the trial is not confirmed in time, and forces the restart if the node does
+    /// not stop for a rollback.
     fn watch(&self, limit: Duration) {
         let state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
         let waited =
@@ -214,7 +216,7 @@ impl Trial {
         }
         if let Some(restart) = self.restart.get() {
             restart.send_replace(true);
-            // The process goes on with another program meanwhile, which ends this thread.
+            // Normally the process calls `exec` during this sleep, which ends this thread.
             std::thread::sleep(STOP);
             tracing::error!("the node did not stop in time");
         }
@@ -223,8 +225,7 @@ impl Trial {
     }
 }
 
-/// Runs a program in this process instead of the present one, with the same arguments; returns only when
-/// that fails. With a mark it is on trial.
+/// `exec`s `program` with the same arguments, on trial if `mark` is given. Returns only on failure.
 pub(crate) fn run_instead(program: &Path, mark: Option<&Path>) -> io::Error {
     let mut arguments = std::env::args_os();
     let name = arguments.next().unwrap_or_else(|| "smr".into());
@@ -238,7 +239,7 @@ pub(crate) fn run_instead(program: &Path, mark: Option<&Path>) -> io::Error {
     command.exec()
 }
 
-/// Without a token by standard input, which was needed once only.
+/// Removes `--token-file -` from the arguments; the token on standard input is needed only once.
 pub(crate) fn kept(arguments: impl Iterator<Item = OsString>) -> Vec<OsString> {
     let mut words: Vec<OsString> = arguments.collect();
     if let Some(at) = words.windows(2).position(|pair| pair == ["--token-file", "-"]) {

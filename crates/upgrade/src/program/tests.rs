@@ -1,4 +1,4 @@
-//! Programs that are exchanged, on trial, and taken back.
+//! Binary replacement, trials and rollbacks.
 
 use std::{fs, os::unix::fs::PermissionsExt as _};
 
@@ -38,7 +38,7 @@ async fn a_program_is_exchanged_and_taken_back_and_the_reason_is_kept() {
     assert_eq!(place::version(&smr).await.unwrap(), "0.1.0");
     let undone = Mark::load(dir.path()).unwrap().unwrap().undone;
     assert_eq!(undone.as_deref(), Some("v0.2.0: it was no good"));
-    // The former program says so, once.
+    // The previous binary reports the rollback once.
     assert_eq!(Program::find(dir.path()).unwrap().undone(), undone);
     assert_eq!(Program::find(dir.path()).unwrap().undone(), None);
 }
