@@ -81,8 +81,8 @@ pub enum SmrctlCommand {
     name = "smr",
     version,
     arg_required_else_help = true,
-    after_help = "`smr start` runs a node; the commands of `smrctl` work here too, only `upgrade` is \
-                  about this machine."
+    after_help = "`smr start` runs a node. All `smrctl` commands also work here, except that `upgrade` applies to \
+        this machine only."
 )]
 pub struct Smr {
     #[command(flatten)]

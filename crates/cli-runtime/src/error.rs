@@ -65,7 +65,7 @@ pub enum Error {
         replicas: Vec<String>,
     },
     /// The node's lock file belongs to another user, and the node does not respond.
-    #[error("whether a node runs cannot be told: permission denied to read `{}`", path.display())]
+    #[error("cannot determine whether a node is running: permission denied reading `{}`", path.display())]
     StatusDenied {
         /// The lock file.
         path: PathBuf,
@@ -85,19 +85,19 @@ pub enum Error {
         missing: PathBuf,
     },
     /// A source contains no documents.
-    #[error("`{source_name}` holds no definition")]
+    #[error("`{source_name}` contains no definitions")]
     NoDefinitions {
         /// The source as given.
         source_name: String,
     },
     /// Invalid pack variables.
-    #[error("{} in the variables of the pack", count(issues.len(), "mistake"))]
+    #[error("{} in the pack's variables", count(issues.len(), "error"))]
     Variables {
         /// The errors, one line each.
         issues: Vec<String>,
     },
     /// The input is larger than any node accepts.
-    #[error("`{what}` is larger than 1 GiB: this is no definition")]
+    #[error("`{what}` is too large for a definition: it exceeds 1 GiB")]
     TooLarge {
         /// The file.
         what: String,
@@ -111,7 +111,7 @@ pub enum Error {
         source: Box<smr_template::Error>,
     },
     /// Invalid definitions, detected without contacting the cluster.
-    #[error("{} in the definitions", count(issues.len(), "mistake"))]
+    #[error("{} in the definitions", count(issues.len(), "error"))]
     Definitions {
         /// The errors, one line each.
         issues: Vec<String>,
@@ -147,7 +147,7 @@ pub enum Error {
         source: io::Error,
     },
     /// The reader closed standard output. The command exits silently.
-    #[error("nobody reads the output")]
+    #[error("broken pipe")]
     BrokenPipe,
     /// `edit` ended without a change.
     #[error("nothing changed")]
@@ -161,7 +161,7 @@ pub enum Error {
         source: io::Error,
     },
     /// The edited definition was rejected. It is kept in a file.
-    #[error("the changed definition was not accepted; it is kept in `{}`", path.display())]
+    #[error("the edited definition was rejected; it is saved in `{}`", path.display())]
     Edited {
         /// The file with the edited definition.
         path: PathBuf,
@@ -169,7 +169,7 @@ pub enum Error {
         source: Box<Error>,
     },
     /// `edit` changed the identity of the object.
-    #[error("the definition of `{was}` became that of `{is}`")]
+    #[error("cannot change the object's identity from `{was}` to `{is}`")]
     IdentityChanged {
         /// The original identity.
         was: String,
@@ -209,13 +209,13 @@ pub enum Error {
         replicas: Vec<String>,
     },
     /// Nodes failed to create networks or volumes.
-    #[error("{} cannot be made", if failed.len() == 1 { "a network or volume" } else { "networks or volumes" })]
+    #[error("failed to create {}", if failed.len() == 1 { "a network or volume" } else { "networks or volumes" })]
     NotMade {
         /// Object, node and reason, one line each.
         failed: Vec<String>,
     },
     /// The cluster has no leader.
-    #[error("no node leads just now")]
+    #[error("the cluster currently has no leader")]
     NoLeader,
     /// A rollout will not continue without intervention.
     #[error("the rollout of `{key}` is {state}{}", after_colon(message))]
@@ -240,13 +240,13 @@ pub enum Error {
         message: String,
     },
     /// Users still have certificates from the old CA and would be locked out.
-    #[error("certificates of the old authority are in use by {}", listed(users))]
+    #[error("certificates from the old CA are still in use by {}", listed(users))]
     OldUsers {
         /// Their names.
         users: Vec<String>,
     },
     /// A file is not an smr binary that runs on this machine.
-    #[error("`{}` is not a version of smr that runs here: {why}", path.display())]
+    #[error("`{}` is not an smr binary that runs on this machine: {why}", path.display())]
     NotAProgram {
         /// The file.
         path: PathBuf,
@@ -254,9 +254,9 @@ pub enum Error {
         why: String,
     },
     /// The node did not become ready with the new version.
-    #[error("the node did not work with {version}; {}", match works_again {
-        true => "it runs the former program again",
-        false => "it does not work with the former program either",
+    #[error("the node failed to run {version}; {}", match works_again {
+        true => "it was rolled back to the previous binary",
+        false => "it also fails with the previous binary",
     })]
     NotUpgraded {
         /// The new version.
@@ -267,7 +267,7 @@ pub enum Error {
         source: Box<Error>,
     },
     /// Some nodes cannot be upgraded now.
-    #[error("nothing was done: {} cannot be upgraded now", count(lines.len(), "node"))]
+    #[error("upgrade not started: {} cannot be upgraded now", count(lines.len(), "node"))]
     UpgradeRefused {
         /// Node and reason, one line each.
         lines: Vec<String>,
@@ -289,19 +289,19 @@ pub enum Error {
         source: Option<Box<Error>>,
     },
     /// The node could not be drained before stopping.
-    #[error("the node was not drained and goes on running")]
+    #[error("the node was not drained and is still running")]
     NotDrained {
         /// The cause.
         source: Box<Error>,
     },
     /// Neither a context nor a token is available to join a cluster.
-    #[error("to join a cluster this machine needs a context of it, or a join token")]
+    #[error("joining a cluster requires a context for that cluster or a join token")]
     NoWayIn,
     /// The user declined a confirmation prompt.
     #[error("action aborted by user")]
     Aborted,
     /// The network range cannot be changed because it is in use.
-    #[error("the network stays `{network}`")]
+    #[error("the network was not changed from `{network}`")]
     NetworkStays {
         /// The range.
         network: String,
@@ -315,25 +315,25 @@ pub enum Error {
         name: String,
     },
     /// No node runs in the data directory.
-    #[error("no node runs in `{}`", dir.display())]
+    #[error("no node is running in `{}`", dir.display())]
     NotRunning {
         /// The data directory.
         dir: PathBuf,
     },
     /// The data directory has no CA: no cluster was initialised in it.
-    #[error("`{}` holds no authority that could issue a certificate", dir.display())]
+    #[error("`{}` contains no CA to issue a certificate", dir.display())]
     NoAuthority {
         /// The data directory.
         dir: PathBuf,
     },
     /// Another node runs in the data directory.
-    #[error("a node runs in `{}` already", dir.display())]
+    #[error("a node is already running in `{}`", dir.display())]
     AlreadyRuns {
         /// The data directory.
         dir: PathBuf,
     },
     /// The lock file does not contain the pid of a running node.
-    #[error("`{}` does not hold the id of a running smr", path.display())]
+    #[error("`{}` does not contain the PID of a running smr process", path.display())]
     NotOurProcess {
         /// The lock file.
         path: PathBuf,
@@ -353,7 +353,7 @@ pub enum Error {
         source: Box<dyn StdError + Send + Sync>,
     },
     /// The node exited before it was ready.
-    #[error("the node ended before it was ready: {status}")]
+    #[error("the node exited before it was ready: {status}")]
     StartedAndEnded {
         /// The last lines of its log.
         lines: Vec<String>,
@@ -377,7 +377,7 @@ pub enum Error {
         source: Box<dyn StdError + Send + Sync>,
     },
     /// Single-node recovery failed.
-    #[error("the node of `{}` was not recovered", dir.display())]
+    #[error("failed to recover the node in `{}`", dir.display())]
     NotRecovered {
         /// The data directory.
         dir: PathBuf,
@@ -393,7 +393,7 @@ pub enum Error {
         source: Box<dyn StdError + Send + Sync>,
     },
     /// A component of the node is unhealthy.
-    #[error("the node does not work as it should")]
+    #[error("the node is unhealthy")]
     Unhealthy,
     /// A generated reference page is out of date.
     #[error("`{}` is stale", path.display())]
@@ -405,19 +405,19 @@ pub enum Error {
     #[error(transparent)]
     Engine(#[from] smr_engine::Error),
     /// The operation requires root.
-    #[error("{what} needs root")]
+    #[error("{what} requires root")]
     NeedsRoot {
         /// The operation.
         what: &'static str,
     },
     /// There is no image to run the node from, and none can be built from this binary.
-    #[error("there is no image of smr on this machine to run the node from, such as `{name}`")]
+    #[error("no smr image such as `{name}` found on this machine to run the node from")]
     NoImage {
         /// The expected image name.
         name: String,
     },
     /// The node's container exited before it was ready.
-    #[error("the node's container ended with {code} before it was ready")]
+    #[error("the node's container exited with {code} before it was ready")]
     ContainerEnded {
         /// Exit code.
         code: i64,
@@ -433,7 +433,7 @@ pub enum Error {
         said: String,
     },
     /// The node is still a member of a multi-node cluster.
-    #[error("the node `{name}` is a member of a cluster with {others} more; nothing was changed")]
+    #[error("the node `{name}` is still in a cluster with {others} other node(s); nothing was changed")]
     StillMember {
         /// The node name.
         name: String,
@@ -441,7 +441,7 @@ pub enum Error {
         others: usize,
     },
     /// The node was not completely removed.
-    #[error("the node was not taken off this machine")]
+    #[error("failed to uninstall the node")]
     NotUninstalled {
         /// The cause.
         source: Box<dyn StdError + Send + Sync>,
@@ -500,7 +500,7 @@ impl Error {
         match mistakes(err).as_slice() {
             [] => err.to_string(),
             [only] => only.to_string(),
-            several => format!("{} in the definitions", count(several.len(), "mistake")),
+            several => format!("{} in the definitions", count(several.len(), "error")),
         }
     }
 

@@ -139,7 +139,7 @@ fn host_name<'a>(hostname: &'a str, container: Option<&str>) -> &'a str {
 fn stale_note(url: &str, revision: Option<u64>, now: Timestamp) -> String {
     let revision = revision.map(|revision| format!(", revision {revision}")).unwrap_or_default();
     format!(
-        "note: this is the copy of the node at {url}{revision}, read at {now:.0}; it may be behind"
+        "note: stale read from the node at {url}{revision}, read at {now:.0}; it may be out of date"
     )
 }
 
@@ -181,7 +181,7 @@ impl FromStr for Seconds {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        duration(text).map(Self).ok_or_else(|| "write `90s`, `5m` or `1h30m`".to_owned())
+        duration(text).map(Self).ok_or_else(|| "expected a duration such as `90s`, `5m` or `1h30m`".to_owned())
     }
 }
 
@@ -223,7 +223,7 @@ impl FromStr for Since {
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         let age = duration(text).map(Self::Ago);
         age.or_else(|| text.parse().ok().map(Self::At)).ok_or_else(|| {
-            "write an age such as `10m`, or a time such as `2026-01-31T10:00:00Z`".into()
+            "expected an age such as `10m` or a time such as `2026-01-31T10:00:00Z`".into()
         })
     }
 }

@@ -110,18 +110,13 @@ pub struct AgentUpgradeArgs {
 
 /// Arguments of `smrctl upgrade`.
 #[derive(Debug, Args)]
-#[command(after_help = "\
-Examples:
-  smrctl upgrade ./smr-0.2.0 --dry-run
-  smrctl upgrade ./smr-0.2.0
-  smrctl upgrade ./smr-0.2.0 --node node-2     # one first
-
-One node after the other, the leader last: the node takes the program, tries it, puts it in the place
-of the running one and restarts with it in the same process; containers go on running. The next one
-follows when the node is ready with the new version, its replicas are as ready as before, and all
-voters answer. Otherwise the node goes back to the program it had, and nothing more is done. A node that
-nobody confirms, because this command was ended for example, goes back by itself. The former program is
-kept beside the new one as NAME.before. `smr upgrade FILE` does the node of this machine.")]
+#[command(after_help = "Examples:\n  smrctl upgrade ./smr-0.2.0 --dry-run\n  smrctl upgrade ./smr-0.2.0\n  smrctl \
+    upgrade ./smr-0.2.0 --node node-2     # try one node first\n\nNodes are upgraded one at a time, the leader last. \
+    Each node tests the new binary, installs it and\nrestarts in the same process; containers keep running. The \
+    upgrade continues once the node is ready\nwith the new version, its replicas are as ready as before, and all \
+    voters respond. Otherwise the node\nrolls back and the upgrade stops. A node also rolls back if its upgrade is \
+    not confirmed, for example\nbecause this command was interrupted. The previous binary is kept next to the new one \
+    as NAME.before.\n`smr upgrade FILE` upgrades only the node on this machine.")]
 pub struct ClusterUpgradeArgs {
     /// New binary
     #[arg(value_name = "FILE", required_unless_present = "image")]
@@ -144,13 +139,10 @@ pub struct ClusterUpgradeArgs {
 
 /// Arguments of `upgrade`.
 #[derive(Debug, Args)]
-#[command(after_help = "\
-Examples:
-  smr upgrade ./smr-0.2.0            # this machine; `smrctl upgrade` does all nodes
-
-The program is tried, put in the place of the running one, and the node is restarted; containers go
-on running. If the node does not work with it in time, the former program is put back. The former
-one is kept beside it as NAME.before.")]
+#[command(after_help = "Examples:\n  smr upgrade ./smr-0.2.0            # this machine; `smrctl upgrade` upgrades all \
+    nodes\n\nThe new binary is tested and installed, and the node is restarted; containers keep running. If the\nnode \
+    does not become healthy in time, it is rolled back. The previous binary is kept next to the new\none as \
+    NAME.before.")]
 pub struct UpgradeArgs {
     /// New binary
     #[arg(value_name = "FILE")]

@@ -11,12 +11,9 @@ use crate::{complete, settings::Seconds};
 #[derive(Debug, Args)]
 #[command(
     args_conflicts_with_subcommands = true,
-    after_help = "\
-Examples:
-  smrctl node ls
-  smrctl node drain node-2 --wait      # what runs there goes elsewhere
-  smrctl node label node-2 disk=ssd zone-
-  smrctl node rm node-2                # for good; `--force` when it still answers"
+    after_help = "Examples:\n  smrctl node ls\n  smrctl node drain node-2 --wait      # move its replicas to other \
+        nodes\n  smrctl node label node-2 disk=ssd zone-\n  smrctl node rm node-2                # permanent; needs \
+        `--force` if the node still responds"
 )]
 pub struct NodeArgs {
     #[command(subcommand)]
@@ -118,14 +115,10 @@ pub enum ClusterCommand {
     /// Transfer leadership to another voter
     Transfer(TransferArgs),
     /// Show or change cluster-wide settings
-    #[command(after_help = "\
-Examples:
-  smrctl cluster settings
-  smrctl cluster settings voters=3 rebalance=on-join
-  smrctl cluster settings down_after=10s       # `default`: what the leader's configuration says
-
-Settings: voters (odd, 1 to 9), rebalance (off, on-join, continuous), moves_per_minute (1 to 1000),
-down_after (1s to 10m, or default)")]
+    #[command(after_help = "Examples:\n  smrctl cluster settings\n  smrctl cluster settings voters=3 \
+        rebalance=on-join\n  smrctl cluster settings down_after=10s       # `default` uses the leader's \
+        configuration\n\nSettings: voters (odd, 1 to 9), rebalance (off, on-join, continuous), moves_per_minute (1 to \
+        1000),\ndown_after (1s to 10m, or default)")]
     Settings(SettingsArgs),
 }
 

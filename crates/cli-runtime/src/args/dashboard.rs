@@ -9,16 +9,11 @@ use crate::{complete, settings::Seconds};
 
 /// Arguments of `dashboard`.
 #[derive(Debug, Args)]
-#[command(after_help = "\
-Examples:
-  smrctl dashboard
-  smrctl dashboard containers/shop/web
-  smrctl dashboard --read-only --port 8000
-  smrctl dashboard --at node-1                                # a link for a phone: a node serves the pages
-  smrctl dashboard --at smr.example.com:8443 --for 30d        # a screen on the wall
-  smrctl dashboard --at node-1 --role operator containers/shop/web
-
-Links with `--at` need `dashboard.listen` in the `smr.toml` of that node.")]
+#[command(after_help = "Examples:\n  smrctl dashboard\n  smrctl dashboard containers/shop/web\n  smrctl dashboard \
+    --read-only --port 8000\n  smrctl dashboard --at node-1                                # served by a node, e.g. \
+    for a phone\n  smrctl dashboard --at smr.example.com:8443 --for 30d        # for a wall display\n  smrctl \
+    dashboard --at node-1 --role operator containers/shop/web\n\n`--at` requires `dashboard.listen` in that node's \
+    `smr.toml`.")]
 pub struct DashboardArgs {
     /// Resource to open first: KIND/GROUP/NAME
     #[arg(value_name = "RESOURCE", add = ArgValueCompleter::new(complete::resources))]

@@ -10,13 +10,10 @@ use super::OutputArg;
 #[derive(Debug, Subcommand)]
 pub enum ImageCommand {
     /// Push images from the local Docker to the cluster, without a registry
-    #[command(after_help = "\
-The image goes to the node of the context; every other node that needs it copies it from there. Layers
-that are there already are not sent. Docker is the one that `docker` uses.
-
-Examples:
-  docker build -t web:dev . && smrctl image push web:dev
-  smrctl restart containers/shop/web        # what runs already gets the new one")]
+    #[command(after_help = "The image is sent to the context's node, and other nodes copy it from there when they \
+        need it. Existing\nlayers are skipped. The image is read from the same daemon that the `docker` command \
+        uses.\n\nExamples:\n  docker build -t web:dev . && smrctl image push web:dev\n  smrctl restart \
+        containers/shop/web        # update running replicas to the new image")]
     Push(ImagePushArgs),
     /// List the images of all nodes
     #[command(visible_alias = "list")]
@@ -46,13 +43,10 @@ pub struct ImageNames {
 #[derive(Debug, Subcommand)]
 pub enum RegistryCommand {
     /// Store credentials for a registry, encrypted, for all nodes to use
-    #[command(after_help = "\
-Without a name, what Docker has for the registry (`config.json` or its credential helper) is taken. The
-password is never an argument: it is asked for, or read from standard input.
-
-Examples:
-  smrctl registry login registry.example.com
-  smrctl registry login docker.io --username me --password-stdin < token")]
+    #[command(after_help = "Without a user name, Docker's credentials for the registry are used (`config.json` or its \
+        credential\nhelper). The password is never an argument: it is prompted for or read from standard \
+        input.\n\nExamples:\n  smrctl registry login registry.example.com\n  smrctl registry login docker.io \
+        --username me --password-stdin < token")]
     Login(RegistryLoginArgs),
     /// Remove the credentials for a registry
     Logout(RegistryHost),

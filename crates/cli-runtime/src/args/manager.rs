@@ -52,9 +52,8 @@ pub struct InstallArgs {
 
 /// Arguments of `smrmgr uninstall`.
 #[derive(Debug, Args)]
-#[command(after_help = "\
-A node of a cluster with others leaves that first: `smrmgr stop`, then `smrctl node rm NODE` on another node, \
-then `smrmgr uninstall --force`.")]
+#[command(after_help = "In a multi-node cluster, remove the node first: run `smrmgr stop`, then `smrctl node rm NODE` \
+    on another node, then `smrmgr uninstall --force`.")]
 pub struct UninstallArgs {
     /// Also delete the volumes, including all their data
     #[arg(long)]
@@ -98,16 +97,12 @@ pub struct ServiceArgs {}
 
 /// Arguments of `smrmgr start`.
 #[derive(Debug, Args)]
-#[command(after_help = "\
-Examples:
-  smrmgr start -d node-1.example.com                    # others can join at this name
-  smrmgr start -d node-2.example.com -j                 # joins the cluster of the active context
-  smrmgr start -d node-2.example.com -j -p https://node-1.example.com:1443
-  smrmgr start -c \"--port.control 127.0.0.1:1443 --port.overlay 127.0.0.1:9212\"
-
-What the flags say is written into smr.toml, and holds from then on. The node runs in a container when an \
-image of smr is on this machine, or when the user is not root; else as a process. A node without a name is \
-called by the first label of its domain.")]
+#[command(after_help = "Examples:\n  smrmgr start -d node-1.example.com                    # other nodes can join at \
+    this name\n  smrmgr start -d node-2.example.com -j                 # joins the cluster of the active context\n  \
+    smrmgr start -d node-2.example.com -j -p https://node-1.example.com:1443\n  smrmgr start -c \"--port.control \
+    127.0.0.1:1443 --port.overlay 127.0.0.1:9212\"\n\nThe flags are saved to smr.toml and also apply to later starts. \
+    The node runs in a container if an smr image is present on this machine or the user is not root; otherwise it \
+    runs as a process. The node name defaults to the first label of its domain.")]
 pub struct ManagerStartArgs {
     /// Name of the node
     #[arg(short, long, value_name = "NAME", env = "NODE_NAME", hide_env = true)]

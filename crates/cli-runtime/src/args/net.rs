@@ -14,24 +14,16 @@ pub enum NetCommand {
     /// Rotate the WireGuard keys of nodes without breaking connections
     #[command(
         name = "rotate-key",
-        after_help = "\
-A node makes the key itself. The others accept both keys until all of them know; then the former one is
-destroyed. `smrctl net status` shows how far a node is.
-
-Examples:
-  smrctl net rotate-key
-  smrctl net rotate-key node-2 node-3
-  smrctl net rotate-key --all"
+        after_help = "Each node generates its own key. Peers accept both keys until all of them have the new one; the \
+            previous\nkey is then destroyed. `smrctl net status` shows a node's progress.\n\nExamples:\n  smrctl net \
+            rotate-key\n  smrctl net rotate-key node-2 node-3\n  smrctl net rotate-key --all"
     )]
     RotateKey(NetRotateKeyArgs),
     /// Change the address range of the cluster network
-    #[command(after_help = "\
-It asks every node what is in the way there: routes, addresses, its configuration. Nothing is changed while
-containers have addresses of the range that is given up. The nodes take subnets of the new one at once.
-
-Examples:
-  smrctl net set --cidr 10.20.0.0/16 --dry-run
-  smrctl net set --cidr 10.20.0.0/16 --subnet-len 25")]
+    #[command(after_help = "Every node is first checked for conflicting routes, addresses and configuration. Nothing \
+        is changed while\ncontainers have addresses in the range being released. Nodes get subnets in the new range \
+        immediately.\n\nExamples:\n  smrctl net set --cidr 10.20.0.0/16 --dry-run\n  smrctl net set --cidr \
+        10.20.0.0/16 --subnet-len 25")]
     Set(NetSetArgs),
     /// Trace the path of a packet from the contacted node to a name, node or address
     #[command(after_help = "\

@@ -48,7 +48,7 @@ pub struct ConfigArg {
 
 /// Flags that override configuration keys.
 #[derive(Debug, Default, Args)]
-#[command(next_help_heading = "Instead of what the configuration says")]
+#[command(next_help_heading = "Configuration overrides")]
 pub struct OverrideArgs {
     /// Name of the node
     #[arg(long, value_name = "NAME")]
@@ -233,9 +233,8 @@ pub struct BackupVerifyArgs {
 
 /// Arguments of `backup create`.
 #[derive(Debug, Args)]
-#[command(after_help = "\
-With a passphrase the file holds all that a restore on another machine needs. Without one, keep
-`pki/data.key` of a node, too: nobody can read the secrets in the file without it.")]
+#[command(after_help = "With a passphrase, the file contains everything needed to restore on another machine. Without \
+    one,\nalso keep a node's `pki/data.key`: the secrets in the backup cannot be decrypted without it.")]
 pub struct BackupCreateArgs {
     /// File to write; `-` for standard output
     #[arg(value_name = "FILE")]
@@ -252,9 +251,9 @@ pub struct BackupCreateArgs {
 
 /// Arguments of `backup restore`.
 #[derive(Debug, Args)]
-#[command(after_help = "\
-The node is the only member of the cluster afterwards: all others that the backup knows are removed
-when it starts, and join again with empty data directories. What was there before is kept beside it.")]
+#[command(after_help = "The restored node becomes the only member of the cluster. All other members in the backup are \
+    removed\nwhen it starts, and must rejoin with empty data directories. The previous data is kept next to \
+    the\nrestored data.")]
 pub struct BackupRestoreArgs {
     /// Backup file
     #[arg(value_name = "FILE")]
@@ -279,9 +278,8 @@ pub struct BackupRestoreArgs {
 
 /// Arguments of `recover`.
 #[derive(Debug, Args)]
-#[command(after_help = "\
-Shows what this node and every member that answers have, says what can be lost, and asks. Without
-`--yes` and a terminal it only shows.")]
+#[command(after_help = "Shows the state of this node and of every reachable member, reports what may be lost, and \
+    asks for\nconfirmation. With neither `--yes` nor a terminal, it only prints the report.")]
 pub struct RecoverArgs {
     /// Make the stopped local node the only member of its cluster
     #[arg(long, required = true)]

@@ -9,14 +9,11 @@ use super::ConfigArg;
 #[derive(Debug, Subcommand)]
 pub enum UserCommand {
     /// Issue a user certificate and print it as an importable context
-    #[command(after_help = "\
-Examples:
-  smr user create bob --role viewer --api node-1.example.com:1443 | ssh bob smrctl context import
-  smr user create ci --role operator --days 30 > ci.context     # smrctl context import < ci.context
-  smr user create kim --role admin --save                       # smrctl --context kim ps
-
-The cluster issues it, asked through the node of this machine with the context that node made. It is
-refused everywhere a moment after `smrctl cert revoke NAME`.")]
+    #[command(after_help = "Examples:\n  smr user create bob --role viewer --api node-1.example.com:1443 | ssh bob \
+        smrctl context import\n  smr user create ci --role operator --days 30 > ci.context     # smrctl context \
+        import < ci.context\n  smr user create kim --role admin --save                       # smrctl --context kim \
+        ps\n\nThe certificate is requested from the cluster through the local node, using that node's admin \
+        context.\nAll nodes reject it shortly after `smrctl cert revoke NAME`.")]
     Create(UserCreateArgs),
 }
 

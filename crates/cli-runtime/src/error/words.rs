@@ -20,7 +20,7 @@ pub(super) fn left(done: &[String], rest: &[String]) -> String {
         [] => String::new(),
         names => format!("; {what}: {}", listed(names)),
     };
-    part(done, "upgraded") + &part(rest, "not touched")
+    part(done, "upgraded") + &part(rest, "unchanged")
 }
 
 /// Joins the first ten names and counts the rest.
@@ -36,7 +36,7 @@ pub(super) fn listed(names: &[String]) -> String {
 pub(super) fn config_message(errors: &smr_config::ConfigErrors) -> String {
     match errors.problems() {
         [problem] => problem.to_string(),
-        problems => format!("{} in the configuration", count(problems.len(), "mistake")),
+        problems => format!("{} in the configuration", count(problems.len(), "error")),
     }
 }
 

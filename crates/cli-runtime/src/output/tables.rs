@@ -87,12 +87,12 @@ pub fn reason_lines(replicas: &[ReplicaStatus]) -> Vec<String> {
 /// are not mistaken for current ones.
 pub fn silent_nodes(replicas: &[ReplicaStatus]) -> Vec<String> {
     let silent = |r: &ReplicaStatus| match r.reason.as_ref()?.code.as_str() {
-        "EngineUnavailable" => Some(format!("the engine of node {} does not answer", r.node)),
+        "EngineUnavailable" => Some(format!("the engine on node {} is not responding", r.node)),
         "NodeUnavailable" if is_lost(r) => Some(format!("node {} is down", r.node)),
         _ => None,
     };
     let nodes: BTreeSet<_> = replicas.iter().filter_map(silent).collect();
-    nodes.into_iter().map(|why| format!("note: {why}; states are the last known")).collect()
+    nodes.into_iter().map(|why| format!("note: {why}; showing the last known states")).collect()
 }
 
 /// Returns whether the replica is not serving because its node is down or its engine is
