@@ -32,12 +32,12 @@ async fn list(settings: &Settings, output: Output) -> Outcome {
             for receiver in &list.receivers {
                 if let Some(error) = &receiver.error {
                     printer
-                        .note(format_args!("receiver `{}`: {error}; tried again", receiver.name));
+                        .note(format_args!("receiver `{}`: {error}; retrying", receiver.name));
                 }
             }
             if list.receivers.is_empty() {
                 printer.note(
-                    "nobody is told: the node that leads has no [alerts.receivers] in smr.toml",
+                    "no notifications are sent: the leader has no [alerts.receivers] in smr.toml",
                 );
             }
         }
@@ -57,7 +57,7 @@ async fn test(settings: &Settings, output: Output) -> Outcome {
     }
     if test.answers.is_empty() {
         printer.note(format_args!(
-            "nobody was told: `{}` leads and has no [alerts.receivers] in its smr.toml",
+            "no notification was sent: the leader `{}` has no [alerts.receivers] in its smr.toml",
             test.node
         ));
     }

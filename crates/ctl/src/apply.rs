@@ -106,13 +106,13 @@ async fn remove_orphans(
     if args.remove_orphans && !args.dry_run {
         for key in orphans {
             client.delete(key).await?;
-            printer.note(format_args!("{key}: removed, it is not in the project any more"));
+            printer.note(format_args!("{key}: removed because it is no longer in the project"));
         }
         return Ok(());
     }
     for key in orphans.into_iter().filter(|key| key.kind == Kind::Containers) {
         printer.note(format_args!(
-            "warning: `{key}` is not in the project any more, and runs on; `--remove-orphans` removes it"
+            "warning: `{key}` is no longer in the project but is still running; use `--remove-orphans` to remove it"
         ));
     }
     Ok(())

@@ -60,7 +60,7 @@ async fn revoke(settings: &Settings, args: &CertRevokeArgs) -> Outcome {
             .line(format_args!("revoked: {} of {}", certificate.serial, certificate.name))?;
     }
     if response.revoked.is_empty() {
-        settings.printer.note("note: nothing valid was left to revoke");
+        settings.printer.note("note: no valid certificates to revoke");
     }
     Ok(DONE)
 }

@@ -49,13 +49,13 @@ fn summary(status: &ClusterStatus) -> Vec<String> {
     let leader = match (find_leader(status), status.leader) {
         (Some(leader), _) => named(leader),
         (None, Some(id)) => format!("node {id}"),
-        (None, None) => "none known".to_owned(),
+        (None, None) => "unknown".to_owned(),
     };
     vec![
         format!("cluster:  {}", if status.id.is_empty() { "-" } else { &status.id }),
         format!("leader:   {leader}, term {}", status.term),
         format!(
-            "voters:   {} of at most {}, {} have to agree",
+            "voters:   {} of at most {}, quorum {}",
             status.voters.len(),
             status.settings.voters,
             status.quorum
@@ -92,7 +92,7 @@ async fn transfer(settings: &Settings, args: &TransferArgs) -> Outcome {
     let client = settings.client()?;
     let request = TransferRequest { to: args.node.clone() };
     let asked = client.transfer(&request);
-    let status = patiently(settings, "handing the lead over", asked).await?;
+    let status = patiently(settings, "transferring leadership", asked).await?;
     let leader = find_leader(&status).ok_or(Error::NoLeader)?;
     settings.printer.line(format_args!("{} leads", named(leader)))?;
     Ok(DONE)
@@ -141,7 +141,7 @@ fn as_typed(err: smr_client::Error, patch: &ClusterSettingsPatch) -> smr_client:
     ]);
     match err {
         smr_client::Error::Api(it) if is_down_after => {
-            (*it).hint("use 1s to 10m, or `default` to take the override away").into()
+            (*it).hint("use 1s to 10m, or `default` to remove the override").into()
         }
         err => err,
     }
@@ -171,7 +171,7 @@ fn parse(changes: &[String]) -> Result<ClusterSettingsPatch, Error> {
             Error::usage(format!("`{change}` is not an assignment"), "write `KEY=VALUE`")
         })?;
         let bad = |allowed: &str| {
-            Error::usage(format!("`{value}` is no value of `{key}`"), format!("use {allowed}"))
+            Error::usage(format!("invalid value `{value}` for `{key}`"), format!("use {allowed}"))
         };
         let number = || value.parse::<u32>();
         match key.replace('-', "_").as_str() {
@@ -204,8 +204,8 @@ fn parse(changes: &[String]) -> Result<ClusterSettingsPatch, Error> {
             }
             _ => {
                 return Err(Error::usage(
-                    format!("there is no setting `{key}`"),
-                    "there is voters, rebalance, moves_per_minute and down_after",
+                    format!("unknown setting `{key}`"),
+                    "valid settings are voters, rebalance, moves_per_minute and down_after",
                 ));
             }
         }

@@ -121,8 +121,8 @@ fn pick(settings: &Settings) -> Result<String, Error> {
     }
     if !io::stdin().is_terminal() {
         return Err(Error::usage(
-            "which context?",
-            format!("write `smrctl context switch NAME`; there are: {}", names.join(", ")),
+            "no context specified",
+            format!("run `smrctl context switch NAME`; available contexts: {}", names.join(", ")),
         ));
     }
     for (index, name) in names.iter().enumerate() {
@@ -143,7 +143,7 @@ fn export(settings: &Settings, args: &ExportArgs) -> Outcome {
         [name] => Some(name),
         [active, name] if active == "active" => Some(name),
         [..] => {
-            return Err(Error::usage("only one context can be exported", "name one context"));
+            return Err(Error::usage("only one context can be exported", "specify a single context"));
         }
     };
     let name = match name {
@@ -185,8 +185,8 @@ pub fn print_exported(settings: &Settings, name: &str, api: Option<&str>) -> Out
     }
     if is_loopback(context.host()) {
         settings.printer.note(format_args!(
-            "warning: `{}` reaches the cluster on this machine only; for other machines name an \
-             address of the node: `smrctl context export --api HOST:PORT`",
+            "warning: `{}` only works on this machine; for other machines, specify an address of the node: `smrctl \
+             context export --api HOST:PORT`",
             context.api_url()
         ));
     }
@@ -214,9 +214,9 @@ async fn check_name(settings: &Settings, own: &Context, told: &Context) -> Resul
     let is_of = |address: &str| address.rsplit_once(':').is_some_and(|(name, _)| name == host);
     if !others.iter().any(|node| node.member.as_ref().is_some_and(|it| is_of(&it.peer))) {
         settings.printer.note(format_args!(
-            "warning: the certificate of the node does not name `{host}`, so other machines will refuse it \
-             there; export an address that it has, or add this one to `node.domains` (`node.ips`) in its \
-             smr.toml and restart it"
+            "warning: the node's certificate is not valid for `{host}`, so other machines will reject it at that \
+             address; export an address listed in the certificate, or add this one to `node.domains` (or \
+             `node.ips`) in the node's smr.toml and restart the node"
         ));
     }
     Ok(())
@@ -278,7 +278,7 @@ async fn test(settings: &Settings, context: &Context) -> Result<(), Error> {
             Err(err) if err.is_unreachable() && Instant::now() + TEST_PAUSE < deadline => {
                 if !told {
                     let url = client.url();
-                    settings.printer.note(format_args!("note: waiting for an answer of {url}"));
+                    settings.printer.note(format_args!("note: waiting for {url} to respond"));
                     told = true;
                 }
                 tokio::time::sleep(TEST_PAUSE).await;

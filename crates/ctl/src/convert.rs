@@ -83,7 +83,7 @@ fn write(dir: &Path, files: &BTreeMap<String, String>) -> Result<(), Error> {
     std::fs::create_dir_all(dir).map_err(failed(dir.to_owned()))?;
     if let Some(name) = files.keys().find(|name| dir.join(name).exists()) {
         let message = format!("`{}` exists", dir.join(name).display());
-        return Err(Error::usage(message, "name an empty directory, or remove the file"));
+        return Err(Error::usage(message, "specify an empty directory, or remove the file"));
     }
     for (name, text) in files {
         let path = dir.join(name);

@@ -44,14 +44,14 @@ pub(crate) async fn run(settings: &Settings, args: DashboardArgs) -> Outcome {
     let url = dashboard.link(address, &page);
     // Standard output carries only the link, for use in pipes.
     printer.line(&url)?;
-    printer.note("the link is good once, for 5 minutes; Ctrl-C ends the dashboard");
+    printer.note("the link can be used once and expires in 5 minutes; press Ctrl-C to stop the dashboard");
     if !args.no_browser {
         dashboard.expect_page(context.name());
     }
     let opened = !args.no_browser && link::open(&dashboard.link(address, &page));
     if !opened {
         printer.note(format_args!(
-            "from another machine, first: {}",
+            "to open it from another machine, first run: {}",
             link::tunnel(address.port(), std::env::var("SSH_CONNECTION").ok().as_deref(), settings)
         ));
     }
@@ -100,6 +100,6 @@ fn failed(port: Option<u16>, source: std::io::Error) -> Error {
     let port = port.unwrap_or(PORT);
     Error::usage(
         format!("cannot listen on 127.0.0.1:{port}: {source}"),
-        "choose another port: `smrctl dashboard --port 0` takes any",
+        "choose another port; `smrctl dashboard --port 0` picks a free one",
     )
 }

@@ -100,7 +100,7 @@ fn edit(file: &Path) -> Result<String, Error> {
         .status()
         .map_err(|source| Error::Editor { editor: editor.clone(), source })?;
     if !status.success() {
-        let source = std::io::Error::other(format!("it ended with {status}"));
+        let source = std::io::Error::other(format!("it exited with {status}"));
         return Err(Error::Editor { editor, source });
     }
     Ok(read_text(file)?)

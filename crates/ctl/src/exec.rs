@@ -119,8 +119,8 @@ struct Streams {
 fn streams(args: &ExecArgs, stdin: bool, stdout: bool) -> Result<Streams, Error> {
     if args.tty && !stdin {
         return Err(Error::usage(
-            "`-t` needs a terminal, and standard input is none",
-            "leave out `-t`; `-i` alone passes standard input on",
+            "`-t` requires a terminal, but standard input is not one",
+            "omit `-t`; `-i` alone forwards standard input",
         ));
     }
     let terminal = stdin && stdout;
@@ -142,7 +142,7 @@ fn words(args: &ExecArgs) -> Result<Vec<String>, Error> {
             Err(Error::usage("the command is empty", "write `-c \"ls -l /\"` or `-- ls -l /`"))
         }
         Err(err) => Err(Error::usage(
-            format!("`{command}` is not a command: {err}"),
+            format!("invalid command `{command}`: {err}"),
             "close the quotes, or write the command after `--`",
         )),
     }

@@ -8,7 +8,7 @@ use super::{DONE, Outcome};
 /// Explains a kind or field.
 pub(crate) fn explain(settings: &Settings, path: &str) -> Outcome {
     let explanation = smr_model::explain(path).map_err(|err| {
-        let hint = format!("known here: {}", err.known.join(", "));
+        let hint = format!("expected one of: {}", err.known.join(", "));
         Error::usage(err.to_string(), hint)
     })?;
     settings.printer.text(&text(&explanation))?;

@@ -105,7 +105,7 @@ fn gitops(settings: &Settings, resource: &ObjectRef) -> Result<ObjectKey, Error>
         Kind::Gitops => Ok(key),
         _ => Err(Error::usage(
             format!("`{key}` has no repository"),
-            "name a `gitops` object: `gitops/GROUP/NAME`",
+            "specify a `gitops` object: `gitops/GROUP/NAME`",
         )),
     }
 }
@@ -228,7 +228,7 @@ async fn wait(
             } else {
                 format!("{key} is {}", status.state.as_str())
             };
-            let what = format!("{key} to be done");
+            let what = format!("finished with {key}");
             return Err(Error::WaitTimeout {
                 what,
                 seconds: limit.as_secs(),
@@ -245,7 +245,7 @@ pub(crate) async fn commit(settings: &Settings, args: GitopsCommitArgs) -> Outco
     let object = object_key(settings, &args.object)?;
     let patch: Value = serde_saphyr::from_str(&args.patch).map_err(|error| {
         Error::usage(
-            format!("the patch is not YAML: {error}"),
+            format!("the patch is not valid YAML: {error}"),
             "write fields with their new values, for example `spec: {replicas: 3}`",
         )
     })?;

@@ -55,7 +55,7 @@ async fn push(settings: &Settings, args: ImagePushArgs) -> Outcome {
         let done = push_one(settings, &client, &docker, name, &image).await?;
         for object in &done.outdated {
             settings.printer.note(format_args!(
-                "{object} goes on with the image it has; `smrctl restart {object}` gives it this one"
+                "{object} keeps running its current image; run `smrctl restart {object}` to use the new one"
             ));
         }
         pushed.push(done);
@@ -75,8 +75,8 @@ async fn push(settings: &Settings, args: ImagePushArgs) -> Outcome {
 }
 
 fn unknown(name: &str) -> Error {
-    let message = format!("Docker on this machine has no image `{name}`");
-    ApiError::new(Code::NotFound, message).hint("`docker images` shows what it has").into()
+    let message = format!("image `{name}` not found in the local Docker");
+    ApiError::new(Code::NotFound, message).hint("`docker images` lists the local images").into()
 }
 
 async fn push_one(
@@ -94,7 +94,7 @@ async fn push_one(
     }
     let mut query = ImagePushQuery { image: name.to_owned(), present: None };
     if plan.present {
-        settings.printer.note(format_args!("{name}: node `{}` has it already", plan.node));
+        settings.printer.note(format_args!("{name}: already present on node `{}`", plan.node));
         query.present = Some(wanted.id);
         return Ok(client.push_image(&query, stream::empty::<io::Result<Bytes>>().boxed()).await?);
     }
@@ -172,7 +172,7 @@ async fn list(settings: &Settings, output: Output) -> Outcome {
         Output::Table | Output::Wide => printer.table(&table(&list.items, Timestamp::now()))?,
     }
     if !list.silent.is_empty() {
-        printer.note(format_args!("no answer from: {}", list.silent.join(", ")));
+        printer.note(format_args!("no response from: {}", list.silent.join(", ")));
     }
     Ok(DONE)
 }
@@ -193,7 +193,7 @@ async fn forget(settings: &Settings, names: ImageNames) -> Outcome {
     for name in &names.images {
         if !client.forget_image(name).await?.forgotten {
             let message = format!("`{name}` was not pushed to the cluster");
-            let hint = "`smrctl image ls` shows what was";
+            let hint = "`smrctl image ls` lists the pushed images";
             return Err(ApiError::new(Code::NotFound, message).hint(hint).into());
         }
         settings.printer.line(format_args!("{name}: its registry says what it is"))?;

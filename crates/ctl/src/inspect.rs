@@ -88,7 +88,7 @@ pub(crate) async fn fetch(client: &Client, key: &ObjectKey, reveal: bool) -> Res
     client.object(key, reveal).await.map_err(Error::from).map_err(|err| match err.is_not_found() {
         true => Error::ResourceNotFound {
             resource: key.to_string(),
-            hint: Some(format!("`smrctl list {}` shows those there are", key.kind)),
+            hint: Some(format!("`smrctl list {}` lists the existing objects", key.kind)),
         },
         false => err,
     })

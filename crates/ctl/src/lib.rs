@@ -133,9 +133,9 @@ pub fn client(settings: &Settings, command: ClientCommand) -> Outcome {
 pub(crate) fn object_key(settings: &Settings, resource: &ObjectRef) -> Result<ObjectKey, Error> {
     resource.key(&settings.group).ok_or_else(|| {
         Error::usage(
-            format!("`{}` names a kind, not an object", resource.kind),
+            format!("`{}` is a kind, not an object", resource.kind),
             format!(
-                "write `{}/GROUP/NAME`; `smrctl list {}` shows them",
+                "use `{}/GROUP/NAME`; `smrctl list {}` lists the objects",
                 resource.kind, resource.kind
             ),
         )
@@ -151,7 +151,7 @@ pub(crate) fn replica_name(
     if key.kind != Kind::Containers {
         return Err(Error::usage(
             format!("`{key}` has no containers"),
-            "name a replica as `smrctl ps` shows it: `containers/GROUP/NAME-INDEX`",
+            "specify a replica as shown by `smrctl ps`: `containers/GROUP/NAME-INDEX`",
         ));
     }
     // The seventh segment of a canonical key names the replica.

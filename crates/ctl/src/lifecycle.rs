@@ -82,8 +82,8 @@ pub(crate) async fn restart(settings: &Settings, args: &RestartArgs) -> Outcome 
     }
     match response.generation {
         Some(generation) => settings.printer.note(format_args!(
-            "containers/{group}/{name}: restarts one after the other as generation {generation}; \
-             `smrctl rollout status containers/{group}/{name}` shows how far it is"
+            "containers/{group}/{name}: rolling restart as generation {generation}; `smrctl rollout status \
+             containers/{group}/{name}` shows the progress"
         )),
         None if args.pull => {
             settings.printer.note(format_args!("containers/{group}/{name}: unchanged"));
@@ -137,7 +137,7 @@ pub(crate) async fn scale(settings: &Settings, args: &ScaleArgs) -> Outcome {
     let response = client.patch(&key, &json!({"spec": {"replicas": args.replicas}})).await?;
     settings.printer.line(format_args!("{key}: {}", count(args.replicas as usize, "replica")))?;
     let next = if definition.pointer("/meta/owner").is_some() { "sync" } else { "apply" };
-    settings.printer.note(format_args!("note: the next {next} sets the number that the file says"));
+    settings.printer.note(format_args!("note: the next {next} resets the replica count to the value in the file"));
     if let Some(result) = response.results.first().filter(|_| args.waiting.wait) {
         waiting::rolled_out(settings, &client, &key, result.generation, &args.waiting).await?;
     }

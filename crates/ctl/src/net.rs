@@ -61,7 +61,7 @@ fn summary(status: &NetworkStatus) -> Vec<String> {
     let list = |items: &[String]| dash(&items.join(", "));
     let overlay = match (status.enabled, status.carries, status.backend.as_str()) {
         (false, _, _) => "off".to_owned(),
-        (true, false, backend) => format!("{backend}, carries no packets"),
+        (true, false, backend) => format!("{backend}, not forwarding packets"),
         (true, true, "none") => "host-gw, NOT ENCRYPTED".to_owned(),
         (true, true, "vxlan") => "vxlan, NOT ENCRYPTED".to_owned(),
         (true, true, backend) => backend.to_owned(),
@@ -94,7 +94,7 @@ fn summary(status: &NetworkStatus) -> Vec<String> {
     if !status.services.is_empty() {
         let active = status.services.iter().filter(|it| it.active).count();
         let count = status.services.len();
-        lines.push(format!("services:  {count} virtual addresses, {active} in use on this node"));
+        lines.push(format!("services:  {count} virtual IPs, {active} in use on this node"));
     }
     lines
 }
@@ -103,8 +103,8 @@ fn summary(status: &NetworkStatus) -> Vec<String> {
 fn key_age(status: &NetworkStatus, now: Timestamp) -> String {
     let Some(made) = status.key_made else { return String::new() };
     let next = match (status.key_change.as_str(), status.key_due) {
-        ("", Some(due)) if due > now => format!(", the next one in {}", age(now, due)),
-        ("", Some(_)) => ", the next one is due".to_owned(),
+        ("", Some(due)) if due > now => format!(", next rotation in {}", age(now, due)),
+        ("", Some(_)) => ", rotation is due".to_owned(),
         ("", None) => String::new(),
         (change, _) => format!("; {change}"),
     };
@@ -125,7 +125,7 @@ fn lease_table(status: &NetworkStatus) -> Table {
             lease.node.map_or_else(|| "-".to_owned(), |id| id.to_string()),
             lease.public_address.clone(),
             lease.backend.clone(),
-            if lease.network.is_empty() { "(of all)".to_owned() } else { lease.network.clone() },
+            if lease.network.is_empty() { "(all)".to_owned() } else { lease.network.clone() },
         ]);
     }
     table

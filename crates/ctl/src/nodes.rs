@@ -68,7 +68,7 @@ async fn inspect(settings: &Settings, args: &NodeInspectArgs) -> Outcome {
 
 async fn patch(settings: &Settings, node: &str, patch: &NodePatch) -> Result<NodeView, Error> {
     let client = settings.client()?;
-    Ok(patiently(settings, "changing the node", client.patch_node(node, patch)).await?)
+    Ok(patiently(settings, "updating the node", client.patch_node(node, patch)).await?)
 }
 
 async fn role(settings: &Settings, node: &str, role: NodeRole) -> Outcome {
@@ -81,8 +81,8 @@ async fn role(settings: &Settings, node: &str, role: NodeRole) -> Outcome {
     })?;
     if role == NodeRole::Voter {
         settings.printer.note(
-            "note: it gets a vote as soon as it is up to date, if there are fewer voters than \
-             `smrctl cluster settings` says",
+            "note: the node becomes a voter once it has caught up, if there are fewer voters than set in `smrctl \
+             cluster settings`",
         );
     }
     Ok(DONE)
@@ -133,15 +133,15 @@ fn label_changes(changes: &[String]) -> Result<(BTreeMap<String, String>, Vec<St
             (None, Some(key)) if !key.is_empty() => taken.push(key.to_owned()),
             _ => {
                 return Err(Error::usage(
-                    format!("`{change}` changes no label"),
-                    "write `KEY=VALUE` to set a label, `KEY-` to take one away",
+                    format!("invalid label change `{change}`"),
+                    "use `KEY=VALUE` to set a label or `KEY-` to remove one",
                 ));
             }
         }
     }
     match taken.iter().find(|key| set.contains_key(*key)) {
         Some(key) => {
-            Err(Error::usage(format!("`{key}` is both set and taken away"), "name each label once"))
+            Err(Error::usage(format!("`{key}` is both set and removed"), "specify each label once"))
         }
         None => Ok((set, taken)),
     }
@@ -163,7 +163,7 @@ async fn remove(settings: &Settings, args: &NodeRmArgs) -> Outcome {
         own_certificate::replace(settings, &client, own).await;
     }
     settings.printer.note(
-        "note: its id is never used again; to let the machine join anew, empty its data directory",
+        "note: the node ID is never reused; to rejoin the machine, empty its data directory first",
     );
     Ok(DONE)
 }

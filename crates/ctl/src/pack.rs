@@ -63,7 +63,7 @@ async fn login(settings: &Settings, args: LoginArgs) -> Outcome {
     };
     let options = options(&registry, args.ca.as_deref(), args.plain_http)?;
     let client = Client::new(&registry, Some(credential.clone()), &options).map_err(failed)?;
-    patiently(settings, "asking the registry", client.ping()).await.map_err(failed)?;
+    patiently(settings, "contacting the registry", client.ping()).await.map_err(failed)?;
     store(&credentials_path(&settings.home), &registry, &credential).map_err(failed)?;
     settings.printer.line("login successfully")?;
     Ok(DONE)
@@ -73,7 +73,7 @@ fn logout(settings: &Settings, args: &HostArgs) -> Outcome {
     let registry = registry_name(&args.host).map_err(wrong)?;
     let path = credentials_path(&settings.home);
     if !forget(&path, &registry).map_err(failed)? {
-        let hint = format!("`{}` has what `smrctl pack login` kept", path.display());
+        let hint = format!("`{}` contains the credentials saved by `smrctl pack login`", path.display());
         return Err(refused(format!("registry not found: `{registry}`"), hint));
     }
     settings.printer.line("logout successfully")?;
@@ -117,7 +117,7 @@ async fn pull(settings: &Settings, args: PullArgs) -> Outcome {
 async fn verify(settings: &Settings, args: VerifyArgs) -> Outcome {
     let trusted = args.keys.iter().map(|path| trusted_key(path)).collect::<Result<Vec<_>, _>>()?;
     let (client, reference) = client(settings, &args.reference, &args.registry).await?;
-    let checked = patiently(settings, "checking the pack", client.verify(&reference, &trusted));
+    let checked = patiently(settings, "verifying the pack", client.verify(&reference, &trusted));
     let found = checked.await.map_err(failed)?;
     let printer = settings.printer;
     match args.output.output {
@@ -139,15 +139,15 @@ fn said(found: &Verification) -> Result<String, Error> {
         Verdict::Signed { by, .. } => return Ok(format!("signed with `{by}`: {reference}")),
         Verdict::Unsigned => (
             "is not signed".to_owned(),
-            "whoever made it signs it with `smrctl pack push REPOSITORY --sign KEY`",
+            "the publisher can sign it with `smrctl pack push REPOSITORY --sign KEY`",
         ),
         Verdict::OtherKey { fingerprints } => (
-            format!("is signed by others only: {}", fingerprints.join(", ")),
-            "ask them for their public key, and name it with `--key` if you trust them",
+            format!("is signed only with other keys: {}", fingerprints.join(", ")),
+            "if you trust the signer, get their public key and pass it with `--key`",
         ),
         Verdict::Altered => (
             "was altered after it was signed".to_owned(),
-            "do not use it; tell whoever made it and whoever runs the registry",
+            "do not use it; notify its publisher and the registry administrator",
         ),
     };
     Err(refused(format!("`{reference}` {why}"), hint))

@@ -67,7 +67,7 @@ fn text(explanation: &PlacementExplanation) -> String {
 fn verdict(node: &NodeVerdict) -> String {
     let word = match (node.chosen, node.fits) {
         (true, true) => "chosen",
-        (true, false) => "chosen, refused now",
+        (true, false) => "chosen, no longer fits",
         (false, true) => "fits",
         (false, false) => "refused",
     };
@@ -170,8 +170,8 @@ fn summary(plan: &PlacementPlan) -> String {
         .map(|(word, number)| format!("{word} {number}"))
         .collect();
     match parts.is_empty() {
-        true => "nothing was changed, and nothing would be".to_owned(),
-        false => format!("nothing was changed; it would {}", parts.join(", ")),
+        true => "dry run: no changes would be made".to_owned(),
+        false => format!("dry run: would {}", parts.join(", ")),
     }
 }
 

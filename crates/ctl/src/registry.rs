@@ -35,7 +35,8 @@ fn place(host: &RegistryHost) -> Result<(String, ObjectKey), Error> {
         Some(key) => Ok((registry, key)),
         None => {
             let message =
-                format!("`{registry}` cannot be kept: only host names of up to 63 letters can");
+                format!("cannot store credentials for `{registry}`: only host names of up to 63 characters are \
+                    supported");
             Err(Error::usage(message, "give the registry a name in DNS or `/etc/hosts`"))
         }
     }
@@ -47,9 +48,9 @@ async fn login(settings: &Settings, args: RegistryLoginArgs) -> Outcome {
     if !args.no_check {
         let options = pack::options(&registry, args.ca.as_deref(), args.plain_http)?;
         let client = Client::new(&registry, Some(credential.clone()), &options).map_err(failed)?;
-        let asked = patiently(settings, "asking the registry", client.ping()).await;
+        let asked = patiently(settings, "contacting the registry", client.ping()).await;
         asked.map_err(failed).inspect_err(|_| {
-            settings.printer.note("if only nodes reach the registry, use `--no-check`");
+            settings.printer.note("if the registry is only reachable from the nodes, use `--no-check`");
         })?;
     }
     let definition = json!({
@@ -81,7 +82,7 @@ async fn credential(
             let docker = Some(pack::docker_config(&settings.home));
             let files = CredentialFiles { own: None, docker };
             if let Some(found) = files.find(registry).await.map_err(failed)? {
-                settings.printer.note(format_args!("taking what Docker has for {registry}"));
+                settings.printer.note(format_args!("using Docker's credentials for {registry}"));
                 return Ok(found);
             }
             password::ask_name()?
@@ -95,8 +96,8 @@ async fn logout(settings: &Settings, host: &RegistryHost) -> Outcome {
     let (registry, key) = place(host)?;
     let done = settings.client()?.delete(&key).await?;
     if done.deleted.is_empty() {
-        let message = format!("there are no credentials for `{registry}`");
-        return Err(refused(message, "`smrctl registry ls` shows those that are kept"));
+        let message = format!("no credentials found for `{registry}`");
+        return Err(refused(message, "`smrctl registry ls` lists the stored credentials"));
     }
     settings.printer.line(format_args!("{registry}: all nodes pull as anybody"))?;
     Ok(DONE)

@@ -37,7 +37,7 @@ pub(crate) async fn run(settings: &Settings, args: RemoveArgs) -> Outcome {
                 Err(err) => {
                     return Err(Error::usage(
                         format!("`{name}` is neither a path nor a resource: {err}"),
-                        "name a file, directory, URL, `-`, or a resource such as KIND/GROUP/NAME",
+                        "specify a file, directory, URL, `-`, or a resource such as KIND/GROUP/NAME",
                     ));
                 }
             },
@@ -47,7 +47,7 @@ pub(crate) async fn run(settings: &Settings, args: RemoveArgs) -> Outcome {
         pieces.retain(|piece| {
             let kept = volume_of_project(piece);
             if let Some(volume) = &kept {
-                let hint = "`--volumes` removes it, with what is in it";
+                let hint = "use `--volumes` to remove it and its data";
                 settings.printer.note(format_args!("kept: {volume}; {hint}"));
             }
             kept.is_none()
@@ -59,8 +59,8 @@ pub(crate) async fn run(settings: &Settings, args: RemoveArgs) -> Outcome {
     if args.keep {
         if applications.len() != keys.len() + of_pieces.len() {
             return Err(Error::usage(
-                "`--keep` is about `gitops` objects, and something else is named too",
-                "remove that in a command of its own",
+                "`--keep` only applies to `gitops` objects, but other objects were also specified",
+                "remove the other objects with a separate command",
             ));
         }
         return applications::release(settings, &applications).await;

@@ -46,7 +46,7 @@ pub(crate) fn containers(settings: &Settings, resource: &ObjectRef) -> Result<Ob
         Kind::Containers => Ok(key),
         _ => Err(Error::usage(
             format!("`{key}` has no replicas"),
-            "name a `containers` object: `containers/GROUP/NAME`",
+            "specify a `containers` object: `containers/GROUP/NAME`",
         )),
     }
 }
@@ -214,7 +214,7 @@ async fn change(
     let key = containers(settings, resource)?;
     let client = settings.client()?;
     let asked = client.change_rollout(&key.group, &key.name, action, undo.and_then(|it| it.to));
-    let done = patiently(settings, "changing the rollout", asked).await?;
+    let done = patiently(settings, "updating the rollout", asked).await?;
     settings.printer.line(match action {
         RolloutAction::Pause => format!("{key}: rollout paused"),
         RolloutAction::Resume => format!("{key}: rollout goes on"),
@@ -223,7 +223,7 @@ async fn change(
     })?;
     if action == RolloutAction::Undo && done.rollout.is_some() {
         settings.printer.note(format_args!(
-            "the rollout is still paused; `smrctl rollout resume {key}` lets it go on"
+            "the rollout is still paused; run `smrctl rollout resume {key}` to continue"
         ));
     }
     if let Some(undo) = undo.filter(|it| it.waiting.wait) {

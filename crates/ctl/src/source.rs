@@ -63,8 +63,8 @@ pub(crate) async fn read(names: &[&str], reading: &Reading) -> Result<Source, Er
         let piece = smr_pack::read_file(path)?;
         if smr_pack::is_in_pack(path) && smr_template::is_template(&piece.text, Delimiters::Pack) {
             warn(format_args!(
-                "`{name}` is a file of a pack, and its `{{{{ }}}}` are not rendered; name the \
-                 directory with `Pack.yaml`"
+                "`{name}` is part of a pack, so its `{{{{ }}}}` expressions are not rendered on their own; specify \
+                 the directory that contains `Pack.yaml`"
             ));
         }
         return Ok(Source::Pieces(Found { pieces: vec![piece], ..Found::default() }));
@@ -90,7 +90,7 @@ pub(crate) async fn project(names: &[&str], reading: &Reading) -> Result<Found, 
         project_text(piece, reading)?
     } else {
         let message = format!("`{}` is not a Compose file", names[0]);
-        return Err(Error::usage(message, "name a file with `services`, or its directory"));
+        return Err(Error::usage(message, "specify a file with a `services` key, or its directory"));
     };
     tell(&found);
     Ok(found)
@@ -111,8 +111,8 @@ pub(crate) fn together(names: &[String]) -> Vec<Vec<&str>> {
             }
             if smr_pack::is_compose_file(earlier[0]) && smr_pack::is_compose_file(path) {
                 smr_cli_runtime::output::tell(&format!(
-                    "note: `{name}` is another project than `{}`; for one project list both in \
-                     `COMPOSE_FILE` and name the directory\n",
+                    "note: `{name}` and `{}` are treated as separate projects; to merge them, list both in \
+                     `COMPOSE_FILE` and specify the directory\n",
                     group[0]
                 ));
             }
@@ -291,7 +291,7 @@ pub(crate) fn check_set(names: &[String], set: &[String]) {
     };
     if !set.is_empty() && !names.iter().any(has_variables) {
         warn(
-            "`--set` has no effect: variables and `{{ }}` are of packs only; name the directory with \
+            "`--set` has no effect: variables and `{{ }}` only work in packs; specify the directory that contains \
              `Pack.yaml`, not one of its files",
         );
     }

@@ -15,7 +15,7 @@ use super::{DONE, Outcome, patiently};
 pub(crate) async fn run(settings: &Settings, args: TopArgs) -> Outcome {
     let client = settings.client()?;
     let query = UsageQuery::default();
-    let mut used = patiently(settings, "nodes begin to count", client.usage(&query)).await?;
+    let mut used = patiently(settings, "collecting usage from the nodes", client.usage(&query)).await?;
     let by = |samples: &[UsageSample]| Reverse(order(samples, args.sort));
     used.nodes.sort_by_key(|node| by(&node.samples));
     used.replicas.sort_by_key(|replica| by(&replica.samples));
@@ -35,7 +35,7 @@ pub(crate) async fn run(settings: &Settings, args: TopArgs) -> Outcome {
         Output::Table | Output::Wide => printer.table(&replicas(&used.replicas))?,
     }
     for silent in &used.silent {
-        printer.note(format_args!("node `{}` is missing: {}", silent.node, silent.message));
+        printer.note(format_args!("no data from node `{}`: {}", silent.node, silent.message));
     }
     Ok(DONE)
 }

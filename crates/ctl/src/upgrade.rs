@@ -46,7 +46,7 @@ impl File {
         let not_a_program =
             |why: &str| Err(Error::NotAProgram { path: path.into(), why: why.to_owned() });
         if !bytes.starts_with(b"\x7fELF") {
-            return not_a_program("it is no Linux program");
+            return not_a_program("not a Linux binary");
         }
         let sha256 = digest(&SHA256, &bytes);
         let sha256 = hex::encode(sha256);
@@ -110,11 +110,11 @@ pub async fn run(settings: &Settings, args: &ClusterUpgradeArgs) -> Outcome {
 fn image(image: &str) -> Error {
     Error::usage(
         format!(
-            "a node cannot take the image `{image}`: it would have to replace its own container"
+            "cannot upgrade to the image `{image}`: a node cannot replace its own container"
         ),
-        "name a program: `smrctl upgrade FILE` (a node in a container takes it, too, until its \
-         container is made anew); or, one node after the other: `smr agent drain --wait`, make its \
-         container anew from the image with the same data directory, `smrctl node uncordon NODE`",
+        "specify a binary: `smrctl upgrade FILE` (a node in a container keeps it until the container is recreated); \
+         or, one node at a time: run `smr agent drain --wait`, recreate its container from the image with the same \
+         data directory, then run `smrctl node uncordon NODE`",
     )
 }
 
@@ -135,7 +135,7 @@ async fn plan(client: &Client, file: &File, only: &[String]) -> Result<Vec<Step>
     for node in nodes {
         let is_down = node.health.as_ref().is_some_and(|health| health.state == Health::Down);
         let (action, message) = match is_down {
-            true => (Action::Refused, "it is down".to_owned()),
+            true => (Action::Refused, "the node is down".to_owned()),
             false => match client.program(&node.status.name).await {
                 Ok(program) => decide(&program, file),
                 // The node is too old to have this route.
@@ -158,15 +158,15 @@ async fn plan(client: &Client, file: &File, only: &[String]) -> Result<Vec<Step>
 
 fn too_old(node: &NodeView) -> String {
     let version = &node.status.version;
-    format!("v{version} cannot be given a program from afar: run `smr upgrade FILE` on the machine")
+    format!("v{version} does not support remote upgrades: run `smr upgrade FILE` on the machine")
 }
 
 fn decide(program: &ProgramInfo, file: &File) -> (Action, String) {
     if let Some(former) = &program.former {
-        return (Action::Refused, format!("another program is on trial there, after v{former}"));
+        return (Action::Refused, format!("an earlier upgrade from v{former} is not confirmed yet"));
     }
     if program.sha256 == file.sha256 {
-        return (Action::Unchanged, "it runs this program already".to_owned());
+        return (Action::Unchanged, "already running this binary".to_owned());
     }
     match &program.refused {
         Some(why) => (Action::Refused, why.clone()),
@@ -185,7 +185,7 @@ async fn check(client: &Client, steps: &[Step], all: bool) -> Result<(), Error> 
             node.health.as_ref().is_none_or(|health| health.state == Health::Ready)
         };
         let not_ready = nodes.iter().filter(|node| !is_ready(node));
-        lines.extend(not_ready.map(|node| format!("{}: it is down", node.status.name)));
+        lines.extend(not_ready.map(|node| format!("{}: the node is down", node.status.name)));
     }
     match lines.is_empty() {
         true => Ok(()),
@@ -255,7 +255,7 @@ struct Trouble {
 impl<E: Into<Error>> From<E> for Trouble {
     /// Converts an error that occurred before the node was changed.
     fn from(err: E) -> Self {
-        let state = "it was left as it was";
+        let state = "the node was not changed";
         Self { state, missing: Vec::new(), source: Some(err.into()) }
     }
 }
@@ -271,7 +271,7 @@ async fn upgrade(
 ) -> Result<(String, usize), Trouble> {
     let mut before = look(client, node).await?;
     if before.cluster.leader == Some(before.node.status.id) && before.cluster.voters.len() > 1 {
-        settings.printer.note(format_args!("{place}: handing the lead over"));
+        settings.printer.note(format_args!("{place}: transferring leadership"));
         hand_over(client, &before).await?;
         before = look(client, node).await?;
     }
@@ -291,9 +291,9 @@ async fn upgrade(
         confirm: Some((timeout.as_secs() + GRACE).clamp(10, 3600)),
     };
     let sending = client.put_program(node, &query, stream::iter(pieces).boxed());
-    let sent = patiently(settings, "waiting for the node to take it", sending).await;
+    let sent = patiently(settings, "waiting for the node to install the binary", sending).await;
     let version = sent.map_err(|err| Trouble { state: left_as(&err), ..err.into() })?.version;
-    settings.printer.note(format_args!("{place}: restarts with v{version}"));
+    settings.printer.note(format_args!("{place}: restarting with v{version}"));
     match wait(client, node, &before, &file.sha256, timeout).await {
         Ok(kept) => Ok((version, kept)),
         Err(missing) => {
@@ -306,9 +306,9 @@ async fn upgrade(
 /// Describes the state of a node whose upload failed with `err`.
 fn left_as(err: &smr_client::Error) -> &'static str {
     match err {
-        smr_client::Error::Api(_) => "it was left as it was",
+        smr_client::Error::Api(_) => "the node was not changed",
         // The node may have installed the binary, and will roll back without a confirmation.
-        _ => "its answer was lost; if it has taken the program, it goes back by itself",
+        _ => "the node's response was lost; if it installed the binary, it will roll back automatically",
     }
 }
 
@@ -389,7 +389,7 @@ async fn back(
     before: &Before,
     timeout: Duration,
 ) -> &'static str {
-    settings.printer.note(format_args!("{place}: does not work with it; going back"));
+    settings.printer.note(format_args!("{place}: unhealthy with the new binary; rolling back"));
     // This fails if the node is rolling back on its own, or already has. That may take its whole
     // trial period.
     let _ = client.end_trial(node, TrialEnd::Undo).await;
@@ -398,10 +398,10 @@ async fn back(
         if let Ok(now) = now(client, node).await
             && before.is_back(&now)
         {
-            return "it runs its former program again";
+            return "the node was rolled back to the previous binary";
         }
         if Instant::now() >= deadline {
-            return "it does not work with its former program either, or cannot be asked";
+            return "the node is unreachable, or also unhealthy with the previous binary";
         }
         sleep(PAUSE).await;
     }
@@ -427,7 +427,7 @@ fn table(steps: &[Step]) -> Table {
             Action::Upgrade | Action::Unchanged => Paint::Plain,
         };
         let action = match step.action {
-            Action::Upgrade if step.leader => "upgrade, lead handed over",
+            Action::Upgrade if step.leader => "upgrade, transfer leadership",
             Action::Upgrade => "upgrade",
             Action::Upgraded => "upgraded",
             Action::Unchanged => "unchanged",

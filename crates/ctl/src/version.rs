@@ -41,7 +41,7 @@ pub(crate) async fn run(settings: &Settings, args: VersionArgs) -> Outcome {
                 printer.line(format_args!("v{} on {}{engine}", server.version, server.node))?;
             }
             if let Some(err) = missing {
-                printer.note(format_args!("note: version of the node unknown: {err}"));
+                printer.note(format_args!("note: cannot get the node's version: {err}"));
             }
         }
     }

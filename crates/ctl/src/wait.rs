@@ -214,7 +214,7 @@ impl Ready {
             .iter()
             .filter(|replica| !is_ready(replica) || old(replica))
             .map(|replica| match old(replica) {
-                true => format!("{}: has the definition before", replica.key),
+                true => format!("{}: still has the previous definition", replica.key),
                 false => line(replica),
             })
             .collect();

@@ -119,8 +119,8 @@ pub(super) async fn ready(
     settings.printer.note(match waited {
         Waited::Ready(replicas) => format!("{} ready after {took}", count(replicas, "replica")),
         Waited::Canary(key) => format!(
-            "{key}: the canary replicas have it after {took}; `smrctl rollout promote {key}` goes \
-             on, `smrctl rollout undo {key}` goes back"
+            "{key}: canary replicas updated after {took}; run `smrctl rollout promote {key}` to continue or `smrctl \
+             rollout undo {key}` to roll back"
         ),
     });
     Ok(())
@@ -346,7 +346,7 @@ impl<'a> Watch<'a> {
             Some(Ok(_)) => Ok(Seen::Nothing),
             Some(Err(err)) if !err.is_transient() => Err(err.into()),
             Some(Err(_)) | None => {
-                self.printer.note("note: the connection was lost, connecting again");
+                self.printer.note("note: connection lost, reconnecting");
                 self.stream = None;
                 Ok(Seen::Nothing)
             }

@@ -45,7 +45,7 @@ async fn step(
     force: bool,
 ) -> Result<AuthoritiesInfo, Error> {
     let request = RotateRequest { action, force };
-    Ok(patiently(settings, "changing the authorities", client.rotate(&request)).await?)
+    Ok(patiently(settings, "rotating the CA", client.rotate(&request)).await?)
 }
 
 /// Runs all remaining steps, waiting for the nodes between them.
@@ -57,23 +57,23 @@ async fn all(
     let note = |text: &str| settings.printer.note(text);
     let mut info = client.authorities().await?;
     if info.state == RotationState::Stable {
-        note("making a new authority");
+        note("creating a new CA");
         info = step(settings, client, RotateAction::Begin, args.force).await?;
     }
     if info.state == RotationState::Begun {
-        note("waiting until every node trusts it");
+        note("waiting for every node to trust the new CA");
         wait(settings, client, args, |node| node.current, "trusted by every node").await?;
-        note("letting it sign");
+        note("switching signing to the new CA");
         step(settings, client, RotateAction::Switch, args.force).await?;
     }
-    note("waiting until every node has a certificate of it");
+    note("waiting for every node to get a certificate from the new CA");
     let renewed = |node: &TrustInfo| node.renewed;
     info = wait(settings, client, args, renewed, "in use by every node").await?;
     if !info.old_users.is_empty() && !args.force {
         // The caller is one of these users, and finishing would lock them out.
         return Err(Error::OldUsers { users: info.old_users });
     }
-    note("trusting the old one no more");
+    note("removing trust in the old CA");
     step(settings, client, RotateAction::Finish, args.force).await
 }
 
@@ -134,9 +134,9 @@ fn show(settings: &Settings, info: &AuthoritiesInfo, output: Output) -> Result<(
 
 fn summary(info: &AuthoritiesInfo) -> Vec<String> {
     let state = match info.state {
-        RotationState::Stable => "there is one authority",
-        RotationState::Begun => "begun: the old authority signs, both are trusted",
-        RotationState::Switched => "switched: the new authority signs, both are trusted",
+        RotationState::Stable => "no rotation in progress",
+        RotationState::Begun => "begun: the old CA signs, both are trusted",
+        RotationState::Switched => "switched: the new CA signs, both are trusted",
     };
     let mut lines = vec![state.to_owned()];
     for found in &info.authorities {
@@ -147,7 +147,7 @@ fn summary(info: &AuthoritiesInfo) -> Vec<String> {
     }
     if !info.old_users.is_empty() {
         let users = info.old_users.join(", ");
-        lines.push(format!("users with certificates of another one: {users}"));
+        lines.push(format!("users with certificates from another CA: {users}"));
     }
     lines
 }

@@ -16,7 +16,7 @@ pub(super) async fn link(settings: &Settings, at: &str, args: &DashboardArgs) ->
         ttl_seconds: args.duration.0.as_secs(),
     };
     let client = settings.client()?;
-    let made = patiently(settings, "making the link", client.create_dashboard_link(&wanted)).await;
+    let made = patiently(settings, "creating the link", client.create_dashboard_link(&wanted)).await;
     let flags = [
         ("at", "--at", None),
         ("role", "--role", None),
@@ -34,7 +34,7 @@ pub(super) async fn link(settings: &Settings, at: &str, args: &DashboardArgs) ->
         printer.text(&code)?;
     }
     printer.note(format_args!(
-        "the link is good once, for 5 minutes; it signs a browser in as {} until {:.0}",
+        "the link can be used once and expires in 5 minutes; it signs a browser in as {} until {:.0}",
         link.role, link.until
     ));
     Ok(DONE)

@@ -44,6 +44,6 @@ impl Contexts for UserContexts {
 }
 
 fn context_error(error: &smr_pki::ContextError) -> ApiError {
-    let hint = "`smrctl context` lists the contexts there are";
+    let hint = "`smrctl context` lists the available contexts";
     ApiError::new(Code::NotFound, error.to_string()).hint(hint)
 }

@@ -83,7 +83,7 @@ impl Follow {
                 Some(Ok(_)) => {}
                 Some(Err(err)) if !err.is_unreachable() => return Err(err.into()),
                 Some(Err(_)) | None => {
-                    self.printer.note("note: the connection was lost, connecting again");
+                    self.printer.note("note: connection lost, reconnecting");
                     self.stream = None;
                 }
             }

@@ -32,7 +32,7 @@ pub(super) fn find(home: &Path) -> Result<String, Error> {
             let text = std::fs::read_to_string(&path)
                 .map_err(|source| Error::Read { path: path.clone(), source })?;
             address_in(&text).ok_or_else(|| {
-                let message = format!("Docker's context `{name}` names no engine");
+                let message = format!("Docker context `{name}` has no engine endpoint");
                 Error::usage(message, "choose another one with `docker context use`")
             })?
         }
@@ -70,9 +70,9 @@ fn plain(address: String) -> Result<String, Error> {
     if (address.starts_with("unix://") || !with_tls) && is_known {
         return Ok(address);
     }
-    let message = format!("Docker is at `{address}`, which is reached through a socket only");
-    let hint = "make a socket of it, as `ssh -L /tmp/docker.sock:/var/run/docker.sock HOST` does, and name that in \
-                `DOCKER_HOST`";
+    let message = format!("cannot connect to Docker at `{address}`: this kind of connection is not supported");
+    let hint = "forward it to a local socket, e.g. with `ssh -L /tmp/docker.sock:/var/run/docker.sock HOST`, and set \
+        `DOCKER_HOST` to that socket";
     Err(Error::usage(message, hint))
 }
 

@@ -38,10 +38,10 @@ pub(super) async fn print(
     if replicas.len() > MOST_REPLICAS {
         return Err(Error::usage(
             format!(
-                "the object has {} replicas, and at most {MOST_REPLICAS} logs are merged",
+                "the object has {} replicas, but at most {MOST_REPLICAS} logs can be merged",
                 replicas.len()
             ),
-            "name one replica",
+            "specify a single replica",
         ));
     }
     let client = settings.client()?;

@@ -28,18 +28,18 @@ pub(super) async fn rotate_key(settings: &Settings, args: NetRotateKeyArgs) -> O
     let client = settings.client()?;
     let request = KeyRotationRequest { nodes: args.nodes, all: args.all };
     let asked = client.rotate_keys(&request);
-    let asked = patiently(settings, "asking for other keys", asked).await?;
+    let asked = patiently(settings, "requesting key rotation", asked).await?;
     settings.printer.lines(told(&asked))?;
     if !asked.nodes.is_empty() {
-        settings.printer.note("note: `smrctl net status` shows how far a node is");
+        settings.printer.note("note: `smrctl net status` shows a node's progress");
     }
     Ok(DONE)
 }
 
 fn told(asked: &KeyRotation) -> Vec<String> {
-    let now = asked.nodes.iter().map(|name| format!("node {name} changes its WireGuard key"));
+    let now = asked.nodes.iter().map(|name| format!("node {name} is rotating its WireGuard key"));
     let later = asked.down.iter().map(|name| {
-        format!("node {name} is down and changes its WireGuard key as soon as it is back")
+        format!("node {name} is down and will rotate its WireGuard key when it is back")
     });
     now.chain(later).collect()
 }
@@ -51,7 +51,7 @@ pub(super) async fn set(settings: &Settings, args: NetSetArgs) -> Outcome {
     let mut change = NetworkChange { to, dry_run: true };
     let printer = settings.printer;
     let found = client.change_network(&change);
-    let found = patiently(settings, "asking the nodes what is in the way", found).await?;
+    let found = patiently(settings, "checking the nodes for conflicts", found).await?;
     if !found.refusals.is_empty() {
         let network = found.from.cidr;
         return Err(Error::NetworkStays { network, reasons: found.refusals });
@@ -83,17 +83,17 @@ fn range(range: &NetworkRange) -> String {
 
 fn summary(found: &NetworkChanged) -> Vec<String> {
     let moves = match found.moves.as_slice() {
-        [] => "no node gets another subnet".to_owned(),
-        moves => format!("nodes that get another subnet: {}", moves.join(", ")),
+        [] => "no node gets a new subnet".to_owned(),
+        moves => format!("nodes that get a new subnet: {}", moves.join(", ")),
     };
-    vec![format!("the network {} becomes {}", range(&found.from), range(&found.to)), moves]
+    vec![format!("the network changes from {} to {}", range(&found.from), range(&found.to)), moves]
 }
 
 fn confirm(settings: &Settings, found: &NetworkChanged) -> Result<(), Error> {
     if !io::stdin().is_terminal() {
         return Err(Error::usage(
-            format!("the network stays `{}`", found.from.cidr),
-            "to change it without being asked, add `--yes`",
+            format!("the network was not changed from `{}`", found.from.cidr),
+            "add `--yes` to change it without confirmation",
         ));
     }
     prompt::confirm(settings.printer, "Change the network of the whole cluster?")
@@ -110,7 +110,7 @@ async fn follow(settings: &Settings, client: &Client, changed: &NetworkChanged) 
             printer.lines(there)?;
             if !missing.is_empty() {
                 printer.note(format_args!(
-                    "warning: no subnet of it yet: {}; `smrctl net status` there says why",
+                    "warning: no subnet in the new range yet on: {}; run `smrctl net status` there for the reason",
                     missing.join(", ")
                 ));
             }

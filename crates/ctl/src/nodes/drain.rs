@@ -28,11 +28,11 @@ pub async fn drain(
     let before = client.replicas(&query).await?.items;
     let change = NodePatch { availability: Some(Availability::Drain), ..NodePatch::default() };
     let changing = client.patch_node(node, &change);
-    let mut view = patiently(settings, "changing the node", changing).await?;
+    let mut view = patiently(settings, "updating the node", changing).await?;
     if stop {
         let change = NodePatch { stop, ..change };
         let stopping = client.patch_node(node, &change);
-        match patiently(settings, "changing the node", stopping).await {
+        match patiently(settings, "updating the node", stopping).await {
             Ok(changed) => view = changed,
             // Older nodes do not know `stop`, but their drain stops everything anyway.
             Err(err) if is_unknown(&err) => {}
@@ -46,7 +46,7 @@ pub async fn drain(
         evacuation.take(replica);
     }
     for line in evacuation.staying() {
-        settings.printer.note(format_args!("note: stays: {line}"));
+        settings.printer.note(format_args!("note: not moved: {line}"));
     }
     for line in evacuation.homeless() {
         settings.printer.note(format_args!("warning: {line}"));
@@ -118,7 +118,7 @@ impl Evacuation {
     pub(crate) fn missing(&self) -> Vec<String> {
         let left = |replica: &&ReplicaStatus| !self.has_left(replica) && !self.is_to_stay(replica);
         let shown = |replica: &ReplicaStatus| match replica.node_id == self.node {
-            true => format!("{}: still there: {}", replica.key, replica.state),
+            true => format!("{}: still on the node: {}", replica.key, replica.state),
             false => format!("{} (on {})", line(replica), replica.node),
         };
         self.replicas.values().filter(left).map(shown).collect()
@@ -163,7 +163,7 @@ impl fmt::Display for Evacuation {
             _ => write!(f, ", {staying} stay")?,
         }
         if homeless > 0 {
-            write!(f, ", {homeless} without a place")?;
+            write!(f, ", {homeless} unschedulable")?;
         }
         f.write_str(")")
     }

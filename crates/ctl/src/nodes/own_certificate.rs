@@ -16,14 +16,14 @@ pub(super) async fn replace(settings: &Settings, client: &Client, old: &Certific
     match renew(settings, client, old).await {
         Ok(name) => {
             note(format!(
-                "note: revoked {}, too; the context `{name}` has a new certificate",
+                "note: also revoked {}; the context `{name}` has a new certificate",
                 old.serial
             ));
         }
         Err(error) => note(format!(
-            "warning: your own certificate {0} was made on that machine, and anyone with a copy of it still has the role {1} \
-             ({error}). Make another one with `smr user create NAME --role {1} --save` at a node, and end this one \
-             with `smrctl cert revoke {0}`",
+            "warning: your own certificate {0} was created on that machine, and anyone with a copy of it still has \
+             the role {1} ({error}). Create a new one with `smr user create NAME --role {1} --save` on a node, and \
+             revoke this one with `smrctl cert revoke {0}`",
             old.serial, old.role
         )),
     }

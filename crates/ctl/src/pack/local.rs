@@ -42,8 +42,9 @@ pub(super) fn source(repository: &str) -> Result<PathBuf, Error> {
     find(Path::new(""), repository).ok_or_else(|| {
         let name = repository.rsplit('/').next().unwrap_or_default();
         refused(
-            format!("there is no pack in the directory `{name}`"),
-            format!("run it where `{name}` is; `smrctl pack init {name}` makes one"),
+            format!("no pack found in the directory `{name}`"),
+            format!("run the command in the directory that contains `{name}`, or create the pack with `smrctl pack \
+                init {name}`"),
         )
     })
 }

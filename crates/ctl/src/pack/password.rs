@@ -11,7 +11,7 @@ const MAX_LENGTH: u64 = 64 << 10;
 /// Prompts for the user name.
 pub(crate) fn ask_name() -> Result<String, Error> {
     let name = terminal("Username: ", false)?.trim().to_owned();
-    if name.is_empty() { Err(none("name", "name it with `--username NAME`")) } else { Ok(name) }
+    if name.is_empty() { Err(none("name", "specify it with `--username NAME`")) } else { Ok(name) }
 }
 
 /// Prompts for the password without echo.
@@ -27,7 +27,7 @@ pub(crate) fn from_stdin() -> Result<SecretString, Error> {
 
 fn password(line: String) -> Result<SecretString, Error> {
     match line.is_empty() {
-        true => Err(none("password", "give it on standard input, with `--password-stdin`")),
+        true => Err(none("password", "pass it on standard input with `--password-stdin`")),
         false => Ok(SecretString::from(line)),
     }
 }
@@ -41,7 +41,7 @@ fn terminal(question: &str, hidden: bool) -> Result<String, Error> {
     // Prompting needs a terminal.
     let terminal = prompt::terminal().map_err(|_| {
         let hint = "use `--username NAME --password-stdin` in scripts";
-        Error::usage("there is no terminal to ask on", hint)
+        Error::usage("cannot prompt without a terminal", hint)
     })?;
     prompt::ask(&terminal, question, hidden, |from| first_line(from)).map_err(failed)
 }

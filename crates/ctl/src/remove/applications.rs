@@ -36,14 +36,14 @@ pub(super) async fn ask(settings: &Settings, applications: &[ObjectKey]) -> Resu
         return Ok(());
     }
     let printer = settings.printer;
-    printer.note(format_args!("These are removed, too, and their containers stop:"));
+    printer.note(format_args!("These objects will also be removed and their containers stopped:"));
     for key in goes.iter().take(LISTED) {
         printer.note(format_args!("  {key}"));
     }
     if goes.len() > LISTED {
         printer.note(format_args!("  and {} more", goes.len() - LISTED));
     }
-    printer.note(format_args!("`--keep` ends the syncing only, and leaves them running."));
+    printer.note(format_args!("Use `--keep` to stop syncing but leave them running."));
     prompt::confirm(printer, "Remove the application?")
 }
 

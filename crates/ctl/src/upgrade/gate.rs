@@ -53,7 +53,7 @@ impl Before {
             && others < self.cluster.quorum;
         if is_needed {
             return vec![format!(
-                "without it {others} of {} voters answer, and {} have to agree",
+                "without this node, only {others} of {} voters are available, and a quorum requires {}",
                 voters.len(),
                 self.cluster.quorum
             )];
@@ -79,29 +79,29 @@ impl Before {
         let again = found.is_some_and(|node| node.status.started_at > self.node.status.started_at);
         if now.program.sha256 == self.program.sha256 && sha256 != self.program.sha256 && again {
             let why = now.program.undone.clone();
-            return Verdict::GoneBack(why.unwrap_or_else(|| "it runs the former one".to_owned()));
+            return Verdict::GoneBack(why.unwrap_or_else(|| "the node is running the previous binary".to_owned()));
         }
         let mut missing = Vec::new();
         if now.program.sha256 != sha256 {
-            missing.push("it has not been restarted yet".to_owned());
+            missing.push("the node has not restarted yet".to_owned());
         }
         match found {
-            None => missing.push("it is no member any more".to_owned()),
+            None => missing.push("the node is no longer a member".to_owned()),
             Some(node) => {
                 if !again || node.status.version != now.program.version {
-                    missing.push("it has not said yet that it has started".to_owned());
+                    missing.push("the node has not reported its restart yet".to_owned());
                 }
                 if !is_ready(node) {
-                    missing.push("it is down".to_owned());
+                    missing.push("the node is down".to_owned());
                 }
                 if self.node.status.engine_ready && !node.status.engine_ready {
                     let why = &node.status.engine_message;
-                    missing.push(format!("its engine does not answer: {why}"));
+                    missing.push(format!("the node's engine is not responding: {why}"));
                 }
             }
         }
         if now.cluster.leader.is_none() {
-            missing.push("no node leads".to_owned());
+            missing.push("the cluster has no leader".to_owned());
         }
         for voter in &self.cluster.voters {
             let node = now.nodes.iter().find(|node| node.status.id == *voter);
