@@ -136,7 +136,7 @@ fn upgrade_to(settings: &Settings, args: &AgentUpgradeArgs) -> Outcome {
         let image = image.into_iter().flatten().collect::<Vec<_>>().join(":");
         if !block(async { Ok(container::running(&local.config).await.is_some()) })? {
             return Err(Error::usage(
-                format!("`{image}` is not a file: this node is a program, not an image"),
+                format!("`{image}` is not a file: this node runs from a binary, not an image"),
                 "download the new `smr` and run `smr agent upgrade FILE`",
             ));
         }

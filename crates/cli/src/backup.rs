@@ -55,21 +55,21 @@ fn create(settings: &Settings, args: BackupCreateArgs, hooks: Hooks) -> Outcome 
     settings.printer.line(summary(&path, &info))?;
     if !info.has_key {
         settings.printer.note(
-            "the data key is not in it: to restore it on another machine, keep `pki/data.key` of a \
-             node in a safe place, or make the backup with `--passphrase-file FILE`",
+            "the backup does not include the data key: to restore it on another machine, keep a node's `pki/data.key` \
+             in a safe place, or create the backup with `--passphrase-file FILE`",
         );
     }
     Ok(DONE)
 }
 
 fn ask_twice() -> Result<Option<SecretString>, Error> {
-    let first = passphrase::ask("Passphrase for the data key (empty: leave the key out)")?;
+    let first = passphrase::ask("Passphrase for the data key (empty to omit the key)")?;
     if first.expose_secret().is_empty() {
         return Ok(None);
     }
-    let second = passphrase::ask("The same again")?;
+    let second = passphrase::ask("Repeat the passphrase")?;
     if first.expose_secret() != second.expose_secret() {
-        return Err(Error::usage("the two passphrases differ", "try again"));
+        return Err(Error::usage("the passphrases do not match", "try again"));
     }
     Ok(Some(first))
 }
@@ -159,8 +159,8 @@ fn restore(settings: &Settings, args: BackupRestoreArgs, hooks: Hooks) -> Outcom
     settings.printer.line(summary(&args.file, &info))?;
     settings.printer.line(format_args!("restored to {}", data.display()))?;
     settings.printer.note(
-        "when it starts, the node is the only member of the cluster; former members are removed and \
-         join again with empty data directories",
+        "when it starts, the node will be the only member of the cluster; previous members are removed and must \
+         rejoin with empty data directories",
     );
     Ok(DONE)
 }
@@ -185,8 +185,8 @@ fn refuse_beside_a_working_cluster(
     let asked = block(recover::everybody(settings, config, &known, &[]))?;
     if let Some(why) = recover::works_without(&known, &asked) {
         let text = format!(
-            "{why}; the cluster has more than a backup: to repair this node, run `smrctl node rm {}` at another \
-             one, empty `{}`, and join again with a new token. To go back to the backup with the whole cluster, \
+            "{why}; the cluster is more up to date than a backup. To repair this node, run `smrctl node rm {}` on \
+             another node, empty `{}`, and rejoin with a new token. To restore the whole cluster from the backup, \
              stop all other nodes first",
             known.name,
             dir.display()
@@ -195,7 +195,7 @@ fn refuse_beside_a_working_cluster(
     }
     let names: Vec<String> = asked.iter().map(recover::Asked::name).collect();
     settings.printer.note(format_args!(
-        "{} must not run or start again with the data they have: there would be two clusters of one name",
+        "{} must not run or restart with their current data: that would create two clusters with the same identity",
         names.join(", ")
     ));
     Ok(())
@@ -217,7 +217,7 @@ fn wanted(
     if !sealed {
         return Ok(None);
     }
-    let typed = passphrase::ask("Passphrase of the backup (empty: none)")?;
+    let typed = passphrase::ask("Backup passphrase (empty for none)")?;
     Ok((!typed.expose_secret().is_empty()).then_some(typed))
 }
 
@@ -238,19 +238,19 @@ fn facts(info: &BackupInfo) -> Vec<String> {
     if info.cluster.is_empty() {
         return vec![
             format!("made:      {made}"),
-            "authentic: cannot be told, it is of the first format".to_owned(),
-            "data key:  not in it; `pki/data.key` of the node is needed to restore it".to_owned(),
+            "authentic: unknown; the first backup format cannot be verified".to_owned(),
+            "data key:  not included; restoring requires the node's `pki/data.key`".to_owned(),
         ];
     }
     let authentic = match info.authentic {
-        true => "yes, nothing was changed since it was made",
+        true => "yes, unmodified since it was created",
         false => {
-            "not known; it is complete, but neither its passphrase nor its data key is at hand"
+            "unknown; the file is complete, but neither its passphrase nor its data key is available"
         }
     };
     let key = match info.has_key {
-        true => "in it, sealed under a passphrase",
-        false => "not in it; `pki/data.key` of a node is needed to restore it elsewhere",
+        true => "included, encrypted with a passphrase",
+        false => "not included; restoring elsewhere requires a node's `pki/data.key`",
     };
     vec![
         format!("made:      {made} on {} of cluster {}", info.node, info.cluster),

@@ -50,7 +50,7 @@ pub fn main(arguments: impl IntoIterator<Item = OsString>, hooks: Hooks) -> Exit
     let arguments: Vec<OsString> = arguments.into_iter().collect();
     let run = AssertUnwindSafe(|| dispatch(&arguments, hooks));
     let code = std::panic::catch_unwind(run).unwrap_or_else(|_| {
-        tell("hint: this is a mistake in the program; please report it with the lines above\n");
+        tell("hint: this is a bug in smr; please report it with the output above\n");
         exit::BUG
     });
     ExitCode::from(code)

@@ -72,12 +72,11 @@ impl Local {
         let others = client.nodes().await?.items;
         if !others.iter().any(|other| can_take_over(other, &self.name)) {
             settings.printer.note(
-                "note: no other node could take anything over, so nothing is moved; containers go \
-                 on running",
+                "note: no other node can take over the replicas, so none are moved; containers keep running",
             );
             return Ok(false);
         }
-        settings.printer.note(format_args!("moving everything away from node {}", self.name));
+        settings.printer.note(format_args!("draining node {}", self.name));
         let (_, moved) = nodes::drain(settings, &client, &self.name, stop, Some(timeout)).await?;
         let moved = moved.map(|moved| moved.to_string()).unwrap_or_default();
         settings.printer.note(format_args!("node {} is drained{moved}", self.name));
@@ -119,21 +118,21 @@ impl Local {
             let health = match tokio::time::timeout_at(deadline, client.node(&self.name)).await {
                 Ok(Ok(view)) => view.health,
                 Ok(Err(err)) => break err.to_string(),
-                Err(_) => break "the cluster does not answer".to_owned(),
+                Err(_) => break "the cluster is not responding".to_owned(),
             };
             match health {
                 Some(health) if health.state == Health::Ready => return,
                 Some(health) if health.is_down_by_engine() => break health.message,
                 health if Instant::now() + READY_PAUSE >= deadline => {
                     break health
-                        .map_or_else(|| "the leader has not heard it".to_owned(), |it| it.message);
+                        .map_or_else(|| "the leader has not heard from it".to_owned(), |it| it.message);
                 }
                 _ => tokio::time::sleep(READY_PAUSE).await,
             }
         };
         settings
             .printer
-            .note(format_args!("warning: the node runs, but gets no replicas yet: {why}"));
+            .note(format_args!("warning: the node is running but not schedulable yet: {why}"));
     }
 
     /// Returns the node's failing health checks, or none if it does not respond.

@@ -154,8 +154,8 @@ fn mark(settings: &Settings, dir: &Path) -> PathBuf {
 fn check_join(settings: &Settings, config: &Config) -> Result<(), Error> {
     if config.data.dir.join("store/format").exists() {
         settings.printer.note(format_args!(
-            "note: the node in {} has been started before and stays in its cluster; to join \
-             another one it needs an empty directory",
+            "note: the node in {} is already initialized and stays in its cluster; joining another cluster requires \
+             an empty data directory",
             config.data.dir.display()
         ));
         return Ok(());
@@ -222,10 +222,9 @@ fn upgrade_to(settings: &Settings, args: &ManagerUpgradeArgs) -> Outcome {
         (None, container) => {
             let what = if container.is_some() { "IMAGE" } else { "FILE" };
             return Err(Error::usage(
-                "nothing is downloaded, so the new version has to be named",
+                "the new version must be specified; it is not downloaded automatically",
                 format!(
-                    "write `smrmgr upgrade {what}`; `smrctl upgrade FILE` upgrades all nodes, one after \
-                     the other"
+                    "run `smrmgr upgrade {what}`, or `smrctl upgrade FILE` to upgrade all nodes one at a time"
                 ),
             ));
         }

@@ -177,7 +177,7 @@ pub(crate) fn stop(settings: &Settings, args: &StopArgs) -> Outcome {
         return Err(Error::WaitTimeout {
             what: "stopped".to_owned(),
             seconds: args.timeout.0.as_secs(),
-            missing: vec![format!("process {} still runs", node.pid)],
+            missing: vec![format!("process {} is still running", node.pid)],
         });
     }
     settings.printer.line("node stopped")?;

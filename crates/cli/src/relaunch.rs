@@ -90,7 +90,7 @@ pub(crate) fn restart(
         return Err(Error::WaitTimeout {
             what: "stopped".to_owned(),
             seconds: timeout.as_secs(),
-            missing: vec![format!("process {} still runs", process.pid)],
+            missing: vec![format!("process {} is still running", process.pid)],
         });
     }
     start(settings, launched, data, timeout)
@@ -115,7 +115,7 @@ pub(crate) fn start(
         return unit.systemctl("restart", &[]);
     }
     let log = data.join("smr.log");
-    settings.printer.note(format_args!("starting it again; its log is {}", log.display()));
+    settings.printer.note(format_args!("restarting the node; its log is in {}", log.display()));
     let mut command = tokio::process::Command::new(&launched.program);
     command.arg0("smr").args(&launched.arguments);
     command.env_clear().envs(launched.environment.iter().map(|(name, value)| (name, value)));

@@ -34,25 +34,25 @@ pub(crate) fn upgrade(
     let launched = relaunch::Launched::of(process.pid, &local.config)?;
     if launched.container.is_some() {
         return Err(Error::usage(
-            "the node runs in a container, whose program is not a file of this machine",
-            "`smrmgr upgrade IMAGE` makes the container anew from an image; `smrctl upgrade FILE --node \
-             NODE` sends it a program, which it has until then",
+            "the node runs in a container, so its binary is not a file on this machine",
+            "`smrmgr upgrade IMAGE` recreates the container from an image; `smrctl upgrade FILE --node NODE` replaces \
+             its binary until the container is recreated",
         ));
     }
     let printer = settings.printer;
     let version = version(file)?;
     let before = block(async { Ok(local.broken(settings).await) })?;
     let swapped = Swapped::put(file, &launched.program)?;
-    printer.note(format_args!("{} is {version} now", launched.program.display()));
+    printer.note(format_args!("{} is now {version}", launched.program.display()));
     let restarted = relaunch::restart(settings, &launched, &process, &local.config, timeout);
     let works = restarted.and_then(|()| block(local.wait(settings, &before, timeout)));
     let Err(err) = works else {
         printer.line(format_args!("node {} runs {version}", local.name))?;
         let before = swapped.before.display();
-        printer.note(format_args!("note: the former program is kept as {before}"));
+        printer.note(format_args!("note: the previous binary is kept as {before}"));
         return Ok(());
     };
-    printer.note("the node does not work with it; putting the former program back");
+    printer.note("the node failed with the new binary; restoring the previous one");
     swapped.take_back()?;
     let back = match running::running(&dir)? {
         Some(process) => relaunch::restart(settings, &launched, &process, &local.config, timeout),
@@ -80,7 +80,7 @@ fn version(file: &Path) -> Result<String, Error> {
     });
     match output.status.success() && is_version {
         true => Ok(version.to_owned()),
-        false => Err(refused(format!("`version --client` ended with {}", output.status))),
+        false => Err(refused(format!("`version --client` exited with {}", output.status))),
     }
 }
 

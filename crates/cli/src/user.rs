@@ -75,12 +75,12 @@ fn create(settings: &Settings, args: &UserCreateArgs) -> Outcome {
     }
     let until = context.credentials()?.validity().not_after;
     printer.note(format_args!(
-        "note: `{}` is {role} at {} until {until:.0}",
+        "note: `{}` has the role {role} at {} until {until:.0}",
         args.name,
         context.api_url()
     ));
     if is_local && !args.save {
-        printer.note("note: that address is this machine; for another one give `--api HOST:PORT`");
+        printer.note("note: that address only works on this machine; for other machines, use `--api HOST:PORT`");
     }
     Ok(DONE)
 }
@@ -88,8 +88,8 @@ fn create(settings: &Settings, args: &UserCreateArgs) -> Outcome {
 /// Returns the address for the new context, and whether it only works on this machine.
 fn address(config: &Config, here: bool) -> Result<(String, bool), Error> {
     let unknown = || {
-        let hint = "name it with `--api HOST:PORT`";
-        Error::usage("the configuration does not say where the node answers", hint)
+        let hint = "specify it with `--api HOST:PORT`";
+        Error::usage("cannot determine the node's API address from the configuration", hint)
     };
     let listen: Vec<SocketAddr> =
         config.api.listen.iter().copied().filter(|address| address.port() != 0).collect();

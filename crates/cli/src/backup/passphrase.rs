@@ -28,8 +28,8 @@ pub(super) fn given(arg: &PassphraseArg) -> Result<Option<SecretString>, Error> 
     };
     if text.is_empty() {
         return Err(Error::usage(
-            format!("there is no passphrase in the first line of `{}`", path.display()),
-            "`openssl rand -base64 24 > FILE` makes a good one",
+            format!("no passphrase on the first line of `{}`", path.display()),
+            "generate one with `openssl rand -base64 24 > FILE`",
         ));
     }
     Ok(Some(SecretString::from(text)))

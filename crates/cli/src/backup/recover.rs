@@ -48,10 +48,9 @@ pub(crate) fn run(settings: &Settings, args: &RecoverArgs, hooks: Hooks) -> Outc
     }
     let kept = (hooks.recover)(&config).map_err(failed)?;
     printer.line(format_args!("{} is the only member of its cluster now", survey.name))?;
-    printer.line(format_args!("what its log was is kept in {}", kept.display()))?;
+    printer.line(format_args!("the previous log is kept in {}", kept.display()))?;
     printer.note(
-        "start it with `smr start`; the other members are removed then, and join again with empty \
-         data directories",
+        "start it with `smr start`; the other members are then removed and must rejoin with empty data directories",
     );
     Ok(DONE)
 }
@@ -60,10 +59,10 @@ fn confirm(settings: &Settings, config: &Config, survey: &Survey) -> Result<(), 
     if !io::stdin().is_terminal() {
         return Err(Error::usage(
             format!("nothing was changed in `{}`", config.data.dir.display()),
-            "to go on with this node alone, add `--yes`",
+            "add `--yes` to continue with only this node",
         ));
     }
-    let question = format!("Go on with {} alone, without the others, for good?", survey.name);
+    let question = format!("Permanently remove all other members and continue with only {}?", survey.name);
     prompt::confirm(settings.printer, &question)
 }
 
@@ -93,7 +92,7 @@ fn table(survey: &Survey, asked: &[Asked]) -> Table {
                 name.clone(),
                 vote,
                 member.address.clone(),
-                if member.is_of(&survey.cluster) { "runs" } else { "of another cluster" }
+                if member.is_of(&survey.cluster) { "runs" } else { "in another cluster" }
                     .to_owned(),
                 term.to_string(),
                 format!("{applied} or more"),
@@ -104,7 +103,7 @@ fn table(survey: &Survey, asked: &[Asked]) -> Table {
                 none(),
                 vote,
                 member.address.clone(),
-                format!("cannot be asked: {why}"),
+                format!("cannot be queried: {why}"),
                 none(),
                 none(),
                 none(),
@@ -122,14 +121,14 @@ pub(super) fn works_without(survey: &Survey, asked: &[Asked]) -> Option<String> 
         of_cluster().filter(|it| it.id.is_some_and(|id| survey.voters.contains(&id))).count();
     if voters > survey.voters.len() / 2 {
         return Some(format!(
-            "{voters} of {} voters answer, the quorum is not lost",
+            "{voters} of {} voters are responding, so quorum is not lost",
             survey.voters.len()
         ));
     }
     // The voter set may have changed since. Ignore members that name this node as the leader: their
     // view is stale.
     let led = of_cluster().find(|it| it.leader().is_some_and(|leader| leader != survey.id))?;
-    Some(format!("{} answers and has a leader, the quorum is not lost", led.name()))
+    Some(format!("{} is responding and has a leader, so quorum is not lost", led.name()))
 }
 
 struct Verdict {
@@ -154,41 +153,41 @@ fn verdict(survey: &Survey, asked: &[Asked]) -> Verdict {
         .filter(|it| it.applied() > survey.last_log_index)
         .max_by_key(|it| it.applied());
     let mut lines = vec![format!(
-        "{} voters, {majority} have to agree; {} besides this node.",
+        "{} voters, quorum {majority}; {} besides this node.",
         survey.voters.len(),
         match answering.len() {
-            0 => "none answers".to_owned(),
-            1 => "1 answers".to_owned(),
-            number => format!("{number} answer"),
+            0 => "none responding".to_owned(),
+            1 => "1 responding".to_owned(),
+            number => format!("{number} responding"),
         }
     )];
     lines.push(match best {
         Some(best) => format!(
-            "Best choice of those that are known: {}, which has entry {}; this node ends at {}.",
+            "Best known candidate: {}, which has entry {}; this node's log ends at {}.",
             best.name(),
             best.applied(),
             survey.last_log_index
         ),
-        None => "Best choice of those that are known: this node.".to_owned(),
+        None => "Best known candidate: this node.".to_owned(),
     });
     if !silent.is_empty() {
         lines.push(format!(
-            "Can be lost: writes after entry {} that were agreed on without this node, if {} had them. \
-             Should one of these still have its disk, run `smr recover --survivor` there too, and \
-             choose the node with the highest term and log.",
+            "May be lost: writes after entry {} that were committed without this node, if {} had them. If any of \
+             these nodes still has its disk, also run `smr recover --survivor` there, and choose the node with the \
+             highest term and log index.",
             survey.last_log_index,
             silent.join(", ")
         ));
         lines.push(format!(
-            "Make sure that {} neither run nor start again with their data: there would be two \
-             clusters of one name.",
+            "Make sure that {} cannot run or restart with their current data: that would create two clusters with the \
+             same identity.",
             silent.join(", ")
         ));
     }
     let doubtful = survey.last_log_index.saturating_sub(survey.committed_index);
     if doubtful > 0 {
         lines.push(format!(
-            "Kept, although perhaps never acknowledged: {} after entry {}.",
+            "Kept, but possibly never acknowledged: {} after entry {}.",
             match doubtful {
                 1 => "1 entry".to_owned(),
                 more => format!("{more} entries"),
@@ -203,18 +202,18 @@ fn verdict(survey: &Survey, asked: &[Asked]) -> Verdict {
         ))
     } else if votes(survey.id) && answering.len() + 1 >= majority {
         Some(match answering.len() {
-            0 => "it is the only voter of its cluster; start it with `smr start`".to_owned(),
+            0 => "this node is the only voter in its cluster; start it with `smr start`".to_owned(),
             number => format!(
-                "with {} that {}, it is a majority; start it with `smr start`",
+                "this node has a quorum together with {} that {}; start it with `smr start`",
                 count(number, "voter"),
-                if number == 1 { "answers" } else { "answer" }
+                if number == 1 { "responds" } else { "respond" }
             ),
         })
     } else {
         best.map(|best| {
             format!(
-                "{} has more than this node; stop it and run `smr recover --survivor` there, or lose \
-                 what this node lacks with `--force`",
+                "{} is more up to date than this node; stop it and run `smr recover --survivor` there, or use \
+                 `--force` to discard the writes that this node lacks",
                 best.name()
             )
         })

@@ -83,7 +83,7 @@ pub(crate) async fn launch(
         () = tokio::time::sleep(timeout) => Err(Error::WaitTimeout {
             what: "ready".to_owned(),
             seconds: timeout.as_secs(),
-            missing: vec![format!("the node still starts; its log is {}", log.display())],
+            missing: vec![format!("the node is still starting; see its log in {}", log.display())],
         }),
     };
     drop(private);

@@ -38,8 +38,7 @@ pub(super) fn write(
     let written = text.as_ref().and_then(|text| config.written_into(text, &overrides, &host));
     let Some(written) = written else {
         settings.printer.note(format_args!(
-            "note: `{}` says otherwise in a way that only its author can change; the flags hold for \
-             this start",
+            "note: `{}` has conflicting settings that must be edited manually; the flags apply to this start only",
             read_from.display()
         ));
         return Ok((Some(read_from), overrides));
@@ -47,7 +46,7 @@ pub(super) fn write(
     if place != read_from || text.as_ref() != Some(&written) {
         if let Err(error) = replace(&place, &written) {
             settings.printer.note(format_args!(
-                "note: `{}` cannot be written ({error}); the flags hold for this start",
+                "note: cannot write `{}` ({error}); the flags apply to this start only",
                 place.display()
             ));
             return Ok((read_from.exists().then_some(read_from), overrides));

@@ -62,7 +62,7 @@ pub(super) async fn image(
         match asked {
             Ok(true) => return Ok(Some(image.clone())),
             Ok(false) if Some(image) == named.as_ref() => settings.printer.note(format_args!(
-                "note: `{image}` is no image of smr on this machine, and is not needed"
+                "note: `{image}` is not an smr image on this machine, and is not needed"
             )),
             Ok(false) => {}
             Err(_) if is_root() => return Ok(None),
@@ -82,7 +82,7 @@ async fn make_image(settings: &Settings, engine: &NodeContainer, name: &str) -> 
         return Err(Error::NoImage { name: name.to_owned() });
     }
     let path = super::background::own_program();
-    settings.printer.note(format_args!("making the image {name} of {}", path.display()));
+    settings.printer.note(format_args!("building the image {name} from {}", path.display()));
     let file_system =
         file_system(&path).map_err(|source| Error::Read { path: path.clone(), source })?;
     Ok(engine.make_image(name, file_system).await?)
@@ -167,7 +167,7 @@ pub(super) async fn run(
         return Err(Error::WaitTimeout {
             what: "ready".to_owned(),
             seconds: timeout.as_secs(),
-            missing: vec!["the node still starts; `docker logs smr` shows its log".to_owned()],
+            missing: vec!["the node is still starting; `docker logs smr` shows its log".to_owned()],
         });
     }
     Ok(engine.keep().await?)
@@ -180,9 +180,9 @@ fn refuse_another_hand(there: &NodeContainerState) -> Result<(), Error> {
         return Ok(());
     }
     Err(Error::usage(
-        "the container `smr` of this machine was not made by `smrmgr`",
-        "`docker start smr` starts it; for another version make it anew with the command that it was made \
-         with, and the same data",
+        "the `smr` container on this machine was not created by `smrmgr`",
+        "start it with `docker start smr`; to change its version, recreate it with the original command and the same \
+         data",
     ))
 }
 
@@ -244,8 +244,8 @@ pub(crate) async fn upgrade(
     let engine = NodeContainer::at(&config.docker.host);
     if !engine.has_image(image).await? {
         return Err(Error::usage(
-            format!("`{image}` is no image of smr on this machine"),
-            "bring it here with `docker load -i FILE` or `docker pull IMAGE`",
+            format!("`{image}` is not an smr image on this machine"),
+            "get it with `docker load -i FILE` or `docker pull IMAGE`",
         ));
     }
     let Some(state) = engine.find().await? else {
@@ -259,13 +259,13 @@ pub(crate) async fn upgrade(
         binds: state.binds.clone(),
         has_tun: Path::new(TUN).exists(),
     };
-    settings.printer.note(format_args!("stopping the node, its containers go on running"));
+    settings.printer.note(format_args!("stopping the node; its containers keep running"));
     engine.stop(node::PATIENCE).await?;
     let Err(error) = run(config, &request(image), timeout).await else {
         settings.printer.line(format_args!("the node runs from {image}"))?;
         return Ok(());
     };
-    settings.printer.note(format_args!("it does not work; going back to {}", state.image));
+    settings.printer.note(format_args!("the node failed with the new image; rolling back to {}", state.image));
     let works_again = run(config, &request(&state.image), timeout).await.is_ok();
     Err(Error::NotUpgraded { version: image.to_owned(), works_again, source: Box::new(error) })
 }

@@ -60,7 +60,7 @@ fn with_way(
             Err(_) => {
                 return Err(Error::usage(
                     format!("`{address}` is not an IP address"),
-                    "the name is given by `-n` already",
+                    "the name is already set by `-n`",
                 ));
             }
         }
@@ -175,8 +175,7 @@ fn client_args(text: &str, flags: &mut OverrideArgs) -> Result<(), Error> {
     let bad = |what: String| {
         Error::usage(
             what,
-            "known is `--port.control IP:PORT` and `--port.overlay IP:PORT`; everything else is in \
-             smr.toml",
+            "only `--port.control IP:PORT` and `--port.overlay IP:PORT` are supported; set everything else in smr.toml",
         )
     };
     let words = shell_words::split(text).map_err(|err| bad(format!("`{text}`: {err}")))?;

@@ -83,7 +83,7 @@ fn link(name: &Path) -> io::Result<()> {
 /// Runs `uninstall`.
 pub(super) fn uninstall(settings: &Settings, args: &UninstallArgs, hooks: Hooks) -> Outcome {
     if !container::is_root() {
-        return Err(Error::NeedsRoot { what: "taking a node off its machine" });
+        return Err(Error::NeedsRoot { what: "uninstalling a node" });
     }
     let config = node::load_with_data(settings, &args.stop.config, args.stop.data_dir.as_deref())?;
     let local = Local::of(config);
@@ -113,7 +113,7 @@ pub(super) fn uninstall(settings: &Settings, args: &UninstallArgs, hooks: Hooks)
     let printer = settings.printer;
     printer.line(format_args!("nothing of node {} is left on this machine", local.name))?;
     if has_unit {
-        printer.note("its systemd service is removed");
+        printer.note("its systemd service was removed");
     }
     if !volumes.removed.is_empty() {
         printer.line(format_args!("volumes deleted: {}", volumes.removed.join(", ")))?;

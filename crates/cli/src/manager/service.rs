@@ -18,8 +18,8 @@ const PROGRAM: &str = "/usr/local/bin/smr";
 pub(super) fn install(settings: &Settings, dir: &Path) -> Outcome {
     if !Path::new(PROGRAM).exists() {
         return Err(Error::usage(
-            format!("`{PROGRAM}` is not there, which the service would run"),
-            "put it there with `smrmgr install`",
+            format!("the service's binary `{PROGRAM}` does not exist"),
+            "install it with `smrmgr install`",
         ));
     }
     let path = dir.join(NAME);
@@ -65,5 +65,5 @@ fn systemctl(arguments: &[&str]) -> Result<(), Error> {
         return Ok(());
     }
     let said = String::from_utf8_lossy(&output.stderr).trim().to_owned();
-    Err(if is_root() { failed(said) } else { Error::NeedsRoot { what: "systemd services" } })
+    Err(if is_root() { failed(said) } else { Error::NeedsRoot { what: "managing systemd services" } })
 }
