@@ -118,8 +118,8 @@ impl Client {
             && !response.headers().contains_key(routes::LOGS_HEEDED)
         {
             // An older node ignores these filters and would send everything.
-            let message = "nodes of this older version cannot choose lines of a log by their end or by what is in them";
-            let hint = "leave that out, or upgrade the nodes";
+            let message = "this older node version cannot filter logs by end time or content";
+            let hint = "omit the filter, or upgrade the nodes";
             return Err(ApiError::new(Code::BadRequest, message).hint(hint).into());
         }
         Ok(frames(chunks(self.url().to_owned(), response, None), routes::LOGS).boxed())

@@ -20,7 +20,7 @@ pub enum Error {
         source: Cause,
     },
     /// The TLS handshake failed, because one side rejects the other's certificate.
-    #[error("no secure connection to the cluster at `{url}`")]
+    #[error("cannot establish a TLS connection to the cluster at `{url}`")]
     Tls {
         /// Address of the control API.
         url: String,
@@ -36,7 +36,7 @@ pub enum Error {
         source: Cause,
     },
     /// The request timed out.
-    #[error("the cluster at `{url}` did not answer within {} s", after.as_secs())]
+    #[error("the cluster at `{url}` did not respond within {} s", after.as_secs())]
     Timeout {
         /// Address of the control API.
         url: String,
@@ -47,7 +47,7 @@ pub enum Error {
     #[error(transparent)]
     Api(Box<ApiError>),
     /// The response violates this version of the protocol.
-    #[error("`{url}` did not answer as a control API does: {what}")]
+    #[error("invalid control API response from `{url}`: {what}")]
     Protocol {
         /// The requested path.
         url: String,
@@ -69,7 +69,7 @@ pub enum Error {
         source: Cause,
     },
     /// A download returned an error status.
-    #[error("definition not found at specific URL: `{url}` answered {status}")]
+    #[error("definition not found at specific URL: `{url}` returned {status}")]
     DownloadStatus {
         /// The download URL.
         url: String,
@@ -100,7 +100,7 @@ impl Error {
             let parameter = error.parameter.as_ref().filter(|parameter| parameter.name == *field);
             if let Some(parameter) = parameter {
                 let value = typed.as_ref().unwrap_or(&parameter.value);
-                error.message = format!("`{flag}` cannot be `{value}`");
+                error.message = format!("invalid value `{value}` for `{flag}`");
             }
         }
         Self::Api(error)
@@ -136,21 +136,21 @@ impl Error {
     pub fn hint(&self) -> Option<String> {
         match self {
             Self::Unreachable { .. } => Some(
-                "check that the node runs (`smr status` there) and that `smrctl context` is the \
-                 cluster you mean"
+                "check that the node is running (`smr status` on its machine) and that `smrctl context` shows the \
+                 intended cluster"
                     .to_owned(),
             ),
             Self::Tls { .. } => Some(
-                "the context's certificate may be expired or of another cluster; import it again \
-                 with `smrctl context import`"
+                "the context's certificate may be expired or from another cluster; import it again with `smrctl \
+                 context import`"
                     .to_owned(),
             ),
             Self::Lost { .. } | Self::Timeout { .. } => {
-                Some("try again; the node's log says more".to_owned())
+                Some("try again; see the node's log for details".to_owned())
             }
             Self::Api(err) => err.hint.clone(),
             Self::Protocol { .. } => {
-                Some("compare `smrctl version` on both sides; is this the right port?".to_owned())
+                Some("check the port, and compare `smrctl version` on both sides".to_owned())
             }
             Self::Credentials(err) => err.hint(),
             Self::Context(err) => err.hint(),

@@ -161,7 +161,7 @@ fn read(message: Message, url: &str) -> Option<Result<ExecOutput, Error>> {
             let source = match bytes.first() {
                 Some(1) => LogSource::Stdout,
                 Some(2) => LogSource::Stderr,
-                Some(other) => return Some(Err(protocol(format!("output stream {other}")))),
+                Some(other) => return Some(Err(protocol(format!("unknown output stream {other}")))),
                 None => return None,
             };
             Some(Ok(ExecOutput::Bytes(source, bytes.slice(1..))))
@@ -170,7 +170,7 @@ fn read(message: Message, url: &str) -> Option<Result<ExecOutput, Error>> {
             Ok(ExecControl::Exit(code)) => Some(Ok(ExecOutput::Exit(code))),
             Ok(ExecControl::Error(err)) => Some(Err(err.into())),
             Ok(ExecControl::Resize(_)) => None,
-            Err(err) => Some(Err(protocol(format!("bad message, {err}")))),
+            Err(err) => Some(Err(protocol(format!("invalid message: {err}")))),
         },
         Message::Close(_) => Some(Err(lost(url))),
         Message::Ping(_) | Message::Pong(_) | Message::Frame(_) => None,
@@ -180,7 +180,7 @@ fn read(message: Message, url: &str) -> Option<Result<ExecOutput, Error>> {
 fn lost(url: &str) -> Error {
     let source = std::io::Error::new(
         std::io::ErrorKind::UnexpectedEof,
-        "it was closed before the command ended",
+        "the connection closed before the command exited",
     );
     Error::Lost { url: url.to_owned(), source: source.into() }
 }

@@ -100,11 +100,11 @@ impl FrameDecoder {
             [0 | 1, 0, 0, 0, ..] => Some(LogSource::Stdout),
             [2, 0, 0, 0, ..] => Some(LogSource::Stderr),
             [3, 0, 0, 0, ..] => None,
-            _ => return Err(format!("`{:02x?}` is no frame header", &header[..4])),
+            _ => return Err(format!("invalid frame header `{:02x?}`", &header[..4])),
         };
         let length = u32::from_be_bytes([header[4], header[5], header[6], header[7]]) as usize;
         if length > MAX_ITEM {
-            return Err(format!("a frame of {length} bytes"));
+            return Err(format!("frame too large: {length} bytes"));
         }
         if self.buffer.len() < 8 + length {
             return Ok(None);
@@ -115,7 +115,7 @@ impl FrameDecoder {
             Some(source) => Ok(Some(LogFrame::Chunk(LogChunk { source, bytes }))),
             None => serde_json::from_slice(&bytes)
                 .map(|error| Some(LogFrame::Error(Box::new(error))))
-                .map_err(|err| format!("a frame with a bad error, {err}")),
+                .map_err(|err| format!("invalid error frame: {err}")),
         }
     }
 }
@@ -176,7 +176,7 @@ pub(crate) fn items(
                 }
                 Some(Ok(_)) => {
                     state.ended = true;
-                    let what = format!("a line of more than {MAX_ITEM} bytes");
+                    let what = format!("line longer than {MAX_ITEM} bytes");
                     return Some((Err(Error::Protocol { url: state.path.into(), what }), state));
                 }
                 Some(Err(err)) => {
@@ -198,7 +198,7 @@ fn parse(line: &[u8], path: &str) -> Result<StreamItem, Error> {
     match serde_json::from_slice(line) {
         Ok(StreamItem::Error(err)) => Err(err.into()),
         Ok(item) => Ok(item),
-        Err(err) => Err(Error::Protocol { url: path.to_owned(), what: format!("bad line, {err}") }),
+        Err(err) => Err(Error::Protocol { url: path.to_owned(), what: format!("invalid line: {err}") }),
     }
 }
 
