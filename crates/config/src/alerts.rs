@@ -224,7 +224,7 @@ pub(crate) fn receivers(tables: &DeTable<'_>) -> Result<Tables, Vec<Fault>> {
         let (at, name) = (name.span(), name.get_ref().to_string());
         let mut receiver = Checked { name: &name, at, texts: BTreeMap::new(), faults: Vec::new() };
         match table.get_ref() {
-            _ if !is_label(&name) => receiver.fault("", "is not a name; write lower-case letters, digits and -"),
+            _ if !is_label(&name) => receiver.fault("", "is not a valid name; use lower-case letters, digits and -"),
             DeValue::Table(table) => receiver.table(table),
             _ => receiver.fault("", "is not a table; write e.g. { type = \"slack\", url_file = \"/etc/smr/slack-url\" }"),
         }
@@ -259,7 +259,7 @@ impl Checked<'_> {
         let words = ReceiverType::ALL.map(ReceiverType::as_str).join(", ");
         let kind = table.get("type").map(|kind| (kind.span(), kind.get_ref().as_str()));
         let kind = match kind {
-            None => return self.fault("", format!("has no type; write type = one of {words}")),
+            None => return self.fault("", format!("has no type; set type to one of {words}")),
             Some((at, word)) => match word.and_then(kind_of) {
                 Some(kind) => kind,
                 None => return self.fault_at("type", at, format!("is not one of {words}")),
@@ -269,7 +269,7 @@ impl Checked<'_> {
             let (at, key): (_, &str) = (value.span(), key.get_ref());
             if key != "type" && !kind.keys().contains(&key) {
                 let known = kind.keys().join(", ");
-                let message = format!("unknown key; `{}` has {known}", kind.as_str());
+                let message = format!("unknown key; `{}` accepts {known}", kind.as_str());
                 self.fault_at(key, at, message);
                 continue;
             }
@@ -280,7 +280,7 @@ impl Checked<'_> {
                     }
                     self.texts.insert(key.to_owned(), text);
                 }
-                None => self.fault_at(key, at, "is not one line of text"),
+                None => self.fault_at(key, at, "must be a single-line string"),
             }
         }
         self.complete(kind);
@@ -299,7 +299,7 @@ impl Checked<'_> {
             (tokens > 1, "has two tokens; remove token_file or token_secret"),
             (passwords > 1, "has two passwords; remove password_file or password_secret"),
             (kind == ReceiverType::Gotify && tokens == 0, "needs token_file or token_secret"),
-            (is_mail && !(has("from") && has("to")), "needs from and to, addresses of mail"),
+            (is_mail && !(has("from") && has("to")), "needs the email addresses from and to"),
             (
                 has("user") != (passwords > 0),
                 "needs user together with password_file or password_secret",
@@ -337,21 +337,21 @@ fn complaint(kind: ReceiverType, key: &str, text: &str) -> Option<String> {
             let is_address = rest.is_some_and(|rest| {
                 !rest.starts_with(['/', ':', '?', '#']) && !rest.is_empty() && !rest.contains(' ')
             });
-            (!is_address).then(|| format!("is not such an address; write e.g. \"{example}\""))
+            (!is_address).then(|| format!("is not a valid URL for this receiver; write e.g. \"{example}\""))
         }
         "from" if !is_mailbox(text) => {
-            Some("is not an address of mail; write e.g. \"smr@example.com\"".to_owned())
+            Some("is not an email address; write e.g. \"smr@example.com\"".to_owned())
         }
         "to" if addressees(text).is_empty()
             || !addressees(text).iter().all(|it| is_mailbox(it)) =>
         {
-            Some("has what is not an address of mail; write e.g. [\"ops@example.com\"]".to_owned())
+            Some("must contain only email addresses; write e.g. [\"ops@example.com\"]".to_owned())
         }
         _ if key.ends_with("_file") && !text.starts_with('/') => {
             Some("is not an absolute path".to_owned())
         }
         _ if key.ends_with("_secret") && secret_source(text).is_none() => Some(
-            "does not name a value of a secret; write GROUP/NAME/KEY, e.g. \"ops/slack/url\""
+            "is not a valid secret reference; write GROUP/NAME/KEY, e.g. \"ops/slack/url\""
                 .to_owned(),
         ),
         _ => None,

@@ -84,7 +84,7 @@ pub(crate) fn value(
             let text = written.text("a text")?;
             if text.trim().is_empty() || text.contains(char::is_control) {
                 let message =
-                    format!("{} is not one line of text; write e.g. {example}", quote(text));
+                    format!("{} must be a single non-empty line; write e.g. {example}", quote(text));
                 return Err(whole(message));
             }
             Ok(Value::Text(text.trim().to_owned()))
@@ -94,7 +94,7 @@ pub(crate) fn value(
             alerts::receivers(table).map(Value::Tables)
         }
         Kind::Labels => {
-            let what = "a table of names with text";
+            let what = "a table of strings";
             let table = found.as_table().ok_or_else(|| written.wrong(what))?;
             labels(table, example).map(Value::Map)
         }
@@ -105,8 +105,8 @@ pub(crate) fn value(
 pub(crate) fn wrong_type(found: &DeValue<'_>, raw: &str, what: &str, example: &str) -> String {
     let kind = match found {
         DeValue::String(_) => "a string",
-        DeValue::Integer(_) => "a whole number",
-        DeValue::Float(_) => "a number with a fraction",
+        DeValue::Integer(_) => "an integer",
+        DeValue::Float(_) => "a float",
         DeValue::Boolean(_) => "true or false",
         DeValue::Datetime(_) => "a date or time",
         DeValue::Array(_) => "a list",
@@ -131,7 +131,7 @@ pub(crate) fn shorten(raw: &str) -> String {
 }
 
 fn out_of_range(value: &str, min: impl Display, max: impl Display) -> Faults {
-    whole(format!("{value} is out of range; allowed is {min} to {max}"))
+    whole(format!("{value} is out of range; expected {min} to {max}"))
 }
 
 fn whole(message: String) -> Faults {
@@ -157,11 +157,11 @@ impl<'a> Written<'a> {
 }
 
 fn integer(written: Written<'_>, min: i64, max: i64) -> Result<Value, Faults> {
-    let found = written.found.as_integer().ok_or_else(|| written.wrong("a whole number"))?;
+    let found = written.found.as_integer().ok_or_else(|| written.wrong("an integer"))?;
     match i64::from_str_radix(found.as_str(), found.radix()) {
         Ok(number) if (min..=max).contains(&number) => Ok(Value::Integer(number)),
         _ if max == i64::MAX => {
-            Err(whole(format!("{} is out of range; allowed is {min} or more", written.raw)))
+            Err(whole(format!("{} is out of range; expected {min} or more", written.raw)))
         }
         _ => Err(out_of_range(written.raw, min, max)),
     }
@@ -188,7 +188,7 @@ fn choice(written: Written<'_>, words: &[&str]) -> Result<Value, Faults> {
     if words.contains(&text) {
         return Ok(Value::Text(text.to_owned()));
     }
-    Err(whole(format!("{} is not known; write {what}", quote(text))))
+    Err(whole(format!("{} is not a valid value; expected {what}", quote(text))))
 }
 
 fn duration(written: Written<'_>, min: Duration, max: Duration) -> Result<Value, Faults> {
@@ -209,7 +209,7 @@ fn duration(written: Written<'_>, min: Duration, max: Duration) -> Result<Value,
 fn age(written: Written<'_>, min: Duration, max: Duration) -> Result<Value, Faults> {
     duration(written, min, max).map_err(|mut faults| {
         for fault in &mut faults {
-            fault.message.push_str(&format!("; for never write {}", quote(OFF)));
+            fault.message.push_str(&format!("; use {} to disable it", quote(OFF)));
         }
         faults
     })
@@ -271,7 +271,7 @@ fn peer(text: &str, example: &str) -> Result<String, String> {
         Some((host, Some(port))) => Ok(joined(&host, port)),
         Some((_, None)) => Err(format!("{} has no port; write e.g. {example}", quote(text))),
         None => {
-            Err(format!("{} is not the address of one machine; write e.g. {example}", quote(text)))
+            Err(format!("{} is not a valid host address; write e.g. {example}", quote(text)))
         }
     }
 }
@@ -281,12 +281,12 @@ fn url(text: &str) -> Result<String, String> {
     const PORT: u16 = 1443;
     let example = "\"https://node-1.example.com:1443\"";
     let Some(rest) = text.strip_prefix("https://") else {
-        let more = if text.starts_with("http://") { " (the API speaks TLS only)" } else { "" };
+        let more = if text.starts_with("http://") { " (the API requires TLS)" } else { "" };
         return Err(format!("{} is not an https address{more}; write e.g. {example}", quote(text)));
     };
     match host_and_port(rest.strip_suffix('/').unwrap_or(rest)) {
         Some((host, port)) => Ok(format!("https://{}", joined(&host, port.unwrap_or(PORT)))),
-        None => Err(format!("{} names no host; write e.g. {example}", quote(text))),
+        None => Err(format!("{} has no valid host; write e.g. {example}", quote(text))),
     }
 }
 
@@ -337,7 +337,7 @@ fn domain(text: &str) -> Result<String, String> {
 fn ip(text: &str) -> Result<String, String> {
     match text.parse::<IpAddr>() {
         Ok(ip) if !is_machine(ip) => Err(format!(
-            "{} is not the address of one machine; write e.g. \"192.0.2.10\"",
+            "{} is not a valid host address; write e.g. \"192.0.2.10\"",
             quote(text)
         )),
         Ok(ip) => Ok(ip.to_string()),
@@ -363,7 +363,7 @@ pub fn overlay_range(text: &str) -> Result<ipnet::Ipv4Net, String> {
 fn private_net(text: &str, example: &str) -> Result<String, String> {
     let shown = quote(text);
     if text.contains(':') {
-        return Err(format!("{shown} is IPv6, which the overlay has not; write e.g. {example}"));
+        return Err(format!("{shown} is IPv6, which the overlay does not support; write e.g. {example}"));
     }
     let Ok(net) = text.parse::<ipnet::Ipv4Net>() else {
         return Err(format!(
@@ -371,7 +371,7 @@ fn private_net(text: &str, example: &str) -> Result<String, String> {
         ));
     };
     if net.trunc() != net {
-        return Err(format!("{shown} has bits set behind its prefix; write \"{}\"", net.trunc()));
+        return Err(format!("{shown} has host bits set; write \"{}\"", net.trunc()));
     }
     let is_private = PRIVATE
         .iter()
@@ -379,7 +379,7 @@ fn private_net(text: &str, example: &str) -> Result<String, String> {
         .any(|range| range.contains(&net));
     if !is_private {
         return Err(format!(
-            "{shown} belongs to others on the Internet; write a part of {}, e.g. {example}",
+            "{shown} is not a private range; use a range within {}, e.g. {example}",
             PRIVATE.join(", ")
         ));
     }
@@ -396,8 +396,7 @@ fn interface(text: &str, example: &str) -> Result<String, String> {
         return Ok(text.to_owned());
     }
     Err(format!(
-        "{} is not a name for an interface; write a letter and up to 11 letters, digits, - or _, \
-         e.g. {example}",
+        "{} is not a valid interface name; write a letter and up to 11 letters, digits, - or _, e.g. {example}",
         quote(text)
     ))
 }
@@ -419,7 +418,7 @@ fn list<T>(
                 }
                 Err(message) => message,
             },
-            None => format!("only strings belong in this list, e.g. {}", written.example),
+            None => format!("this list accepts only strings, e.g. {}", written.example),
         };
         faults.push(Fault { inside: format!("[{index}]"), span: Some(item.span()), message });
     }
@@ -457,7 +456,7 @@ fn labels(table: &DeTable<'_>, example: &str) -> Result<BTreeMap<String, String>
 
 fn path(path: &str, shown: &str, example: &str) -> Result<(), Faults> {
     if path.contains('\0') {
-        return Err(whole(format!("{} holds a zero character", quote(shown))));
+        return Err(whole(format!("{} contains a NUL character", quote(shown))));
     }
     if path.starts_with('/') {
         return Ok(());

@@ -323,7 +323,7 @@ impl Config {
         file.take(MAX_FILE + 1).read_to_end(&mut bytes).map_err(unreadable)?;
         if bytes.len() as u64 > MAX_FILE {
             return Err(
-                Problem::new(&name, "is longer than 1 MiB; this is not a configuration").into()
+                Problem::new(&name, "is too large for a configuration file: it exceeds 1 MiB").into()
             );
         }
         let text =

@@ -29,7 +29,7 @@ fn pages(settings: &Settings, problems: &mut Vec<Problem>) {
     let (certificate, key) = ("dashboard.certificate", "dashboard.key");
     for (there, other) in [(certificate, key), (key, certificate)] {
         if settings.is_written(there) && !settings.is_written(other) {
-            let message = format!("needs {other} too");
+            let message = format!("also requires {other}");
             problems.push(origin(settings, there).problem(there.to_owned(), message));
         }
     }
@@ -45,7 +45,7 @@ fn repository(settings: &Settings, problems: &mut Vec<Problem>) {
         (has("gitops.password_file"), "gitops.password_file", "gitops.user"),
     ];
     for (_, key, other) in needs.into_iter().filter(|(is_set, _, other)| *is_set && !has(other)) {
-        let message = format!("needs {other} too");
+        let message = format!("also requires {other}");
         problems.push(origin(settings, key).problem(key.to_owned(), message));
     }
 }
@@ -55,7 +55,7 @@ fn repository(settings: &Settings, problems: &mut Vec<Problem>) {
 fn signatures(settings: &Settings, problems: &mut Vec<Problem>) {
     let (asks, keys) = ("packs.require_signature", "packs.trusted_keys");
     let (blamed, message) = match (settings.bool(asks), settings.texts(keys).is_empty()) {
-        (true, true) => (asks, format!("needs {keys} too: without a key no pack could be applied")),
+        (true, true) => (asks, format!("also requires {keys}: no pack can be applied without a trusted key")),
         (false, false) if !settings.is_written(asks) => {
             (keys, format!("has no effect without {asks} = true"))
         }
@@ -245,16 +245,16 @@ fn reachable(settings: &Settings, problems: &mut Vec<Problem>) {
         fault(
             blamed("cluster.listen"),
             format!(
-                "to join \"{remote}\" the node must be reachable for other nodes, but it listens \
-                 {what}; set cluster.listen, e.g. [\"[::]:9212\"]"
+                "to join \"{remote}\", the node must be reachable from other nodes, but it listens {what}; set \
+                 cluster.listen, e.g. [\"[::]:9212\"]"
             ),
         );
     } else if let Some(address) = peer_address(settings).filter(|address| is_here(address)) {
         fault(
             blamed("cluster.address"),
             format!(
-                "other nodes cannot reach this one at \"{address}\", to join \"{remote}\"; set \
-                 cluster.address, or node.domains or node.ips"
+                "cannot join \"{remote}\": other nodes cannot reach this one at \"{address}\"; set cluster.address, \
+                 node.domains or node.ips"
             ),
         );
     }
@@ -273,8 +273,8 @@ fn worker(settings: &Settings, problems: &mut Vec<Problem>) {
     let joins = !settings.texts("cluster.join").is_empty()
         || settings.optional_text("cluster.token_file").is_some();
     if settings.text("cluster.role") == "worker" && !joins {
-        let message = "\"worker\" is for nodes that join a cluster, the first node votes; set \
-                       cluster.join or cluster.token_file";
+        let message = "\"worker\" is only for nodes that join a cluster, because the first node must be a voter; set \
+            cluster.join or cluster.token_file";
         problems.push(
             origin(settings, "cluster.role").problem("cluster.role".to_owned(), message.to_owned()),
         );

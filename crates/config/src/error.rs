@@ -66,11 +66,11 @@ impl ConfigErrors {
 
     pub(crate) fn unreadable(name: &str, err: &io::Error) -> Self {
         let reason = match err.kind() {
-            io::ErrorKind::NotFound => "no such file; `smr config init` writes one".to_owned(),
+            io::ErrorKind::NotFound => "no such file; create one with `smr config init`".to_owned(),
             io::ErrorKind::PermissionDenied => {
-                "permission denied; run as a user that may read it".to_owned()
+                "permission denied; run as a user with read access".to_owned()
             }
-            io::ErrorKind::IsADirectory => "is a directory; give the file in it".to_owned(),
+            io::ErrorKind::IsADirectory => "is a directory; specify a file".to_owned(),
             _ => err.to_string(),
         };
         let missing_file = err.kind() == io::ErrorKind::NotFound;

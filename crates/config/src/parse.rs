@@ -43,7 +43,7 @@ pub(crate) fn overrides(
             let known = field::FIELDS.iter().map(|field| field.key);
             let message = match nearest(&item.key, known) {
                 Some(near) => format!("unknown key; did you mean {}?", quote(near)),
-                None => "unknown key; `smr config show --defaults` lists all".to_owned(),
+                None => "unknown key; `smr config show --defaults` lists all keys".to_owned(),
             };
             problems.push(origin.problem(item.key.clone(), message));
             continue;
@@ -104,7 +104,7 @@ impl Document<'_> {
             let (start, line) = self.line(span.start);
             match syntax::slip(line) {
                 Some((offset, message)) => (start + offset, message),
-                None => (span.start, format!("is not TOML: {}", err.message().replace('\n', "; "))),
+                None => (span.start, format!("invalid TOML: {}", err.message().replace('\n', "; "))),
             }
         };
         Problem { position: Some(self.position(at)), ..Problem::new(self.name, message) }
@@ -141,7 +141,7 @@ fn walk(
                 DeValue::Array(items)
                     if items.iter().all(|i| i.get_ref().is_table()) && !items.is_empty() =>
                 {
-                    let message = format!("is one table; write [{full}] once, not [[{full}]]");
+                    let message = format!("must be a single table; write [{full}] once, not [[{full}]]");
                     problems.push(document.problem(key.span().start, full, message));
                 }
                 found => {
@@ -179,10 +179,10 @@ fn unknown(table: &str, name: &str) -> String {
     let elsewhere: Vec<&str> =
         field::FIELDS.iter().filter(|f| f.split().1 == name).map(|f| f.key).collect();
     if !elsewhere.is_empty() {
-        return format!("unknown key; there is {}", elsewhere.join(" and "));
+        return format!("unknown key; a key with this name exists as {}", elsewhere.join(" and "));
     }
     let place = if table.is_empty() { "the file".to_owned() } else { format!("[{table}]") };
-    format!("unknown key; {place} knows {}", siblings.join(", "))
+    format!("unknown key; {place} accepts {}", siblings.join(", "))
 }
 
 fn nearest<'a>(name: &str, known: impl Iterator<Item = &'a str>) -> Option<&'a str> {

@@ -9,58 +9,58 @@ pub(crate) struct Section {
 
 /// All tables, in output order.
 pub(crate) const SECTIONS: &[Section] = &[
-    Section { key: "node", doc: "Who this node is." },
+    Section { key: "node", doc: "Identity of this node." },
     Section {
         key: "node.reserved",
-        doc: "What containers do not get: kept for the machine itself.",
+        doc: "Resources reserved for the host and not available to containers.",
     },
     Section {
         key: "api",
-        doc: "The control API: TLS 1.3, a client certificate of the cluster is required.",
+        doc: "The control API. It requires TLS 1.3 and a client certificate issued by the cluster.",
     },
     Section {
         key: "cluster",
-        doc: "The other nodes: where this one is reached by them, and which cluster it joins.",
+        doc: "How other nodes reach this one, and which cluster it joins.",
     },
     Section {
         key: "overlay",
-        doc: "The network `cluster` between containers of all nodes. Where the machine lacks \
-              something for it, the node starts without and `smrctl net status` says what.",
+        doc: "The `cluster` overlay network, which connects containers on all nodes. If the host lacks a \
+            prerequisite, the node starts without it and `smrctl net status` shows what is missing.",
     },
     Section {
         key: "dns",
-        doc: "The resolver of containers: names of replicas, and all other names by forwarding. \
-              It listens on the addresses of Docker's bridges, never on those of the machine.",
+        doc: "The DNS resolver for containers. It resolves replica names and forwards all other queries. It listens \
+            only on the addresses of Docker's bridges, never on the host's other addresses.",
     },
     Section {
         key: "etcd",
-        doc: "The network's leases and `custom` objects for programs that speak to etcd (v3).",
+        doc: "An etcd v3 API that exposes subnet leases and `custom` objects to etcd clients.",
     },
     Section { key: "telemetry", doc: "Metrics, health and logs." },
     Section {
         key: "dashboard",
-        doc: "Live pages for browsers of other machines: phones, and screens on a wall. `smrctl dashboard` needs nothing \
-              of this for a browser of its own machine.",
+        doc: "The dashboard for remote browsers, such as phones and wall displays. `smrctl dashboard` does not need \
+            these settings for a local browser.",
     },
-    Section { key: "data", doc: "What the node keeps on disk." },
+    Section { key: "data", doc: "The node's on-disk state." },
     Section { key: "docker", doc: "The container engine." },
-    Section { key: "bootstrap", doc: "What is applied when the node starts." },
+    Section { key: "bootstrap", doc: "Definitions applied when the node starts." },
     Section {
         key: "gitops",
-        doc: "The Git repository that the cluster is made from, and Git servers that tell of new commits. More \
-              repositories are `gitops` objects.",
+        doc: "The Git repository that the cluster is synced from, and push webhooks from Git servers. Add more \
+            repositories as `gitops` objects.",
     },
     Section {
         key: "packs",
-        doc: "Packs of registries. What one node asks of them holds in the whole cluster.",
+        doc: "Requirements for packs from registries. A requirement set on one node applies to the whole cluster.",
     },
     Section {
         key: "alerts",
-        doc: "Who is told of trouble. What the node that leads has here counts: write the same on all that vote.",
+        doc: "Alert receivers and timing. The leader's settings apply, so use the same ones on all voters.",
     },
     Section {
         key: "certificates",
-        doc: "How long new certificates live. They are renewed after two thirds of it, without a restart.",
+        doc: "Lifetimes of new certificates. They are renewed after two thirds of their lifetime, without a restart.",
     },
     Section { key: "store", doc: "History and snapshots of the cluster's objects." },
     Section { key: "contexts", doc: "The admin context for the command line on this machine." },

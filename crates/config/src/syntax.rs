@@ -10,7 +10,7 @@ pub(crate) fn slip(line: &str) -> Option<(usize, String)> {
         && !line[..at].contains(['"', '\'', '#'])
     {
         let message = format!(
-            "U+{:04X}, which nobody sees, is no space of TOML; write an ordinary one",
+            "the invisible character U+{:04X} is not valid whitespace in TOML; use a regular space",
             c as u32
         );
         return Some((at, message));
@@ -19,7 +19,7 @@ pub(crate) fn slip(line: &str) -> Option<(usize, String)> {
     let value = without_comment(written).trim();
     let at = line.len() - written.trim_start().len();
     let quoted = in_quotes(value)?;
-    Some((at, format!("text needs quotes; write {} = {quoted}", key.trim())))
+    Some((at, format!("strings must be quoted; write {} = {quoted}", key.trim())))
 }
 
 /// Adds missing quotes to a value. Returns `None` if that does not make it valid.
