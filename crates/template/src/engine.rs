@@ -44,7 +44,7 @@ pub(crate) struct Parsed {
 pub(crate) fn parse(text: &str, scanned: &Scanned, lookup_allowed: bool) -> Result<Parsed, Error> {
     if scanned.of_pack() && pack::has_marks(text) {
         let offset = text.find(pack::is_mark).unwrap_or_default();
-        let message = "this character has no meaning in any text; remove it".to_owned();
+        let message = "this character is not allowed; remove it".to_owned();
         return Err(at(text, (offset, ErrorKind::Syntax { message }.into())));
     }
     // The parser indexes its tokens and can panic. The scanner rejects the known causes; any
@@ -112,7 +112,7 @@ fn known(name: &str, lookup_allowed: bool) -> Result<(), ErrorKind> {
         return Ok(());
     }
     let hint = if name == "lookup" {
-        ": `lookup` works in objects, between `((` and `))`".to_owned()
+        ": `lookup` is only available in objects, between `((` and `))`".to_owned()
     } else {
         let wanted = name.to_lowercase();
         engine
@@ -419,7 +419,7 @@ fn explain(error: &TemplateError, state: &State, facts: &Facts, full: bool) -> P
             (offset, ErrorKind::MissingKey { key: key.clone() }.into())
         }
         TemplateError::RecursionLimit => {
-            let message = "templates call each other too deep".to_owned();
+            let message = "template calls are nested too deeply".to_owned();
             (position, ErrorKind::Budget { message }.into())
         }
         TemplateError::ArgCount { name, expected, got } => {
@@ -434,7 +434,7 @@ fn explain(error: &TemplateError, state: &State, facts: &Facts, full: bool) -> P
         TemplateError::Exec(message) if SAFE.iter().any(|safe| message.starts_with(safe)) => {
             evaluation(message.clone())
         }
-        _ => evaluation("the operation does not fit its arguments".to_owned()),
+        _ => evaluation("invalid arguments for this operation".to_owned()),
     }
 }
 

@@ -154,14 +154,14 @@ pub enum LookupError {
     /// Lookups are nested too deeply: a looked-up configuration value looks up a value that also
     /// uses `lookup`.
     #[error(
-        "lookup of `{reference}` nests too deep: a looked up value may itself look up only plain values"
+        "lookup of `{reference}` is nested too deeply: a looked-up value may only look up plain values"
     )]
     TooDeep {
         /// The reference at which the limit was reached.
         reference: Reference,
     },
     /// The looked-up value is itself a template, which failed.
-    #[error("lookup: value of `{reference}` is itself a template that fails")]
+    #[error("lookup: failed to render the template in the value of `{reference}`")]
     Inner {
         /// The requested reference.
         reference: Reference,

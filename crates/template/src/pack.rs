@@ -214,7 +214,7 @@ impl Pack {
                 .ok()
                 .and_then(|index| items.get(index).cloned())
                 .ok_or_else(|| evaluation("index out of range")),
-            (Value::List(_), _) => Err(evaluation("cannot index a list by anything but a number")),
+            (Value::List(_), _) => Err(evaluation("cannot index a list with a non-integer")),
             (Value::Nil, _) => Err(evaluation("index of untyped nil")),
             (other, _) => Err(evaluation(&format!("cannot index {}", other.type_name()))),
         }

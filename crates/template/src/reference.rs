@@ -121,8 +121,7 @@ impl FromStr for Reference {
             }
             _ => {
                 return Err(invalid(
-                    "the object is `<kind>/<group>/<name>` or \
-                     `<prefix>/<version>/kind/<kind>/<group>/<name>`",
+                    "expected `<kind>/<group>/<name>` or `<prefix>/<version>/kind/<kind>/<group>/<name>`",
                 ));
             }
         };

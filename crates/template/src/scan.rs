@@ -66,7 +66,7 @@ pub(crate) fn scan(text: &str, delimiters: Delimiters) -> Result<Option<Scanned>
         return Ok(None);
     }
     let (left, right) = spare_pair(text).ok_or_else(|| {
-        syntax(text, 0, "the text uses every control character that could stand for a delimiter")
+        syntax(text, 0, "the text contains all the control characters reserved for internal delimiters")
     })?;
     let edits = std::mem::take(&mut scanner.edits);
     let mut output = text.as_bytes().to_vec();
@@ -81,7 +81,7 @@ pub(crate) fn scan(text: &str, delimiters: Delimiters) -> Result<Option<Scanned>
         }
     }
     let source = String::from_utf8(output)
-        .map_err(|_| syntax(text, 0, "an expression is split inside of a character"))?;
+        .map_err(|_| syntax(text, 0, "an expression boundary splits a character"))?;
     Ok(Some(Scanned { source, left, right, written }))
 }
 
@@ -181,7 +181,7 @@ impl Scanner<'_> {
             close += 1;
         }
         if !self.text[close..].starts_with(self.right) {
-            let message = format!("a comment ends with `*/{}`", self.right);
+            let message = format!("a comment must end with `*/{}`", self.right);
             return Err(self.error(end, message));
         }
         self.edits.push(Edit::Comment(start, end));
@@ -256,7 +256,7 @@ impl Scanner<'_> {
             "else" => self.otherwise(offset, words.next()),
             "end" => match self.blocks.pop() {
                 Some(_) => Ok(()),
-                None => Err(self.error(offset, "`end` without a block that it ends")),
+                None => Err(self.error(offset, "`end` without a matching block")),
             },
             keyword @ ("break" | "continue") => {
                 let mut inner = self.blocks.iter().rev();

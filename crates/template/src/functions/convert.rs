@@ -63,10 +63,10 @@ fn to_float(_: &Environment, arguments: &[Value]) -> Outcome {
 /// Encodes like Go's `json.Marshal`: keys are sorted, and `<`, `>` and `&` are escaped for use in
 /// HTML.
 pub(crate) fn encode(value: &Value, pretty: bool) -> Result<String, Failure> {
-    let json = to_json(value).ok_or_else(|| argument("the value has no JSON form"))?;
+    let json = to_json(value).ok_or_else(|| argument("the value cannot be encoded as JSON"))?;
     let encoded =
         if pretty { serde_json::to_string_pretty(&json) } else { serde_json::to_string(&json) };
-    let encoded = numbers(encoded.map_err(|_| argument("the value has no JSON form"))?);
+    let encoded = numbers(encoded.map_err(|_| argument("the value cannot be encoded as JSON"))?);
     if !encoded.contains(['<', '>', '&', '\u{2028}', '\u{2029}']) {
         return Ok(encoded);
     }

@@ -39,7 +39,7 @@ fn printf(_: &Environment, arguments: &[Value]) -> Outcome {
     let formatted = Template::new("printf")
         .parse(&source)
         .and_then(|template| template.execute_to_string(&Value::from(values)))
-        .map_err(|_: TemplateError| argument("the format does not fit its arguments"))?;
+        .map_err(|_: TemplateError| argument("the format does not match its arguments"))?;
     if formatted.len() > MAX_VALUE {
         return Err(Failure::TooLarge);
     }

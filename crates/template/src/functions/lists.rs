@@ -78,7 +78,7 @@ fn dict(arguments: &[Value]) -> Result<&Dict, Failure> {
 
 fn new_dict(_: &Environment, arguments: &[Value]) -> Outcome {
     if !arguments.len().is_multiple_of(2) {
-        return Err(argument("takes pairs of key and value, the last key has no value"));
+        return Err(argument("expected key-value pairs, but the last key has no value"));
     }
     let mut entries = Dict::new();
     for (pair, item) in arguments.chunks_exact(2).enumerate() {

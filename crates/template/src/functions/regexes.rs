@@ -29,7 +29,7 @@ fn compile(arguments: &[Value]) -> Result<Regex, Failure> {
     RegexBuilder::new(text(arguments, 0)?)
         .size_limit(MAX_COMPILED)
         .build()
-        .map_err(|_| argument("argument 1 is not a regular expression, or a too large one"))
+        .map_err(|_| argument("argument 1 is not a valid regular expression, or is too large"))
 }
 
 /// Reads the `n` argument of Go's regexp functions, where a negative value means all.

@@ -135,7 +135,7 @@ fn substr(_: &Environment, arguments: &[Value]) -> Outcome {
     subject
         .get(start..end)
         .map(Value::from)
-        .ok_or_else(|| argument("the offsets, which count bytes, split a character"))
+        .ok_or_else(|| argument("the byte offsets split a character"))
 }
 
 fn indent(before: &str, arguments: &[Value]) -> Outcome {
