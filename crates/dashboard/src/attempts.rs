@@ -29,7 +29,7 @@ impl Attempts {
             known.retain(|_, (begin, _)| now.duration_since(*begin) < WINDOW);
         }
         let refused = || {
-            let message = "too many links that are not good were opened";
+            let message = "too many sign-in attempts with invalid links";
             Err(ApiError::new(Code::Unavailable, message).hint("try again in a minute"))
         };
         if known.len() >= NETWORKS && !known.contains_key(&network) {

@@ -20,7 +20,7 @@ const REMEMBERED: usize = 64;
 
 /// The hint for a failed sign-in.
 const HINT: &str =
-    "press Enter where `smrctl dashboard` runs, or start it again, and open the new link";
+    "press Enter in the terminal running `smrctl dashboard`, or restart it, and open the new link";
 
 /// The one-time codes and the token of one process.
 pub(crate) struct Gate {
@@ -58,13 +58,13 @@ impl Gate {
         let mut codes = self.codes.lock().unwrap_or_else(PoisonError::into_inner);
         let found = codes.iter_mut().find(|known| same(&known.text, code));
         let Some(found) = found else {
-            return Err(refused("this link is not of the dashboard that runs here now"));
+            return Err(refused("this link is not valid for the running dashboard"));
         };
         if found.used_by.as_deref().is_some_and(|user| user.is_empty() || user != page) {
-            return Err(refused("this link was used before, and is good only once"));
+            return Err(refused("this single-use link has already been used"));
         }
         if now > found.until {
-            return Err(refused("this link is older than 5 minutes"));
+            return Err(refused("this link expired after 5 minutes"));
         }
         found.used_by = Some(page.to_owned());
         Ok(&self.token)
@@ -79,7 +79,7 @@ impl Gate {
         let token = authorization.and_then(|value| value.strip_prefix("Bearer "));
         match token {
             Some(token) if self.admits(token) => Ok(()),
-            Some(_) => Err(refusal("the dashboard was started anew since this page was signed in")),
+            Some(_) => Err(refusal("the dashboard has restarted since this page signed in")),
             None => Err(refusal("this page is not signed in")),
         }
     }

@@ -123,7 +123,7 @@ async fn take_in(
             return error;
         }
     }
-    ApiError::new(Code::Unavailable, "the cluster ended the stream of changes")
+    ApiError::new(Code::Unavailable, "the cluster closed the change stream")
 }
 
 /// Polls an older node for the data that it cannot watch.

@@ -24,7 +24,7 @@ use crate::{
 const CHECK: Duration = Duration::from_secs(1);
 
 /// The hint for a failed sign-in at a node.
-const HINT: &str = "make a link with `smrctl dashboard --at` and open it in this browser";
+const HINT: &str = "create a link with `smrctl dashboard --at` and open it in this browser";
 
 /// A node that serves the dashboard to remote browsers.
 #[async_trait]
@@ -152,7 +152,8 @@ impl Door {
                 read_only.then_some("this dashboard was started with `--read-only`")
             }
             (_, Guest::User(pass)) => (!pass.role.covers(Role::Operator)).then_some(
-                "this browser is signed in as `viewer`, which changes nothing; a link made with `--role operator` does",
+                "this browser is signed in as `viewer`, which is read-only; to make changes, use a link created with \
+                 `--role operator`",
             ),
             _ => None,
         }

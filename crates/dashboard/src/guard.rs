@@ -20,8 +20,8 @@ pub(crate) const STREAM: &str = "/-/stream";
 /// The prefix of scripts and styles, which contain no cluster data.
 const ASSETS: &str = "/-/assets/";
 
-const PROXY_HINT: &str = "a proxy has to serve HTTPS under a name that `dashboard.names` has, and should pass on the \
-                          browser's `Host` header with its port";
+const PROXY_HINT: &str = "a proxy must serve HTTPS under a name listed in `dashboard.names`, and should forward the \
+    browser's `Host` header, including the port";
 
 const FETCH_SITE: HeaderName = HeaderName::from_static("sec-fetch-site");
 
@@ -78,14 +78,14 @@ pub(crate) fn check(site: &Site, uri: &Uri, headers: &HeaderMap) -> Result<(), A
     let host = host(uri, headers);
     // Reject names that an attacker's DNS points here (DNS rebinding).
     if !site.is_ours(host) {
-        let message = format!("the dashboard does not answer as `{host}`");
+        let message = format!("the dashboard does not accept requests for the host `{host}`");
         return Err(forbidden(message).hint(site.hint()));
     }
     let [page, _] = site.schemes();
     if let Some(origin) = text(header::ORIGIN)
         && origin.strip_prefix(page) != Some(host)
     {
-        let refusal = forbidden(format!("requests from pages of `{origin}` are refused"));
+        let refusal = forbidden(format!("requests from the origin `{origin}` are not allowed"));
         match site {
             Site::Loopback => return Err(refusal),
             Site::Node { .. } if is_proxied(site, origin, uri.path(), text(FETCH_SITE)) => {}
@@ -97,7 +97,7 @@ pub(crate) fn check(site: &Site, uri: &Uri, headers: &HeaderMap) -> Result<(), A
         && let Some(site) = text(FETCH_SITE)
         && !matches!(site, "same-origin" | "none")
     {
-        return Err(forbidden("requests from other sites are refused".to_owned()));
+        return Err(forbidden("cross-site requests are not allowed".to_owned()));
     }
     Ok(())
 }

@@ -63,7 +63,7 @@ impl Answers {
             return Ok((answer.clone(), None));
         }
         if known.len() >= MOST {
-            let message = format!("more than {MOST} changes were asked for in half a minute");
+            let message = format!("more than {MOST} changes were requested in 30 seconds");
             return Err(ApiError::new(Code::Unavailable, message).hint("try again in a moment"));
         }
         let (sender, answer) = watch::channel(None);
@@ -101,13 +101,13 @@ pub(crate) async fn answer(
     };
     // Read the whole body first, because the browser may disconnect partway.
     let Ok(body) = to_bytes(body, limit).await else {
-        let message = format!("the request did not come whole, or has more than {limit} bytes");
+        let message = format!("the request is incomplete or larger than {limit} bytes");
         return Err(ApiError::new(Code::BadRequest, message));
     };
     let (mut waiting, sender) = answers.find(name, Instant::now())?;
     if let Some(sender) = sender {
         if is_lost(&parts.headers, epoch) {
-            let message = "the dashboard was started again meanwhile, and cannot tell whether the change was made";
+            let message = "the dashboard has restarted and cannot determine whether the change was applied";
             return Err(unknown(message));
         }
         tokio::spawn(async move {
@@ -121,12 +121,12 @@ pub(crate) async fn answer(
     let answer = waiting.wait_for(Option::is_some).await.ok().and_then(|answer| answer.clone());
     answer
         .map(|Answer { head, body, .. }| Response::from_parts(head, Body::from(body)))
-        .ok_or_else(|| unknown("the change ended without an answer"))
+        .ok_or_else(|| unknown("no response was received for the change"))
 }
 
 fn unknown(message: &str) -> ApiError {
     ApiError::new(Code::OutcomeUnknown, message)
-        .hint("look whether it was made, and try again if not")
+        .hint("check whether the change was applied, and retry if not")
 }
 
 #[cfg(test)]

@@ -188,7 +188,7 @@ impl Reader {
                 }
                 Err(error) if error.code == Code::NotFound => match self.status() {
                     Some(status) => self.note(&ending(&status)),
-                    None => return self.note("there is no such replica"),
+                    None => return self.note("replica not found"),
                 },
                 Err(error) => {
                     self.note(&error.message);

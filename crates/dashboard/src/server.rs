@@ -236,7 +236,7 @@ async fn guarded(
 fn welcome(user: Option<u32>) -> Result<(), ApiError> {
     match (user, owner::own()) {
         (Some(user), Some(own)) if user != own && user != 0 => {
-            let message = format!("this dashboard is that of user {own}, and you are user {user}");
+            let message = format!("this dashboard belongs to user {own}, but you are user {user}");
             Err(ApiError::new(Code::Forbidden, message).hint("run `smrctl dashboard` yourself"))
         }
         _ => Ok(()),
@@ -395,7 +395,7 @@ async fn exec(
             }
             if said.len() > OUTPUT {
                 said.truncate(OUTPUT);
-                cut = Some("it says more than 256 KiB; use `smrctl exec`");
+                cut = Some("the output exceeds 256 KiB; use `smrctl exec`");
                 break;
             }
         }
@@ -403,7 +403,7 @@ async fn exec(
     };
     match tokio::time::timeout(COMMAND, reading).await {
         Ok(result) => result?,
-        Err(_) => cut = Some("it did not end within a minute; use `smrctl exec`"),
+        Err(_) => cut = Some("the command did not exit within a minute; use `smrctl exec`"),
     }
     let said = String::from_utf8_lossy(&said);
     Ok(json_response(&json!({"output": said, "exit": exit, "cut": cut})))

@@ -70,7 +70,7 @@ async fn greet(socket: &mut WebSocket, dashboard: &Dashboard) -> Result<Option<G
         return Ok(None);
     };
     let hello: Hello = serde_json::from_str(&text)
-        .map_err(|err| ApiError::new(Code::BadRequest, format!("no greeting of a page: {err}")))?;
+        .map_err(|err| ApiError::new(Code::BadRequest, format!("invalid handshake message: {err}")))?;
     let authorization = format!("Bearer {}", hello.token);
     let guest = dashboard.door().guest(Some(&authorization))?;
     let relay = dashboard.relay(&guest, &hello.context)?;
@@ -109,7 +109,7 @@ async fn talk(
             message = socket.recv() => match message {
                 Some(Ok(Message::Text(text))) => match serde_json::from_str::<Wish>(&text) {
                     Ok(wish) => logs = wish.logs.map(|it| (it.id, LogFeed::start(relay, it))),
-                    Err(error) => tracing::debug!(%error, "a page asks for something unknown"),
+                    Err(error) => tracing::debug!(%error, "unknown request from a page"),
                 },
                 Some(Ok(Message::Close(_)) | Err(_)) | None => return Ok(()),
                 Some(Ok(_)) => {}

@@ -72,7 +72,7 @@ async fn events(relay: &Relay, from: &mut Option<u64>) {
                         Some(Ok(StreamItem::Error(error)) | Err(error)) => break error,
                         Some(Ok(_)) => {}
                         None => {
-                            break ApiError::new(Code::Unavailable, "the stream of events ended");
+                            break ApiError::new(Code::Unavailable, "the event stream ended");
                         }
                     }
                 }
@@ -128,7 +128,7 @@ pub(crate) async fn ask(relay: &Relay, path: &str) -> Result<(Value, Option<ApiE
 
 async fn get(relay: &Relay, path: &str) -> Result<Value, ApiError> {
     let answer = relay.cluster().request(Request::get(format!("/api/v1/{path}"))).await?;
-    let strange = || ApiError::new(Code::Internal, format!("`{path}` was not answered with JSON"));
+    let strange = || ApiError::new(Code::Internal, format!("the response for `{path}` is not valid JSON"));
     if answer.status != 200 {
         let body = serde_json::from_slice::<ErrorBody>(&answer.body);
         return Err(body.map_or_else(|_| strange(), |body| body.error));
