@@ -13,13 +13,13 @@ pub enum Error {
         source: Box<dyn std::error::Error + Send + Sync>,
     },
     /// An alias, which SOPS never writes.
-    #[error("an alias is on line {line}; write the value itself, with `sops edit`")]
+    #[error("unsupported YAML alias on line {line}; replace it with its value using `sops edit`")]
     Alias {
         /// The one-based line number.
         line: usize,
     },
     /// A key that is a list, a mapping or binary.
-    #[error("a key on line {line} is not a text")]
+    #[error("a key on line {line} is not a string")]
     Key {
         /// The one-based line number.
         line: usize,
@@ -40,8 +40,7 @@ pub enum Error {
     },
     /// The file is not encrypted for any of the given keys.
     #[error(
-        "encrypted for {}, and the keys here are {}; add one of them to `.sops.yaml` and run \
-         `sops updatekeys`",
+        "encrypted for {}, but the available keys are {}; add one of them to `.sops.yaml` and run `sops updatekeys`",
         list(recipients),
         list(ours)
     )]
@@ -53,8 +52,8 @@ pub enum Error {
     },
     /// The file can only be decrypted with key services other than `age`.
     #[error(
-        "can be decrypted with {} only, and here with `age`; add an `age` recipient to \
-         `.sops.yaml` and run `sops updatekeys`",
+        "can only be decrypted with {}, but only `age` is supported; add an `age` recipient to `.sops.yaml` and run \
+         `sops updatekeys`",
         services.join(", ")
     )]
     OtherServices {
@@ -62,7 +61,7 @@ pub enum Error {
         services: Vec<&'static str>,
     },
     /// The file needs keys from several key groups.
-    #[error("needs keys of several groups at once; put all keys into one group of `.sops.yaml`")]
+    #[error("requires keys from several key groups; put all keys into one group in `.sops.yaml`")]
     KeyGroups,
     /// A value failed authentication: it was altered, moved or damaged.
     #[error(
@@ -100,7 +99,7 @@ pub enum Error {
         line: usize,
     },
     /// A value is binary where only text is allowed.
-    #[error("the value of `{path}` on line {line} is no text; encrypt it in base64")]
+    #[error("the value of `{path}` on line {line} is binary; encode it as base64 before encrypting")]
     Binary {
         /// The path of the value.
         path: String,
@@ -120,19 +119,19 @@ pub enum Error {
 #[non_exhaustive]
 pub enum KeyError {
     /// A line is not a key.
-    #[error("line {line} is no key of `age`; it begins with `AGE-SECRET-KEY-1` and is one line")]
+    #[error("line {line} is not an `age` key; expected a single line starting with `AGE-SECRET-KEY-1`")]
     Line {
         /// The one-based line number.
         line: usize,
     },
     /// A key is for a plugin, such as a hardware token, or is of a newer kind.
-    #[error("the key on line {line} is not of the kind X25519; make one with `age-keygen`")]
+    #[error("the key on line {line} is not an X25519 key; generate one with `age-keygen`")]
     Kind {
         /// The one-based line number.
         line: usize,
     },
     /// The text contains no keys.
-    #[error("no key is in it; make one with `age-keygen`")]
+    #[error("no key found; generate one with `age-keygen`")]
     Empty,
 }
 
