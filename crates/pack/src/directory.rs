@@ -88,7 +88,7 @@ pub fn read_encrypted_dir(
                 for path in file::Listing::of(dir, false)?.definitions {
                     if !project.contains(&path) && file::has_definitions(&path) {
                         let reason =
-                            "the directory is the project of a Compose file; name the file too";
+                            "the directory is a Compose project; specify this file as well";
                         found.warnings.push(file::left_out(&(path, reason.to_owned())));
                     }
                 }

@@ -16,7 +16,7 @@ use crate::{Error, Piece, directory::Decrypt, folder::Folder};
 pub(crate) const LARGEST: u64 = 32 << 20;
 
 /// The error message for a file that an untrusted project may not read.
-const OUTSIDE: &str = "is outside of the directory of the project";
+const OUTSIDE: &str = "is outside the project directory";
 
 /// File access for a project, confined to its directory if it is untrusted.
 pub(crate) struct Disk<'a> {
@@ -74,7 +74,7 @@ impl Files for Disk<'_> {
             Ok(metadata) if !metadata.is_file() && is_null_device(path) => Vec::new(),
             Ok(metadata) if !metadata.is_file() => return Err("is not a file".to_owned()),
             Ok(metadata) if metadata.len() > LARGEST => {
-                return Err(format!("has {} MiB", metadata.len() >> 20));
+                return Err(format!("is too large ({} MiB)", metadata.len() >> 20));
             }
             Ok(_) => fs::read(path).map_err(|error| format!("cannot be read: {error}"))?,
         };

@@ -15,7 +15,7 @@ pub enum Error {
         missing: PathBuf,
     },
     /// Invalid pack variables.
-    #[error("mistakes in the variables of the pack: {}", issues.join("; "))]
+    #[error("errors in the pack's variables: {}", issues.join("; "))]
     Variables {
         /// The errors, one line each.
         issues: Vec<String>,
@@ -33,7 +33,7 @@ pub enum Error {
         text: String,
     },
     /// The input is larger than any node accepts.
-    #[error("`{what}` is larger than 1 GiB: this is no definition")]
+    #[error("`{what}` is too large for a definition: it exceeds 1 GiB")]
     TooLarge {
         /// The file.
         what: String,
@@ -48,7 +48,7 @@ pub enum Error {
     },
     /// The files of a pack together exceed the rendering budget.
     #[error(
-        "{file}: the definitions of the pack take too many steps or become more than 256 MiB; split the pack"
+        "{file}: rendering the pack takes too many steps or produces more than 256 MiB; split the pack"
     )]
     TooMuchWork {
         /// The file at which the limit was reached.

@@ -87,11 +87,11 @@ impl Listing {
         for dir in inner.into_iter().filter(|dir| !name(dir).starts_with('.')) {
             if let Some(path) = first_inside(&dir) {
                 let remedy = if inside_pack {
-                    "move the file out of it".to_owned()
+                    "move the file out of the subdirectory".to_owned()
                 } else {
-                    format!("name `{}` too", dir.display())
+                    format!("specify `{}` as well", dir.display())
                 };
-                let reason = format!("directories inside are not read; {remedy}");
+                let reason = format!("subdirectories are not read; {remedy}");
                 listing.left_out.push((path, reason));
             }
         }
@@ -151,7 +151,7 @@ fn entries(dir: &Path) -> Result<Vec<PathBuf>, Error> {
 
 /// Formats the warning for a skipped file.
 pub(crate) fn left_out((path, reason): &(PathBuf, String)) -> String {
-    format!("`{}` is left out: {reason}", path.display())
+    format!("`{}` is skipped: {reason}", path.display())
 }
 
 /// Returns the last component of a path.

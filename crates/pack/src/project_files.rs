@@ -78,15 +78,15 @@ impl ProjectFiles {
         for path in &paths {
             let (problem, hint) = if !is_allowed(path) {
                 (
-                    "is outside of the directory of the project",
-                    "name files beside `.env` or below it",
+                    "is outside the project directory",
+                    "use files in the directory of `.env` or its subdirectories",
                 )
             } else if !path.is_file() {
-                ("does not exist as a file", "correct the name, or remove it from the list")
+                ("does not exist or is not a file", "correct the name, or remove it from the list")
             } else {
                 continue;
             };
-            let message = format!("`COMPOSE_FILE` names `{}`, which {problem}", path.display());
+            let message = format!("`COMPOSE_FILE` lists `{}`, which {problem}", path.display());
             let (source, at) = match line {
                 Some(line) => (env.display().to_string(), Position { line, column: 1 }),
                 None => ("environment".to_owned(), Position::default()),
@@ -100,7 +100,8 @@ impl ProjectFiles {
             // Honouring it would rename an already deployed project and give it new, empty volumes.
             if files.variables.remove("COMPOSE_PROJECT_NAME").is_some() {
                 files.warnings.push(format!(
-                    "{}: `COMPOSE_PROJECT_NAME` counts only beside the first Compose file; write `name:` in `{}`",
+                    "{}: `COMPOSE_PROJECT_NAME` only applies in the directory of the first Compose file; set `name:` \
+                     in `{}`",
                     env.display(),
                     files.paths[0].display()
                 ));
