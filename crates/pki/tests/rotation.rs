@@ -83,7 +83,7 @@ async fn at_every_step_every_node_talks_to_every_other() {
     for (set, expected) in known {
         for node in &nodes {
             assert_eq!(node.learn(&set), expected, "{:?}", set.phase());
-            all_talk(&nodes).await; // some know of the step, some do not
+            all_talk(&nodes).await; // only some nodes have applied the step
         }
     }
 

@@ -87,8 +87,9 @@ impl Store {
             Ok(Ok(_)) | Err(_) => return Err(Error::NotTransferred),
         }
         let mut server = raft.server_metrics();
-        // The target has won. One whose disk is full transfers leadership again at once, perhaps back to this node, so
-        // this node may never see it as the leader: any leader of a later term will do.
+        // The target has won. If its disk is full it transfers leadership again at once, possibly
+        // back to this node, which may never see it as the leader. Accept any leader of a later
+        // term.
         let followed = server.wait_for(|metrics| {
             metrics.current_leader.is_some() && metrics.vote.leader_id().term > term
         });
