@@ -37,7 +37,8 @@ pub struct InnerRoute {
 pub enum InnerError {
     /// The network namespace of the process could not be entered.
     #[error(
-        "cannot enter the network of process `{process}`: smr needs the capability CAP_SYS_ADMIN and, in a container, `--pid host`"
+        "cannot enter the network namespace of process `{process}`: smr needs the capability CAP_SYS_ADMIN and, in a \
+         container, `--pid host`"
     )]
     Enter {
         /// The PID.
@@ -48,7 +49,7 @@ pub enum InnerError {
     /// The process is not in the expected network namespace: it has exited, or the PID belongs to
     /// another process.
     #[error(
-        "process `{process}` does not have the address `{address}`: smr needs, in a container, `--pid host`"
+        "process `{process}` does not have the address `{address}`: if smr runs in a container, it needs `--pid host`"
     )]
     NotInside {
         /// The PID.
@@ -57,7 +58,7 @@ pub enum InnerError {
         address: IpAddr,
     },
     /// The kernel rejected a request.
-    #[error("cannot {action}: the kernel refused")]
+    #[error("cannot {action}: the kernel rejected the request")]
     Refused {
         /// The attempted operation.
         action: String,
@@ -136,7 +137,7 @@ async fn add(kernel: &Handle, route: &InnerRoute) -> Result<(), InnerError> {
         .and_then(|builder| builder.gateway(gateway))
         .and_then(|builder| builder.pref_source(address))
         .map_err(|error| InnerError::Refused {
-            action: format!("make a route to `{range}` through `{gateway}`"),
+            action: format!("create a route to `{range}` via `{gateway}`"),
             source: io::Error::other(error),
         })?
         .output_interface(link)

@@ -262,7 +262,7 @@ impl HostNet {
             tracing::warn!(
                 bridge = name,
                 containers = ports,
-                "bridge `{name}` was deleted, and is made again"
+                "bridge `{name}` was deleted and has been recreated"
             );
         }
         Ok(())

@@ -18,7 +18,7 @@ pub enum Error {
     },
     /// The UDP port could not be bound.
     #[error(
-        "cannot listen on UDP port `{port}`: choose another `overlay.port` or end who holds it"
+        "cannot listen on UDP port `{port}`: choose another `overlay.port` or stop the process that is using it"
     )]
     Listen {
         /// The requested port.
@@ -35,7 +35,7 @@ pub enum Error {
         source: io::Error,
     },
     /// A thread or its wakeup eventfd could not be created.
-    #[error("cannot start thread `{name}` of the overlay")]
+    #[error("cannot start overlay thread `{name}`")]
     Thread {
         /// Name of the thread.
         name: String,
@@ -43,6 +43,6 @@ pub enum Error {
         source: io::Error,
     },
     /// A key is not 32 bytes of base64.
-    #[error("a WireGuard key is 32 bytes in base64, 44 characters; this is not")]
+    #[error("invalid WireGuard key: expected 32 bytes in base64 (44 characters)")]
     Key,
 }

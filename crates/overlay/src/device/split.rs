@@ -112,11 +112,11 @@ impl Cut {
             (VIRTIO_NET_HDR_GSO_TCPV4, _) if !v6 => (true, 16),
             (VIRTIO_NET_HDR_GSO_TCPV6, _) if v6 => (true, 16),
             (VIRTIO_NET_HDR_GSO_UDP_L4, 0) => (false, 6),
-            _ => return Err(invalid("the packet is of a kind that was not asked for")),
+            _ => return Err(invalid("unexpected packet offload type")),
         };
         let least = if v6 { 40 } else { 20 };
         if usize::from(header.csum_offset) != offset || ip < least || header.gso_size == 0 {
-            return Err(invalid("the packet is not what its header says"));
+            return Err(invalid("the packet does not match its header"));
         }
         // Do not trust `hdr_len`: for forwarded packets it may cover the whole first segment.
         let transport = match packet.get(ip + 12) {
@@ -125,11 +125,11 @@ impl Cut {
         };
         let (length, segment) = (ip + transport, usize::from(header.gso_size));
         if tcp && transport < 20 {
-            return Err(invalid("the header of TCP is too short"));
+            return Err(invalid("the TCP header is too short"));
         }
         let longest = length + segment.min(packet.len().saturating_sub(length));
         if length > HEADERS || longest > usize::from(u16::MAX) {
-            return Err(invalid("the packet is longer than any may be"));
+            return Err(invalid("the packet exceeds the maximum length"));
         }
         let mut headers = [0; HEADERS];
         headers[..length].copy_from_slice(packet.get(..length).ok_or_else(short)?);

@@ -104,7 +104,7 @@ impl Parts {
             .name(name.to_owned())
             .spawn(move || {
                 if let Err(error) = work(&parts) {
-                    tracing::error!(thread = label, %error, "the overlay lost one of its threads");
+                    tracing::error!(thread = label, %error, "an overlay thread failed");
                 }
             })
             .map_err(failed)
@@ -128,7 +128,7 @@ fn read_interface(parts: &Parts, lanes: &CryptoWorkers) -> io::Result<()> {
                     return Err(error);
                 }
                 Err(error) => {
-                    tracing::debug!(%error, "cannot read the interface");
+                    tracing::debug!(%error, "cannot read from the interface");
                     wait(&parts.stop, None, Some(TICK))?;
                     break;
                 }

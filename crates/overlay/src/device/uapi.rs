@@ -57,7 +57,7 @@ impl Uapi {
                 if uapi.listener.is_none() {
                     tracing::warn!(
                         path = %uapi.path.display(),
-                        "another process answers `wg show` here: it is left alone until it ends"
+                        "another process is using the `wg show` socket; waiting for it to exit"
                     );
                 }
                 Ok(uapi)
@@ -99,7 +99,7 @@ impl Uapi {
                     return Ok(());
                 }
                 if let Err(error) = self.try_bind() {
-                    tracing::debug!(%error, "the socket of `wg show` cannot be bound");
+                    tracing::debug!(%error, "cannot bind the `wg show` socket");
                 }
                 continue;
             };

@@ -93,6 +93,6 @@ fn ask(socket: &mut Netlink) -> Result<bool, HostError> {
         // The rule was rejected, normally with EOPNOTSUPP. Whatever the reason, matching by name
         // works on every kernel.
         Err((2, _)) => Ok(false),
-        Err((_, source)) => Err(refused("ask what the kernel's nf_tables knows", source)),
+        Err((_, source)) => Err(refused("detect the kernel's nf_tables features", source)),
     }
 }

@@ -8,7 +8,7 @@ use thiserror::Error;
 #[derive(Debug, Error)]
 pub enum HostError {
     /// The tag is not a valid table name.
-    #[error("`{tag}` cannot be a tag: it should have 1 to 15 letters, digits, `-` and `_`")]
+    #[error("invalid tag `{tag}`: expected 1 to 15 letters, digits, `-` or `_`")]
     Tag {
         /// The tag.
         tag: String,
@@ -22,7 +22,7 @@ pub enum HostError {
         source: io::Error,
     },
     /// The kernel rejected a change to a link, address or route.
-    #[error("cannot {action}: the kernel refused")]
+    #[error("cannot {action}: the kernel rejected the request")]
     Route {
         /// The attempted operation.
         action: String,
@@ -30,21 +30,22 @@ pub enum HostError {
         source: io::Error,
     },
     /// The process lacks permission to change the network.
-    #[error("cannot {action}: smr needs the capability CAP_NET_ADMIN, run it as root")]
+    #[error("cannot {action}: smr needs the capability CAP_NET_ADMIN; run it as root")]
     NotPermitted {
         /// The attempted operation.
         action: String,
     },
     /// The kernel has no nf_tables.
     #[error(
-        "this kernel has no nf_tables, which the overlay's firewall is made with: load the module `nf_tables`, or set `overlay.enabled = false`"
+        "the overlay firewall requires nf_tables, which this kernel lacks: load the module `nf_tables`, or set \
+         `overlay.enabled = false`"
     )]
     NoNfTables {
         /// The OS error.
         source: io::Error,
     },
     /// The kernel rejected a firewall rule.
-    #[error("cannot {action}: nf_tables refused it")]
+    #[error("cannot {action}: nf_tables rejected the request")]
     Firewall {
         /// The attempted operation.
         action: String,
@@ -53,7 +54,7 @@ pub enum HostError {
     },
     /// The kernel's response does not follow the protocol.
     #[error(
-        "the kernel's answer to `{request}` cannot be read: please report this with the kernel's version"
+        "cannot parse the kernel's response to `{request}`: please report this with the kernel version"
     )]
     Answer {
         /// The request.
@@ -61,8 +62,8 @@ pub enum HostError {
     },
     /// The host uses legacy iptables, and the `iptables-legacy` binary is missing.
     #[error(
-        "this host filters with the legacy form of iptables, which only the program `iptables-legacy` can change, and it is not installed: \
-         install it, or switch Docker to nftables with `update-alternatives --set iptables /usr/sbin/iptables-nft`"
+        "this host uses legacy iptables, but the `iptables-legacy` binary is not installed: install it, or switch \
+         Docker to nftables with `update-alternatives --set iptables /usr/sbin/iptables-nft`"
     )]
     NoLegacyProgram,
     /// A legacy iptables command failed.
@@ -75,11 +76,12 @@ pub enum HostError {
     },
     /// The kernel has no WireGuard.
     #[error(
-        "this kernel has no WireGuard: set `overlay.backend = \"wireguard\"`, which needs no kernel module, or load the module `wireguard`"
+        "this kernel does not support WireGuard: set `overlay.backend = \"wireguard\"`, which needs no kernel module, \
+         or load the module `wireguard`"
     )]
     NoKernelWireGuard,
     /// The kernel rejected a WireGuard configuration.
-    #[error("cannot {action}: the kernel's WireGuard refused it")]
+    #[error("cannot {action}: the WireGuard kernel module rejected the request")]
     WireGuard {
         /// The attempted operation.
         action: String,
@@ -88,7 +90,8 @@ pub enum HostError {
     },
     /// Another VXLAN device has the same identifier and port.
     #[error(
-        "another VXLAN interface of this host has the identifier {vni} and UDP port {port}: remove it, or set `overlay.port` on all nodes"
+        "another VXLAN interface on this host uses VNI {vni} and UDP port {port}: remove it, or set `overlay.port` on \
+         all nodes"
     )]
     VxlanTaken {
         /// The identifier.
@@ -98,7 +101,8 @@ pub enum HostError {
     },
     /// A link of this name exists and is not ours.
     #[error(
-        "interface `{name}` exists and was not made by smr: remove it, or set `overlay.interface` to another name"
+        "interface `{name}` already exists and was not created by smr: remove it, or set `overlay.interface` to \
+         another name"
     )]
     ForeignLink {
         /// The interface name.

@@ -66,27 +66,27 @@ impl fmt::Display for Warning {
             Self::NoBridge(name) => write!(f, "bridge `{name}` does not exist yet"),
             Self::NotForwarding(name) => write!(
                 f,
-                "the kernel does not forward packets of `{name}`: set `net.ipv4.ip_forward = 1`"
+                "IP forwarding is disabled on `{name}`: set `net.ipv4.ip_forward = 1`"
             ),
             Self::NotForwardingIpv6 => write!(
                 f,
-                "the kernel does not forward IPv6, and switching that on ends automatic configuration of interfaces: \
-                 set `net.ipv6.conf.all.forwarding = 1` if the host can do without"
+                "IPv6 forwarding is disabled, and enabling it turns off interface autoconfiguration: set \
+                 `net.ipv6.conf.all.forwarding = 1` if the host does not need autoconfiguration"
             ),
             Self::NoRoute { subnet, gateway } => write!(
                 f,
-                "`{gateway}` is on no link of this host, and no route leads to its subnet `{subnet}`: make one through a \
-                 router that knows the subnet, or containers there are not reached"
+                "`{gateway}` is not on a local link and there is no route to its subnet `{subnet}`, so containers \
+                 there are unreachable: add a route via a router that can reach the subnet"
             ),
             Self::Firewalld(name) => write!(
                 f,
-                "firewalld lets containers be reached from other hosts only if it trusts `{name}`: \
+                "firewalld blocks traffic from other hosts to containers unless `{name}` is trusted: run \
                  `firewall-cmd --permanent --zone=trusted --add-interface={name}`, then `firewall-cmd --reload`"
             ),
             Self::ForeignDrop(chain) => write!(
                 f,
-                "chain `{chain}` drops forwarded packets that it does not know: let it accept those between the overlay's \
-                 interfaces, or containers are not reached from other hosts"
+                "chain `{chain}` drops forwarded packets by default, so containers are unreachable from other hosts: \
+                 add a rule that accepts traffic between the overlay's interfaces"
             ),
         }
     }
@@ -357,7 +357,7 @@ impl Installed {
             // case the plan is not recorded, so the kernel's notification causes a rewrite.
             let is_whole = self.shown.has_only(&rules(plan, &wanted.1));
             self.plan = is_whole.then_some(wanted);
-            ensured.changes.push(format!("firewall table `inet {tag}` made"));
+            ensured.changes.push(format!("firewall table `inet {tag}` created"));
         }
         foreign::ensure(&mut socket, tag, plan, ensured)?;
         raw::ensure(&mut socket, tag, Some(plan), ensured)?;
@@ -410,7 +410,7 @@ fn replace(
     changes.extend(rules.map(|Rule(chain, rule, comment)| {
         nft::append_rule(Family::Inet, tag, chain, rule, comment)
     }));
-    commit(socket, &format!("make table `inet {tag}`"), changes)
+    commit(socket, &format!("create table `inet {tag}`"), changes)
 }
 
 fn set_names(plan: &HostPlan, bridges: &Bridges) -> Vec<String> {
@@ -419,7 +419,7 @@ fn set_names(plan: &HostPlan, bridges: &Bridges) -> Vec<String> {
 }
 
 fn shown(socket: &mut Netlink, tag: &str, sets: &[String]) -> Result<Shown, HostError> {
-    let read = |source| refused("list our firewall rules", source);
+    let read = |source| refused("list smr's firewall rules", source);
     let rules = nft::rules(socket, Family::Inet, tag, None).map_err(read)?.into_iter();
     let rules = rules.map(|RuleSeen { chain, comment, body, .. }| (chain, comment, body));
     let chains = nft::chains(socket, Family::Inet).map_err(read)?.into_iter();

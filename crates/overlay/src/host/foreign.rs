@@ -164,7 +164,7 @@ fn ensure_family(
         }
     };
     let (action, count) =
-        (format!("accept the overlay's packets in chain `{home}`"), missing.len());
+        (format!("allow overlay traffic in chain `{home}`"), missing.len());
     commit(socket, &action, missing.into_iter().map(add).collect())?;
     ensured.changes.push(format!("{} rules added to chain `{home}`", count));
     finish(socket, family, changes, ensured)
@@ -182,7 +182,7 @@ fn finish(
     ensured
         .changes
         .push(format!("{} outdated rules deleted from `{TABLE}` ({family:?})", changes.len()));
-    commit(socket, "delete our outdated rules", changes)
+    commit(socket, "delete smr's outdated rules", changes)
 }
 
 /// Returns the chain for our rules, or `None` if no rules are needed.

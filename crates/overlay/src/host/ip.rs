@@ -192,14 +192,14 @@ impl Ip {
             ensured.changes.push(format!("address `{address}` added to `{name}`"));
         }
         for (message, address) in superfluous {
-            let action = || format!("delete address `{address}` of `{name}`");
+            let action = || format!("delete address `{address}` from `{name}`");
             self.handle
                 .address()
                 .del(message)
                 .execute()
                 .await
                 .map_err(|error| refused(action(), error))?;
-            ensured.changes.push(format!("address `{address}` of `{name}` deleted"));
+            ensured.changes.push(format!("address `{address}` deleted from `{name}`"));
         }
         let gateways = plan.vxlan.iter().flat_map(|vxlan| &vxlan.peers);
         let wanted: BTreeSet<Wanted> = match plan.vxlan {
@@ -223,14 +223,14 @@ impl Ip {
             return Ok(());
         }
         let message = LinkUnspec::new_with_index(link.index).mtu(mtu.into()).up().build();
-        let action = || format!("set MTU {mtu} of `{}` and switch it on", link.name);
+        let action = || format!("set MTU {mtu} on `{}` and bring it up", link.name);
         self.handle
             .link()
             .change(message)
             .execute()
             .await
             .map_err(|error| refused(action(), error))?;
-        ensured.changes.push(format!("`{}` has MTU {mtu} and is on", link.name));
+        ensured.changes.push(format!("`{}` is up with MTU {mtu}", link.name));
         Ok(())
     }
 
@@ -264,8 +264,8 @@ impl Ip {
                 .find(|address| address.is_ipv4() == network.addr().is_ipv4());
             let message = route_message(interface, network, gateway, source);
             let action = || match gateway {
-                Some(gateway) => format!("add route `{network}` through `{gateway}`"),
-                None => format!("add route `{network}` through the overlay's interface"),
+                Some(gateway) => format!("add route `{network}` via `{gateway}`"),
+                None => format!("add route `{network}` via the overlay interface"),
             };
             self.handle
                 .route()
@@ -318,7 +318,7 @@ impl Ip {
             .change(message)
             .execute()
             .await
-            .map_err(|error| refused(format!("mark `{}` as ours", link.name), error))
+            .map_err(|error| refused(format!("mark `{}` as managed by smr", link.name), error))
     }
 
     /// Creates a kernel WireGuard link if needed and marks it as ours.
@@ -335,7 +335,7 @@ impl Ip {
         }
         let message = LinkMessageBuilder::<rtnetlink::LinkWireguard>::new(name).build();
         let made = self.handle.link().add(message).execute().await;
-        made.map_err(|error| match refused(format!("make WireGuard interface `{name}`"), error) {
+        made.map_err(|error| match refused(format!("create WireGuard interface `{name}`"), error) {
             // EOPNOTSUPP: the kernel does not know this kind of link
             HostError::Route { source, .. } if source.raw_os_error() == Some(95) => {
                 HostError::NoKernelWireGuard
@@ -371,7 +371,7 @@ impl Ip {
                 .del(message)
                 .execute()
                 .await
-                .map_err(|error| refused("delete our routes", error))?;
+                .map_err(|error| refused("delete smr's routes", error))?;
         }
         Ok(())
     }

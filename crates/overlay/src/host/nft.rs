@@ -311,7 +311,7 @@ pub(super) fn load_bridge_filter(socket: &mut Netlink) {
         append_rule(Family::V4, TABLE, chain.name, rule, ""),
     ];
     if let Err((_, error)) = check(socket, changes) {
-        tracing::debug!(%error, "the kernel does not load br_netfilter");
+        tracing::debug!(%error, "cannot load the br_netfilter kernel module");
     }
 }
 

@@ -102,7 +102,7 @@ pub(super) fn ensure(
 ) -> Result<(), HostError> {
     for family in [Family::V4, Family::V6] {
         let mut places = places(plan);
-        let read = |source| refused("list rules of Docker's tables", source);
+        let read = |source| refused("list the rules in Docker's tables", source);
         // Chains of bridges that are no longer in the plan may still contain our rules.
         let chains = nft::chains(socket, family).map_err(read)?.into_iter();
         let others = chains.filter(|chain| {
@@ -126,7 +126,7 @@ fn ensure_chain(
     ensured: &mut Ensured,
 ) -> Result<(), HostError> {
     let ways = plan.map(|plan| ways(tag, plan, family == Family::V4)).unwrap_or_default();
-    let read = |source| refused("list rules of Docker's tables", source);
+    let read = |source| refused("list the rules in Docker's tables", source);
     let rules: Vec<RuleSeen> = nft::rules(socket, family, table, Some(chain)).map_err(read)?;
     let plain: Vec<_> = rules.iter().map(|rule| (rule.comment.as_deref(), rule.refuses)).collect();
     let (outdated, missing) = compare(&plain, tag, &ways);
@@ -142,7 +142,7 @@ fn ensure_chain(
         ensured.changes.push(format!("{} rules changed in chain `{table} {chain}`", changes.len()));
         commit(
             socket,
-            &format!("accept the overlay's packets in chain `{table} {chain}`"),
+            &format!("allow overlay traffic in chain `{table} {chain}`"),
             changes,
         )?;
     }

@@ -104,7 +104,7 @@ impl Redirects {
         let made = nft::commit(&mut socket, self.changes(wanted, true))
             .or_else(|_| nft::commit(&mut socket, self.changes(wanted, false)));
         made.map_err(|(step, source)| {
-            refused(&format!("make table `inet {}` (step {step})", self.table), source)
+            refused(&format!("create table `inet {}` (step {step})", self.table), source)
         })?;
         self.socket = Some(socket);
         self.made.clone_from(wanted);

@@ -135,7 +135,7 @@ impl ServiceRules {
         if !changed {
             let whole = self.table.whole(&frame, &plan.services);
             nft::commit(&mut self.socket, whole).map_err(|(step, source)| {
-                refused(&format!("make table `inet {}` (step {step})", self.table.name), source)
+                refused(&format!("create table `inet {}` (step {step})", self.table.name), source)
             })?;
         }
         let before = before.map(|(_, services)| services);
@@ -180,7 +180,7 @@ impl ServiceRules {
             connections.forget(left.as_ref(), has_left, overdue)
         });
         forgotten.unwrap_or_else(|error| {
-            tracing::warn!(%error, "connections to replicas that left are not forgotten");
+            tracing::warn!(%error, "cannot delete conntrack entries for removed replicas");
             Handshakes::default()
         })
     }
@@ -220,7 +220,8 @@ impl ServiceRules {
                     && let Err(error) = self.ip.reflect(port).await
                 {
                     self.reflecting.remove(&port);
-                    tracing::debug!(%error, port, "a container may not reach itself by its service");
+                    tracing::debug!(%error, port, "cannot enable hairpin mode; a container may be unable to reach \
+                        itself through its service");
                 }
             }
         }
@@ -242,7 +243,7 @@ impl ServiceRules {
             self.is_suspicious = false;
             let Some((frame, services)) = &self.made else { continue };
             let is_whole = self.table.is_whole(&mut self.socket, frame, services);
-            if !is_whole.map_err(|source| refused("list the rules of services", source))? {
+            if !is_whole.map_err(|source| refused("list service rules", source))? {
                 self.made = None;
                 return Ok(());
             }

@@ -13,7 +13,7 @@ pub(super) fn forward<'a>(interfaces: impl Iterator<Item = &'a String>, ensured:
             continue;
         }
         match fs::write(&path, "1") {
-            Ok(()) => ensured.changes.push(format!("forwarding on `{interface}` switched on")),
+            Ok(()) => ensured.changes.push(format!("forwarding enabled on `{interface}`")),
             Err(_) => ensured.warnings.push(Warning::NotForwarding(interface.clone())),
         }
     }

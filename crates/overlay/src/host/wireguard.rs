@@ -100,11 +100,11 @@ pub fn kernel_wireguard() -> Result<u16, HostError> {
             let id = answers.iter().find_map(|body| {
                 attribute(body.get(4..)?, 1)?.try_into().ok().map(u16::from_ne_bytes)
             });
-            id.ok_or(HostError::Answer { request: "family of wireguard" })
+            id.ok_or(HostError::Answer { request: "wireguard family lookup" })
         }
         // ENOENT: no such family
         Err(source) if source.raw_os_error() == Some(2) => Err(HostError::NoKernelWireGuard),
-        Err(source) => Err(refused("ask for the kernel's WireGuard", source)),
+        Err(source) => Err(refused("look up the WireGuard netlink family", source)),
     }
 }
 

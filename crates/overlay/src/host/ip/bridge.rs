@@ -124,7 +124,7 @@ impl Ip {
             message = message.address(before.mac);
         }
         let made = self.handle.link().add(message.build()).execute().await;
-        made.map_err(|error| refused(format!("make bridge `{name}`"), error))?;
+        made.map_err(|error| refused(format!("create bridge `{name}`"), error))?;
         let link = self.link(name).await?.ok_or(HostError::Answer { request: "new interface" })?;
         self.add_address(&link, gateway).await?;
         let mut ports = 0;

@@ -49,14 +49,14 @@ impl Ip {
             }
             self.delete_rule(message).await?;
             let range = range.map(|range| range.to_string()).unwrap_or_default();
-            ensured.changes.push(format!("rule for `{range}` deleted"));
+            ensured.changes.push(format!("routing rule for `{range}` deleted"));
         }
         for range in missing {
             let mut request = self.handle.rule().add();
             *request.message_mut() = rule(range);
             let made = request.execute().await;
-            made.map_err(|error| refused(format!("add a rule for `{range}`"), error))?;
-            ensured.changes.push(format!("rule for `{range}` added"));
+            made.map_err(|error| refused(format!("add a routing rule for `{range}`"), error))?;
+            ensured.changes.push(format!("routing rule for `{range}` added"));
         }
         Ok(())
     }
@@ -73,13 +73,13 @@ impl Ip {
 
     async fn delete_rule(&self, message: RuleMessage) -> Result<(), HostError> {
         let deleted = self.handle.rule().del(message).execute().await;
-        deleted.map_err(|error| refused("delete a rule of ours", error))
+        deleted.map_err(|error| refused("delete a routing rule", error))
     }
 
     /// Lists our rules. Returns `None` if the kernel lacks policy routing or this IP version.
     async fn our_rules(&self, version: IpVersion) -> Result<Option<Vec<RuleMessage>>, HostError> {
         let found = self.handle.rule().get(version).execute().try_collect::<Vec<_>>().await;
-        match found.map_err(|error| refused("list rules of routing", error)) {
+        match found.map_err(|error| refused("list routing rules", error)) {
             Ok(found) => Ok(Some(found.into_iter().filter(is_ours).collect())),
             // EOPNOTSUPP, EAFNOSUPPORT
             Err(HostError::Route { source, .. })

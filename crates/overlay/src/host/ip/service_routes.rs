@@ -36,12 +36,12 @@ impl Ip {
                 continue;
             }
             let deleted = self.handle.route().del(message).execute().await;
-            deleted.map_err(|error| refused("delete a route to services", error))?;
+            deleted.map_err(|error| refused("delete a service route", error))?;
         }
         for network in missing {
             let message = route_message(LOOPBACK, network.into(), None, None);
             let added = self.handle.route().add(message).execute().await;
-            added.map_err(|error| refused(format!("add route `{network}` to services"), error))?;
+            added.map_err(|error| refused(format!("add service route `{network}`"), error))?;
         }
         Ok(())
     }

@@ -43,7 +43,7 @@ impl Ip {
             message = message.dev(underlay);
         }
         let message = message.address(vxlan.mac.to_vec()).mtu(mtu.into()).build();
-        let action = || format!("make VXLAN interface `{name}`");
+        let action = || format!("create VXLAN interface `{name}`");
         let made = self.handle.link().add(message).execute().await;
         made.map_err(|error| match refused(action(), error) {
             // EEXIST: the name was checked above, so the VNI and port are in use.
@@ -54,7 +54,7 @@ impl Ip {
         })?;
         let link = self.link(name).await?.ok_or(HostError::Answer { request: "new interface" })?;
         self.set_alias(&link, &wanted).await?;
-        ensured.changes.push(format!("VXLAN interface `{name}` made"));
+        ensured.changes.push(format!("VXLAN interface `{name}` created"));
         Ok(())
     }
 
