@@ -106,8 +106,8 @@ pub(crate) fn words(network: &NetworkConfig) -> &str {
 pub(crate) fn warn(word: Word) {
     if !of(word).is_encrypted() {
         tracing::warn!(
-            "the overlay's backend `{}` does not encrypt: whoever is on the way between two nodes reads and changes \
-             what their containers say",
+            "overlay backend `{}` does not encrypt traffic: anyone on the path between two nodes can read and modify \
+             container traffic",
             word.as_str()
         );
     }

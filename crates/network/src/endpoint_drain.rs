@@ -48,7 +48,7 @@ async fn quiet(addresses: &[IpAddr]) {
             Ok(true) => {}
             Ok(false) => return,
             Err(error) => {
-                tracing::debug!(error = %explained(&error), "open connections are not waited for");
+                tracing::debug!(error = %explained(&error), "cannot wait for open connections to close");
                 return;
             }
         }
@@ -62,7 +62,7 @@ impl DrainBarrier {
         let others = match self.others() {
             Ok(others) => others,
             Err(error) => {
-                tracing::warn!(%error, "the other nodes are not asked before a container is stopped");
+                tracing::warn!(%error, "cannot check with the other nodes before stopping a container");
                 return;
             }
         };
@@ -70,10 +70,10 @@ impl DrainBarrier {
             match self.peers.zone(node, revision).await {
                 Ok(reached) if reached >= revision => {}
                 Ok(_) => {
-                    tracing::warn!(node, "a node still tells of a container that is stopped now")
+                    tracing::warn!(node, "a node's DNS still lists a container that is being stopped")
                 }
                 // Do not wait for an unreachable node: it will either be marked down or come back.
-                Err(error) => tracing::debug!(node, %error, "not asked before a stop"),
+                Err(error) => tracing::debug!(node, %error, "cannot check with a node before stopping a container"),
             }
         });
         let _ = tokio::time::timeout(PATIENCE, join_all(asked)).await;

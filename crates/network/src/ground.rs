@@ -123,7 +123,7 @@ pub(crate) async fn run(part: Part) {
         let host =
             async { Surroundings::look(&HostNet::new(&part.config.overlay.interface)?).await };
         let surroundings = host.await.unwrap_or_else(|error| {
-            tracing::debug!(error = %explained(&error), "what the host needs is not known");
+            tracing::debug!(error = %explained(&error), "cannot read the host's network configuration");
             Surroundings::default()
         });
         let ground = Ground {
@@ -174,7 +174,7 @@ impl smr_agent::Host for Hand {
             }
             // The addresses of the nodes can still be checked.
             Err(error) => {
-                tracing::debug!(error = %explained(&error), "what the host needs is not known");
+                tracing::debug!(error = %explained(&error), "cannot read the host's network configuration");
             }
         }
         occupied(range, &landmarks, &routes).map(|it| it.to_string())
@@ -182,7 +182,7 @@ impl smr_agent::Host for Hand {
 
     async fn restore_bridge(&self, name: &str, gateway: IpNet) -> Result<(), String> {
         let Some(host) = self.shared.host() else {
-            return Err("the network of the host cannot be changed".to_owned());
+            return Err("cannot configure the host network".to_owned());
         };
         host.restore_bridge(name, gateway).await.map_err(|error| explained(&error))
     }

@@ -22,12 +22,12 @@ pub(crate) async fn run(part: Part, mut networks: watch::Receiver<Networks>) {
         let problems = match outcome {
             Ok(changes) => {
                 for change in changes {
-                    tracing::info!("the host's firewall lets containers ask for names: {change}");
+                    tracing::info!("updated the host firewall for container DNS queries: {change}");
                 }
                 Vec::new()
             }
             Err(error) => {
-                vec![format!("containers may get no answers about names: {}", explained(&error))]
+                vec![format!("DNS queries from containers may fail: {}", explained(&error))]
             }
         };
         part.shared.problems("firewall", problems);

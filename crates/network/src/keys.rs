@@ -56,7 +56,7 @@ impl Keys {
             // Keep an unreadable key: it may be in use, and the next attempt may succeed.
             Err(error) if error.is::<PkiError>() => return Err(error),
             Err(error) => {
-                tracing::warn!("{error:#}; the change of the key begins again");
+                tracing::warn!("{error:#}; restarting the key rotation");
                 forget(&second)?;
                 None
             }
@@ -127,7 +127,7 @@ fn read(file: &Path) -> anyhow::Result<Option<PrivateKey>> {
     let key = std::str::from_utf8(&text).ok().and_then(|text| text.trim().parse().ok());
     key.map(Some).ok_or_else(|| {
         anyhow::anyhow!(
-            "`{}` holds no WireGuard key; remove it, and the node makes a new one",
+            "`{}` does not contain a WireGuard key; remove it and the node will generate a new one",
             file.display()
         )
     })

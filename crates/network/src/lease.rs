@@ -67,7 +67,7 @@ pub(crate) async fn begin(
     // own host.
     ensure!(
         range(config, control, known).await? == place.network.network,
-        "the network was made by another node just now; its range is looked at again"
+        "another node has just created the network; checking its range again"
     );
     Ok(place)
 }
@@ -87,9 +87,9 @@ pub(crate) async fn take(
         || network.backend.family() != wanted.backend.family();
     if differs {
         bail!(
-            "the cluster's network is `{}` in subnets of /{} by `{}`, but this node's configuration says `{}`, \
-             /{}, `{}`: set overlay.cidr, overlay.subnet_len and overlay.backend to what the cluster has, or \
-             remove them. `smrctl net set` changes the range of the cluster",
+            "the cluster network is `{}` with /{} subnets and backend `{}`, but this node is configured with `{}`, \
+             /{}, `{}`: set overlay.cidr, overlay.subnet_len and overlay.backend to the cluster's values, or \
+             remove them. To change the cluster's range, use `smrctl net set`",
             network.network,
             network.subnet_len(),
             backend::words(&network),
@@ -112,7 +112,7 @@ pub(crate) async fn take(
         let text = format!("{subnet}\n");
         write_private(&file, text.as_bytes())
             .with_context(|| format!("cannot write `{}`", file.display()))?;
-        tracing::info!(%subnet, "this node has the subnet `{}`", subnet.v4);
+        tracing::info!(%subnet, "this node leased subnet `{}`", subnet.v4);
     }
     let mtu = match config.overlay.mtu {
         Some(mtu) => mtu,
@@ -165,7 +165,7 @@ async fn range(config: &Config, control: &Control, host: &HostNet) -> anyhow::Re
     let may_choose = known.is_none() && !config.overlay.is_cidr_set;
     match OTHERS.into_iter().find(|other| may_choose && blocking(*other).is_empty()) {
         Some(other) => {
-            tracing::warn!("`{other}` is the network's range, for {}", found.join("; "));
+            tracing::warn!("using `{other}` as the network range because {}", found.join("; "));
             Ok(other)
         }
         None => bail!("{}", found.join("; ")),
@@ -203,7 +203,7 @@ async fn public_address(config: &Config, host: Option<&HostNet>) -> anyhow::Resu
                 .await
                 .with_context(|| {
                     format!(
-                        "`{name}` of cluster.address has no address; set overlay.public_address"
+                        "`{name}` in cluster.address does not resolve to an address; set overlay.public_address"
                     )
                 })?
                 .map(|socket| socket.ip())

@@ -213,7 +213,7 @@ async fn own_addresses() -> Vec<IpAddr> {
     match smr_overlay::container_routes::own_addresses().await {
         Ok(addresses) => addresses.into_iter().collect(),
         Err(error) => {
-            tracing::debug!(%error, "the addresses of this host are not known");
+            tracing::debug!(%error, "cannot list the addresses of this host");
             Vec::new()
         }
     }

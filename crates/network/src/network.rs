@@ -171,7 +171,7 @@ impl Network {
         self.stop.cancel();
         for task in self.tasks {
             if let Err(error) = task.await {
-                tracing::error!(%error, "a part of the network panicked");
+                tracing::error!(%error, "a network task panicked");
             }
         }
     }

@@ -106,7 +106,7 @@ impl Closed {
             match control.lease_network(&name, previous).await {
                 Ok(subnet) => {
                     self.missing.remove(&name);
-                    tracing::info!(%subnet, "this node has subnet `{}` of network `{name}`", subnet.v4);
+                    tracing::info!(%subnet, "this node leased subnet `{}` for network `{name}`", subnet.v4);
                     here.insert(name, subnet);
                 }
                 Err(LeaseError::NoNetwork { .. }) => drop(self.missing.remove(&name)),
@@ -121,9 +121,9 @@ impl Closed {
         }
         for subnet in release {
             match control.release_network(&subnet).await {
-                Ok(()) => tracing::info!(%subnet, "this node gave subnet `{}` back", subnet.v4),
+                Ok(()) => tracing::info!(%subnet, "this node released subnet `{}`", subnet.v4),
                 Err(error) => {
-                    tracing::debug!(%subnet, %error, "the subnet is not given back yet");
+                    tracing::debug!(%subnet, %error, "cannot release the subnet yet");
                     again = true;
                 }
             }
@@ -327,7 +327,7 @@ pub(crate) fn services(shared: &Shared, control: &Control) -> (Vec<NetworkServic
             more => format!(" and {more} more"),
         };
         let named = objects[..objects.len().min(NAMED)].join(", ");
-        format!("no virtual address for {named}{more}, whose names lead to their replicas: {why}")
+        format!("no virtual IP for {named}{more} (DNS returns replica addresses instead): {why}")
     };
     (found, without.into_iter().map(told).collect())
 }

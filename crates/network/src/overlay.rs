@@ -73,7 +73,7 @@ async fn carry(configured: &Part, mut published: watch::Receiver<HostPorts>) {
             true = async { published.wait_for(|it| port_beside(it) != port).await.is_ok() } => false,
             () = deleted.notified() => {
                 let interface = &part.config.overlay.interface;
-                tracing::warn!("interface `{interface}` was deleted, and is made again");
+                tracing::warn!("interface `{interface}` was deleted, recreating it");
                 false
             }
         };
@@ -90,7 +90,8 @@ fn with_port(configured: &Part, port: u16) -> Part {
     let usual = configured.config.overlay.port;
     let moved = (port != usual).then(|| {
         format!(
-            "a replica publishes UDP {usual}, so this node uses UDP {port}: open that in firewalls, or set `overlay.port`"
+            "a replica publishes UDP port {usual}, so this node uses UDP port {port}: open that port in your \
+             firewalls, or set `overlay.port`"
         )
     });
     configured.shared.problems("moved port", moved.into_iter().collect());
@@ -165,7 +166,7 @@ async fn begin(part: &Part) -> Mesh {
             if backend.has_foreign_routes()
                 && let Err(error) = host.remove_device(&interface).await
             {
-                tracing::warn!(error = %explained(&error), "the interface `{interface}` stays");
+                tracing::warn!(error = %explained(&error), "cannot remove interface `{interface}`");
             }
             let report = |outcome: Result<smr_overlay::host::Ensured, _>| {
                 if !backend.is_encrypted() {
@@ -174,7 +175,7 @@ async fn begin(part: &Part) -> Mesh {
                 let problems = match outcome {
                     Ok(ensured) => {
                         for change in &ensured.changes {
-                            tracing::info!("network of the host: {change}");
+                            tracing::info!("host network: {change}");
                         }
                         let is_gone = |it: &Warning| matches!(it, Warning::NoDevice(_));
                         if has_device && ensured.warnings.iter().any(is_gone) {
@@ -222,7 +223,7 @@ async fn keep_object(control: &Control) {
     loop {
         changes.changed().await;
         while let Err(error) = control.ensure_cluster_network(CLUSTER_GROUP, CLUSTER).await {
-            tracing::debug!(%error, "the object of the network `cluster` cannot be made yet");
+            tracing::debug!(%error, "cannot create the `cluster` network object yet");
             tokio::time::sleep(RETRY).await;
         }
     }
@@ -324,7 +325,7 @@ impl Mesh {
         let (state, health) = match (self.part.control.network(), self.part.control.node_health()) {
             (Ok(state), Ok(health)) => (state, health),
             (Err(error), _) | (_, Err(error)) => {
-                tracing::warn!(%error, "the overlay cannot read the keyspace");
+                tracing::warn!(%error, "the overlay cannot read the cluster state");
                 return;
             }
         };
@@ -425,7 +426,7 @@ impl Mesh {
             return;
         }
         if changed.is_none() {
-            tracing::warn!(subnet = %self.place.subnet, "the lease of this node is gone, taking it again");
+            tracing::warn!(subnet = %self.place.subnet, "this node's subnet lease was lost, reacquiring it");
         }
         let (config, host) = (&self.part.config, self.host.as_deref());
         let range = self.place.network.network;
@@ -437,7 +438,7 @@ impl Mesh {
                 if place.network != self.place.network {
                     let (range, subnet) = (place.network.network, place.subnet.v4);
                     tracing::info!(
-                        "the network is `{range}` now, and this node has `{subnet}` of it"
+                        "the network range changed to `{range}`; this node's subnet is `{subnet}`"
                     );
                 }
                 self.place = place;
@@ -509,13 +510,13 @@ impl Mesh {
         let port = self.part.config.overlay.port;
         let found = if is_deaf { host.closed_port(port).await } else { Ok(Vec::new()) };
         let closed = found.unwrap_or_else(|error| {
-            tracing::debug!(error = %explained(&error), "the host's firewall cannot be looked at");
+            tracing::debug!(error = %explained(&error), "cannot inspect the host firewall");
             Vec::new()
         });
         let text = |it: &ClosedPort| {
             format!(
-                "nothing arrives from other nodes, and chain `{}` of this host's firewall refuses what it does not know: \
-                 open UDP {port} with `{}`",
+                "no packets arrive from other nodes, and host firewall chain `{}` blocks traffic by default: open UDP \
+                 port {port} with `{}`",
                 it.chain, it.command
             )
         };
@@ -576,7 +577,7 @@ impl Mesh {
             match control.put_link_report(&report).await {
                 Ok(()) => Some(report),
                 Err(error) => {
-                    tracing::debug!(%error, "the report about links cannot be stored yet");
+                    tracing::debug!(%error, "cannot store the link report yet");
                     tokio::time::sleep(RETRY).await;
                     None
                 }

@@ -7,8 +7,8 @@ use smr_config::Config;
 use smr_engine::{NodeContainer, container_of};
 
 /// The message that explains the limitation and its remedy.
-pub(crate) const REMEDY: &str = "smr runs in a container with a network of its own, so containers get neither the network \
-     `cluster` nor names; make it anew with `docker run --network host --pid host --privileged ...`";
+pub(crate) const REMEDY: &str = "smr runs in a container without host networking, so containers get neither the \
+    `cluster` network nor cluster DNS; recreate it with `docker run --network host --pid host --privileged ...`";
 /// The timeout for asking the engine. A working engine replies at once, and without one no
 /// containers can run anyway.
 const PATIENCE: Duration = Duration::from_secs(3);

@@ -36,15 +36,15 @@ pub fn purge_network(config: &Config, owner: Option<Owner>) -> anyhow::Result<()
 /// If anything could not be removed.
 pub async fn remove_rules(config: &Config) -> anyhow::Result<()> {
     let host = HostNet::new(&config.overlay.interface)?;
-    host.remove().await.context("rules and routes of the overlay cannot be removed")
+    host.remove().await.context("cannot remove the overlay's rules and routes")
 }
 
 async fn remove_bridge(config: &Config, owner: Owner) -> anyhow::Result<()> {
     let limit = config.docker.request_timeout;
     let engine: Arc<dyn ContainerEngine> =
         Arc::new(DockerEngine::new(&config.docker.host, owner).with_limits(limit, limit));
-    let found = engine.network(CLUSTER).await.context("the engine does not answer")?;
-    let ours = engine.list_networks().await.context("the engine does not answer")?;
+    let found = engine.network(CLUSTER).await.context("the engine is not responding")?;
+    let ours = engine.list_networks().await.context("the engine is not responding")?;
     let closed = |network: &&smr_engine::Network| {
         let bridge = network.options.get(BRIDGE_NAME);
         bridge.is_some_and(|name| is_isolated_bridge(&config.overlay.interface, name))
@@ -53,13 +53,13 @@ async fn remove_bridge(config: &Config, owner: Owner) -> anyhow::Result<()> {
         let name = &network.name;
         engine.remove_network(name).await.with_context(|| {
             format!(
-                "the network `{name}` cannot be removed from the engine while containers are on it"
+                "cannot remove network `{name}` from the engine while containers are attached to it"
             )
         })?;
     }
     if found.is_some() && ours.iter().any(|network| network.name == CLUSTER) {
         engine.remove_network(CLUSTER).await.context(
-            "the network `cluster` cannot be removed from the engine while containers are on it",
+            "cannot remove network `cluster` from the engine while containers are attached to it",
         )?;
     }
     Ok(())

@@ -39,7 +39,7 @@ pub(crate) async fn fit(
     }
     if !says.is_empty() {
         fit.refusals.push(format!(
-            "its configuration sets {}: remove that and restart the node, which has what the cluster has then",
+            "its configuration sets {}: remove that and restart the node so that it uses the cluster's settings",
             says.join(" and ")
         ));
     }
@@ -47,7 +47,7 @@ pub(crate) async fn fit(
     let mut routes = match routes.await {
         Ok(routes) => routes,
         Err(error) => {
-            let text = format!("the routes of the host are not known: {}", explained(&error));
+            let text = format!("cannot list the host's routes: {}", explained(&error));
             fit.warnings.push(text);
             return Ok(fit);
         }
@@ -95,16 +95,16 @@ pub(crate) async fn change(
             let fit = match other {
                 None => fit(config, &member.name, to).await.map_err(|error| error.message),
                 Some(_) if is_down => Err(format!(
-                    "it is down, so nobody knows what is in the way there; bring it back, or remove it \
-                     (`smrctl node rm {}`)",
+                    "it is down and cannot be checked for conflicts; bring it back up, or remove it (`smrctl node rm \
+                     {}`)",
                     member.name
                 )),
                 Some(Err(error)) => Err(error.message),
                 Some(Ok((client, _))) => {
                     let answer = tokio::time::timeout(ANSWER, client.network_fit(to)).await;
-                    let answer = answer.map_err(|_| "it does not answer".to_owned());
+                    let answer = answer.map_err(|_| "it is not responding".to_owned());
                     answer.and_then(|answer| {
-                        answer.map_err(|error| format!("it cannot be asked: {}", explained(&error)))
+                        answer.map_err(|error| format!("the request failed: {}", explained(&error)))
                     })
                 }
             };
@@ -122,11 +122,11 @@ pub(crate) async fn change(
     }
     if judged.services > 0 {
         let services = match judged.services {
-            1 => "1 service gets another virtual address".to_owned(),
-            count => format!("{count} services get other virtual addresses"),
+            1 => "1 service gets a new virtual IP".to_owned(),
+            count => format!("{count} services get new virtual IPs"),
         };
         warnings.push(format!(
-            "{services}: programs that asked for the name only once have to be restarted"
+            "{services}: restart any programs that resolve the name only once"
         ));
     }
     let from = NetworkRange {
@@ -156,7 +156,7 @@ fn read(range: &NetworkRange) -> Result<(Ipv4Net, Option<u8>), ApiError> {
     let refused = |text: String| ApiError::new(Code::BadRequest, text);
     let cidr = overlay_range(&range.cidr).map_err(|text| refused(format!("the range {text}")))?;
     if let Some(len) = range.subnet_len.filter(|len| !(16..=29).contains(len)) {
-        let text = format!("the length of subnets cannot be {len}; allowed is 16 to 29");
+        let text = format!("invalid subnet length {len}; expected 16 to 29");
         return Err(refused(text));
     }
     Ok((cidr, range.subnet_len))

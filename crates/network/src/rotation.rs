@@ -76,7 +76,7 @@ impl Rotation {
     async fn turn(&mut self) -> Duration {
         let applied = *self.applied.borrow_and_update();
         if let Err(error) = self.part.control.put_keys_applied(applied).await {
-            tracing::debug!(%error, "it cannot be said yet which keys are applied");
+            tracing::debug!(%error, "cannot report the applied keys yet");
             return RETRY;
         }
         loop {
@@ -87,7 +87,7 @@ impl Rotation {
                     return pause;
                 }
                 Err(error) => {
-                    let text = format!("the WireGuard key is not changed: {error:#}");
+                    let text = format!("cannot rotate the WireGuard key: {error:#}");
                     self.part.shared.problems("key", vec![text]);
                     return RETRY;
                 }
@@ -126,13 +126,13 @@ impl Rotation {
             Step::Rest => Ok(Some(LOOK)),
             Step::Make => {
                 self.keys.make()?;
-                tracing::info!("this node changes its WireGuard key");
+                tracing::info!("rotating this node's WireGuard key");
                 Ok(None)
             }
             Step::Announce(keys) => self.announce(&own, &keys).await,
             Step::Finish => {
                 self.keys.finish()?;
-                tracing::info!(key = %own.keys.in_use, "this node has another WireGuard key");
+                tracing::info!(key = %own.keys.in_use, "rotated this node's WireGuard key");
                 Ok(None)
             }
         }
@@ -181,9 +181,9 @@ impl Rotation {
     fn show(&self, own: &OwnAnnouncement, hearers: &Hearers, due: Option<Timestamp>) {
         let stage = match (own.keys.next, own.keys.previous, self.keys.own().second) {
             (None, None, None) => "",
-            (Some(_), ..) => "the next key is announced",
-            (None, Some(_), _) => "the next key is in use, the former one is still accepted",
-            (None, None, Some(_)) => "the next key is made",
+            (Some(_), ..) => "the new key has been announced",
+            (None, Some(_), _) => "the new key is in use, the previous one is still accepted",
+            (None, None, Some(_)) => "the new key has been generated",
         };
         let mut change = stage.to_owned();
         if !change.is_empty() && !hearers.behind.is_empty() {

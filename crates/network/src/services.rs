@@ -52,7 +52,7 @@ impl Services {
 
     fn refused(&self, error: &HostError) {
         let text = format!(
-            "names of services lead to their replicas, not to their virtual addresses: {}",
+            "service names resolve to replica addresses instead of virtual IPs: {}",
             explained(error)
         );
         self.part.shared.problems("services", vec![text]);
@@ -122,10 +122,10 @@ impl Services {
                 () = tokio::time::sleep(RETRY), if made.is_none() => {}
                 disturbed = rules.disturbed() => {
                     if let Err(error) = disturbed {
-                        tracing::warn!(error = %explained(&error), "the rules of services are not watched");
+                        tracing::warn!(error = %explained(&error), "cannot watch the service rules");
                         tokio::time::sleep(RETRY).await;
                     } else {
-                        tracing::warn!("another program changed the rules of services; they are restored");
+                        tracing::warn!("another program changed the service rules; restoring them");
                     }
                     made = None;
                 }
@@ -137,8 +137,9 @@ impl Services {
 fn hidden(bridges: &BTreeSet<String>) -> Vec<String> {
     let text = |name: &String| {
         format!(
-            "containers on `{name}` that connect to a service of their own node are seen as its gateway: the kernel module \
-             `br_netfilter` is missing, or `net.bridge.bridge-nf-call-iptables` is 0 and the bridge is not one of smr"
+            "connections from containers on `{name}` to a service on the same node appear to come from the gateway: \
+             the kernel module `br_netfilter` is missing, or `net.bridge.bridge-nf-call-iptables` is 0 and the \
+             bridge is not managed by smr"
         )
     };
     bridges.iter().map(text).collect()

@@ -362,7 +362,8 @@ pub(crate) fn unheard(peer: &NetworkPeer) -> String {
     let port = peer.endpoint.rsplit_once(':').map_or("", |(_, port)| port);
     let whose = if peer.name.is_empty() { &peer.public_key } else { &peer.name };
     format!(
-        "UDP {port} is probably closed at `{whose}`, or here: handshakes are sent to {}, nothing was ever received",
+        "UDP port {port} is probably blocked on `{whose}` or on this node: handshakes are sent to {}, but nothing has \
+         been received",
         peer.endpoint
     )
 }

@@ -41,7 +41,7 @@ pub(crate) fn trace(
     if targets.is_empty() && is_open {
         step(
             "name",
-            format!("nobody answers for `{host}`: no replica of that name is ready"),
+            format!("`{host}` does not resolve: no replica with that name is ready"),
             false,
         );
     }
@@ -55,7 +55,7 @@ pub(crate) fn trace(
         if is_service {
             step("replica", format!("{address} is ready"), true);
         } else if host.parse::<IpAddr>().is_err() {
-            step("name", format!("`{host}` is {address}"), true);
+            step("name", format!("`{host}` resolves to {address}"), true);
         }
         let owner = state
             .leases
@@ -66,24 +66,24 @@ pub(crate) fn trace(
                 .as_ref()
                 .is_some_and(|it| it.network.networks().iter().any(|net| net.contains(address)));
             if inside {
-                step("subnet", format!("nobody leases a subnet with {address}"), false);
+                step("subnet", format!("no leased subnet contains {address}"), false);
             } else {
-                let text = format!("{address} is not of the overlay: the host's routes decide");
+                let text = format!("{address} is outside the overlay: the host's routes apply");
                 step("route", text, true);
             }
             continue;
         };
         let node = lease.node();
         let owner = node.map_or_else(
-            || format!("a foreign peer at {}", lease.address()),
+            || format!("an external peer at {}", lease.address()),
             |node| format!("node `{}`", endpoints.name_of(node)),
         );
         step("subnet", format!("{address} is in {}, leased by {owner}", subnet.v4), true);
         if let Some(network) = lease.network() {
-            step("network", format!("only containers of `{network}` reach it"), true);
+            step("network", format!("only containers on `{network}` can reach it"), true);
         }
         if node == Some(control.node_id()) {
-            step("bridge", "it is on this node: the bridge delivers it".to_owned(), true);
+            step("bridge", "it is on this node and is reached over the bridge".to_owned(), true);
             continue;
         }
         if let Some(place) = &place {
@@ -95,7 +95,7 @@ pub(crate) fn trace(
         if let Some(peer) =
             peers.iter().find(|it| it.public_key.is_empty() && it.allowed_ips.iter().any(within))
         {
-            let text = format!("the kernel's routes lead to {}, not encrypted", peer.endpoint);
+            let text = format!("routed by the kernel to {}, not encrypted", peer.endpoint);
             step("route", text, true);
             continue;
         }
@@ -104,21 +104,21 @@ pub(crate) fn trace(
             .iter()
             .find(|(_, peer)| peer.allowed_ips.iter().any(|network| network.contains(address)));
         let Some((key, peer)) = via else {
-            step("path", "no peer takes packets for it".to_owned(), false);
+            step("path", "no peer routes this address".to_owned(), false);
             continue;
         };
         if peer.node != node {
             let relay = peer.node.map_or_else(
-                || "a foreign peer".to_owned(),
+                || "an external peer".to_owned(),
                 |id| format!("node `{}`", endpoints.name_of(id)),
             );
-            step("relay", format!("not reached directly: {relay} passes it on"), true);
+            step("relay", format!("not directly reachable: relayed through {relay}"), true);
             if let Some(direct) = peers.iter().find(|it| it.node == node && is_unheard(it)) {
                 step("direct", unheard(direct), false);
             }
         }
         match peers.iter().find(|it| it.public_key == key.to_string()) {
-            None => step("peer", "this node has no device that carries packets".to_owned(), false),
+            None => step("peer", "this node has no overlay interface".to_owned(), false),
             Some(peer) => {
                 let age = peer.latest_handshake.map_or_else(
                     || "no handshake yet".to_owned(),
@@ -141,7 +141,8 @@ pub(crate) fn trace(
             let name = endpoints.name_of(node);
             let port = lease.backend_data.port.map_or_else(String::new, |port| format!(" {port}"));
             let text = format!(
-                "UDP{port} is probably closed at `{name}`: it hears nothing of this node, which hears it"
+                "UDP{port} is probably blocked on `{name}`: this node receives its packets, but it receives none from \
+                 this node"
             );
             step("direct", text, false);
         }

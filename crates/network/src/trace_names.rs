@@ -89,7 +89,8 @@ impl Names<'_> {
                 .collect();
             let name = host.strip_prefix("tasks.").filter(|_| is_replicas).unwrap_or(host);
             let detail = format!(
-                "`{host}` is that of the group that asks: {}. Other groups have to say which, as in `{name}.{}`",
+                "`{host}` resolves within the caller's group: {}. Other groups must include the group, as in \
+                 `{name}.{}`",
                 each.join(", "),
                 objects[0].0
             );
@@ -99,7 +100,7 @@ impl Names<'_> {
             if is_replicas {
                 let (group, name) = object;
                 let detail =
-                    format!("`{host}` is every ready replica of `containers/{group}/{name}`");
+                    format!("`{host}` resolves to all ready replicas of `containers/{group}/{name}`");
                 explained.step("name", detail, true);
                 self.add_replicas(object, self.network(object), explained);
             } else {
@@ -123,7 +124,7 @@ impl Names<'_> {
         match address {
             None => explained.step("name", format!("`{host}` is {object}"), true),
             Some(address) => {
-                let detail = format!("`{host}` is {object}, with the virtual address {address}");
+                let detail = format!("`{host}` is {object}, with virtual IP {address}");
                 explained.step("name", detail, true);
                 self.leads(address, explained);
             }
@@ -137,7 +138,7 @@ impl Names<'_> {
             for (network, own) in self.endpoints.service_addresses(group, name) {
                 if IpAddr::from(own) == address {
                     let detail = format!(
-                        "{address} is the virtual address of `containers/{group}/{name}` on `{network}`"
+                        "{address} is the virtual IP of `containers/{group}/{name}` on `{network}`"
                     );
                     explained.step("name", detail, true);
                     self.leads(own, explained);
@@ -153,12 +154,12 @@ impl Names<'_> {
     fn leads(&self, address: Ipv4Addr, explained: &mut Explained) {
         if self.led.contains(&address) {
             explained.virtual_address = Some(address);
-            let detail = "this node leads connections to ready replicas".to_owned();
+            let detail = "this node forwards connections to ready replicas".to_owned();
             explained.step("service", detail, true);
         } else {
             let detail = format!(
-                "this node does not lead {address} to replicas, and answers with their own addresses; \
-                 see `smrctl net status`"
+                "this node does not forward {address} to replicas, so DNS returns their addresses instead; see \
+                 `smrctl net status`"
             );
             explained.step("service", detail, true);
         }

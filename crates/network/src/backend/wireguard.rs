@@ -68,7 +68,7 @@ async fn device(
     if let Some(host) = host
         && let Err(error) = host.remove_device(&overlay.interface).await
     {
-        tracing::warn!(error = %explained(&error), "the interface `{}` stays", overlay.interface);
+        tracing::warn!(error = %explained(&error), "cannot remove interface `{}`", overlay.interface);
     }
     let mut options = DeviceOptions::new(overlay.interface.clone(), key.clone());
     options.port = overlay.port;
@@ -78,7 +78,7 @@ async fn device(
     plain.uapi = None;
     let started = Device::start(options).or_else(|error| {
         let device = Device::start(plain)?;
-        tracing::warn!(error = %explained(&error), "`wg show` will not find the overlay");
+        tracing::warn!(error = %explained(&error), "`wg show` will not list the overlay interface");
         Ok::<_, smr_overlay::device::Error>(device)
     });
     match started {
@@ -86,14 +86,14 @@ async fn device(
             tracing::info!(
                 interface = device.interface(),
                 port = device.port(),
-                "the overlay carries packets"
+                "the overlay interface is up"
             );
             part.shared.problems("device", Vec::new());
             Some(Arc::new(Carrier::Device(device)))
         }
         Err(error) => {
             let text = format!(
-                "{}; containers of this node do not reach those of others",
+                "{}; containers on this node cannot reach containers on other nodes",
                 explained(&error)
             );
             part.shared.problems("device", vec![text]);
@@ -104,7 +104,7 @@ async fn device(
 
 async fn kernel(part: &Part, host: Option<&HostNet>, key: &PrivateKey) -> Option<Arc<Carrier>> {
     let made = async {
-        let host = host.ok_or_else(|| anyhow::anyhow!("the host's network cannot be changed"))?;
+        let host = host.ok_or_else(|| anyhow::anyhow!("cannot configure the host network"))?;
         let mut kernel = host.kernel_device(&part.config.overlay.interface).await?;
         kernel.configure(key, part.config.overlay.port)?;
         Ok::<_, anyhow::Error>(kernel)
@@ -115,7 +115,7 @@ async fn kernel(part: &Part, host: Option<&HostNet>, key: &PrivateKey) -> Option
             Some(Arc::new(Carrier::Kernel(Mutex::new(kernel))))
         }
         Err(error) => {
-            let text = format!("{error:#}; containers of this node do not reach those of others");
+            let text = format!("{error:#}; containers on this node cannot reach containers on other nodes");
             part.shared.problems("device", vec![text]);
             None
         }
