@@ -8,15 +8,15 @@ use std::{io, net::SocketAddr};
 pub enum ListenError {
     /// The address is a wildcard, which would occupy the port on the whole host and could reply
     /// from a different address than the one queried.
-    #[error("`{address}` means all addresses of the host; name one address")]
+    #[error("`{address}` is a wildcard address; specify a single address")]
     Wildcard {
         /// The address.
         address: SocketAddr,
     },
     /// Another process holds the port.
     #[error(
-        "port {port} of `{ip}` is taken by another program; see `ss -lnup sport = :{port}`, and \
-         have it listen on its own addresses only",
+        "port {port} on `{ip}` is in use by another program; find it with `ss -lnup sport = :{port}` and configure it \
+         to listen only on its own addresses",
         port = address.port(), ip = address.ip()
     )]
     Taken {
@@ -26,7 +26,7 @@ pub enum ListenError {
         source: io::Error,
     },
     /// The address does not belong to this host.
-    #[error("`{address}` is not an address of this host; its interface may not be there yet")]
+    #[error("`{address}` is not an address of this host; its interface may not exist yet")]
     NotHere {
         /// The address.
         address: SocketAddr,
@@ -34,7 +34,7 @@ pub enum ListenError {
         source: io::Error,
     },
     /// The process may not bind a port below 1024.
-    #[error("no right to listen on `{address}`; ports below 1024 need CAP_NET_BIND_SERVICE")]
+    #[error("not permitted to listen on `{address}`; ports below 1024 need CAP_NET_BIND_SERVICE")]
     Denied {
         /// The address.
         address: SocketAddr,
@@ -82,7 +82,7 @@ pub enum StartError {
     NoRuntime,
     /// Threads or file descriptors could not be created.
     #[error(
-        "cannot make the threads that answer DNS queries; raise the limits of processes and open files"
+        "cannot start the DNS server threads; raise the process and open file limits"
     )]
     Threads {
         /// The OS error.

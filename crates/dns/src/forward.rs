@@ -251,7 +251,7 @@ impl Forwarder {
                             }
                             Err(error) => {
                                 let address = upstream.address;
-                                tracing::debug!(%address, %error, "no answer from upstream `{address}`");
+                                tracing::debug!(%address, %error, "no response from upstream `{address}`");
                                 self.missed(&upstream);
                             }
                         }

@@ -7,7 +7,7 @@ pub(crate) const LONGEST: usize = 255;
 
 /// The error for text that is not a valid DNS name.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("`{text}` is no DNS name: labels have 1 to 63 bytes, a name at most 253")]
+#[error("invalid DNS name `{text}`: labels must be 1 to 63 bytes, and the name at most 253")]
 pub struct NameError {
     /// The text.
     pub text: String,

@@ -156,7 +156,7 @@ impl Server {
         for address in gone {
             if let Some(listener) = listeners.remove(&address) {
                 self.close(&listener);
-                tracing::info!(%address, "DNS is served on `{address}` no more");
+                tracing::info!(%address, "stopped serving DNS on `{address}`");
             }
         }
         let mut errors = Vec::new();
@@ -164,7 +164,7 @@ impl Server {
             if !listeners.contains_key(address) {
                 match self.open(*address) {
                     Ok(listener) => {
-                        tracing::info!(address = %listener.address, "DNS is served on `{}`", listener.address);
+                        tracing::info!(address = %listener.address, "serving DNS on `{}`", listener.address);
                         listeners.insert(*address, listener);
                     }
                     Err(error) => errors.push(error),

@@ -70,13 +70,13 @@ pub struct UpstreamStats {
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ExchangeError {
     /// The query timed out.
-    #[error("nothing came in time")]
+    #[error("timed out")]
     Silent,
     /// A network error occurred.
-    #[error("the network said `{0}`")]
+    #[error("network error: {0}")]
     Network(#[from] io::Error),
     /// The response is malformed.
-    #[error("the answer is garbage")]
+    #[error("malformed response")]
     Malformed,
 }
 
@@ -125,13 +125,13 @@ impl Upstream {
         // An unanswered probe proves nothing, so it is repeated.
         health.probed |= answered || came_back;
         if came_back && !health.looping {
-            tracing::warn!(%address, "upstream `{address}` asks us; it is left out");
+            tracing::warn!(%address, "upstream `{address}` forwards queries back to this server; skipping it");
         }
         if !came_back && answered && health.looping {
             // Probe once more: the loop may be gone only because another server in it detected it
             // too.
             health.probed = false;
-            tracing::info!(%address, "upstream `{address}` asks us no more");
+            tracing::info!(%address, "upstream `{address}` no longer forwards queries back to this server");
         }
         health.looping = came_back || (health.looping && !answered);
     }
@@ -145,7 +145,7 @@ impl Upstream {
         let falls = !health.down && health.failures >= PATIENCE;
         if falls {
             health.down = true;
-            tracing::warn!(address = %self.address, "upstream `{}` does not answer", self.address);
+            tracing::warn!(address = %self.address, "upstream `{}` is not responding", self.address);
         }
         falls
     }
@@ -157,7 +157,7 @@ impl Upstream {
         health.round_trip = Some(health.round_trip.map_or(took, |old| (old * 7 + took) / 8));
         if health.down {
             health.down = false;
-            tracing::info!(address = %self.address, "upstream `{}` answers again", self.address);
+            tracing::info!(address = %self.address, "upstream `{}` is responding again", self.address);
         }
     }
 

@@ -71,7 +71,7 @@ fn enlarge(socket: &Socket) {
     if setsockopt(socket, sockopt::RcvBufForce, &RECEIVE).is_err()
         && let Err(error) = SockRef::from(socket).set_recv_buffer_size(RECEIVE)
     {
-        tracing::debug!(%error, "the receive buffer stays small");
+        tracing::debug!(%error, "cannot increase the receive buffer size");
     }
 }
 

@@ -113,7 +113,7 @@ impl Worker {
         self.inner.sockets().by_token.retain(|_, bound| {
             let stays = bound.address != address;
             if !stays && let Err(error) = epoll::delete(&self.inner.epoll, &*bound.socket) {
-                tracing::debug!(%error, "a socket was not watched");
+                tracing::debug!(%error, "cannot remove a socket from epoll");
             }
             stays
         });
@@ -149,7 +149,7 @@ impl Inner {
             match epoll::wait(&self.epoll, rustix::buffer::spare_capacity(&mut events), None) {
                 Ok(_) | Err(rustix::io::Errno::INTR) => {}
                 Err(error) => {
-                    tracing::error!(%error, "a DNS thread cannot wait for queries and ends");
+                    tracing::error!(%error, "a DNS thread cannot poll for queries and is exiting");
                     return;
                 }
             }
@@ -171,7 +171,7 @@ impl Inner {
                 Err(error) => {
                     // The address may have been removed from the host; keep the socket in case it
                     // returns.
-                    tracing::debug!(%error, "a DNS socket cannot be read");
+                    tracing::debug!(%error, "cannot read from a DNS socket");
                     return;
                 }
             };
