@@ -10,7 +10,7 @@ use crate::{Leases, NetworkConfig, SubnetKey, subnet::overlap};
 
 /// A rejected configuration change.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
-#[error("the network stays `{network}`: {}", reasons.join("; "))]
+#[error("cannot change the network from `{network}`: {}", reasons.join("; "))]
 pub struct Refused {
     /// The range that is in use.
     pub network: Ipv4Net,
@@ -69,7 +69,7 @@ pub fn check_change(
     }
     if wanted == current {
         let len = current.subnet_len();
-        reasons.push(format!("it is `{}` in subnets of /{len} already", current.network));
+        reasons.push(format!("it is already `{}` with /{len} subnets", current.network));
     }
     let mut moves = Moves::default();
     let (mut foreign, mut isolated) = (Vec::new(), BTreeSet::new());
@@ -85,8 +85,8 @@ pub fn check_change(
     }
     if !foreign.is_empty() {
         reasons.push(format!(
-            "peers that are no nodes have subnets outside of `{}` and are not told ({}): end their leases first, and let \
-             them lease anew afterwards",
+            "external peers have subnets outside `{}` and would not be notified ({}): revoke their leases first, and \
+             have them acquire new ones afterwards",
             wanted.network,
             shortened(&foreign)
         ));
@@ -94,7 +94,7 @@ pub fn check_change(
     if !isolated.is_empty() {
         let isolated: Vec<String> = isolated.into_iter().collect();
         reasons.push(format!(
-            "closed networks have subnets outside of `{}` ({}): remove them first, and make them again afterwards",
+            "isolated networks have subnets outside `{}` ({}): remove them first, and recreate them afterwards",
             wanted.network,
             shortened(&isolated)
         ));
@@ -110,26 +110,27 @@ pub fn check_change(
         }
         if !is_inside && overlap((*range).into(), wanted.network.into()) {
             reasons.push(format!(
-                "network `{name}` has the addresses `{range}`, which `{}` would take from it: choose a range without \
-                 them, or remove the network first",
+                "network `{name}` uses the range `{range}`, which overlaps `{}`: choose a range that does not overlap \
+                 it, or remove the network first",
                 wanted.network
             ));
         }
     }
     if !moves.nodes.is_empty() && !users.containers.is_empty() {
         reasons.push(format!(
-            "containers have addresses of it, which they would lose: {}; remove them, or take the network `cluster` out \
-             of their `networks`, and bring them back afterwards",
+            "containers would lose their addresses on it: {}; remove them, or remove `cluster` from their `networks`, \
+             and restore them afterwards",
             shortened(users.containers)
         ));
     }
     if wanted.enable_ipv6 != current.enable_ipv6 && is_used {
-        reasons.push("IPv6 cannot be switched while nodes have leases, as a lease names the subnets of both families".to_owned());
+        reasons.push("IPv6 cannot be enabled or disabled while nodes have leases, because each lease covers both \
+            address families".to_owned());
     }
     if wanted.backend.family() != current.backend.family() && is_used {
         reasons.push(format!(
-            "{} nodes have leases for backend `{}` and would not understand `{}`: remove their leases first, with all nodes \
-             stopped",
+            "{} nodes have leases for backend `{}`, which is incompatible with `{}`: stop all nodes and remove their \
+             leases first",
             leases.len(),
             current.backend.kind,
             wanted.backend.kind

@@ -153,7 +153,7 @@ impl NetworkConfig {
             let from = network.prefix_len() + 1;
             return wrong(
                 "SubnetLen",
-                format!("is {len}, and should be from {from} to 30 for `{network}`"),
+                format!("is {len}, but must be between {from} and 30 for `{network}`"),
             );
         }
         let size = self.subnet_size();
@@ -163,7 +163,7 @@ impl NetworkConfig {
                 return wrong(field, format!("is `{bound}`, which is not in `{network}`"));
             }
             if u32::from(bound) % size != 0 {
-                return wrong(field, format!("is `{bound}`, where no /{len} begins"));
+                return wrong(field, format!("is `{bound}`, which is not the start of a /{len} subnet"));
             }
         }
         if self.first() > self.last() {
@@ -180,7 +180,7 @@ impl NetworkConfig {
             if len <= network.prefix_len() || len > 126 {
                 return wrong(
                     "IPv6SubnetLen",
-                    format!("is {len}, and should be longer than that of `{network}`"),
+                    format!("is {len}, but must be longer than the prefix of `{network}`"),
                 );
             }
             if u64::from(self.count()) > 1_u64 << (len - network.prefix_len()).min(63) {

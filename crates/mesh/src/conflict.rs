@@ -101,12 +101,12 @@ impl fmt::Display for Conflict {
                 write!(f, "interface {} has an address in `{}`", name(with), with.network)?
             }
             Origin::Route => {
-                write!(f, "a route leads to `{}` ", with.network)?;
+                write!(f, "there is a route to `{}` ", with.network)?;
                 match (with.gateway, &with.interface) {
                     (Some(gateway), Some(interface)) => {
-                        write!(f, "through `{gateway}` on interface `{interface}`")?
+                        write!(f, "via `{gateway}` on interface `{interface}`")?
                     }
-                    (Some(gateway), None) => write!(f, "through `{gateway}`")?,
+                    (Some(gateway), None) => write!(f, "via `{gateway}`")?,
                     (None, _) => write!(f, "on interface {}", name(with))?,
                 }
             }
@@ -114,12 +114,13 @@ impl fmt::Display for Conflict {
         match severity {
             Severity::Blocks => write!(
                 f,
-                ", which overlaps the overlay's `{cidr}`: set `overlay.cidr` to a range that no host uses, or remove that {}",
+                ", which overlaps the overlay range `{cidr}`: set `overlay.cidr` to a range that no host uses, or \
+                 remove that {}",
                 if with.origin == Origin::Address { "address" } else { "route" }
             ),
             Severity::Shadows => write!(
                 f,
-                ": its addresses in `{cidr}` are no longer reached from this host, they belong to the overlay"
+                ": its addresses in `{cidr}` now belong to the overlay and are no longer reachable from this host"
             ),
         }
     }
@@ -129,7 +130,7 @@ fn name(route: &HostRoute) -> String {
     route
         .interface
         .as_deref()
-        .map_or_else(|| "of unknown name".to_owned(), |name| format!("`{name}`"))
+        .map_or_else(|| "(unknown)".to_owned(), |name| format!("`{name}`"))
 }
 
 #[cfg(test)]

@@ -6,7 +6,7 @@ use thiserror::Error;
 #[derive(Debug, Error)]
 pub enum ParseError {
     /// The value is not JSON, or a field has the wrong type or value.
-    #[error("`{key}` is not valid: write it again, or delete it")]
+    #[error("`{key}` is invalid: rewrite or delete it")]
     Json {
         /// Key in the keyspace.
         key: String,
@@ -24,7 +24,7 @@ pub enum ParseError {
         reason: String,
     },
     /// The key of a lease is not `ADDRESS-LENGTH`.
-    #[error("`{key}` is no key of a subnet: it should end like `10.10.23.0-24`")]
+    #[error("invalid subnet key `{key}`: expected a suffix such as `10.10.23.0-24`")]
     Key {
         /// Key in the keyspace.
         key: String,

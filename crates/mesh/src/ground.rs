@@ -72,7 +72,7 @@ pub fn overlaps(one: IpNet, two: IpNet) -> bool {
 
 impl fmt::Display for Occupied {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "`{}` has addresses that nodes need: ", self.range)?;
+        write!(f, "`{}` contains addresses that nodes need: ", self.range)?;
         for (index, landmark) in self.by.iter().take(NAMED).enumerate() {
             if index > 0 {
                 f.write_str(", ")?;
@@ -83,7 +83,7 @@ impl fmt::Display for Occupied {
             0 => Ok(()),
             more => write!(f, " and {more} more"),
         }?;
-        f.write_str("; with this network they would not be reached any more")
+        f.write_str("; this network would make them unreachable")
     }
 }
 

@@ -27,7 +27,7 @@ pub enum PoolError {
     },
     /// The pool contains no whole leasable subnet.
     #[error(
-        "`{pool}` has no room for a subnet of /{len}, and each node with containers of the network needs one"
+        "`{pool}` is too small for a /{len} subnet, and each node with containers on the network needs one"
     )]
     TooSmall {
         /// The pool.
@@ -46,7 +46,7 @@ pub enum PoolError {
         other: String,
     },
     /// The pool overlaps a subnet that is leased for something else.
-    #[error("`{pool}` overlaps subnet `{subnet}`, which {holder} has leased")]
+    #[error("`{pool}` overlaps subnet `{subnet}`, leased by {holder}")]
     Leased {
         /// The pool.
         pool: Ipv4Net,
@@ -57,7 +57,7 @@ pub enum PoolError {
     },
     /// The network already has a subnet outside the pool.
     #[error(
-        "the network has subnet `{subnet}`, which is not within `{pool}`, and containers have addresses of it"
+        "the network has subnet `{subnet}`, which is outside `{pool}` and in use by containers"
     )]
     Elsewhere {
         /// The pool.
@@ -71,12 +71,12 @@ pub enum PoolError {
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum NoSubnet {
     /// The overlay's range is exhausted.
-    #[error("{0}; or remove networks that nobody needs")]
+    #[error("{0}; or remove unused networks")]
     Exhausted(Exhausted),
     /// The network's pool is exhausted.
     #[error(
-        "all {count} subnets of /{len} in `{pool}`, the address pool of network `{network}`, are leased: remove nodes that \
-         are gone with `smrctl node rm`, or make the network again with a larger `ipv4AddressPool`"
+        "all {count} /{len} subnets in `{pool}`, the address pool of network `{network}`, are leased: remove \
+         decommissioned nodes with `smrctl node rm`, or recreate the network with a larger `ipv4AddressPool`"
     )]
     PoolExhausted {
         /// Name of the network.
@@ -144,9 +144,9 @@ pub fn check_pool(
 fn holder(lease: &Lease) -> String {
     match (lease.node(), lease.network()) {
         (Some(node), Some(network)) => format!("node {node} for network `{network}`"),
-        (Some(node), None) => format!("node {node} for the network of all"),
-        (None, _) if lease.is_of_services() => "the cluster for virtual addresses".to_owned(),
-        (None, _) => format!("a foreign peer at {}", lease.address()),
+        (Some(node), None) => format!("node {node} for the `cluster` network"),
+        (None, _) if lease.is_of_services() => "the cluster for virtual IPs".to_owned(),
+        (None, _) => format!("an external peer at {}", lease.address()),
     }
 }
 

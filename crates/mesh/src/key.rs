@@ -18,7 +18,7 @@ pub struct PresharedKey(Zeroizing<[u8; 32]>);
 /// The error for text that is not 32 bytes in base64. It omits the text, which may be secret.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "not a WireGuard key: 32 bytes in base64 are expected, as `wg genkey` and `wg pubkey` print them"
+    "invalid WireGuard key: expected 32 bytes in base64, as printed by `wg genkey` and `wg pubkey`"
 )]
 pub struct InvalidKey;
 

@@ -141,16 +141,16 @@ impl Lease {
             .map_err(|source| ParseError::Json { key: key.to_owned(), source })?;
         let wrong = |field, reason: &str| Err(ParseError::field(key, field, reason));
         if lease.address().is_unspecified() {
-            return wrong("PublicIP", "is missing: the other nodes would not know where to send");
+            return wrong("PublicIP", "is missing: other nodes need it to reach this peer");
         }
         match lease.backend_type.as_str() {
             "wireguard" if lease.backend_data.public_key.is_none() => wrong(
                 "BackendData.PublicKey",
-                "is missing: a wireguard lease has the node's public key in base64",
+                "is missing: a wireguard lease requires the node's public key in base64",
             ),
             "vxlan" if lease.backend_data.vtep_address().is_none() => wrong(
                 "BackendData.VtepMAC",
-                "is missing or no hardware address: a vxlan lease has one like `0e:1f:22:33:44:55`",
+                "is missing or invalid: a vxlan lease requires a MAC address such as `0e:1f:22:33:44:55`",
             ),
             _ => Ok(lease),
         }

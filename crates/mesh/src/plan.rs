@@ -67,20 +67,20 @@ pub struct Peer {
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, thiserror::Error)]
 pub enum Problem {
     /// A lease is not within the network.
-    #[error("subnet `{0}` is not within the network: its node is not reached")]
+    #[error("subnet `{0}` is outside the network: its node is unreachable")]
     Outside(SubnetKey),
     /// Two leases overlap; the one with the lower subnet is used.
-    #[error("subnet `{0}` overlaps `{1}`: its node is not reached")]
+    #[error("subnet `{0}` overlaps `{1}`: its node is unreachable")]
     Overlap(SubnetKey, SubnetKey),
     /// Two nodes have the same key; the first by subnet is used.
-    #[error("subnet `{0}` has the WireGuard key of `{1}`: its node is not reached")]
+    #[error("subnet `{0}` has the same WireGuard key as `{1}`: its node is unreachable")]
     SameKey(SubnetKey, SubnetKey),
     /// A node is reachable neither directly nor through relays.
-    #[error("node `{0}` is not reached, neither directly nor through another node")]
+    #[error("node `{0}` is unreachable, both directly and through other nodes")]
     Unreachable(u64),
     /// A lease is for a different backend than the network's.
     #[error(
-        "subnet `{0}` is for the backend `{1}`, which is not the network's: its node is not reached"
+        "subnet `{0}` uses backend `{1}`, which differs from the network's: its node is unreachable"
     )]
     Backend(SubnetKey, String),
 }

@@ -23,8 +23,8 @@ pub struct SubnetKey {
 /// No subnet is left.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 #[error(
-    "all {count} subnets of /{len} in `{network}` are leased ({leases} leases): remove nodes that are gone with \
-     `smrctl node rm`, or give the network a larger range with `smrctl net set`"
+    "all {count} /{len} subnets in `{network}` are leased ({leases} leases): remove decommissioned nodes with `smrctl \
+     node rm`, or give the network a larger range with `smrctl net set`"
 )]
 pub struct Exhausted {
     /// The range.
