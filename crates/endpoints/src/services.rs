@@ -220,9 +220,9 @@ impl Services {
             })
         });
         let problem = match range.config {
-            None => "the overlay is off, whose range they are of".to_owned(),
+            None => "virtual IPs require the overlay network, which is disabled".to_owned(),
             Some(config) => format!(
-                "`{}` has no room for more of them: give the network a larger range with `smrctl net set`",
+                "`{}` has no free virtual IPs: give the network a larger range with `smrctl net set`",
                 config.network
             ),
         };
