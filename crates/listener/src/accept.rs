@@ -15,13 +15,14 @@ pub async fn accept(listener: &TcpListener) -> (TcpStream, SocketAddr) {
         match listener.accept().await {
             Ok((stream, address)) => {
                 if let Err(error) = stream.set_nodelay(true) {
-                    tracing::debug!(peer.address = %address, %error, "small messages may wait");
+                    tracing::debug!(peer.address = %address, %error, "cannot set TCP_NODELAY; small messages may be \
+                        delayed");
                 }
                 return (stream, address);
             }
             Err(error) if is_about_one_connection(&error) => {}
             Err(error) => {
-                tracing::warn!(%error, "cannot accept connections, trying again");
+                tracing::warn!(%error, "cannot accept connections, retrying");
                 tokio::time::sleep(EXHAUSTED).await;
             }
         }

@@ -50,8 +50,8 @@ impl Error {
             Self::NotAllowed { .. } => {
                 "choose a port above 1023, or give the process the capability CAP_NET_BIND_SERVICE"
             }
-            Self::Listen { .. } => "choose an address this machine has, or `[::]` and `0.0.0.0`",
-            Self::NoAddress => "name at least one address in `smr.toml`",
+            Self::Listen { .. } => "choose an address of this machine, or `[::]` and `0.0.0.0`",
+            Self::NoAddress => "specify at least one address in `smr.toml`",
         }
     }
 }

@@ -152,7 +152,7 @@ where
             match connected {
                 Ok(connection) => serve(connection).await,
                 Err(reason) => {
-                    tracing::debug!(peer.address = %address, %reason, "connection refused in the handshake");
+                    tracing::debug!(peer.address = %address, %reason, "connection rejected during the handshake");
                     metrics::counter!(shared.refused).increment(1);
                 }
             }
@@ -171,11 +171,11 @@ async fn connect(
         None => (Either::Left(stream), None),
         Some(tls) => {
             let place = shared.by_address.enter(address.ip());
-            let place = place.ok_or("its address has too many unfinished handshakes")?;
+            let place = place.ok_or("too many pending handshakes from this address")?;
             let handshake = handshake(stream, tls, &place, shared);
             let stream = tokio::time::timeout(shared.limits.handshake_timeout, handshake)
                 .await
-                .map_err(|_| "it took too long")?
+                .map_err(|_| "timed out")?
                 .map_err(|error| error.to_string())?;
             (Either::Right(stream), Some(place))
         }
