@@ -182,7 +182,7 @@ impl View {
                 .filter(|it| it.node_id == status.id && it.state != ReplicaState::Stopped);
             let left = stranded.clone().count();
             if left > 0 {
-                let replicas = if left == 1 { "replica waits" } else { "replicas wait" };
+                let replicas = if left == 1 { "replica is waiting" } else { "replicas are waiting" };
                 let names = stranded.take(NAMED).map(|replica| replica.key.generated_name());
                 let names = names.collect::<Vec<_>>().join(", ");
                 let more = if left > NAMED { ", ..." } else { "" };
@@ -236,7 +236,7 @@ impl View {
         for (_, it) in newest.into_iter().filter(|(id, _)| is_member(id)) {
             let left = seconds(now, it.not_after);
             if left * PART_LEFT < seconds(it.issued, it.not_after) {
-                let reason = format!("it ends at {} and was not renewed", minute(it.not_after));
+                let reason = format!("it expires at {} and has not been renewed", minute(it.not_after));
                 let mut ends = condition("ends", reason, "smrctl cert ls");
                 ends.node.clone_from(&it.name);
                 found.insert(format!("certificate/{}", it.name), ends);
@@ -245,7 +245,7 @@ impl View {
         let signs = self.authorities.iter().filter(|authority| authority.signs);
         for not_after in signs.filter_map(|authority| authority.not_after) {
             if seconds(now, not_after) < AUTHORITY_LEFT {
-                let reason = format!("the cluster's authority ends at {}", minute(not_after));
+                let reason = format!("the cluster CA expires at {}", minute(not_after));
                 let ends = condition("ends", reason, "smrctl cert rotate-ca");
                 found.insert(AUTHORITY.to_owned(), ends);
             }

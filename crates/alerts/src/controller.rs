@@ -65,7 +65,7 @@ impl Alerting {
         let mut driver = loop {
             match Driver::open(self.clone(), term) {
                 Ok(driver) => break driver,
-                Err(error) => tracing::warn!(%error, "alerts cannot be read, trying again"),
+                Err(error) => tracing::warn!(%error, "cannot read alerts, retrying"),
             }
             tokio::time::sleep(PAUSE.unsigned_abs()).await;
         };
@@ -171,7 +171,7 @@ impl Driver {
         if (self.look <= now || !self.due(now).0.is_empty())
             && let Err(error) = self.look(now).await
         {
-            tracing::warn!(%error, "what is wrong cannot be read, trying again");
+            tracing::warn!(%error, "cannot evaluate alert conditions, retrying");
             self.look = now + PAUSE;
         }
         if !self.store().await {
@@ -198,7 +198,7 @@ impl Driver {
             self.view.certificates = control.certificates(now).await?.items;
             match control.authorities_info(now).await {
                 Ok(info) => self.view.authorities = info.authorities,
-                Err(error) => tracing::warn!(%error, "the end of the authority is not known"),
+                Err(error) => tracing::warn!(%error, "cannot read the CA expiry date"),
             }
             self.certificates = now + CERTIFICATES;
         }
@@ -298,7 +298,7 @@ impl Driver {
             let rest = ops.split_off(ops.len().min(OPS));
             let txn = ops.into_iter().fold(Txn::new(), Txn::then);
             if let Err(error) = self.alerting.control.store().txn_local(self.term, txn).await {
-                tracing::debug!(%error, "alerts cannot be stored, trying again");
+                tracing::debug!(%error, "cannot store alerts, retrying");
                 return false;
             }
             ops = rest;

@@ -37,14 +37,14 @@ pub(crate) async fn deliver(
 ) -> Result<String, Failure> {
     let address = read(control, &receiver.url).await?;
     let url = Url::parse(&address).ok().filter(Url::has_host);
-    let url = url.ok_or_else(|| Failure::refused("its address is not one; write `https://...`"))?;
+    let url = url.ok_or_else(|| Failure::refused("invalid URL; expected `https://...`"))?;
     let password = match &receiver.password {
         Some(source) => Some(read(control, source).await?),
         None => None,
     };
     let authorities = match &receiver.ca_file {
         Some(path) => Some(tokio::fs::read(path).await.map_err(|error| {
-            Failure::refused(format!("`{}` cannot be read: {error}", path.display()))
+            Failure::refused(format!("cannot read `{}`: {error}", path.display()))
         })?),
         None => None,
     };
@@ -65,7 +65,7 @@ async fn read(control: &Control, source: &Source) -> Result<String, Failure> {
         Source::File(path) => {
             let place = format!("`{}`", path.display());
             let text = tokio::fs::read_to_string(path).await;
-            (place.clone(), text.map_err(|error| format!("{place} cannot be read: {error}")))
+            (place.clone(), text.map_err(|error| format!("cannot read {place}: {error}")))
         }
         Source::Secret { group, name, key } => {
             let object = ObjectKey::new(Kind::Secret, group, name);
@@ -76,20 +76,20 @@ async fn read(control: &Control, source: &Source) -> Result<String, Failure> {
                 Ok(_) => None,
                 Err(error) => return Err(Failure::refused(format!("{place}: {error}"))),
             };
-            (place.clone(), text.ok_or_else(|| format!("there is no {place}")))
+            (place.clone(), text.ok_or_else(|| format!("{place} not found")))
         }
     };
     let text = text.map_err(Failure::refused)?;
     let text = text.trim();
     if text.is_empty() || text.contains(char::is_control) {
-        return Err(Failure::refused(format!("{place} is not one line of text")));
+        return Err(Failure::refused(format!("{place} must be a single line of text")));
     }
     Ok(text.to_owned())
 }
 
 async fn post(mut url: Url, authorities: Option<&[u8]>, post: Post) -> Result<String, Failure> {
     let client = client(&url, authorities)
-        .map_err(|error| Failure::refused(format!("certificates to trust: {}", cause(&error))))?;
+        .map_err(|error| Failure::refused(format!("cannot load trusted certificates: {}", cause(&error))))?;
     if !post.path.is_empty() && !url.path().ends_with(&format!("/{}", post.path)) {
         url.set_path(&format!("{}/{}", url.path().trim_end_matches('/'), post.path));
     }
@@ -103,7 +103,7 @@ async fn post(mut url: Url, authorities: Option<&[u8]>, post: Post) -> Result<St
         let arrived = !(error.is_connect() || error.is_builder());
         let became = if arrived { Delivery::Unknown } else { Delivery::Refused };
         let message = if error.is_timeout() {
-            format!("no answer within {} s", LIMIT.as_secs())
+            format!("no response within {} s", LIMIT.as_secs())
         } else {
             cause(&error)
         };
@@ -111,7 +111,7 @@ async fn post(mut url: Url, authorities: Option<&[u8]>, post: Post) -> Result<St
     })?;
     let status = answer.status();
     let said = if status.is_success() { String::new() } else { first_line(answer, &secrets).await };
-    let said = format!("answered {status}{said}");
+    let said = format!("responded with {status}{said}");
     if status.is_success() { Ok(said) } else { Err(Failure::refused(said)) }
 }
 

@@ -61,7 +61,7 @@ pub(crate) async fn send(
         // A local mail server rarely has a certificate, and the traffic stays on the machine.
         "smtp" if is_loopback(server) && authorities.is_none() => (Tls::None, LOCAL),
         "smtp" => (Tls::Required(tls()?), SUBMISSION),
-        _ => return Err(Failure::refused("its address is not one; write `smtp://...`")),
+        _ => return Err(Failure::refused("invalid URL; expected `smtp://...`")),
     };
     let login = receiver.user.clone().zip(password);
     let login = login.map(|(user, password)| Credentials::new(user, password.to_owned()));
@@ -81,7 +81,7 @@ pub(crate) async fn send(
     });
     let mut connection = prepared
         .await
-        .map_err(|_| Failure::refused(format!("no answer within {seconds} s")))?
+        .map_err(|_| Failure::refused(format!("no response within {seconds} s")))?
         .map_err(|error| Failure::refused(describe(&error)))?;
     // A server that scans mail before replying delivers it even if the client has gone, so each
     // retry would be a duplicate. The library's transport does not report which step timed out, so
@@ -95,7 +95,7 @@ pub(crate) async fn send(
         Failure { message: describe(&error), became }
     })?;
     let said = answer.message().next().unwrap_or_default();
-    Ok(format!("answered {} {said}", answer.code()).trim().to_owned())
+    Ok(format!("responded with {} {said}", answer.code()).trim().to_owned())
 }
 
 async fn connect(
@@ -138,7 +138,7 @@ async fn send_envelope(
 
 fn describe(error: &SmtpError) -> String {
     match error.status() {
-        Some(code) => format!("answered {code} {}", cause(error)),
+        Some(code) => format!("responded with {code} {}", cause(error)),
         None => cause(error),
     }
 }
@@ -160,7 +160,7 @@ fn message_id(from: &Address) -> String {
 
 fn mail(receiver: &Receiver, message: &Message) -> Result<Mail, Failure> {
     let mailbox = |text: &String| -> Result<Mailbox, Failure> {
-        text.parse().map_err(|_| Failure::refused(format!("`{text}` is not an address of mail")))
+        text.parse().map_err(|_| Failure::refused(format!("invalid email address `{text}`")))
     };
     let from = mailbox(&receiver.from)?;
     let mut mail = Mail::builder()

@@ -35,8 +35,8 @@ impl Message {
             ([one], []) => format!("{}: {}", one.object, one.state),
             ([], [one]) => format!("{}: {}", one.object, ending(one)),
             (begun, []) => format!("{} alerts", begun.len()),
-            ([], ended) => format!("{} alerts are over", ended.len()),
-            (begun, ended) => format!("{} new alerts, {} over", begun.len(), ended.len()),
+            ([], ended) => format!("{} alerts resolved", ended.len()),
+            (begun, ended) => format!("{} new alerts, {} resolved", begun.len(), ended.len()),
         };
         let mut text = String::new();
         for alert in begun.iter().take(SHOWN) {
@@ -51,7 +51,7 @@ impl Message {
         for alert in ended.iter().take(SHOWN) {
             let (since, end) = (minute(alert.since), alert.ended.map(minute).unwrap_or_default());
             let _ = writeln!(text, "{}: {}", place(alert), ending(alert));
-            let _ = writeln!(text, "  it was {} from {since} to {end}", alert.state);
+            let _ = writeln!(text, "  state was {} from {since} to {end}", alert.state);
         }
         more(&mut text, ended.len());
         let data = json!({
@@ -66,8 +66,8 @@ impl Message {
 
     /// Builds a test message.
     pub(crate) fn test(receiver: &str, node: &str) -> Self {
-        let title = "smr: a test message".to_owned();
-        let text = format!("Alerts arrive here, at the receiver `{receiver}`. Nothing is wrong.\n");
+        let title = "smr: test message".to_owned();
+        let text = format!("This is a test of the alert receiver `{receiver}`. No action is needed.\n");
         let data = json!({ "title": title, "node": node, "test": true, "begun": [], "ended": [] });
         Self { title, text, is_bad: false, data }.signed(node)
     }
@@ -80,7 +80,7 @@ impl Message {
 }
 
 fn ending(alert: &Alert) -> &'static str {
-    if alert.removed { "removed" } else { "well again" }
+    if alert.removed { "removed" } else { "resolved" }
 }
 
 fn place(alert: &Alert) -> String {
@@ -90,7 +90,7 @@ fn place(alert: &Alert) -> String {
 
 fn more(text: &mut String, all: usize) {
     if all > SHOWN {
-        let _ = writeln!(text, "and {} more; `smrctl alerts` lists what is wrong now", all - SHOWN);
+        let _ = writeln!(text, "and {} more; run `smrctl alerts` to list active alerts", all - SHOWN);
     }
 }
 
