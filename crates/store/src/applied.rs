@@ -82,15 +82,15 @@ pub(crate) enum Fault {
     },
     #[error("sled panicked")]
     Panicked,
-    #[error("marker of the applied state is missing or does not fit the data")]
+    #[error("the applied state marker is missing or does not match the data")]
     Marker,
-    #[error("the process ended while the applied state was written")]
+    #[error("the process exited while the applied state was being written")]
     Unfinished,
-    #[error("the applied state is of another version of the program")]
+    #[error("the applied state was written by a different version of smr")]
     Version,
-    #[error("no room on the disk for what was applied; free some")]
+    #[error("not enough disk space for the applied state; free up space")]
     Full,
-    #[error("stored record `{key}` is damaged")]
+    #[error("stored record `{key}` is corrupt")]
     Corrupt { key: String },
     #[error("the applied state is closed")]
     Closed,
@@ -496,7 +496,7 @@ fn remove(dir: &Path) -> io::Result<()> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
         Err(error) => Err(error),
         Ok(()) => {
-            tracing::info!(dir = %dir.display(), "the applied state was not closed before the system stopped and is rebuilt");
+            tracing::info!(dir = %dir.display(), "rebuilding the applied state after an unclean system shutdown");
             Ok(())
         }
     }

@@ -58,7 +58,7 @@ impl CleanShutdown {
         if !self.suspect.swap(true, Ordering::AcqRel)
             && let Err(error) = self.write(SUSPECT)
         {
-            tracing::warn!(error = %error, file = %self.note.display(), "cannot note that the applied state failed");
+            tracing::warn!(error = %error, file = %self.note.display(), "cannot mark the applied state as failed");
         }
     }
 

@@ -19,7 +19,7 @@ pub enum OpenError {
         dir: PathBuf,
     },
     /// The data directory cannot be created, entered or written.
-    #[error("cannot write data directory `{dir}`; check its owner and mode")]
+    #[error("cannot write to data directory `{dir}`; check its owner and permissions")]
     Unwritable {
         /// The data directory.
         dir: PathBuf,
@@ -39,7 +39,7 @@ pub enum OpenError {
         supported: u32,
     },
     /// A file is corrupt in a way that a power loss cannot explain.
-    #[error("`{file}` is damaged at offset `{offset}` ({what})")]
+    #[error("`{file}` is corrupt at offset `{offset}` ({what})")]
     Damaged {
         /// The file.
         file: PathBuf,
@@ -59,7 +59,7 @@ pub enum OpenError {
         wanted: NodeId,
     },
     /// There is not enough disk space to start.
-    #[error("no space left to open data directory `{dir}`; free some and start again")]
+    #[error("not enough disk space to open data directory `{dir}`; free up space and start again")]
     DiskFull {
         /// The data directory.
         dir: PathBuf,
@@ -67,7 +67,7 @@ pub enum OpenError {
         source: io::Error,
     },
     /// A file operation failed.
-    #[error("cannot use `{file}`")]
+    #[error("cannot access `{file}`")]
     Io {
         /// The file.
         file: PathBuf,
@@ -83,7 +83,7 @@ pub enum OpenError {
         source: Box<dyn std::error::Error + Send + Sync>,
     },
     /// Consensus did not start.
-    #[error("cannot start consensus on `{dir}`")]
+    #[error("cannot start Raft in `{dir}`")]
     Consensus {
         /// The data directory.
         dir: PathBuf,
@@ -97,7 +97,7 @@ pub enum OpenError {
 #[non_exhaustive]
 pub enum Error {
     /// This node is not the leader. The write was not applied; send it to the leader.
-    #[error("this node is not the leader{}", leader.map_or_else(String::new, |id| format!(", node `{id}` is")))]
+    #[error("this node is not the leader{}", leader.map_or_else(String::new, |id| format!("; the leader is node `{id}`")))]
     NotLeader {
         /// The leader as far as this node knows.
         leader: Option<NodeId>,
@@ -107,7 +107,8 @@ pub enum Error {
     Refused(Refusal),
     /// The requested revision has been compacted.
     #[error(
-        "revision `{requested}` is compacted, history starts at revision `{compacted}`; read again and go on from there"
+        "revision `{requested}` is compacted, history starts at revision `{compacted}`; read the current state and \
+         resume from there"
     )]
     Compacted {
         /// Requested revision.
@@ -116,7 +117,7 @@ pub enum Error {
         compacted: Revision,
     },
     /// There is too little free disk space. The write was not applied; reads still work.
-    #[error("no space left in data directory `{dir}`; free some, then writes go on")]
+    #[error("no space left in data directory `{dir}`; free up space to resume writes")]
     DiskFull {
         /// The data directory.
         dir: PathBuf,
@@ -124,7 +125,7 @@ pub enum Error {
     /// I/O on the log's disk hangs. The request was not executed; the other members continue
     /// without this one.
     #[error(
-        "the disk of data directory `{dir}` has not answered for `{}` s; use another node, if there is one",
+        "the disk holding data directory `{dir}` has not responded for `{}` s; use another node if possible",
         after.as_secs()
     )]
     DiskStalled {
@@ -139,7 +140,7 @@ pub enum Error {
     Stopped,
     /// Reading the applied state failed.
     #[error(
-        "cannot read the applied state in `{dir}`: restart the node, it will be rebuilt from the log"
+        "cannot read the applied state in `{dir}`: restart the node to rebuild it from the log"
     )]
     Storage {
         /// Directory of the applied state.
@@ -148,12 +149,12 @@ pub enum Error {
         source: std::sync::Arc<dyn std::error::Error + Send + Sync>,
     },
     /// A quorum did not answer in time.
-    #[error("no quorum of voters answers")]
+    #[error("no quorum: a majority of the voters is not responding")]
     NoQuorum,
     /// No leader is known, and none was elected within the time an election takes. The write was
     /// not applied.
     #[error(
-        "no leader for `{}` ms; a majority of the voters `{voters:?}` has to be running and reachable",
+        "no leader for `{}` ms; a majority of the voters `{voters:?}` must be running and reachable",
         silent.as_millis()
     )]
     NoLeader {
@@ -164,7 +165,7 @@ pub enum Error {
     },
     /// The write was submitted, but its outcome is unknown. It may still be applied.
     #[error(
-        "no answer to the write within `{}` ms, it may or may not have happened; read the keys before repeating it",
+        "the write timed out after `{}` ms and may or may not have been applied; read the keys before retrying",
         after.as_millis()
     )]
     Unknown {
@@ -172,21 +173,21 @@ pub enum Error {
         after: Duration,
     },
     /// The request cannot be completed because a member is unreachable.
-    #[error("node `{id}` does not answer; check that it runs and that its address is right")]
+    #[error("node `{id}` is not responding; check that it is running and that its address is correct")]
     Unreachable {
         /// The member.
         id: NodeId,
     },
     /// The leadership transfer timed out. This node is still the leader, or there is briefly none.
-    #[error("leadership did not pass to another voter in time; try again when more voters are up")]
+    #[error("leadership transfer timed out; try again when more voters are up")]
     NotTransferred,
     /// The membership change is invalid, or another one is in progress.
     #[error(
-        "members cannot be changed: the change is empty, names unknown members, or another one is under way"
+        "cannot change membership: the change is empty or names unknown members, or another change is in progress"
     )]
     Membership,
     /// A message from another member cannot be decoded.
-    #[error("message of another member is not understood; both should run neighbouring releases")]
+    #[error("cannot decode a message from another member; both must run the same or adjacent releases")]
     BadMessage,
 }
 
@@ -204,7 +205,7 @@ impl From<Refusal> for Error {
 #[non_exhaustive]
 pub enum BackupError {
     /// A file operation failed.
-    #[error("cannot use `{file}`")]
+    #[error("cannot access `{file}`")]
     Io {
         /// The file.
         file: PathBuf,

@@ -53,7 +53,8 @@ fn open_applied(dir: &Path, cache_bytes: u64) -> Result<(Applied, bool), OpenErr
             Err(OpenError::DiskFull { dir: dir.parent().unwrap_or(dir).to_owned(), source })
         }
         Err(fault) => {
-            tracing::warn!(error = %fault, dir = %dir.display(), "the applied state is rebuilt from snapshot and log");
+            tracing::warn!(error = %fault, dir = %dir.display(), "rebuilding the applied state from the snapshot and \
+                log");
             move_aside(dir).map_err(|error| failed(error.into()))?;
             if matches!(fault, Fault::Unfinished) {
                 // An ordinary kill. Remove the old state now: the disk may not fit two copies.
@@ -83,7 +84,7 @@ fn reconcile(
         return Err(OpenError::Damaged {
             file: dir.wal(),
             offset: 0,
-            what: "log ends before entries that were applied",
+            what: "the log is missing entries that were applied",
         });
     }
     let committed = wal.committed();
@@ -91,14 +92,14 @@ fn reconcile(
         return Err(OpenError::Damaged {
             file: dir.wal(),
             offset: 0,
-            what: "log ends before entries that were committed",
+            what: "the log is missing entries that were committed",
         });
     }
     if index(purged) > index(snapshot_end) && index(purged) > index(applied_end) {
         return Err(OpenError::Damaged {
             file: dir.snapshots(),
             offset: 0,
-            what: "snapshot that the log continues is missing",
+            what: "the snapshot that precedes the log is missing",
         });
     }
     if index(applied_end) < index(purged)
@@ -107,7 +108,7 @@ fn reconcile(
         let (_, path) = snapshot.as_ref().ok_or_else(|| OpenError::Damaged {
             file: dir.snapshots(),
             offset: 0,
-            what: "snapshot that the log continues is missing",
+            what: "the snapshot that precedes the log is missing",
         })?;
         load(applied, path).map_err(open_error)?;
     }

@@ -34,7 +34,7 @@ pub(crate) struct SnapshotHeader {
 /// An error creating or loading a snapshot.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum SnapshotFault {
-    #[error("cannot use `{file}`")]
+    #[error("cannot access `{file}`")]
     File { file: PathBuf, source: io::Error },
     #[error("`{file}` is not usable")]
     Content { file: PathBuf, source: SnapshotError },
@@ -218,13 +218,13 @@ pub(crate) fn open_error(fault: SnapshotFault) -> OpenError {
             OpenError::NewerFormat { file, found, supported }
         }
         SnapshotFault::Content { file, source: SnapshotError::Damaged { offset } } => {
-            OpenError::Damaged { file, offset, what: "checksum of the snapshot does not match" }
+            OpenError::Damaged { file, offset, what: "snapshot checksum mismatch" }
         }
         SnapshotFault::Content { file, source: SnapshotError::Io { source } } => {
             OpenError::Io { file, source }
         }
         SnapshotFault::Content { file, .. } | SnapshotFault::Header { file } => {
-            OpenError::Damaged { file, offset: 0, what: "not a snapshot of this product" }
+            OpenError::Damaged { file, offset: 0, what: "not an smr snapshot" }
         }
         SnapshotFault::State(source) => {
             OpenError::State { dir: PathBuf::new(), source: source.into() }

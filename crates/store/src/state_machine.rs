@@ -47,7 +47,7 @@ pub(crate) struct StateMachine {
 /// An error applying entries.
 #[derive(Debug, thiserror::Error)]
 enum ApplyFault {
-    #[error("cannot apply to `{dir}`")]
+    #[error("cannot apply entries to `{dir}`")]
     State { dir: PathBuf, source: Fault },
     #[error("log entry `{index}` cannot be decoded")]
     Entry { index: u64, source: smr_state::CodecError },
@@ -141,7 +141,8 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         });
         applied.map_err(|fault| {
             if !matches!(fault, ApplyFault::State { source: Fault::Closed, .. }) {
-                tracing::error!(error = %fault, cause = ?fault.source(), "cannot apply committed entries, the store stops");
+                tracing::error!(error = %fault, cause = ?fault.source(), "cannot apply committed entries, stopping \
+                    the store");
             }
             StorageIOError::write_state_machine(&fault).into()
         })
@@ -241,7 +242,7 @@ impl RaftSnapshotBuilder<TypeConfig> for Builder {
         {
             // Not fatal: the log keeps growing, and the next attempt may succeed. openraft accepts
             // the previous snapshot as the result.
-            tracing::warn!(error = %fault, cause = ?fault.source(), "cannot write a snapshot, the log is kept");
+            tracing::warn!(error = %fault, cause = ?fault.source(), "cannot write a snapshot, keeping the log");
         }
         let failed = |error: io::Error| StorageIOError::read_snapshot(None, &error);
         if let Some(snapshot) = open_newest(&self.snapshots).map_err(failed)? {

@@ -310,7 +310,7 @@ impl Store {
     pub async fn shutdown(&self) {
         // Fails only if the Raft core has already stopped or panicked; continue closing anyway.
         if let Err(error) = self.0.raft.shutdown().await {
-            tracing::warn!(error = %error, "consensus was stopped already");
+            tracing::warn!(error = %error, "Raft was already stopped");
         }
         self.0.hub.close();
         let inner = Arc::clone(&self.0);

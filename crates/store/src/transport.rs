@@ -192,7 +192,7 @@ impl Sender {
         rpc: &AppendEntriesRequest<TypeConfig>,
     ) -> RpcResult<AppendEntriesResponse<u64>, RaftError<u64>> {
         if self.cluster.disk_stalled(&self.wal).is_some() {
-            let error = std::io::Error::other("the disk of this leader does not answer");
+            let error = std::io::Error::other("the leader's disk is not responding");
             return Err(RPCError::Unreachable(Unreachable::new(&error)));
         }
         if let Err(error) = self.cluster.may_lead(&self.target).await {

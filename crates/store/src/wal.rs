@@ -370,7 +370,7 @@ fn read_entries(dir: &Path, found: Vec<Found>) -> io::Result<Vec<Entry>> {
                     io::Error::new(
                         io::ErrorKind::InvalidData,
                         format!(
-                            "`{}` is damaged at offset `{}`",
+                            "`{}` is corrupt at offset `{}`",
                             segment_path(dir, place.sequence).display(),
                             place.offset
                         ),

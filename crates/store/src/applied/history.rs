@@ -56,7 +56,7 @@ impl Unwanted {
     pub(super) fn remove(self) {
         for path in self.0 {
             if let Err(error) = fs::remove_file(&path) {
-                tracing::warn!(error = %error, file = %path.display(), "cannot remove a file of old history");
+                tracing::warn!(error = %error, file = %path.display(), "cannot remove an old history file");
             }
         }
     }

@@ -114,7 +114,7 @@ impl Commits {
             if !matches!(sent, Ok(Ok(_))) {
                 // The replication stream handles the same failure, and the next heartbeat carries
                 // the commit point.
-                tracing::debug!("a follower was not told what is committed");
+                tracing::debug!("cannot send the commit index to a follower");
             }
         }
     }

@@ -61,7 +61,7 @@ pub(crate) fn recover(dir: &Path, repair: bool) -> Result<Recovered, OpenError> 
                 return Err(OpenError::Damaged {
                     file,
                     offset: before.end,
-                    what: "records are missing that the next log file continues",
+                    what: "records are missing between this log file and the next",
                 });
             }
         }
@@ -82,7 +82,7 @@ pub(crate) fn recover(dir: &Path, repair: bool) -> Result<Recovered, OpenError> 
     let start = recovered.index.purged.map_or(0, |id| id.index + 1);
     if recovered.index.first_index().is_some_and(|found| found != start) {
         let file = super::segment::segment_path(dir, first);
-        let what = "log entries before the first one here are missing";
+        let what = "log entries before this file are missing";
         return Err(OpenError::Damaged { file, offset: 0, what });
     }
     // Likewise, an interrupted run may have left a rename unsynced.
@@ -138,7 +138,7 @@ fn read_segment(
     let mut max_index = None;
     while reader.frame(header.salt, at, &mut buffer).map_err(failed)? {
         let start = at + FRAME_HEADER_BYTES as u64;
-        let records = records(&buffer).ok_or_else(|| damaged(start, "record of unknown form"))?;
+        let records = records(&buffer).ok_or_else(|| damaged(start, "unknown record format"))?;
         for (body, record) in records {
             match record {
                 Record::Entry(id, entry) => {
@@ -171,7 +171,7 @@ fn read_segment(
         }
     }
     if reader.has_frame_after(header.salt, at).map_err(failed)? {
-        return Err(damaged(at, "checksum does not match and later records are whole"));
+        return Err(damaged(at, "checksum mismatch followed by intact records"));
     }
     if at == HEADER_BYTES {
         // A file gets its name only after its first frame is durable.

@@ -128,7 +128,8 @@ impl Writer {
         };
         if let Err(error) = &result {
             if !self.broken {
-                tracing::error!(error = %error, dir = %self.dir.display(), "cannot append to the log, the store stops");
+                tracing::error!(error = %error, dir = %self.dir.display(), "cannot append to the log, stopping the \
+                    store");
                 let mut failure =
                     self.shared.failure.lock().unwrap_or_else(PoisonError::into_inner);
                 *failure = Some((error.kind(), error.to_string()));
