@@ -18,7 +18,7 @@ pub enum CodecError {
         supported: u8,
     },
     /// The bytes are corrupt.
-    #[error("commands are damaged")]
+    #[error("commands are corrupt")]
     Damaged,
 }
 

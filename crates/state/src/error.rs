@@ -70,13 +70,13 @@ pub enum Refusal {
         lease: LeaseId,
     },
     /// A lease with this ID already exists.
-    #[error("lease `{lease}` exists already")]
+    #[error("lease `{lease}` already exists")]
     LeaseExists {
         /// The lease.
         lease: LeaseId,
     },
     /// The lease TTL is zero or above the limit.
-    #[error("time to live of a lease must be between 1 and `{limit}` seconds")]
+    #[error("lease TTL must be between 1 and `{limit}` seconds")]
     LeaseTtl {
         /// Maximum TTL in seconds.
         limit: u64,
@@ -96,7 +96,7 @@ pub enum Error<E: std::error::Error + 'static> {
         source: E,
     },
     /// A stored record cannot be decoded.
-    #[error("stored record `{key}` is damaged")]
+    #[error("stored record `{key}` is corrupt")]
     Corrupt {
         /// Storage key of the record, printable form.
         key: String,

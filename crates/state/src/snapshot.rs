@@ -38,7 +38,7 @@ pub enum SnapshotError {
         supported: u32,
     },
     /// A checksum or length is wrong, or the stream ends too early.
-    #[error("snapshot is damaged at offset `{offset}`")]
+    #[error("snapshot is corrupt at offset `{offset}`")]
     Damaged {
         /// Offset in bytes of the damaged part.
         offset: u64,
