@@ -22,19 +22,18 @@ impl Caller {
 
 /// Identifies the node that presented a certificate. The error is the message to reject it with.
 pub(crate) fn read(certificate: Option<&CertificateDer<'_>>) -> Result<Caller, String> {
-    let certificate = certificate.ok_or("a certificate of a node of this cluster is required")?;
+    let certificate = certificate.ok_or("a node certificate from this cluster is required")?;
     let identity = Identity::from_der(certificate).map_err(|error| error.to_string())?;
     if !identity.role.is_node() {
         return Err(format!(
-            "the certificate of `{}` has the role `{}`; only nodes talk to each other here, use \
-             the control API",
+            "the certificate of `{}` has the role `{}`; this port is for nodes only, use the control API",
             identity.name, identity.role
         ));
     }
     match identity.node_id {
         Some(id) => Ok(Caller { id, identity }),
         None => Err(format!(
-            "the certificate of node `{}` has no node id; let it be issued anew",
+            "the certificate of node `{}` has no node ID; have it reissued",
             identity.name
         )),
     }

@@ -256,12 +256,12 @@ async fn open(target: &Target, serial: u64, kept: &Arc<Connection>) -> Result<Li
     tokio::spawn(async move {
         let ended = connection.await;
         if let Err(error) = &ended {
-            tracing::debug!(peer.id = target.id, %error, "connection to a peer ended");
+            tracing::debug!(peer.id = target.id, %error, "connection to a peer closed");
         }
         let error = match ended {
             _ if proven.load(Relaxed) => None,
             Err(error) => Some(failure(&gauge, target.id, error)),
-            Ok(()) => Some(target.unreachable(std::io::Error::other("it hung up"))),
+            Ok(()) => Some(target.unreachable(std::io::Error::other("connection closed by peer"))),
         };
         if let Some(kept) = kept.upgrade() {
             kept.ended(serial, error);

@@ -43,7 +43,7 @@ impl Target {
             Ok(connected) => connected,
             Err(_) => Err(self.unreachable(io::Error::new(
                 io::ErrorKind::TimedOut,
-                format!("no connection within {:?}", self.timeout),
+                format!("connection timed out after {:?}", self.timeout),
             ))),
         }
     }
@@ -70,7 +70,7 @@ impl Target {
             Ok(caller) if caller.id == self.id => caller.identity.serial,
             Ok(caller) => return Err(self.wrong(node(caller.id))),
             Err(_) => {
-                return Err(self.wrong("something that is no node of this cluster".to_owned()));
+                return Err(self.wrong("a server that is not a node of this cluster".to_owned()));
             }
         };
         let gauge = Arc::new(Gauge { serial, ..Gauge::default() });

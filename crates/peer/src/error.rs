@@ -14,7 +14,7 @@ pub enum PeerError {
         target: u64,
     },
     /// The address is not `host:port`.
-    #[error("the address `{address}` of node `{target}` is not a host and a port")]
+    #[error("invalid address `{address}` for node `{target}`: expected a host and a port")]
     BadAddress {
         /// The node.
         target: u64,
@@ -32,7 +32,7 @@ pub enum PeerError {
         source: Arc<dyn Error + Send + Sync>,
     },
     /// Another machine answers at the node's address.
-    #[error("at `{address}` answers {found}, not node `{target}`; correct its address")]
+    #[error("expected node `{target}` at `{address}`, but found {found}; correct the address")]
     WrongPeer {
         /// The node.
         target: u64,
@@ -50,7 +50,7 @@ pub enum PeerError {
         alert: Alert,
     },
     /// The call timed out. The message may or may not have arrived.
-    #[error("node `{target}` did not answer within {after:?}")]
+    #[error("node `{target}` did not respond within {after:?}")]
     TimedOut {
         /// The node.
         target: u64,
@@ -58,7 +58,7 @@ pub enum PeerError {
         after: Duration,
     },
     /// The connection closed before the response. The message may or may not have arrived.
-    #[error("the connection to node `{target}` ended before the answer")]
+    #[error("the connection to node `{target}` closed before it responded")]
     Broken {
         /// The node.
         target: u64,
@@ -66,7 +66,7 @@ pub enum PeerError {
         source: Arc<dyn Error + Send + Sync>,
     },
     /// This node has been removed, or runs on a copied data directory, and must stop.
-    #[error("node `{target}` says that this node has to stop: {text}")]
+    #[error("node `{target}` reports that this node must stop: {text}")]
     Removed {
         /// The node that reported it.
         target: u64,
@@ -74,7 +74,7 @@ pub enum PeerError {
         text: String,
     },
     /// The node rejected the request.
-    #[error("node `{target}` refused: {text}")]
+    #[error("node `{target}` rejected the request: {text}")]
     Refused {
         /// The node.
         target: u64,
@@ -84,7 +84,7 @@ pub enum PeerError {
         text: String,
     },
     /// The node accepted the request but failed to execute it.
-    #[error("node `{target}` could not do it: {text}")]
+    #[error("the request failed on node `{target}`: {text}")]
     Failed {
         /// The node.
         target: u64,
@@ -92,7 +92,7 @@ pub enum PeerError {
         text: String,
     },
     /// The response is malformed.
-    #[error("node `{target}` answered with something that is not {expected}")]
+    #[error("the response from node `{target}` is not {expected}")]
     BadAnswer {
         /// The node.
         target: u64,

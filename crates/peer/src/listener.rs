@@ -73,7 +73,7 @@ pub struct ListenerConfig {
 
 /// The peer addresses could not be bound.
 #[derive(Debug, thiserror::Error)]
-#[error("other nodes cannot reach this one")]
+#[error("cannot listen for connections from other nodes")]
 pub struct ListenError(#[source] smr_listener::Error);
 
 /// The control API behind `/api`. It receives requests that another node has authenticated, with
@@ -163,7 +163,7 @@ impl Listener {
     /// `grace`.
     pub async fn shutdown(self, grace: Duration) {
         if self.listener.shutdown(grace).await > 0 {
-            tracing::info!("requests of other nodes were still being answered, they were cut off");
+            tracing::info!("aborted requests from other nodes that were still in progress");
         }
     }
 }

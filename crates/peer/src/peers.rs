@@ -229,7 +229,7 @@ impl Peers {
     pub async fn probe(&self, via: u64, target: u64) -> Result<ProbeResult, PeerError> {
         let path = format!("{}{target}", protocol::PROBE);
         let bytes = self.ask(via, &path, Vec::new(), self.inner.deadlines.probe).await?;
-        decode(via, &bytes, "the result of a probe")
+        decode(via, &bytes, "a probe result")
     }
 
     /// Waits until the DNS answers of node `target` reflect at least `revision`, and returns the
@@ -369,8 +369,8 @@ impl Inner {
             && alert.is_revoked()
         {
             let text = format!(
-                "node `{target}` refuses this node's certificate, which is revoked: the node was \
-                 removed from the cluster; to join again as a new node, empty its data directory first"
+                "node `{target}` rejected this node's certificate as revoked: this node was removed from the cluster; \
+                 to rejoin as a new node, empty its data directory first"
             );
             self.say_removed(Removal { by: *target, refusal: Refusal::Revoked, text });
         }
@@ -431,7 +431,7 @@ impl Inner {
         let bytes = match body::read(response.into_body(), ANSWER).await {
             Ok(bytes) => bytes,
             Err(body::ReadError::TooLarge) => {
-                return Err(PeerError::BadAnswer { target, expected: "of a reasonable size" });
+                return Err(PeerError::BadAnswer { target, expected: "within the size limit" });
             }
             Err(body::ReadError::Broken(error)) => {
                 return Err(PeerError::Broken { target, source: Arc::new(error) });
@@ -452,7 +452,7 @@ impl Inner {
             }
             Some(refusal @ Refusal::Revoked) => {
                 let why = format!(
-                    "node `{target}` refuses this node's certificate, which is revoked: {text}"
+                    "node `{target}` rejected this node's certificate as revoked: {text}"
                 );
                 self.say_removed(Removal { by: target, refusal, text: why });
                 PeerError::Refused { target, refusal, text }

@@ -89,7 +89,7 @@ pub trait Service: Send + Sync + 'static {
 
     /// Streams a local image as an archive.
     async fn image(&self, _from: u64, request: ImageRequest) -> Result<ImageStream, ServiceError> {
-        Err(ServiceError(format!("image `{}` is not here", request.id)))
+        Err(ServiceError(format!("image `{}` not found on this node", request.id)))
     }
 
     /// Records the addresses of a member that cannot do so itself, because the leader has a stale

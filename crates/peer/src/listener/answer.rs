@@ -70,7 +70,7 @@ pub(super) async fn answer(
     match answered {
         Ok(response) => response,
         Err(Failure::Refused(Refused(refusal, text))) => {
-            tracing::debug!(refusal = refusal.as_str(), %text, "a peer is refused");
+            tracing::debug!(refusal = refusal.as_str(), %text, "rejected a peer request");
             let mut response = Response::new(body::full(text));
             *response.status_mut() = refusal.status();
             let word = HeaderValue::from_static(refusal.as_str());
@@ -97,8 +97,8 @@ fn admit<'a>(
     let version = text(headers, &protocol::VERSION);
     if protocol::version(version).is_none_or(|(theirs, _)| theirs != major) {
         let text = format!(
-            "node `{}` speaks version {major}.{minor} of the protocol between nodes, and does not \
-             understand version `{version}`; upgrade the older node",
+            "node `{}` uses peer protocol version {major}.{minor} and does not support version `{version}`; upgrade \
+             the older node",
             shared.peers.id(),
         );
         return Err(Refused(Refusal::Protocol, text));
@@ -115,7 +115,7 @@ fn admit<'a>(
     let (sender, target) = (text(headers, &protocol::SENDER), text(headers, &protocol::TARGET));
     if sender.parse() != Ok(caller.id) {
         let text = format!(
-            "the certificate is of node `{}`, the request says it is from node `{sender}`",
+            "the certificate belongs to node `{}`, but the request claims to be from node `{sender}`",
             caller.id
         );
         return Err(Refused(Refusal::Node, text));
@@ -128,7 +128,7 @@ fn admit<'a>(
     judge(shared, caller, shared.service.membership(caller, run.as_ref()))?;
     if request.uri().path() != protocol::ENROL && caller.is_expired() {
         let text = format!(
-            "the certificate of node `{}` was valid until {}; it has to ask for a new one",
+            "the certificate of node `{}` expired at {}; the node must request a new one",
             caller.id, caller.identity.not_after
         );
         return Err(Refused(Refusal::Expired, text));
@@ -146,7 +146,7 @@ fn judge(shared: &Shared, caller: &Caller, membership: Membership) -> Result<(),
         Membership::Copy(text) => Err(Refused(Refusal::Copy, text)),
         Membership::Unknown => {
             let text = format!(
-                "node `{}` does not know node `{}` as a member",
+                "node `{}` does not recognize node `{}` as a member",
                 shared.peers.id(),
                 caller.id
             );
@@ -169,7 +169,7 @@ async fn route(
     }
     if let Some(target) = path.strip_prefix(protocol::PROBE) {
         let target = target.parse().map_err(|_| {
-            Refused(Refusal::Message, format!("`{target}` is not the id of a node"))
+            Refused(Refusal::Message, format!("invalid node ID `{target}`"))
         })?;
         return json(&shared.service.probe(caller.id, target).await);
     }
@@ -207,7 +207,7 @@ async fn route(
             pass_on(shared, caller, request).await
         }
         path => {
-            let text = format!("there is no `{path}` between nodes; upgrade the older node");
+            let text = format!("unknown peer API path `{path}`; upgrade the older node");
             Err(Refused(Refusal::Path, text).into())
         }
     }
@@ -225,11 +225,11 @@ async fn pass_on(
     };
     let user = text(request.headers(), &protocol::USER).to_owned();
     let Ok(role) = text(request.headers(), &protocol::ROLE).parse::<Role>() else {
-        let text = "the request does not say for which user it is passed on".to_owned();
+        let text = "the forwarded request does not identify a user".to_owned();
         return Err(Refused(Refusal::Message, text).into());
     };
     if user.is_empty() {
-        let text = "the request does not say for which user it is passed on".to_owned();
+        let text = "the forwarded request does not identify a user".to_owned();
         return Err(Refused(Refusal::Message, text).into());
     }
     let mut request = request.map(body::streamed);
@@ -252,7 +252,7 @@ async fn read(
         Ok(Err(ReadError::TooLarge)) => {
             refused(format!("the message is larger than {limit} bytes"))
         }
-        Ok(Err(ReadError::Broken(error))) => refused(format!("the message broke off: {error}")),
+        Ok(Err(ReadError::Broken(error))) => refused(format!("the message was interrupted: {error}")),
         Err(_) => refused(format!("the message did not arrive within {timeout:?}")),
     }
 }
@@ -263,7 +263,7 @@ async fn parse<T: DeserializeOwned>(
 ) -> Result<T, Refused> {
     let bytes = read(request, SMALL, timeout).await?;
     serde_json::from_slice(&bytes).map_err(|error| {
-        Refused(Refusal::Message, format!("the message is not understood: {error}"))
+        Refused(Refusal::Message, format!("cannot parse the message: {error}"))
     })
 }
 

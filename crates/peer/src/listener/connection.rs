@@ -52,7 +52,8 @@ pub(super) async fn serve(mut connection: Connection, shared: Arc<Shared>) {
     let ending = match &caller {
         Ok(caller) => shared.ending_of(caller.id, &connection.ending),
         Err(reason) => {
-            tracing::warn!(peer.address = %connection.address, %reason, "certificate without use here");
+            tracing::warn!(peer.address = %connection.address, %reason, "the certificate is not valid for peer \
+                connections");
             connection.ending.clone()
         }
     };

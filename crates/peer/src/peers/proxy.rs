@@ -141,12 +141,12 @@ async fn join(near: OnUpgrade, far: OnUpgrade) {
     let (near, far) = match futures_util::future::try_join(near, far).await {
         Ok(both) => both,
         Err(error) => {
-            tracing::debug!(%error, "a connection was not taken over");
+            tracing::debug!(%error, "connection upgrade failed");
             return;
         }
     };
     let (mut near, mut far) = (TokioIo::new(near), TokioIo::new(far));
     if let Err(error) = copy_bidirectional(&mut near, &mut far).await {
-        tracing::debug!(%error, "a connection that was taken over ended early");
+        tracing::debug!(%error, "an upgraded connection closed early");
     }
 }
