@@ -15,7 +15,7 @@ use crate::{
     trust::sha256_hex,
 };
 
-const ORIGIN: &str = "the stored authorities";
+const ORIGIN: &str = "the CA store";
 
 /// The phase of a CA rotation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -33,19 +33,19 @@ pub enum RotationPhase {
 #[non_exhaustive]
 pub enum RotationError {
     /// A rotation is already in progress.
-    #[error("the cluster is changing its authority already; finish that first")]
+    #[error("a CA rotation is already in progress; finish it first")]
     InProgress,
     /// The new CA is the active one.
-    #[error("the new authority is the one that signs already")]
+    #[error("the new CA is already the active one")]
     SameAuthority,
     /// There is no new CA to switch to.
-    #[error("there is no new authority to switch to; begin a rotation first")]
+    #[error("there is no new CA to switch to; start a rotation first")]
     NotBegun,
     /// There is no new CA, or it already signs.
-    #[error("there is no new authority to give up: none was made, or it signs already")]
+    #[error("there is no CA rotation to cancel: no new CA was created, or it is already active")]
     NothingToCancel,
     /// The old CA still signs, or no rotation is in progress.
-    #[error("there is no old authority to drop; switch to the new one first")]
+    #[error("there is no old CA to remove; switch to the new one first")]
     NotSwitched,
 }
 
@@ -54,7 +54,7 @@ pub enum RotationError {
 #[non_exhaustive]
 pub enum AuthoritiesError {
     /// The key of a CA cannot be decrypted.
-    #[error("cannot open the key of the authority with the hash `{hash}`")]
+    #[error("cannot decrypt the key of the CA with hash `{hash}`")]
     Seal {
         /// SHA-256 of its certificate.
         hash: String,
@@ -62,7 +62,7 @@ pub enum AuthoritiesError {
         source: SealError,
     },
     /// A certificate or key is invalid.
-    #[error("cannot use the stored authorities")]
+    #[error("cannot load the stored CAs")]
     Pki {
         /// The cause.
         #[from]

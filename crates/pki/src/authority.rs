@@ -148,7 +148,7 @@ impl Authority {
 
     /// Returns a trust bundle that contains only this CA.
     pub fn trust(&self) -> TrustBundle {
-        TrustBundle::from_der(vec![self.certificate.clone()], "the authority")
+        TrustBundle::from_der(vec![self.certificate.clone()], "the CA")
             .expect("the constructors checked the certificate")
     }
 
@@ -212,7 +212,7 @@ impl Authority {
         if ![&PKCS_ECDSA_P256_SHA256, &PKCS_ECDSA_P384_SHA384, &PKCS_ED25519]
             .contains(&request.public_key.algorithm())
         {
-            let source = "its key is not of a kind that nodes use (ECDSA P-256)".into();
+            let source = "unsupported key type (nodes use ECDSA P-256)".into();
             return Err(PkiError::BadRequest { name: subject.name().to_owned(), source });
         }
         let certificate = self.sign(subject, &request.public_key, lifetime, now)?;
@@ -237,7 +237,7 @@ impl Authority {
             .with_pair(|pair| {
                 CertifiedIssuer::self_signed(params, pair).map(|issuer| issuer.der().clone())
             })
-            .map_err(|err| PkiError::Crypto { action: "make the authority", source: err.into() })?;
+            .map_err(|err| PkiError::Crypto { action: "create the CA", source: err.into() })?;
         Ok(Self { certificate, key, validity })
     }
 

@@ -65,7 +65,7 @@ impl Credentials {
         if certificates.len() < 2 {
             return Err(PkiError::Damaged {
                 origin: origin.to_owned(),
-                what: "bundle (private key, certificate and authority's certificate, PEM)",
+                what: "bundle (private key, certificate and CA certificate, PEM)",
             });
         }
         let certificate = certificates.remove(0);

@@ -26,7 +26,7 @@ pub enum PkiError {
         source: io::Error,
     },
     /// A private file that others can read and whose mode cannot be changed.
-    #[error("`{}` is private but open to others, and its mode cannot be changed", path.display())]
+    #[error("private file `{}` is accessible to other users, and its permissions cannot be changed", path.display())]
     OpenToOthers {
         /// The file.
         path: PathBuf,
@@ -42,7 +42,7 @@ pub enum PkiError {
         missing: PathBuf,
     },
     /// The text does not contain the expected key or certificate.
-    #[error("{origin} does not hold a readable {what}")]
+    #[error("{origin} does not contain a valid {what}")]
     Damaged {
         /// The source of the text.
         origin: String,
@@ -50,7 +50,7 @@ pub enum PkiError {
         what: &'static str,
     },
     /// The private key does not match the certificate.
-    #[error("the private key in {origin} does not belong to its certificate")]
+    #[error("the private key in {origin} does not match its certificate")]
     KeyMismatch {
         /// The source of the key and certificate.
         origin: String,
@@ -77,50 +77,50 @@ pub enum PkiError {
         now: Timestamp,
     },
     /// A CA certificate was expected, but this one cannot sign others.
-    #[error("the certificate in {origin} is not that of an authority")]
+    #[error("the certificate in {origin} is not a CA certificate")]
     NotAnAuthority {
         /// The source of the certificate.
         origin: String,
     },
     /// The certificate was signed by a different CA.
-    #[error("the certificate in {origin} was not signed by this cluster's authority")]
+    #[error("the certificate in {origin} was not signed by this cluster's CA")]
     OtherAuthority {
         /// The source of the certificate.
         origin: String,
     },
     /// The certificate has no common name.
-    #[error("the certificate in {origin} names nobody (its subject has no common name)")]
+    #[error("the certificate in {origin} has no common name in its subject")]
     NoName {
         /// The source of the certificate.
         origin: String,
     },
     /// A certificate without a role.
-    #[error("the certificate of `{name}` carries no role")]
+    #[error("the certificate of `{name}` has no role")]
     NoRole {
         /// The common name.
         name: String,
     },
     /// A role this version does not know.
-    #[error("`{role}` is not a role; use admin, operator, viewer or node")]
+    #[error("unknown role `{role}`; use admin, operator, viewer or node")]
     UnknownRole {
         /// The unknown role.
         role: String,
     },
     /// A node certificate has a malformed node ID, or more than one.
-    #[error("the certificate of node `{name}` has no proper node id; it is `smr://node/NUMBER`")]
+    #[error("the certificate of node `{name}` has no valid node ID; expected `smr://node/NUMBER`")]
     BadNodeId {
         /// The common name.
         name: String,
     },
     /// A member certificate was requested without a node ID.
-    #[error("`{name}` cannot get a member's certificate without a node id")]
+    #[error("cannot issue a member certificate to `{name}` without a node ID")]
     NotAMember {
         /// The subject.
         name: String,
     },
     /// The file already contains a different data key.
     #[error(
-        "`{}` holds another data key already; what is sealed with it would be lost",
+        "`{}` already contains a different data key; data encrypted with it would be lost",
         path.display()
     )]
     OtherDataKey {
@@ -135,8 +135,8 @@ pub enum PkiError {
     },
     /// A name that cannot be a common name.
     #[error(
-        "`{name}` cannot be a certificate name; use 1 to 63 letters, digits, `.`, `_` or `-`, \
-         starting with a letter or digit"
+        "invalid certificate name `{name}`; use 1 to 63 letters, digits, `.`, `_` or `-`, starting with a letter or \
+         digit"
     )]
     BadName {
         /// The invalid name.
@@ -144,14 +144,14 @@ pub enum PkiError {
     },
     /// A domain that cannot be in a certificate.
     #[error(
-        "`{domain}` cannot be a certificate's domain; use a DNS name such as `node.example.com`"
+        "invalid certificate domain `{domain}`; use a DNS name such as `node.example.com`"
     )]
     BadDomain {
         /// The invalid domain.
         domain: String,
     },
     /// A signing request that cannot be read or whose own signature is wrong.
-    #[error("the certificate signing request of `{name}` is damaged or not signed by its own key")]
+    #[error("the certificate signing request of `{name}` is malformed or not signed by its own key")]
     BadRequest {
         /// The subject the request was for.
         name: String,
@@ -183,7 +183,7 @@ impl PkiError {
         match self {
             Self::Read { source, .. } | Self::Write { source, .. } => match source.kind() {
                 io::ErrorKind::PermissionDenied => {
-                    Some("run as the user that owns the file, or give it to this user".to_owned())
+                    Some("run as the user that owns the file, or change its owner to this user".to_owned())
                 }
                 io::ErrorKind::StorageFull => Some("free space on that disk".to_owned()),
                 _ => None,
@@ -205,8 +205,7 @@ impl PkiError {
                 Some("compare the clocks of this machine and of the cluster's nodes".to_owned())
             }
             Self::OtherDataKey { path } => Some(format!(
-                "if this machine was a node of its own whose secrets are not needed any more, \
-                 remove `{}`",
+                "if this machine was a standalone node and its secrets are no longer needed, remove `{}`",
                 path.display()
             )),
             Self::NoName { .. }

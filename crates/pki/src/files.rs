@@ -29,7 +29,8 @@ pub fn ensure_private_dir(dir: &Path) -> Result<(), PkiError> {
     if mode & 0o077 != 0 && mode & 0o1000 == 0 {
         // Do not warn about an empty directory: nothing was exposed.
         if fs::read_dir(dir).is_ok_and(|mut entries| entries.next().is_some()) {
-            tracing::warn!(path = %dir.display(), "directory was open to others, closing it");
+            tracing::warn!(path = %dir.display(), "directory was accessible to other users, restricting its \
+                permissions");
         }
         fs::set_permissions(dir, Permissions::from_mode(0o700)).map_err(failed)?;
     }
@@ -67,7 +68,8 @@ pub fn read_private(path: &Path) -> Result<Option<Zeroizing<Vec<u8>>>, PkiError>
     };
     let metadata = file.metadata().map_err(failed)?;
     if metadata.permissions().mode() & 0o077 != 0 && metadata.is_file() {
-        tracing::warn!(path = %path.display(), "private file was open to others, closing it");
+        tracing::warn!(path = %path.display(), "private file was accessible to other users, restricting its \
+            permissions");
         file.set_permissions(Permissions::from_mode(0o600))
             .map_err(|source| PkiError::OpenToOthers { path: path.to_owned(), source })?;
     }

@@ -12,7 +12,7 @@ pub fn explain_handshake(error: &(dyn Error + 'static)) -> Option<String> {
         Some(TlsError::InvalidCertificate(problem)) => explain_certificate(problem),
         Some(TlsError::AlertReceived(alert)) => explain_alert(&format!("{alert:?}")),
         Some(TlsError::NoCertificatesPresented) => {
-            Some("the other side shows no certificate".to_owned())
+            Some("the peer presented no certificate".to_owned())
         }
         Some(_) => None,
         None => find_alert(error),
@@ -53,24 +53,24 @@ fn find<'a>(error: &'a (dyn Error + 'static)) -> Option<&'a TlsError> {
 fn explain_certificate(problem: &CertificateError) -> Option<String> {
     Some(match problem {
         CertificateError::NotValidYetContext { time, not_before } => format!(
-            "the certificate of the other side is not valid before {}, and this machine's clock \
-             says {}; compare the clocks of both machines",
+            "the peer's certificate is not valid before {}, and this machine's clock says {}; compare the clocks of \
+             both machines",
             at(*not_before),
             at(*time)
         ),
         CertificateError::ExpiredContext { time, not_after } => format!(
-            "the certificate of the other side expired at {}, and this machine's clock says {}",
+            "the peer's certificate expired at {}, and this machine's clock says {}",
             at(*not_after),
             at(*time)
         ),
-        CertificateError::Revoked => "the certificate of the other side was revoked".to_owned(),
+        CertificateError::Revoked => "the peer's certificate was revoked".to_owned(),
         CertificateError::UnknownIssuer | CertificateError::BadSignature => {
-            "the certificate of the other side was not signed by an authority of this cluster"
+            "the peer's certificate was not signed by a CA of this cluster"
                 .to_owned()
         }
         CertificateError::NotValidForNameContext { expected, .. } => format!(
-            "the certificate of the other side is not for `{}`; use an address it is for, or add \
-             this one to `node.domains` or `node.ips` there",
+            "the peer's certificate is not valid for `{}`; use an address that it covers, or add this one to \
+             `node.domains` or `node.ips` on that node",
             expected.to_str()
         ),
         CertificateError::Other(other) => other.0.to_string(),
@@ -82,21 +82,21 @@ fn explain_certificate(problem: &CertificateError) -> Option<String> {
 fn explain_alert(alert: &str) -> Option<String> {
     let text = match alert {
         "CertificateExpired" => {
-            "the other side says that our certificate has expired or is not valid yet; compare \
-             the clocks of both machines"
+            "the peer reports that our certificate has expired or is not valid yet; compare the clocks of both \
+             machines"
         }
         "CertificateRevoked" => {
-            "the other side says that our certificate was revoked: this node, user or join token \
-             was removed from the cluster"
+            "the peer reports that our certificate was revoked: this node, user or join token was removed from the \
+             cluster"
         }
         "UnknownCA" | "DecryptError" => {
-            "the other side does not know the authority that signed our certificate: it belongs \
-             to another cluster, or to an authority that was replaced"
+            "the peer does not trust the CA that signed our certificate: the certificate is from another cluster, or \
+             its CA was replaced"
         }
         "CertificateUnknown" => {
-            "the other side does not take our certificate for what is done at this address"
+            "the peer does not accept our certificate for the service at this address"
         }
-        "CertificateRequired" => "the other side asks for a certificate of the cluster",
+        "CertificateRequired" => "the peer requires a certificate issued by the cluster",
         _ => return None,
     };
     Some(text.to_owned())

@@ -143,7 +143,7 @@ impl JoinToken {
         if bytes.len() > expected || rest || header[2..] != checksum(deflated) {
             return Err(JoinTokenError::Tampered);
         }
-        let unreadable = || JoinTokenError::Contents { what: "what a token holds" };
+        let unreadable = || JoinTokenError::Contents { what: "a valid payload" };
         let mut plain = Zeroizing::new(Vec::with_capacity(ROOM));
         DeflateDecoder::new(deflated)
             .take(MOST_BYTES)
@@ -162,7 +162,7 @@ impl JoinToken {
             return Err(JoinTokenError::OtherAuthority { found, expected });
         }
         let apis = normal_apis(payload.apis.iter().copied())
-            .map_err(|_| JoinTokenError::Contents { what: "addresses of a cluster" })?;
+            .map_err(|_| JoinTokenError::Contents { what: "valid cluster addresses" })?;
         let der = |der: &[u8]| CertificateDer::from(der.to_vec());
         let mut authorities = vec![der(payload.authority)];
         authorities.extend(payload.others.iter().copied().map(der));
@@ -174,7 +174,7 @@ impl JoinToken {
         )?;
         let identity = credentials.identity();
         if identity.role != Role::Join || identity.token_id() != Some(payload.id) {
-            return Err(JoinTokenError::Contents { what: "a certificate to join with" });
+            return Err(JoinTokenError::Contents { what: "a join certificate" });
         }
         match credentials.check(ORIGIN, now) {
             Ok(()) => {}

@@ -25,7 +25,7 @@ impl PrivateKey {
     /// Generates a random key.
     pub fn generate() -> Result<Self, PkiError> {
         let mut pair = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)
-            .map_err(|err| PkiError::Crypto { action: "make a key", source: err.into() })?;
+            .map_err(|err| PkiError::Crypto { action: "generate a key", source: err.into() })?;
         let der = Zeroizing::new(pair.serialized_der().to_vec());
         pair.zeroize();
         Ok(Self { der })

@@ -68,7 +68,7 @@ impl NodeKey {
         params.distinguished_name = subject.distinguished_name();
         params.subject_alt_names = subject.alternative_names()?;
         self.key.with_pair(|pair| params.serialize_request(pair).and_then(|csr| csr.pem())).map_err(
-            |err| PkiError::Crypto { action: "make a signing request", source: err.into() },
+            |err| PkiError::Crypto { action: "create a signing request", source: err.into() },
         )
     }
 

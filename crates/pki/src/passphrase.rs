@@ -37,20 +37,20 @@ const MIN_LENGTH: usize = 12;
 #[non_exhaustive]
 pub enum LockError {
     /// The passphrase is too short.
-    #[error("the passphrase has {found} characters, it needs at least {MIN_LENGTH}")]
+    #[error("the passphrase has {found} characters, but at least {MIN_LENGTH} are required")]
     TooShort {
         /// Its length in characters.
         found: usize,
     },
     /// The encrypted key or its parameters are invalid, or exceed the cost limits.
-    #[error("the sealed key is damaged or was made by a newer version: {what}")]
+    #[error("the encrypted key is corrupt or was created by a newer version: {what}")]
     Malformed {
         /// The invalid part.
         what: &'static str,
     },
     /// Decryption failed: a wrong passphrase, different associated data and corruption are
     /// indistinguishable.
-    #[error("the passphrase is not that of this file, or the file was changed")]
+    #[error("wrong passphrase, or the file was modified")]
     Refused,
     /// The system could not provide random bytes or memory.
     #[error("cannot get {what}")]
@@ -76,18 +76,18 @@ impl Recipe {
     fn key(&self, passphrase: &SecretString) -> Result<Zeroizing<[u8; KEY_LEN]>, LockError> {
         let malformed = |what| LockError::Malformed { what };
         if self.algorithm != ALGORITHM {
-            return Err(malformed("its algorithm is unknown"));
+            return Err(malformed("unknown algorithm"));
         }
         if self.memory_kib > MAX_MEMORY_KIB || self.passes > MAX_PASSES || self.lanes > MAX_LANES {
-            return Err(malformed("its passphrase costs too much"));
+            return Err(malformed("key derivation parameters exceed the limits"));
         }
-        let salt = STANDARD.decode(&self.salt).map_err(|_| malformed("its salt"))?;
+        let salt = STANDARD.decode(&self.salt).map_err(|_| malformed("invalid salt"))?;
         let params = Params::new(self.memory_kib, self.passes, self.lanes, Some(KEY_LEN))
-            .map_err(|_| malformed("the costs of its passphrase"))?;
+            .map_err(|_| malformed("invalid key derivation parameters"))?;
         let mut key = Zeroizing::new([0; KEY_LEN]);
         Argon2::new(Algorithm::Argon2id, Version::V0x13, params)
             .hash_password_into(passphrase.expose_secret().as_bytes(), &salt, &mut *key)
-            .map_err(|_| malformed("the costs of its passphrase"))?;
+            .map_err(|_| malformed("invalid key derivation parameters"))?;
         Ok(key)
     }
 }
@@ -149,7 +149,7 @@ impl KeyLock {
     /// # Errors
     /// [`LockError::Malformed`].
     pub fn from_word(word: &str) -> Result<Self, LockError> {
-        let malformed = || LockError::Malformed { what: "it is not a lock" };
+        let malformed = || LockError::Malformed { what: "invalid format" };
         let (recipe, key) = word.split_once('.').ok_or_else(malformed)?;
         let recipe = STANDARD.decode(recipe).map_err(|_| malformed())?;
         let recipe = serde_json::from_slice(&recipe).map_err(|_| malformed())?;
@@ -173,7 +173,7 @@ impl KeyLock {
                 Aad::from(aad.as_bytes()),
                 &mut text,
             )
-            .map_err(|_| LockError::System { what: "a sealed key" })?;
+            .map_err(|_| LockError::System { what: "an encrypted key" })?;
         let mut sealed = text.to_vec();
         sealed.extend_from_slice(tag.as_ref());
         Ok(LockedKey {
@@ -219,16 +219,16 @@ impl LockedKey {
 
     fn open_with(&self, passphrase: &SecretString, aad: &str) -> Result<DataKey, LockError> {
         let malformed = |what| LockError::Malformed { what };
-        let nonce = STANDARD.decode(&self.nonce).map_err(|_| malformed("its nonce"))?;
-        let nonce = Nonce::try_assume_unique_for_key(&nonce).map_err(|_| malformed("its nonce"))?;
+        let nonce = STANDARD.decode(&self.nonce).map_err(|_| malformed("invalid nonce"))?;
+        let nonce = Nonce::try_assume_unique_for_key(&nonce).map_err(|_| malformed("invalid nonce"))?;
         let mut text =
-            Zeroizing::new(STANDARD.decode(&self.sealed).map_err(|_| malformed("its text"))?);
+            Zeroizing::new(STANDARD.decode(&self.sealed).map_err(|_| malformed("invalid ciphertext"))?);
         let key = self.recipe.key(passphrase)?;
         let plain = cipher(&key)
             .open_in_place(nonce, Aad::from(aad.as_bytes()), &mut text)
             .map_err(|_| LockError::Refused)?;
-        let plain = std::str::from_utf8(plain).map_err(|_| malformed("its text"))?;
-        DataKey::from_join(plain).map_err(|_| malformed("its text"))
+        let plain = std::str::from_utf8(plain).map_err(|_| malformed("invalid contents"))?;
+        DataKey::from_join(plain).map_err(|_| malformed("invalid contents"))
     }
 }
 

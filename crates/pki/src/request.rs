@@ -24,7 +24,7 @@ impl SigningRequest {
         let pem = key
             .with_pair(|pair| params.serialize_request(pair).and_then(|csr| csr.pem()))
             .map_err(|err| PkiError::Crypto {
-                action: "make a signing request",
+                action: "create a signing request",
                 source: err.into(),
             })?;
         Ok(Self { key, pem })
@@ -61,8 +61,8 @@ pub(crate) fn complete(
     certificate: &str,
     authorities: &str,
 ) -> Result<Credentials, PkiError> {
-    const ORIGIN: &str = "the answer to the signing request";
+    const ORIGIN: &str = "the response to the signing request";
     let certificate = certificates_from_pem(certificate.as_bytes(), ORIGIN)?.remove(0);
-    let authorities = TrustBundle::from_pem(authorities, "the authority's answer")?;
+    let authorities = TrustBundle::from_pem(authorities, "the CA's response")?;
     Credentials::new(key, certificate, authorities, ORIGIN)
 }

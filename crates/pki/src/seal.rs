@@ -34,16 +34,16 @@ pub struct DataKey {
 #[non_exhaustive]
 pub enum SealError {
     /// The value is not in the format of [`DataKey::seal`].
-    #[error("sealed value is not base64 or too short")]
+    #[error("encrypted value is not base64 or is too short")]
     Malformed,
     /// The value was encrypted by a newer version.
-    #[error("sealed value has format {found}, this version reads {VERSION}")]
+    #[error("encrypted value has format {found}, this version reads {VERSION}")]
     Version {
         /// The value's format version.
         found: u8,
     },
     /// Decryption failed: a wrong data key, a different `aad` and corruption are indistinguishable.
-    #[error("sealed value does not open: it is damaged, was moved, or another data key sealed it")]
+    #[error("cannot decrypt the value: it is corrupt, was moved, or was encrypted with a different data key")]
     Refused,
     /// The system's random number generator failed.
     #[error("cannot get random bytes")]
@@ -131,7 +131,7 @@ impl DataKey {
             Ok(decoded) if decoded.len() == KEY_LEN => bytes.copy_from_slice(&decoded),
             _ => {
                 return Err(PkiError::Damaged {
-                    origin: "the answer to the join request".to_owned(),
+                    origin: "the response to the join request".to_owned(),
                     what: "data key (32 bytes, base64)",
                 });
             }

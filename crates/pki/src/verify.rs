@@ -33,7 +33,7 @@ use crate::{
 #[non_exhaustive]
 pub enum PeerRefusal {
     /// The certificate belongs to a user or a join token, not to a node.
-    #[error("`{name}` has the role `{role}`, only nodes of the cluster may talk here")]
+    #[error("`{name}` has the role `{role}`, but only cluster nodes may connect here")]
     NotANode {
         /// The common name.
         name: String,
@@ -41,13 +41,13 @@ pub enum PeerRefusal {
         role: Role,
     },
     /// The node certificate has no node ID, because it predates cluster membership.
-    #[error("the certificate of node `{name}` carries no node id; let it join the cluster again")]
+    #[error("the certificate of node `{name}` has no node ID; rejoin the node to the cluster")]
     NoNodeId {
         /// The common name.
         name: String,
     },
     /// Another node answers at this address.
-    #[error("expected node {expected}, but node {found} (`{name}`) answers there")]
+    #[error("expected node {expected} at this address, but found node {found} (`{name}`)")]
     OtherNode {
         /// The expected node ID.
         expected: u64,

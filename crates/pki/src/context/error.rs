@@ -21,15 +21,15 @@ pub enum ContextError {
     },
     /// The name is not valid as a file name.
     #[error(
-        "`{name}` cannot be the name of a context; use 1 to 63 letters, digits, `.`, `_` or `-`, \
-         starting with a letter or digit and not ending in `.key`"
+        "invalid context name `{name}`; use 1 to 63 letters, digits, `.`, `_` or `-`, starting with a letter or digit \
+         and not ending in `.key`"
     )]
     BadName {
         /// The invalid name.
         name: String,
     },
     /// The API address is invalid.
-    #[error("`{url}` is not an API address; write `https://HOST:PORT`")]
+    #[error("invalid API address `{url}`; expected `https://HOST:PORT`")]
     BadUrl {
         /// The invalid address.
         url: String,
@@ -55,7 +55,7 @@ pub enum ContextError {
         position: usize,
     },
     /// An odd number of digits, or too few for the smallest context.
-    #[error("the exported context is cut off: {digits} hexadecimal digits")]
+    #[error("the exported context is truncated: found {digits} hexadecimal digits")]
     TextCutOff {
         /// Number of digits found.
         digits: usize,
@@ -64,18 +64,18 @@ pub enum ContextError {
     #[error("the key is not hexadecimal")]
     KeyNotHex,
     /// The key has the wrong length.
-    #[error("the key has {digits} hexadecimal digits, it must have 64")]
+    #[error("the key has {digits} hexadecimal digits, expected 64")]
     KeyLength {
         /// Number of digits found.
         digits: usize,
     },
     /// Authenticated decryption failed. A wrong key and a modified text are indistinguishable.
     #[error(
-        "the exported context does not open: the key is wrong or the text was changed or cut off"
+        "cannot decrypt the exported context: the key is wrong, or the text was modified or truncated"
     )]
     DoesNotOpen,
     /// Decryption succeeded, but the contents are too large or corrupt.
-    #[error("the exported context opened but does not hold a context")]
+    #[error("the exported text was decrypted but does not contain a valid context")]
     Contents,
     /// The system's random number generator failed.
     #[error("cannot get random bytes")]
@@ -112,11 +112,11 @@ impl ContextError {
                     .to_owned(),
             ),
             Self::NotFound { known, .. } if known.is_empty() => {
-                Some("there is none; import one with `smrctl context import`".to_owned())
+                Some("no contexts exist; import one with `smrctl context import`".to_owned())
             }
-            Self::NotFound { known, .. } => Some(format!("there are: {}", known.join(", "))),
+            Self::NotFound { known, .. } => Some(format!("available contexts: {}", known.join(", "))),
             Self::Parts { .. } => Some(
-                "run `smrctl context import TEXT KEY`, or give the key on standard input"
+                "run `smrctl context import TEXT KEY`, or pass the key on standard input"
                     .to_owned(),
             ),
             Self::TextNotHex { .. }

@@ -9,7 +9,7 @@ use crate::PkiError;
 #[non_exhaustive]
 pub enum JoinTokenError {
     /// The text is not a join token.
-    #[error("this is not a join token; it begins with `smrjoin1-`")]
+    #[error("invalid join token: expected the prefix `smrjoin1-`")]
     NotAToken,
     /// The token has an unsupported format version.
     #[error("the join token has format {found}, this version reads {supported}")]
@@ -20,7 +20,7 @@ pub enum JoinTokenError {
         supported: u8,
     },
     /// The token is truncated.
-    #[error("the join token is cut off: {found} of {expected} bytes are there")]
+    #[error("the join token is truncated: found {found} of {expected} bytes")]
     CutOff {
         /// Number of bytes found.
         found: usize,
@@ -28,18 +28,17 @@ pub enum JoinTokenError {
         expected: usize,
     },
     /// The token was modified.
-    #[error("the join token was changed on its way: its checksum does not fit")]
+    #[error("the join token is corrupt: checksum mismatch")]
     Tampered,
     /// The checksum matches, but the contents are invalid.
-    #[error("the join token does not hold {what}")]
+    #[error("the join token does not contain {what}")]
     Contents {
         /// The missing or invalid part.
         what: &'static str,
     },
     /// The embedded CA certificate does not match the token's CA hash.
     #[error(
-        "the authority's certificate in the join token has the hash `{found}`, the token says \
-         `{expected}`"
+        "the CA certificate in the join token has hash `{found}`, expected `{expected}`"
     )]
     OtherAuthority {
         /// SHA-256 of the embedded certificate, hex.
@@ -62,13 +61,13 @@ pub enum JoinTokenError {
         now: Timestamp,
     },
     /// There are no API addresses, or too many.
-    #[error("a join token needs at least one address of the cluster's API, and at most {most}")]
+    #[error("a join token needs between 1 and {most} API addresses")]
     Addresses {
         /// Maximum number of addresses.
         most: usize,
     },
     /// An API address is invalid.
-    #[error("`{url}` is not an API address; write `https://HOST:PORT`")]
+    #[error("invalid API address `{url}`; expected `https://HOST:PORT`")]
     BadUrl {
         /// The invalid address.
         url: String,
@@ -88,13 +87,13 @@ impl JoinTokenError {
     pub fn hint(&self) -> Option<String> {
         match self {
             Self::NotAToken | Self::CutOff { .. } | Self::Tampered | Self::Contents { .. } => {
-                Some("copy the whole line that was printed when the token was made".to_owned())
+                Some("copy the whole line that was printed when the token was created".to_owned())
             }
             Self::Version { .. } => {
                 Some("use the same version of smr on this machine and in the cluster".to_owned())
             }
             Self::OtherAuthority { .. } | Self::Expired { .. } => {
-                Some("make a new token on a node of the cluster".to_owned())
+                Some("create a new token on a cluster node".to_owned())
             }
             Self::NotYetValid { .. } => {
                 Some("compare the clocks of this machine and of the cluster's nodes".to_owned())
