@@ -1,4 +1,4 @@
-//! Alerts as they are stored: what is wrong, and who was told of it. The leader writes them.
+//! Read access to stored alerts and their notification state. The leader writes them.
 
 use serde::de::DeserializeOwned;
 use smr_state::{KeyValue, RangeQuery};
@@ -7,7 +7,7 @@ use smr_wire::{Alert, AlertList};
 use crate::{Control, Error, keyspace};
 
 impl Control {
-    /// What is wrong now.
+    /// Returns the active alerts.
     pub async fn alerts(&self) -> Result<AlertList, Error> {
         self.barrier().await?;
         let mut list = self.noted_alerts()?;
@@ -15,7 +15,8 @@ impl Control {
         Ok(list)
     }
 
-    /// What is wrong or was lately, from the local copy. A record that cannot be read is left out.
+    /// Returns active and recently resolved alerts from the local copy. Unreadable records are
+    /// skipped.
     pub fn noted_alerts(&self) -> Result<AlertList, Error> {
         let found = self.scan(RangeQuery::prefix(keyspace::ALERTS))?;
         let receivers = self.inner.store.get(keyspace::ALERT_RECEIVERS)?;

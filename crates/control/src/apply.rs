@@ -1,4 +1,4 @@
-//! Apply and patch: what users send becomes what is stored.
+//! The apply and patch operations.
 
 use serde_json::Value;
 use smr_model::{Definition, ObjectKey, Owner};
@@ -15,9 +15,10 @@ use crate::{
 };
 
 impl Control {
-    /// Applies YAML or JSON documents. All of them are checked before the first is written; what
-    /// is the same already is not written. Objects stay on the node they were applied at. Up to about 500 documents are
-    /// written in one transaction. `source` names the body in messages. With `dry_run` nothing is changed.
+    /// Applies YAML or JSON documents. All are validated before any is written, and unchanged
+    /// objects are not written. Objects stay on the node they were applied at. Up to about 500
+    /// documents are written in one transaction. `source` names the body in messages. With
+    /// `dry_run` nothing is changed.
     pub async fn apply(
         &self,
         body: &str,
@@ -28,7 +29,7 @@ impl Control {
         self.apply_at(body, source, ApplyOptions::default(), dry_run, actor).await
     }
 
-    /// The same, with what the request says about this node.
+    /// Like [`apply`](Self::apply), with explicit options.
     pub async fn apply_at(
         &self,
         body: &str,
@@ -41,7 +42,8 @@ impl Control {
         self.apply_read(definitions, warnings, options, dry_run, actor).await
     }
 
-    /// Applies what [`read_definitions`](crate::read_definitions) gave, as [`apply_at`](Self::apply_at) does.
+    /// Like [`apply_at`](Self::apply_at), for the output of
+    /// [`read_definitions`](crate::read_definitions).
     pub async fn apply_read(
         &self,
         definitions: Vec<Definition>,
@@ -62,9 +64,9 @@ impl Control {
         Ok(response)
     }
 
-    /// Applies definitions on behalf of `owner`: they become its own, and only it changes them
-    /// from then on. What exists keeps its home node: the definitions come from a place, not from a
-    /// person who chose a node.
+    /// Applies definitions on behalf of `owner`. No other owner can change them afterwards.
+    /// Existing objects keep their home node, because no user chose the node that handles this
+    /// call.
     pub async fn apply_definitions(
         &self,
         definitions: Vec<Definition>,
@@ -75,7 +77,8 @@ impl Control {
         self.apply_owned(definitions, owner, Home::Kept, dry_run, actor).await
     }
 
-    /// The same for definitions that were made of a Compose file, whose new services get a virtual address.
+    /// Like [`apply_definitions`](Self::apply_definitions), for definitions converted from a
+    /// Compose file. New services get a virtual address.
     pub async fn apply_project(
         &self,
         definitions: Vec<Definition>,
@@ -99,9 +102,8 @@ impl Control {
         Ok(done.response(warnings, silent))
     }
 
-    /// Changes an object by a JSON merge patch (RFC 7396) of its definition. The result goes
-    /// through the same checks as an apply; kind, group, name and prefix stay what they are,
-    /// and so does the home node.
+    /// Applies a JSON merge patch (RFC 7396) to an object's definition. The result is validated
+    /// like an apply. Kind, group, name, prefix and home node cannot change.
     pub async fn patch(
         &self,
         key: &ObjectKey,
@@ -117,8 +119,8 @@ impl Control {
         let stored = self.object(key).await?.ok_or_else(|| Error::NoObject { key: key.clone() })?;
         let mut value = to_value(&stored.definition);
         json_patch::merge(&mut value, patch);
-        // Before anything is said about the rest: read as another kind, confidential values would
-        // be told of in its mistakes.
+        // Check the kind first: if a secret were parsed as another kind, validation errors would
+        // leak its values.
         let kind = value.get("kind").and_then(Value::as_str);
         if kind.and_then(|kind| kind.parse().ok()) != Some(key.kind) {
             let hint = "leave `kind` out of the patch";

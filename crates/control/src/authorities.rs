@@ -1,5 +1,5 @@
-//! The cluster's authorities: kept with sealed keys, and replaced in steps, none of which leaves a
-//! node behind.
+//! The cluster's certificate authorities (CAs). Their keys are stored encrypted, and rotation
+//! proceeds in steps so that no node is locked out.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -19,18 +19,18 @@ use crate::{
     keyspace,
 };
 
-/// What a node says it trusts, kept under [`keyspace::TRUST`].
+/// The CAs that a node reports as trusted, stored under [`keyspace::TRUST`].
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 struct TrustReport {
-    /// SHA-256 of the certificates of the authorities it trusts, hex, sorted.
+    /// Hex SHA-256 of each trusted CA certificate.
     trusts: BTreeSet<String>,
     /// Serial number of the certificate it presents.
     serial: String,
 }
 
 impl Control {
-    /// Stores the authorities of a new cluster, their keys sealed; `false` if the cluster has some
-    /// already, which stay.
+    /// Stores the CAs of a new cluster with encrypted keys. Returns `false` and changes nothing if
+    /// the cluster already has CAs.
     pub async fn found_authorities(&self, set: &AuthoritySet) -> Result<bool, Error> {
         self.linearizable().await?;
         let sealed = self.sealed(set)?;
@@ -40,24 +40,23 @@ impl Control {
         Ok(self.inner.store.txn(txn).await?.succeeded)
     }
 
-    /// The authorities with their keys, from the local copy.
+    /// Returns the CAs with their private keys, from the local copy.
     ///
     /// # Errors
-    /// [`ClusterError::NoAuthorities`] before there are any.
+    /// [`ClusterError::NoAuthorities`] if none are stored yet.
     pub fn authorities(&self) -> Result<AuthoritySet, Error> {
         Ok(self.authority_set()?.0)
     }
 
-    /// The authorities to trust, from the local copy; `None` before there are any. To be read
-    /// again whenever [`keyspace::AUTHORITIES`] changes.
+    /// Returns the CAs to trust from the local copy, or `None` if none are stored yet. Call again
+    /// whenever [`keyspace::AUTHORITIES`] changes.
     pub fn trusted_authorities(&self) -> Result<Option<TrustBundle>, Error> {
         let found = self.record::<SealedAuthorities>(keyspace::AUTHORITIES)?;
         found.map(|(sealed, _)| Ok(sealed.trust()?)).transpose()
     }
 
-    /// Says to the cluster which authorities this node trusts, and which certificate it presents,
-    /// by serial number; to be called after each reload of either. Writes nothing when that is
-    /// known.
+    /// Reports the CAs this node trusts and the serial of the certificate it presents. Call after
+    /// reloading either. Writes nothing if the record is unchanged.
     pub async fn report_trust(&self, trust: &TrustBundle, serial: &str) -> Result<(), Error> {
         let report =
             TrustReport { trusts: trust.hashes().into_iter().collect(), serial: serial.to_owned() };
@@ -69,20 +68,20 @@ impl Control {
         Ok(())
     }
 
-    /// The authorities, how far their replacement is, and who trusts them.
+    /// Returns the CAs, the rotation state, and which nodes trust them.
     pub async fn authorities_info(&self, now: Timestamp) -> Result<AuthoritiesInfo, Error> {
         self.barrier().await?;
         let (set, _) = self.authority_set()?;
         self.info(&set, now)
     }
 
-    /// Takes a step of replacing the authority. A new one lives for `lifetime`. The second step
-    /// waits for every member to trust both, the third for every certificate that shall go on
-    /// working to be of the new one.
+    /// Performs one step of a CA rotation. A new CA is valid for `lifetime`. Switching requires
+    /// that every member trusts both CAs; finishing requires that every certificate still in use
+    /// was issued by the new one.
     ///
     /// # Errors
-    /// [`ClusterError::Rotation`] for a step out of turn; [`ClusterError::NotReloaded`],
-    /// [`ClusterError::OldCertificates`] for one that is too early, unless it is forced.
+    /// [`ClusterError::Rotation`] for a step out of order; [`ClusterError::NotReloaded`] or
+    /// [`ClusterError::OldCertificates`] for a premature step, unless it is forced.
     pub async fn rotate(
         &self,
         request: RotateRequest,
@@ -191,13 +190,14 @@ impl Control {
     }
 }
 
-/// Every member must trust what is about to sign; those that are down may be left behind by force.
+/// Checks that every member trusts the new CA. `force` skips nodes that are down.
 fn check_reloaded(info: &AuthoritiesInfo, force: bool) -> Result<(), Error> {
     let nodes = names(info, |node| !node.current && (node.ready || !force));
     if nodes.is_empty() { Ok(()) } else { Err(ClusterError::NotReloaded { nodes }.into()) }
 }
 
-/// Every certificate in use must be of the authority that stays.
+/// Checks that every certificate in use was issued by the new CA. `force` skips users, and nodes
+/// that are down.
 fn check_renewed(info: &AuthoritiesInfo, force: bool) -> Result<(), Error> {
     let nodes = names(info, |node| !node.renewed && (node.ready || !force));
     let users = if force { Vec::new() } else { info.old_users.clone() };

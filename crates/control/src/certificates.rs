@@ -1,4 +1,4 @@
-//! Certificates: which were issued, which are refused before their end.
+//! Issuing, recording and revoking certificates.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -21,10 +21,10 @@ use crate::{
     tokens::{self, SHOWN, TokenRecord},
 };
 
-/// Operations of one transaction that forgets what has ended.
+/// Maximum operations per transaction when deleting expired records.
 const OPS: usize = 500;
 
-/// What is stored of an issued certificate.
+/// Stored record of an issued certificate.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct CertificateRecord {
@@ -33,17 +33,17 @@ pub(crate) struct CertificateRecord {
     pub(crate) role: Role,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) node: Option<u64>,
-    /// The node that made it for the administrators of its machine, and renews it.
+    /// For a local admin certificate: the node that issued it and renews it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) local: Option<u64>,
-    /// SHA-256 of the certificate of the authority that signed it, hex.
+    /// Hex SHA-256 of the issuing CA's certificate.
     #[serde(default)]
     pub(crate) authority: String,
     pub(crate) issued: Timestamp,
     pub(crate) not_after: Timestamp,
 }
 
-/// What is stored of a revoked certificate.
+/// Stored record of a revocation.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Revocation {
@@ -51,10 +51,10 @@ pub(crate) struct Revocation {
     pub(crate) by: String,
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub(crate) reason: String,
-    /// End of the certificate; unknown for one that nobody recorded.
+    /// Expiry of the certificate; unknown if it was never recorded.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) not_after: Option<Timestamp>,
-    /// Whose it is, if it is of a node.
+    /// Node id, if it is a node certificate.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) node: Option<u64>,
 }
@@ -77,7 +77,7 @@ impl CertificateRecord {
         Op::put(keyspace::certificate(&self.serial), encode(self))
     }
 
-    /// The write that revokes it.
+    /// Returns the operation that revokes this certificate.
     pub(crate) fn revoke(&self, by: &str, reason: &str, now: Timestamp) -> Op {
         let revocation = Revocation {
             at: now,
@@ -115,8 +115,7 @@ impl CertificateRecord {
 }
 
 impl Control {
-    /// Records a certificate that was just issued by the authority that signs, but not by this
-    /// module.
+    /// Records a certificate that the active CA has just issued outside this module.
     pub async fn record_certificate(
         &self,
         identity: &Identity,
@@ -132,8 +131,8 @@ impl Control {
         Ok(())
     }
 
-    /// Records the certificate this node has made for the administrators of its machine, unless it
-    /// is recorded already or of another cluster.
+    /// Records this node's local admin certificate, unless it is already recorded or belongs to
+    /// another cluster.
     pub async fn record_local(
         &self,
         credentials: &Credentials,
@@ -157,10 +156,11 @@ impl Control {
         Ok(())
     }
 
-    /// Makes a key and a certificate for a user and records the certificate.
+    /// Issues a key and certificate for a user and records the certificate.
     ///
     /// # Errors
-    /// [`ClusterError::Pki`] for a name or role that users cannot have; [`ClusterError::NoAuthorities`].
+    /// [`ClusterError::Pki`] for a name or role that is invalid for users;
+    /// [`ClusterError::NoAuthorities`].
     pub async fn issue_user(
         &self,
         name: &str,
@@ -188,11 +188,11 @@ impl Control {
         Err(Error::Contended { key: "the authorities".to_owned() })
     }
 
-    /// Like [`Control::issue_user`], as the control API answers it; `lifetime` counts unless the
-    /// request has one.
+    /// Like [`Control::issue_user`], with the control API's request and response types. `lifetime`
+    /// is the default if the request sets none.
     ///
     /// # Errors
-    /// Those of [`Control::issue_user`]; [`Error::Parameter`] for a lifetime below a minute.
+    /// Those of [`Control::issue_user`]; [`Error::Parameter`] for a lifetime below one minute.
     pub async fn create_user(
         &self,
         request: &UserCreate,
@@ -217,13 +217,13 @@ impl Control {
         Ok(UserCreated { certificate: record.info(None, now), bundle })
     }
 
-    /// Signs the key of a member anew. `caller` is that member, by the certificate it has, expired
-    /// or not: it has shown that it holds the key, which is the one that is signed. One that had ended
-    /// when a certificate of the node was revoked is as good as revoked.
+    /// Renews a member's certificate for the same key. `caller` may present an expired certificate,
+    /// since it still proves possession of the key. A certificate that had already expired when
+    /// another certificate of the node was revoked counts as revoked.
     ///
     /// # Errors
-    /// [`ClusterError::NotAMember`] for whoever is none (any more), and for another key;
-    /// [`ClusterError::Pki`], [`ClusterError::NoAuthorities`].
+    /// [`ClusterError::NotAMember`] if the caller is not a member, is revoked or uses a different
+    /// key; [`ClusterError::Pki`], [`ClusterError::NoAuthorities`].
     pub async fn renew(
         &self,
         request: &CertificateRequest,
@@ -272,8 +272,9 @@ impl Control {
         Err(Error::Contended { key: format!("node {id}") })
     }
 
-    /// Whether the certificate of a node is revoked, or ended before another one of it was: nobody
-    /// puts what has ended on the list, and its key may be as stolen as that of the other.
+    /// Returns whether a node's certificate is revoked, or expired before another of its
+    /// certificates was revoked. Expired certificates are not added to the revocation list, but
+    /// their key may be just as compromised.
     fn is_shut_out(&self, id: u64, caller: &Identity) -> Result<bool, Error> {
         if self.inner.store.get(&keyspace::revoked(&caller.serial))?.is_some() {
             return Ok(true);
@@ -287,7 +288,7 @@ impl Control {
         Ok(false)
     }
 
-    /// Every recorded certificate, by name and end.
+    /// Lists all recorded certificates, sorted by name and expiry.
     pub async fn certificates(&self, now: Timestamp) -> Result<CertificateList, Error> {
         self.barrier().await?;
         let mut items = Vec::new();
@@ -307,11 +308,11 @@ impl Control {
         Ok(CertificateList { items })
     }
 
-    /// Revokes a certificate by its serial number, or every certificate that has not ended of a
-    /// node or user, by its name. A serial number that is not recorded is revoked as well.
+    /// Revokes a certificate by serial number, or all unexpired certificates of a node or user by
+    /// name. Unrecorded serial numbers can be revoked too.
     ///
     /// # Errors
-    /// [`ClusterError::NoCertificate`] for what is neither a serial number nor a name of anybody.
+    /// [`ClusterError::NoCertificate`] if the argument is neither a serial number nor a known name.
     pub async fn revoke(
         &self,
         serial_or_name: &str,
@@ -327,7 +328,8 @@ impl Control {
             if records.iter().any(|record| record.serial == wanted) {
                 records.retain(|record| record.serial == wanted);
             } else {
-                // Those of machines have one name; who means one of them names its serial number.
+                // Local admin certificates all share one name, so they can only be revoked by
+                // serial.
                 records.retain(|record| {
                     record.name == serial_or_name
                         && record.not_after >= now
@@ -339,7 +341,7 @@ impl Control {
                     let wanted = serial_or_name.to_owned();
                     return Err(ClusterError::NoCertificate { wanted }.into());
                 }
-                // Issued before certificates were recorded, or recorded and forgotten since.
+                // The certificate predates recording, or its record was garbage collected.
                 records.push(CertificateRecord {
                     serial: wanted,
                     name: String::new(),
@@ -384,15 +386,16 @@ impl Control {
         Err(Error::Contended { key: "the list of certificates".to_owned() })
     }
 
-    /// Serial numbers of revoked certificates, from the local copy; for the TLS side. To be read
-    /// again whenever a key under [`keyspace::REVOKED`] changes.
+    /// Returns the revoked serial numbers from the local copy, for TLS verification. Call again
+    /// whenever a key under [`keyspace::REVOKED`] changes.
     pub fn revoked_serials(&self) -> Result<BTreeSet<String>, Error> {
         let found = self.scan(RangeQuery::prefix(keyspace::REVOKED).keys_only())?;
         let serial = |key: &str| key.strip_prefix(keyspace::REVOKED).map(str::to_owned);
         Ok(found.kvs.iter().filter_map(|kv| serial(&kv.key)).collect())
     }
 
-    /// Whether a certificate for the administrators of a machine was revoked because the node that made it was removed.
+    /// Returns whether a local admin certificate was revoked because the node that issued it was
+    /// removed.
     pub fn ended_with_its_node(&self, serial: &str) -> Result<bool, Error> {
         let is_revoked = self.inner.store.get(&keyspace::revoked(serial))?.is_some();
         let record = self.record::<CertificateRecord>(&keyspace::certificate(serial))?;
@@ -400,16 +403,18 @@ impl Control {
         Ok(is_revoked && made_by.is_some_and(|node| node != self.node_id()))
     }
 
-    /// Members with a revoked certificate, from the local copy: their keys may be in other hands.
+    /// Returns the nodes with a revoked certificate, whose keys may be compromised. Reads the local
+    /// copy.
     pub fn revoked_nodes(&self) -> Result<BTreeSet<u64>, Error> {
         let found = self.scan(RangeQuery::prefix(keyspace::REVOKED))?;
         let revocations = found.kvs.iter().map(parse::<Revocation>);
         revocations.filter_map(|it| it.map(|it| it.node).transpose()).collect()
     }
 
-    /// Forgets certificates, revocations, join tokens and links to dashboards that ended more than a day
-    /// before `now`; not the revocations of members, who could ask for a new certificate with one that has ended.
-    /// For the leader, now and then; answers how many records went.
+    /// Deletes certificates, revocations, join tokens and dashboard links that expired more than a
+    /// day before `now`, and returns the number deleted. The leader calls this periodically.
+    /// Revocations of current members are kept, because an expired certificate can still be used
+    /// for renewal.
     pub async fn forget_ended(&self, now: Timestamp) -> Result<usize, Error> {
         let before = now.checked_sub(SHOWN).unwrap_or(Timestamp::MIN);
         let members = self.records_by_id::<Member>(keyspace::MEMBERS)?;
@@ -445,7 +450,7 @@ impl Control {
     }
 }
 
-/// Whether the text, in lower case, is a serial number as authorities here make them.
+/// Returns whether a lower-case string has the format of a serial number issued by our CAs.
 fn is_serial(text: &str) -> bool {
     text.len() == 32 && text.bytes().all(|byte| byte.is_ascii_hexdigit())
 }

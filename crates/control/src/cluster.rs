@@ -1,5 +1,5 @@
-//! The cluster as a whole: who is in it, who leads; and what the modules about members, tokens,
-//! certificates and settings share.
+//! Cluster status, and helpers shared by the modules for members, tokens, certificates and
+//! settings.
 
 use std::collections::BTreeMap;
 
@@ -10,10 +10,10 @@ use smr_wire::{ClusterStatus, MemberInfo, RaftRole};
 
 use crate::{Actor, Control, Error, control::now, keyspace};
 
-/// How often a change is tried again when others change the same records meanwhile.
+/// Maximum attempts for a change that conflicts with concurrent writes.
 pub(crate) const ATTEMPTS: usize = 64;
 
-/// What the store knows of the members.
+/// The store's view of Raft membership.
 #[derive(Debug, Default, PartialEq)]
 pub(crate) struct Consensus {
     pub(crate) leader: Option<u64>,
@@ -40,8 +40,8 @@ impl Consensus {
 }
 
 impl Control {
-    /// Who is in the cluster and who leads. Answers without a quorum too, from the local copy, if
-    /// this handle is [stale](Control::reading).
+    /// Returns the members and the leader. A [stale](Control::reading) handle answers from the
+    /// local copy and needs no quorum.
     pub async fn cluster_status(&self) -> Result<ClusterStatus, Error> {
         self.barrier().await?;
         let consensus = self.consensus();
@@ -67,7 +67,7 @@ impl Control {
         })
     }
 
-    /// Id of the cluster, from the local copy; `None` before there is one.
+    /// Returns the cluster id from the local copy, or `None` if there is none yet.
     pub fn cluster_id(&self) -> Result<Option<String>, Error> {
         let found = self.inner.store.get(keyspace::CLUSTER_ID)?;
         Ok(found.map(|kv| String::from_utf8_lossy(&kv.value).into_owned()))
@@ -85,14 +85,14 @@ impl Control {
         }
     }
 
-    /// Runs a change together with its event; `None` when something it looked at had changed.
+    /// Commits a transaction together with its event. Returns `None` if a compare failed.
     pub(crate) async fn change(&self, txn: Txn, event: Event) -> Result<Option<Revision>, Error> {
         let txn = txn.then(self.event_op(&[event]).await?);
         let outcome = self.inner.store.txn(txn).await?;
         Ok(outcome.succeeded.then_some(outcome.revision))
     }
 
-    /// An event about a part of the cluster: a `node`, a `token`, a `certificate`, ...
+    /// Creates an event about a cluster resource, such as a `node`, `token` or `certificate`.
     pub(crate) fn cluster_event(
         &self,
         kind: &str,
@@ -104,7 +104,7 @@ impl Control {
         self.event(kind, cluster_object(what, name), verb, actor)
     }
 
-    /// The record under a key of the local copy, with the revision of its last change.
+    /// Reads a record and its modification revision from the local copy.
     pub(crate) fn record<T: DeserializeOwned>(
         &self,
         key: &str,
@@ -113,7 +113,7 @@ impl Control {
         found.map(|kv| Ok((parse(&kv)?, kv.mod_revision))).transpose()
     }
 
-    /// The records under a prefix of the local copy whose keys end in the id of a node.
+    /// Reads the records under a prefix whose keys end in a node id, from the local copy.
     pub(crate) fn records_by_id<T: DeserializeOwned>(
         &self,
         prefix: &str,
@@ -129,18 +129,19 @@ impl Control {
     }
 }
 
-/// What events about parts of the cluster are about. It is no object that can be applied.
+/// Returns the pseudo object key for events about a cluster resource. It cannot be applied.
 pub(crate) fn cluster_object(what: &str, name: &str) -> ObjectKey {
     ObjectKey::new(Kind::Custom, what, name)
 }
 
-/// Holds as long as no key under the prefix was written after `seen`. Deletes go unnoticed.
+/// Returns a compare that holds if no key under the prefix was written after `seen`. It does not
+/// detect deletes.
 pub(crate) fn untouched(prefix: &str, seen: Revision) -> Compare {
     let target = Target::ModRevision(seen + 1);
     Compare { range: KeyRange::prefix(prefix), op: CmpOp::Less, target }
 }
 
-/// Holds as long as the key is as it was seen; 0 stands for absent.
+/// Returns a compare that holds if the key's modification revision is still `seen`; 0 means absent.
 pub(crate) fn unchanged(key: impl Into<String>, seen: Revision) -> Compare {
     Compare::mod_revision(key, CmpOp::Equal, seen)
 }
@@ -154,7 +155,7 @@ pub(crate) fn encode(record: &impl serde::Serialize) -> Vec<u8> {
     serde_json::to_vec(record).expect("records are plain data with string keys")
 }
 
-/// An id that nobody else has: 32 hexadecimal digits.
+/// Generates a unique id of 32 hexadecimal digits.
 pub(crate) fn fresh_id(control: &Control, label: &str) -> String {
     let seed = format!("{} {} {label}", control.node_id(), now().as_nanosecond());
     let mut id = control.inner.data_key.fingerprint(label, seed.as_bytes());

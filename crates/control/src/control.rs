@@ -1,4 +1,4 @@
-//! The handle everything else is a method of.
+//! The [`Control`] handle, on which all operations of this crate are implemented.
 
 use std::{
     collections::BTreeMap,
@@ -13,28 +13,29 @@ use smr_store::Store;
 
 use crate::{Disclosure, Error, OpenObject, Registries, events::Ring, keyspace};
 
-/// Everything an agent works by, as of one revision.
+/// A snapshot of all objects at one revision, for agents.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Loaded {
     /// Revision of the keyspace this was read at.
     pub revision: Revision,
     /// The objects, in key order.
     pub objects: Vec<Arc<OpenObject>>,
-    /// Objects that exist but cannot be read (damaged, of a newer version, or sealed with another
-    /// key): nobody knows what they ask for, so what was made for them has to stay.
+    /// Objects that exist but cannot be read: damaged, from a newer version, or encrypted with
+    /// another key. Their desired state is unknown, so their containers and other resources must be
+    /// left alone.
     pub unreadable: Vec<ObjectKey>,
 }
 
-/// Who this node is.
+/// Identity of this node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Options {
-    /// Id of the node; its events have a ring of their own.
+    /// Id of the node, which selects its event ring.
     pub node_id: u64,
-    /// Name of the node, as events carry it.
+    /// Name of the node, as recorded in events.
     pub node_name: String,
 }
 
-/// Who asks.
+/// The authenticated caller of an operation.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Actor {
     /// Name, as in the certificate.
@@ -44,19 +45,19 @@ pub struct Actor {
 }
 
 impl Actor {
-    /// The node itself, for what it does of its own accord (manifests, GitOps).
+    /// Returns the actor for operations that the node starts itself (manifests, GitOps).
     pub fn node(name: impl Into<String>) -> Self {
         Self { name: name.into(), role: Role::Node }
     }
 }
 
-/// The object API. Clones share everything.
+/// The object API. Clones share the same state.
 #[derive(Clone)]
 pub struct Control {
     pub(crate) inner: Arc<Inner>,
-    /// Whether reads are answered from the local copy at once.
+    /// Whether reads use the local copy without waiting for a read barrier.
     stale: bool,
-    /// How much of definitions answers show.
+    /// How much of a definition responses reveal.
     disclosure: Disclosure,
 }
 
@@ -66,13 +67,13 @@ pub(crate) struct Inner {
     pub(crate) options: Options,
     pub(crate) ring: Ring,
     pub(crate) registries: OnceLock<Arc<dyn Registries>>,
-    /// Objects as they were read last, by their keys: most are the same the next time.
+    /// Cache of decoded objects by key. Most are unchanged between reads.
     read: Mutex<BTreeMap<String, Arc<OpenObject>>>,
 }
 
 impl Control {
-    /// The object API over `store`; confidential values are sealed with `data_key`. Its answers are for viewers, see
-    /// [`Control::answering`].
+    /// Creates the object API over `store`, encrypting confidential values with `data_key`.
+    /// Responses are masked for the viewer role; see [`Control::answering`].
     pub fn new(store: Store, data_key: impl Into<Arc<DataKey>>, options: Options) -> Self {
         let data_key = data_key.into();
         let ring = Ring::new(options.node_id);
@@ -81,55 +82,55 @@ impl Control {
         Self { inner: Arc::new(inner), stale: false, disclosure: Disclosure::Viewer }
     }
 
-    /// The same, whose reads, if `stale`, are answered from the local copy at once: it may be behind,
-    /// and it is there without quorum too. Writes are not affected.
+    /// Returns a handle that, if `stale`, reads the local copy immediately. Such reads may lag but
+    /// work without a quorum. Writes are not affected.
     #[must_use]
     pub fn reading(&self, stale: bool) -> Self {
         Self { stale, ..self.clone() }
     }
 
-    /// The same, whose answers show as much of definitions as a role may see. What nodes work by, such as
-    /// [`Control::objects`], is always whole.
+    /// Returns a handle whose responses are masked for `role`. Node-internal reads such as
+    /// [`Control::objects`] are never masked.
     #[must_use]
     pub fn answering(&self, role: Role) -> Self {
         Self { disclosure: Disclosure::of(role), ..self.clone() }
     }
 
-    /// How much of definitions answers show; everything if that is asked for.
+    /// Returns the disclosure level for responses; `reveal` discloses everything.
     pub(crate) fn disclosure(&self, reveal: bool) -> Disclosure {
         if reveal { Disclosure::Everything } else { self.disclosure }
     }
 
-    /// Whether reads of this handle are answered from the local copy at once.
+    /// Returns whether this handle serves stale reads.
     pub fn is_stale(&self) -> bool {
         self.stale
     }
 
-    /// The store under it, for watches on keys of [`crate::keyspace`].
+    /// Returns the underlying store, for watching keys of [`crate::keyspace`].
     pub fn store(&self) -> &Store {
         &self.inner.store
     }
 
-    /// Id of this node.
+    /// Returns the id of this node.
     pub fn node_id(&self) -> u64 {
         self.inner.options.node_id
     }
 
-    /// Name of this node.
+    /// Returns the name of this node.
     pub fn node_name(&self) -> &str {
         &self.inner.options.node_name
     }
 
-    /// The revision of the local copy of the keyspace.
+    /// Returns the revision of the local copy of the keyspace.
     pub fn revision(&self) -> Revision {
         self.inner.store.revision()
     }
 
-    /// Every object with its confidential values open, in key order, and the revision of that.
+    /// Returns all objects, decrypted and in key order, with the revision of the read.
     ///
-    /// For agents: reads the local copy, which may lag behind the cluster, never behind what this
-    /// node was told by it. An object that cannot be read is only named and logged, so that one
-    /// damaged record does not stop all the others.
+    /// For agents. Reads the local copy, which may lag behind the cluster but never behind what
+    /// this node has already observed. An unreadable object is logged and listed by key, so that
+    /// one damaged record does not block the others.
     pub async fn objects(&self) -> Result<Loaded, Error> {
         let found = self.scan(RangeQuery::prefix(keyspace::OBJECTS))?;
         let mut loaded =
@@ -156,19 +157,19 @@ impl Control {
         Ok(loaded)
     }
 
-    /// One object with its confidential values open, from the local copy.
+    /// Returns one decrypted object from the local copy.
     pub async fn object(&self, key: &ObjectKey) -> Result<Option<OpenObject>, Error> {
         let found = self.inner.store.get(&keyspace::object(key))?;
         found.map(|kv| self.decode(&kv)).transpose()
     }
 
-    /// Reads an object from the key a watch reported, confidential values open.
+    /// Decodes and decrypts an object from a watched key.
     pub fn decode(&self, kv: &KeyValue) -> Result<OpenObject, Error> {
         OpenObject::decode(kv, &self.inner.data_key)
     }
 
-    /// A keyed digest of what a container is made from: 32 hex digits that are the same for equal
-    /// specifications on this node and say nothing about the values in it.
+    /// Returns a keyed digest of a container specification as 32 hex digits. Equal specifications
+    /// have equal digests on this node, and the digest reveals nothing about their values.
     pub fn fingerprint(&self, spec: &EngineSpec) -> String {
         let text = canonical_json(spec);
         let mut digest = self.inner.data_key.fingerprint("container-spec", text.as_bytes());
@@ -181,8 +182,8 @@ impl Control {
         Ok(self.inner.store.range(&query)?)
     }
 
-    /// Before a read: waits until the local copy has everything that was committed before the
-    /// call, unless stale answers are wanted.
+    /// Read barrier for queries: waits until the local copy has everything committed before the
+    /// call. Does nothing on a stale handle.
     pub(crate) async fn barrier(&self) -> Result<(), Error> {
         if !self.stale {
             self.inner.store.barrier().await.map_err(Error::fresh_read)?;
@@ -190,12 +191,12 @@ impl Control {
         Ok(())
     }
 
-    /// Before a decision: waits until the local copy has everything that was committed before the
-    /// call.
+    /// Read barrier before a write: always waits until the local copy has everything committed
+    /// before the call.
     pub(crate) async fn linearizable(&self) -> Result<(), Error> {
         match self.inner.store.barrier().await {
             Ok(_) => Ok(()),
-            // Nothing was handed over yet.
+            // Nothing was proposed yet, so the outcome is not in doubt.
             Err(source @ smr_store::Error::Unknown { .. }) => Err(Error::NoQuorum { source }),
             Err(error) => Err(error.into()),
         }

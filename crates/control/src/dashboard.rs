@@ -1,7 +1,8 @@
-//! Links that sign browsers in at the pages of a node.
+//! Single-use links that sign a browser in to a node's dashboard.
 //!
-//! What is stored of a link lets nobody in: its code is in the answer and nowhere else. It is stored in the
-//! keyspace, so that one link is good once in the whole cluster, whichever node a name leads a browser to.
+//! A link's code appears only in the response, so the stored record cannot be used to sign in. The
+//! record is in the keyspace so that a link works only once in the whole cluster, whichever node
+//! the browser reaches.
 
 use std::{
     net::{IpAddr, Ipv4Addr, SocketAddr},
@@ -21,29 +22,30 @@ use crate::{
     keyspace,
 };
 
-/// How long a link is good.
+/// Lifetime of a link.
 const LINK: SignedDuration = SignedDuration::from_mins(5);
-/// Shortest and longest time a browser stays signed in, seconds.
+/// Allowed range of the session lifetime, in seconds.
 const TTL: std::ops::RangeInclusive<u64> = 60..=30 * 24 * 3600;
 
-/// What is stored of a link.
+/// Stored record of a link.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct LinkRecord {
-    /// What the browser gets.
+    /// The session that the browser receives.
     pass: Pass,
     expires: Timestamp,
-    /// Digest of the page that has used it. It may ask again, for the answer may have been lost.
+    /// Digest of the id of the page that redeemed the link. That page may retry, in case the
+    /// response was lost.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     used_by: Option<String>,
 }
 
 impl Control {
-    /// Makes a link that signs a browser in as `caller`, with the role that was asked for.
+    /// Creates a link that signs a browser in as `caller` with the requested role.
     ///
     /// # Errors
-    /// [`Error::Parameter`]; [`ClusterError::RoleTooHigh`]; [`ClusterError::NoDashboard`] and
-    /// [`ClusterError::NoNode`] for where it leads.
+    /// [`Error::Parameter`]; [`ClusterError::RoleTooHigh`]; [`ClusterError::NoDashboard`] or
+    /// [`ClusterError::NoNode`] for an invalid target.
     pub async fn create_dashboard_link(
         &self,
         wanted: &DashboardLinkCreate,
@@ -89,8 +91,8 @@ impl Control {
         Ok(DashboardLink { url, code: Secret::new(code), expires, role, until: pass.until })
     }
 
-    /// Takes the code of a link, which is good for no other page from then on. `page` is a random text of
-    /// the one that asks.
+    /// Redeems a link, after which no other page can use it. `page` is a random id of the
+    /// requesting page.
     ///
     /// # Errors
     /// [`ClusterError::LinkRefused`].
@@ -127,7 +129,7 @@ impl Control {
         Err(Error::Contended { key: "a link to the dashboard".to_owned() })
     }
 
-    /// The key of what browsers get for links, and the revision since when it is that.
+    /// Returns the key for dashboard passes and the revision at which it last changed.
     pub fn pass_key(&self) -> Result<(PassKey, Revision), Error> {
         self.authority_set().map(|(set, since)| (set.pass_key(), since))
     }
@@ -137,7 +139,7 @@ impl Control {
         keyspace::dashboard_link(&id)
     }
 
-    /// The nodes, each with where its pages are.
+    /// Returns all nodes with their dashboard URLs.
     fn served(&self) -> Result<Vec<Served>, Error> {
         let grounds = self.records_by_id::<Ground>(keyspace::GROUNDS).unwrap_or_default();
         let nodes = self.scan(RangeQuery::prefix(keyspace::NODES))?;
@@ -151,12 +153,12 @@ impl Control {
     }
 }
 
-/// The write that forgets a link that ended before `before`.
+/// Returns the operation that deletes a link if it expired before `before`.
 pub(crate) fn forget(path: &str, record: &LinkRecord, before: Timestamp) -> Option<Op> {
     (record.expires < before).then(|| Op::delete(path))
 }
 
-/// What the browser may do: not more than whoever lets it in.
+/// Returns the requested role, which must not exceed the caller's.
 fn role(wanted: &DashboardLinkCreate, caller: &Identity) -> Result<Role, Error> {
     let known = [Role::Viewer, Role::Operator, Role::Admin];
     let Some(role) = known.into_iter().find(|role| role.as_str() == wanted.role) else {
@@ -170,7 +172,7 @@ fn role(wanted: &DashboardLinkCreate, caller: &Identity) -> Result<Role, Error> 
     Ok(role)
 }
 
-/// A node, and where browsers reach its pages: `https://host:port`, or empty.
+/// A node and its dashboard URL: `https://host:port`, or empty.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Served {
     id: u64,
@@ -178,7 +180,7 @@ struct Served {
     url: String,
 }
 
-/// Where browsers reach pages that are served on every address of a host; `own` is one that it has.
+/// Replaces a wildcard address in a dashboard URL with `own`, an address of that host.
 fn reachable(url: &str, own: Option<IpAddr>) -> String {
     let address = url.strip_prefix("https://").and_then(|it| it.parse::<SocketAddr>().ok());
     match address.filter(|address| address.ip().is_unspecified()) {
@@ -190,8 +192,8 @@ fn reachable(url: &str, own: Option<IpAddr>) -> String {
     }
 }
 
-/// Where a link leads: to the node of that name or number, or to what was typed, if that has a port. Addresses of
-/// pages begin with the name of a node, there with that of this one, `own`.
+/// Resolves a link's target: a node by name or id, or a literal address if it has a port. Dashboard
+/// paths start with a node name; a literal address uses `own`, the name of this node.
 fn place(at: &str, nodes: &[Served], own: &str) -> Result<String, Error> {
     let page = |node: &Served| format!("{}/{}", node.url, node.name);
     let others: Vec<String> =
@@ -210,7 +212,7 @@ fn place(at: &str, nodes: &[Served], own: &str) -> Result<String, Error> {
     let typed = at.strip_prefix("https://").unwrap_or(at).trim_end_matches('/');
     match host_and_port(typed) {
         Some((host, Some(port))) => Ok(format!("https://{host}:{port}/{own}")),
-        // A name of which a node says that its pages are there.
+        // Without a port, the host must match a node's dashboard URL.
         Some((host, None)) => {
             let begin = format!("https://{host}:");
             let found = nodes.iter().find(|node| node.url.starts_with(&begin));
@@ -226,7 +228,7 @@ fn place(at: &str, nodes: &[Served], own: &str) -> Result<String, Error> {
     }
 }
 
-/// Host, as it stands in an address, and port.
+/// Splits an address into its host, in URL form, and optional port.
 fn host_and_port(text: &str) -> Option<(&str, Option<u16>)> {
     let (host, port) = match text.rsplit_once(':') {
         Some((host, port)) if !port.ends_with(']') => (host, Some(port)),

@@ -1,9 +1,9 @@
-//! What differs between two definitions, in the envelope's shape.
+//! Diffs between two definitions, in the API's format.
 
 use smr_model::{ChangeOp, Definition};
 use smr_wire::FieldChange;
 
-/// The changes from `old` to `new`, in the order of the fields; confidential values are masked.
+/// Returns the changes from `old` to `new` in field order. Confidential values are masked.
 pub(crate) fn changes(old: &Definition, new: &Definition) -> Vec<FieldChange> {
     let change = |change: smr_model::Change| FieldChange {
         op: match change.op {
@@ -19,7 +19,7 @@ pub(crate) fn changes(old: &Definition, new: &Definition) -> Vec<FieldChange> {
     smr_model::diff(old, new).into_iter().map(change).collect()
 }
 
-/// A JSON pointer as people write paths: `/spec/ports/2/host` is `spec.ports[2].host`.
+/// Converts a JSON pointer to a field path: `/spec/ports/2/host` becomes `spec.ports[2].host`.
 fn dotted(pointer: &str) -> String {
     let mut path = String::with_capacity(pointer.len());
     for element in pointer.split('/').skip(1) {

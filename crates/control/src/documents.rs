@@ -1,4 +1,4 @@
-//! From a request's body to definitions, with every mistake in the envelope's shape.
+//! Parses a request body into definitions and reports errors in the API's format.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,27 +9,28 @@ use smr_wire::{ErrorDetail, Warning};
 
 use crate::{Error, templates};
 
-/// What a request says.
+/// The definitions and warnings of a request.
 #[derive(Debug)]
 pub(crate) struct Documents {
-    /// In the order of the request, no two of the same object.
+    /// Definitions in request order, at most one per object.
     pub(crate) definitions: Vec<Definition>,
     pub(crate) warnings: Vec<Warning>,
 }
 
 impl Documents {
-    /// Reads YAML or JSON documents.
+    /// Parses YAML or JSON documents.
     pub(crate) fn read(body: &str, source: &str) -> Result<Self, Error> {
         check_decrypted(body, source)?;
         Self::read_encrypted(body, source)
     }
 
-    /// As [`read`](Self::read), for who needs to know the objects only: their values may be encrypted.
+    /// Like [`read`](Self::read), but accepts SOPS-encrypted values. For callers that need only the
+    /// object keys.
     pub(crate) fn read_encrypted(body: &str, source: &str) -> Result<Self, Error> {
         Self::from_parsed(parse(body, &SourceName::new(source)), source)
     }
 
-    /// Reads one definition in JSON form.
+    /// Parses one definition from JSON.
     pub(crate) fn from_value(value: &serde_json::Value, source: &str) -> Result<Self, Error> {
         Self::from_parsed(parse_value(value, &SourceName::new(source)), source)
     }
@@ -65,7 +66,7 @@ impl Documents {
         Ok(Self { definitions, warnings })
     }
 
-    /// Checks definitions that do not come from a text.
+    /// Validates definitions that were not parsed from text.
     pub(crate) fn check(definitions: &[Definition]) -> Result<Vec<Warning>, Error> {
         let mut mistakes = Vec::new();
         let mut warnings = Vec::new();
@@ -115,7 +116,8 @@ impl Documents {
     }
 }
 
-/// Refuses values as SOPS encrypts them, wherever they are from: a container would have them for its password.
+/// Rejects values that are still SOPS-encrypted, whatever their source. A container would otherwise
+/// receive the ciphertext as its password.
 fn check_decrypted(body: &str, source: &str) -> Result<(), Error> {
     if !smr_sops::has_encrypted_value(body) {
         return Ok(());
@@ -139,10 +141,10 @@ fn check_decrypted(body: &str, source: &str) -> Result<(), Error> {
     Err(Error::Invalid { details: vec![detail] })
 }
 
-/// Nobody reads more mistakes than this, and a hostile body could have hundreds of thousands.
+/// Maximum number of errors reported. A hostile body could contain hundreds of thousands.
 const MISTAKES: usize = 200;
 
-/// The first mistakes; the last entry says how many more there are.
+/// Truncates the error list and appends an entry with the number omitted.
 fn shortened(mut details: Vec<ErrorDetail>) -> Vec<ErrorDetail> {
     if details.len() > MISTAKES {
         let more = details.len() - MISTAKES;
@@ -153,7 +155,7 @@ fn shortened(mut details: Vec<ErrorDetail>) -> Vec<ErrorDetail> {
     details
 }
 
-/// Documents about an object that an earlier one is about already.
+/// Returns an error for each document that repeats an earlier document's object.
 fn twice(documents: &[Document], source: &str) -> Vec<ErrorDetail> {
     let mut seen: BTreeMap<ObjectKey, (usize, usize)> = BTreeMap::new();
     let mut mistakes = Vec::new();

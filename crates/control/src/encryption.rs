@@ -1,4 +1,4 @@
-//! Variables of containers that an older version stored readable, encrypted once.
+//! One-time migration that encrypts container variables stored in plain text by older versions.
 
 use std::collections::BTreeMap;
 
@@ -7,14 +7,15 @@ use smr_state::{CmpOp, Compare, KeyRange, KeyValue, Op, RangeQuery, Txn};
 
 use crate::{Control, Error, keyspace, record::StoredRecord};
 
-/// Where definitions, or parts of them, are stored. Objects come first: a change copies the record that it replaces into
-/// the history, so what is read there afterwards has no readable record any more that could still be copied.
+/// Prefixes that hold definitions or parts of them. Objects must come first: an update copies the
+/// replaced record into the history, so migrating the history first could miss a plain-text record
+/// copied there later.
 const PREFIXES: [&str; 3] = [keyspace::OBJECTS, keyspace::HISTORY, keyspace::GITOPS];
-/// Records that are read at a time, and written in one transaction.
+/// Number of records per read and per transaction.
 const RECORDS: usize = 100;
 
 impl Control {
-    /// Whether every member encrypts variables in what it writes.
+    /// Returns whether every member encrypts variables when it writes.
     pub fn all_encrypt_variables(&self) -> Result<bool, Error> {
         #[derive(Deserialize)]
         #[serde(rename_all = "camelCase")]
@@ -34,10 +35,10 @@ impl Control {
         Ok(members.all(|id| able.get(&id) == Some(&true)))
     }
 
-    /// Encrypts, as the leader of `term`, the variables of containers in every record where they are readable. Returns
-    /// how many records that were.
+    /// Encrypts all plain-text container variables, as the leader of `term`. Returns the number of
+    /// records rewritten.
     ///
-    /// Objects keep their generation, so no rollout begins and no container is replaced.
+    /// Objects keep their generation, so no rollout starts and no container is replaced.
     pub async fn encrypt_variables(&self, term: u64) -> Result<usize, Error> {
         let mut count = 0;
         for prefix in PREFIXES {
@@ -58,7 +59,7 @@ impl Control {
     async fn encrypt_records(&self, term: u64, found: &[KeyValue]) -> Result<usize, Error> {
         let (mut txn, mut keys) = (Txn::new(), Vec::new());
         for kv in found {
-            // A record that cannot be read stays as it is. Its readers report the error.
+            // Skip unreadable records. Their readers report the error.
             let Some(value) = self.encrypted(kv).ok().flatten() else { continue };
             txn = txn
                 .when(Compare::mod_revision(kv.key.clone(), CmpOp::Equal, kv.mod_revision))
@@ -68,7 +69,7 @@ impl Control {
         if keys.is_empty() || self.inner.store.txn_local(term, txn).await?.succeeded {
             return Ok(keys.len());
         }
-        // One of them was changed meanwhile: each for itself, as it is now.
+        // A record changed concurrently. Fall back to rereading and writing each one separately.
         let mut count = 0;
         for key in keys {
             while let Some(kv) = self.inner.store.get(key)?
@@ -86,7 +87,7 @@ impl Control {
         Ok(count)
     }
 
-    /// The record with its variables encrypted; `None` if they are, or if there are none.
+    /// Returns the record with its variables encrypted, or `None` if there is nothing to encrypt.
     fn encrypted(&self, kv: &KeyValue) -> Result<Option<Vec<u8>>, Error> {
         if kv.key.starts_with(keyspace::GITOPS) {
             return self.encrypted_gitops_status(kv);

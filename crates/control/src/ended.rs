@@ -1,4 +1,4 @@
-//! Replicas that ran to their end: where their record is, nothing runs.
+//! Replicas that have finished: they keep a record on their node but no longer run.
 
 use smr_model::{Assignment, ReplicaKey, ReplicaState, ReplicaStatus};
 use smr_state::KeyValue;
@@ -6,8 +6,8 @@ use smr_state::KeyValue;
 use crate::{Control, Error, keyspace};
 
 impl Control {
-    /// Whether a replica has run to its end on this node and is still assigned to it. It is not run
-    /// again elsewhere, so its record stays when the node is drained or removed.
+    /// Returns whether a replica has finished on `node` and is still assigned to it. It is not
+    /// rerun elsewhere, so its record stays when the node is drained or removed.
     pub fn has_ended_on(&self, replica: &ReplicaKey, node: u64) -> Result<bool, Error> {
         let store = &self.inner.store;
         let Some(status) = store.get(&keyspace::status(replica, node))? else { return Ok(false) };

@@ -1,7 +1,8 @@
-//! Whether an object has virtual addresses: decided when it is created, and by every `endpoint` that is written.
+//! Decides whether an object has virtual addresses: at creation, and whenever `endpoint` is set
+//! explicitly.
 //!
-//! The decision is a record beside the object, so that its definition stays what was applied. The leader puts the
-//! addresses into it (`smr_endpoints::Services`).
+//! The decision is stored in a separate record so that the definition stays as applied. The leader
+//! fills in the addresses (`smr_endpoints::Services`).
 
 use std::collections::BTreeMap;
 
@@ -22,7 +23,7 @@ use crate::{
 };
 
 impl Control {
-    /// Adds to a step what it makes of the virtual addresses of its object.
+    /// Adds to `step` the operations that create or remove the object's virtual address record.
     pub(crate) fn decide_endpoint(
         &self,
         definition: &Definition,
@@ -40,7 +41,8 @@ impl Control {
             }
             Some(EndpointMode::Dns) => false,
             None if !is_new => present.is_some(),
-            // A record may be left of a previous object that an older version removed: it decides nothing.
+            // Ignore any existing record: an older version may have left it behind when it removed
+            // a previous object.
             None => {
                 is_compose_service
                     && spec.suits_virtual_address()
@@ -56,7 +58,8 @@ impl Control {
         Ok(())
     }
 
-    /// Adds to a step that its object has no virtual addresses any more. They are kept for it for a while.
+    /// Adds to `step` the operations that release the object's virtual addresses. They stay
+    /// reserved for it for a while.
     pub(crate) fn remove_service_addresses(
         &self,
         key: &ObjectKey,
@@ -81,10 +84,10 @@ impl Control {
         Ok(())
     }
 
-    /// The virtual addresses of all objects that have some, by group and name, from the local copy.
+    /// Returns all virtual addresses by group and name, from the local copy.
     pub fn service_addresses(&self) -> Result<BTreeMap<GroupName, ServiceAddresses>, Error> {
         let found = self.scan(RangeQuery::prefix(keyspace::SERVICE_ADDRESSES))?;
-        // One that a later version wrote differently says nothing.
+        // A record in a newer, unreadable format counts as empty.
         let read = |kv: &KeyValue| {
             let object = keyspace::parse_service_addresses(&kv.key)?;
             Some((object, serde_json::from_slice(&kv.value).unwrap_or_default()))
@@ -92,7 +95,7 @@ impl Control {
         Ok(found.kvs.iter().filter_map(read).collect())
     }
 
-    /// The virtual addresses of one object, as they are shown.
+    /// Returns the virtual addresses of one object, formatted for display.
     pub(crate) fn service_addresses_of(
         &self,
         key: &ObjectKey,
@@ -105,7 +108,8 @@ impl Control {
         Ok(found.map(|(record, _)| shown(record)).unwrap_or_default())
     }
 
-    /// Says why an object that was created or changed has no virtual address, where the user would expect one.
+    /// Returns a warning if a created or updated object lacks a virtual address that the user would
+    /// expect.
     pub(crate) fn endpoint_warning(
         &self,
         definition: &Definition,
@@ -143,7 +147,7 @@ impl Control {
     }
 }
 
-/// Addresses by name of the network, as texts.
+/// Formats the addresses as strings, by network name.
 pub(crate) fn shown(record: ServiceAddresses) -> BTreeMap<String, String> {
     record.addresses.into_iter().map(|(network, address)| (network, address.to_string())).collect()
 }

@@ -1,4 +1,4 @@
-//! Why a request could not be met, and how the control API says so.
+//! Request errors and their mapping to control API responses.
 
 mod cluster;
 
@@ -8,27 +8,27 @@ use smr_wire::{ApiError, Code, ErrorDetail, Parameter};
 
 pub use cluster::{ClusterError, LinkProblem, TokenProblem};
 
-/// A request that could not be met. Nothing was changed, unless said otherwise.
+/// A failed request. Nothing was changed, unless stated otherwise.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
-    /// Documents with mistakes.
+    /// The documents are invalid.
     #[error("{}", invalid_message(details))]
     Invalid {
-        /// Every mistake, and the warnings.
+        /// All errors and warnings.
         details: Vec<ErrorDetail>,
     },
     /// A body without a document.
     #[error("the request holds no document")]
     NoDocuments,
-    /// A query parameter that cannot be read.
+    /// An invalid query parameter.
     #[error("parameter `{name}` cannot be `{value}`")]
     Parameter {
         /// Name of the parameter.
         name: &'static str,
-        /// What was given.
+        /// The given value.
         value: String,
-        /// What is allowed.
+        /// Description of the valid values.
         allowed: String,
     },
     /// No such object.
@@ -44,7 +44,7 @@ pub enum Error {
         group: String,
         /// Generated name as given.
         name: String,
-        /// Replicas the group has.
+        /// Existing replicas of the group.
         known: Vec<String>,
     },
     /// The object is managed by another one.
@@ -58,15 +58,15 @@ pub enum Error {
         /// Its owner.
         owner: Box<Owner>,
     },
-    /// What two objects stand for would have the same name on the engine.
+    /// Two objects would have the same name in the engine.
     #[error("{}", taken_text(key, other))]
     NameTaken {
-        /// The object to be made.
+        /// The object being created.
         key: Box<ObjectKey>,
-        /// The object that has the names.
+        /// The object that already has the name.
         other: Box<ObjectKey>,
     },
-    /// A member would pass over fields that it does not know.
+    /// A member runs an older version that would ignore some fields.
     #[error("`{key}` has {}, which node `{node}` does not know yet", fields.iter().map(|field| format!("`{field}`")).collect::<Vec<_>>().join(", "))]
     OlderNode {
         /// The object.
@@ -92,20 +92,19 @@ pub enum Error {
         /// The node.
         node: String,
     },
-    /// Networks or volumes that containers use. Removing them would take a network, or data, from
-    /// containers that stay.
+    /// Networks or volumes cannot be deleted because remaining containers use them.
     #[error("{}", in_use_text(used))]
     InUse {
-        /// Each of them, and the objects that use it.
+        /// Each network or volume with the objects that use it.
         used: Vec<(ObjectKey, Vec<ObjectKey>)>,
     },
-    /// Others changed the object again and again.
+    /// Every attempt conflicted with a concurrent change.
     #[error("`{key}` is being changed by somebody else")]
     Contended {
         /// The object.
         key: String,
     },
-    /// The request is larger than the store takes.
+    /// The request exceeds the store's size limit.
     #[error("`{key}` is too large: {bytes} bytes, at most {limit} fit")]
     TooLarge {
         /// The object.
@@ -115,107 +114,107 @@ pub enum Error {
         /// The limit.
         limit: usize,
     },
-    /// The revision is not kept any more.
+    /// The revision has been compacted.
     #[error("revision `{requested}` is not kept any more, the oldest kept is `{oldest}`")]
     Compacted {
-        /// Revision asked for.
+        /// The requested revision.
         requested: u64,
-        /// Oldest revision that can be had.
+        /// The oldest available revision.
         oldest: u64,
     },
-    /// Something stored cannot be read.
+    /// A stored record cannot be parsed.
     #[error("stored record `{key}` cannot be read")]
     Damaged {
         /// Key in the keyspace.
         key: String,
-        /// The parser's finding.
+        /// The parse error.
         source: serde_json::Error,
     },
-    /// Something stored does not open with this node's data key.
+    /// A stored record cannot be decrypted with this node's data key.
     #[error("stored record `{key}` cannot be opened")]
     Sealed {
         /// Key in the keyspace.
         key: String,
-        /// Why.
+        /// The underlying error.
         source: SealError,
     },
-    /// The store does not take writes just now.
+    /// The store is temporarily not accepting writes.
     #[error("the store of this node cannot do it now")]
     Unavailable {
-        /// Why.
+        /// The underlying error.
         source: smr_store::Error,
     },
-    /// Too few nodes answer for a read that is not behind.
+    /// There is no quorum for a linearizable read.
     #[error("a fresh read is not possible: too few nodes of the cluster answer")]
     NoFreshRead {
-        /// Why.
+        /// The underlying error.
         source: smr_store::Error,
     },
-    /// Too few nodes answer to agree on a change. Nothing was changed.
+    /// There is no quorum for a write. Nothing was changed.
     #[error("the change was not made: too few nodes of the cluster answer")]
     NoQuorum {
-        /// Why.
+        /// The underlying error.
         source: smr_store::Error,
     },
-    /// No node leads. Nothing was changed.
+    /// There is no leader. Nothing was changed.
     #[error("the change was not made: no node leads the cluster just now")]
     NoLeader {
-        /// Why.
+        /// The underlying error.
         source: smr_store::Error,
     },
-    /// Nobody said in time whether the change was made.
+    /// The write timed out and may or may not have been committed.
     #[error("it is not known whether the change was made: no answer came in time")]
     OutcomeUnknown {
-        /// Why.
+        /// The underlying error.
         source: smr_store::Error,
     },
-    /// The object was never changed since the cluster keeps track of rollouts.
+    /// The object has not changed since the cluster began tracking rollouts.
     #[error("`{key}` has no rollout")]
     NoRollout {
         /// The object.
         key: ObjectKey,
     },
-    /// A rollout cannot do this now.
+    /// The action is invalid in the rollout's current state.
     #[error("the rollout of `{key}` is `{}`: it cannot {action} now", state.as_str())]
     RolloutState {
         /// The object.
         key: ObjectKey,
-        /// How far the rollout is.
+        /// Current state of the rollout.
         state: RolloutState,
-        /// What was asked for.
+        /// The requested action.
         action: &'static str,
     },
-    /// A definition that is not kept.
+    /// The generation is not in the history.
     #[error("{}", not_kept(key, *generation))]
     NoGeneration {
         /// The object.
         key: ObjectKey,
-        /// What was asked for; 0 for the one before the present one.
+        /// The requested generation; 0 for the previous one.
         generation: u64,
-        /// What is kept, oldest first.
+        /// Generations in the history, oldest first.
         kept: Vec<u64>,
     },
-    /// A definition the object has already.
+    /// The object already has the requested definition.
     #[error("`{key}` is as it was at generation `{generation}`, nothing was changed")]
     SameDefinition {
         /// The object.
         key: ObjectKey,
-        /// What was asked for.
+        /// The requested generation.
         generation: u64,
     },
-    /// About the cluster itself: members, tokens, certificates, settings.
+    /// An error about members, tokens, certificates or settings.
     #[error(transparent)]
     Cluster(ClusterError),
-    /// The store failed or refused what it should not have refused.
+    /// The store failed unexpectedly.
     #[error("the store of this node failed")]
     Store {
-        /// Why.
+        /// The underlying error.
         source: smr_store::Error,
     },
 }
 
 impl Error {
-    /// A single mistake that belongs to no place in a file.
+    /// Creates a validation error without a file position.
     pub(crate) fn invalid(
         key: &ObjectKey,
         path: impl Into<String>,
@@ -232,7 +231,7 @@ impl Error {
         Self::Invalid { details: vec![detail] }
     }
 
-    /// What a failed wait for a fresh copy means to a read.
+    /// Converts the error of a failed read barrier.
     pub(crate) fn fresh_read(source: smr_store::Error) -> Self {
         use smr_store::Error as E;
         match source {
@@ -245,7 +244,7 @@ impl Error {
         }
     }
 
-    /// The code of the control API.
+    /// Returns the control API error code.
     pub fn code(&self) -> Code {
         match self {
             Self::Invalid { .. } => Code::Invalid,
@@ -274,7 +273,7 @@ impl Error {
         }
     }
 
-    /// Whether the same request may succeed a little later.
+    /// Returns whether retrying the request may succeed.
     pub fn is_transient(&self) -> bool {
         if let Self::Cluster(error) = self {
             return error.is_transient();
@@ -289,7 +288,7 @@ impl Error {
         )
     }
 
-    /// What to do next.
+    /// Returns a suggested next step for the user.
     pub fn hint(&self) -> Option<String> {
         match self {
             Self::Invalid { .. } => None,

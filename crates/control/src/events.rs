@@ -1,4 +1,5 @@
-//! Events: a ring of slots per node, written in the transaction of what happened.
+//! Events. Each node writes to its own ring of slots, in the same transaction as the change that an
+//! event describes.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -9,7 +10,7 @@ use tokio::sync::OnceCell;
 
 use crate::{Actor, Control, Error, control::now, keyspace};
 
-/// The next free slot of this node's ring; found in the keyspace at the first use.
+/// Tracks the next slot of this node's ring. Initialized from the keyspace on first use.
 pub(crate) struct Ring {
     node: u64,
     next: OnceCell<AtomicU64>,
@@ -21,7 +22,7 @@ impl Ring {
     }
 }
 
-/// Which events are wanted, apart from their revision.
+/// Selects events by resource.
 #[derive(Debug, Clone)]
 pub(crate) struct Filter(Option<Resource>);
 
@@ -33,7 +34,7 @@ struct Resource {
 }
 
 impl Control {
-    /// Past events as far as they are kept, oldest first.
+    /// Returns the retained events, oldest first.
     pub async fn events(&self, query: &EventQuery) -> Result<EventList, Error> {
         let filter = Filter::parse(query)?;
         self.barrier().await?;
@@ -61,7 +62,7 @@ impl Control {
         Ok(EventList { revision: found.revision, items })
     }
 
-    /// The write of events to the next slot of the ring.
+    /// Returns the operation that writes `events` to the next slot of the ring.
     pub(crate) async fn event_op(&self, events: &[Event]) -> Result<Op, Error> {
         let ring = &self.inner.ring;
         let next = ring
@@ -80,7 +81,7 @@ impl Control {
         Ok(Op::put(keyspace::event(ring.node, slot), value))
     }
 
-    /// An event about an object that somebody changed.
+    /// Creates an event for a change that `actor` made to an object.
     pub(crate) fn event(&self, kind: &str, object: ObjectKey, verb: &str, actor: &Actor) -> Event {
         Event {
             revision: 0,
@@ -93,7 +94,7 @@ impl Control {
     }
 }
 
-/// The events of a slot, with their revision. A slot that cannot be read has none.
+/// Decodes the events in a slot and sets their revision. An unreadable slot yields none.
 pub(crate) fn decode(kv: &KeyValue) -> Vec<Event> {
     let mut events: Vec<Event> = serde_json::from_slice(&kv.value).unwrap_or_default();
     for event in &mut events {
@@ -137,7 +138,7 @@ impl Resource {
             })
     }
 
-    /// Whether `event` is the generated name of a replica of the object `group/name`.
+    /// Returns whether `event` is the generated name of a replica of the object `group/name`.
     fn is_replica(&self, group: &str, name: &str, event: &str) -> bool {
         self.kind == Kind::Containers
             && event

@@ -1,5 +1,5 @@
-//! Placement without doing it: what the scheduler sees, why replicas are where they are, and where
-//! documents would go.
+//! Read-only scheduling: the scheduler's input, explanations of current placements, and plans for
+//! new documents.
 
 use std::{
     borrow::Cow,
@@ -26,23 +26,23 @@ use crate::{
     origin::ApplyOptions, propose::Home, replicas::natural,
 };
 
-/// Replica, node, generation.
+/// Finished replicas as (replica, node, generation).
 type Ends = BTreeSet<(ReplicaKey, u64, u64)>;
 
-/// What placement is decided on, as of one revision.
+/// A snapshot of the placement inputs at one revision.
 #[derive(Debug, Clone)]
 pub struct ClusterView {
     /// Revision of the keyspace this was read at.
     pub revision: Revision,
-    /// What the scheduler takes.
+    /// The scheduler's input.
     pub cluster: Cluster,
     /// The `containers` objects behind the workloads.
     pub objects: BTreeMap<ObjectKey, Arc<OpenObject>>,
-    /// Where replicas are assigned to.
+    /// Current assignments.
     pub assignments: Assignments,
     /// Names of nodes.
     pub names: BTreeMap<u64, String>,
-    /// Where volumes are, whoever uses them.
+    /// Locations of all volumes.
     pub volumes: VolumeDirectory,
     /// Members that may have volumes.
     pub members: Vec<VolumeNode>,
@@ -56,7 +56,7 @@ impl ClusterView {
 }
 
 impl Control {
-    /// Everything placement depends on, from the local copy. Objects that cannot be read are left out.
+    /// Reads all placement inputs from the local copy. Unreadable objects are skipped.
     pub async fn cluster_view(&self, now: Timestamp) -> Result<ClusterView, Error> {
         let revision = self.revision();
         let nodes = self.scheduler_nodes()?;
@@ -147,7 +147,7 @@ impl Control {
         Ok(ClusterView { revision, cluster, objects, assignments, names, volumes, members })
     }
 
-    /// What is known of volumes, and the members that may have them.
+    /// Returns the volume directory and the members that may hold volumes.
     fn volume_directory(
         &self,
         objects: &[Arc<OpenObject>],
@@ -175,7 +175,7 @@ impl Control {
         Ok((directory, nodes.volume_nodes()))
     }
 
-    /// Why the replicas of an object are where they are. `name` is that of a `containers` object or the
+    /// Explains the placement of an object's replicas. `name` is a `containers` object or the
     /// generated name of one replica.
     pub async fn explain_placement(
         &self,
@@ -249,8 +249,8 @@ impl Control {
         Ok(explanation)
     }
 
-    /// Where the replicas of YAML or JSON documents would go if they were applied here. They are
-    /// checked as `apply` checks them; nothing is written.
+    /// Returns where replicas would be placed if the documents were applied at this node. Validates
+    /// like `apply` but writes nothing.
     pub async fn plan(
         &self,
         body: &str,
@@ -273,7 +273,7 @@ impl Control {
         for definition in definitions.iter().filter(|it| it.kind() == Kind::Volume) {
             view.volumes.set_object(definition.key(), Some(definition.clone()));
         }
-        // Nobody is asked for the sake of a plan: the last lists count.
+        // A plan does not start volume searches: use each node's last reported list.
         view.members.iter_mut().for_each(|member| member.is_up = false);
         for (definition, result) in definitions.iter().zip(&results) {
             self.replace(&mut view, definition, result);
@@ -300,7 +300,7 @@ impl Control {
                 }
                 _ => PlanAction::Keep,
             };
-            // Of other objects only what the documents would move.
+            // Include replicas of other objects only if the documents would move them.
             if result.is_none() && action != PlanAction::Move {
                 continue;
             }
@@ -322,7 +322,7 @@ impl Control {
         Ok(PlacementPlan { revision, stale: self.is_stale(), replicas, warnings })
     }
 
-    /// Puts a definition in the place of what the view has.
+    /// Replaces an object's workload in the view with `definition`.
     fn replace(&self, view: &mut ClusterView, definition: &Definition, result: &ApplyResult) {
         let key = &result.key;
         if result.action == ApplyAction::Unchanged {
@@ -333,7 +333,7 @@ impl Control {
         if let Some(index) = view.cluster.workloads.iter().position(is_it) {
             let before = view.cluster.workloads.swap_remove(index);
             replicas = before.replicas;
-            // A change moves nothing, as long as that node is there.
+            // An update keeps the home node as long as that node exists.
             if view.cluster.nodes.iter().any(|node| node.id == before.home) {
                 home = before.home;
             }
@@ -360,8 +360,8 @@ impl Control {
         view.cluster.workloads.extend(workload(definition, home, replicas));
     }
 
-    /// The definition of a replica that the rollout has not changed yet; `None` for one that has, or is about
-    /// to get, the present definition.
+    /// Returns the definition of a replica that the rollout has not reached yet, or `None` if the
+    /// replica has, or is about to get, the current one.
     async fn held(
         &self,
         object: &OpenObject,
@@ -376,7 +376,7 @@ impl Control {
         Ok(former.map(|it| it.definition))
     }
 
-    /// Which node has a container of a replica, and where it ran to its end, by which generation.
+    /// Returns the node that has each replica's container, and the set of finished replicas.
     async fn data_nodes(&self) -> Result<(BTreeMap<ReplicaKey, u64>, Ends), Error> {
         let (_, statuses) = self.statuses().await?;
         let ended = statuses.iter().filter(|status| {
@@ -388,7 +388,7 @@ impl Control {
         Ok((with_container.map(|status| (status.key, status.node_id)).collect(), ended))
     }
 
-    /// Every member as the scheduler sees it; before there are members, every node.
+    /// Returns all members as scheduler nodes. If there are no members yet, uses the node statuses.
     fn scheduler_nodes(&self) -> Result<Vec<Node>, Error> {
         let statuses: BTreeMap<u64, NodeStatus> = self.by_id(keyspace::NODES)?;
         let settings: BTreeMap<u64, NodeSettings> = self.by_id(keyspace::NODE_SETTINGS)?;
@@ -419,7 +419,7 @@ impl Control {
     }
 }
 
-/// The member a single node would be.
+/// Builds a member record for a standalone node.
 fn lone(status: &NodeStatus) -> Member {
     Member {
         id: status.id,
@@ -451,7 +451,7 @@ fn is_of(assignment: &Assignment, object: &OpenObject) -> bool {
     assignment.uid == object.uid && assignment.generation == object.generation
 }
 
-/// The assignments of the replicas of one object.
+/// Returns the assignments of one object's replicas.
 fn of_object<'a>(
     assignments: &'a Assignments,
     key: &ObjectKey,

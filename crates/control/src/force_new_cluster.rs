@@ -1,4 +1,4 @@
-//! After a disaster: one node goes on as the only member.
+//! Disaster recovery: one node continues as the only member.
 
 use std::collections::BTreeMap;
 
@@ -13,10 +13,9 @@ use crate::{
 };
 
 impl Control {
-    /// Makes this node the only member, whatever is stored: for a node that was restored from a
-    /// backup, or that survived when a quorum was lost. All others count as removed: they are
-    /// refused should they come back, and their ids are not used again. The cluster keeps its id,
-    /// its authorities and its objects.
+    /// Makes this node the only member, after a restore from backup or a permanent loss of quorum.
+    /// All other members are marked as removed: they are rejected if they return, and their ids are
+    /// never reused. The cluster keeps its id, CAs and objects.
     pub async fn refound(
         &self,
         facts: &MemberFacts,
@@ -28,7 +27,7 @@ impl Control {
             self.linearizable().await?;
             let seen = self.revision();
             let mut members: BTreeMap<u64, Member> = self.records_by_id(keyspace::MEMBERS)?;
-            // A node alone has a status before it is a member.
+            // A standalone node has a status before it has a member record.
             for (id, status) in self.records_by_id::<NodeStatus>(keyspace::NODES)? {
                 members.entry(id).or_insert_with(|| unknown(status, now));
             }
@@ -60,7 +59,7 @@ impl Control {
     }
 }
 
-/// A node of which nobody made a member.
+/// Builds a member record for a node that never had one.
 fn unknown(status: NodeStatus, now: Timestamp) -> Member {
     Member {
         id: status.id,

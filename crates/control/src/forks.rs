@@ -1,18 +1,19 @@
-//! After accidents: members that have become a cluster of their own: their data directory was replaced by a backup, or was made
-//! that of a survivor, while the others went on.
+//! Handling of forked members: those restored from a backup or recovered as sole survivor while the
+//! rest of the cluster kept running.
 //!
-//! Such a member takes all others for removed, and tells them so. The cluster writes down that it is none of its
-//! members any more, so that nobody believes it, also after all nodes were off at the same time.
+//! A forked member considers all others removed and tells them so. The cluster records the fork so
+//! that no node believes these claims, even after all nodes have been off at the same time.
 
 use smr_state::{Compare, Op, Txn};
 
 use crate::{Actor, Control, Error, MemberFacts, RegistrationRefused, keyspace};
 
 impl Control {
-    /// Asks a majority of the cluster whether this node is a member of it; why not, if it is none.
+    /// Confirms this node's membership with a linearizable read. Returns the reason if it is not a
+    /// member.
     ///
     /// # Errors
-    /// No majority answers.
+    /// Fails without a quorum.
     pub async fn confirm_membership(
         &self,
         facts: &MemberFacts,
@@ -29,12 +30,13 @@ impl Control {
         Ok(Some(RegistrationRefused::NotAMember { id, cluster }))
     }
 
-    /// Whether a member is known to have become a cluster of its own, by the local copy.
+    /// Returns whether the local copy marks a member as forked.
     pub fn is_forked(&self, id: u64) -> Result<bool, Error> {
         Ok(self.inner.store.get(&keyspace::forked(id))?.is_some())
     }
 
-    /// Says in an event what a machine had of the time when it was a node with another id, and was removed.
+    /// Emits an event that lists the leftovers cleaned up from this machine's earlier membership
+    /// under another id.
     pub async fn note_former_membership(&self, former: &str, names: &str) -> Result<(), Error> {
         let actor = Actor::node(self.node_name());
         let mut event =
@@ -45,7 +47,7 @@ impl Control {
         self.change(Txn::new(), event).await.map(drop)
     }
 
-    /// Writes down that a member has become a cluster of its own, once, with an event.
+    /// Marks a member as forked and emits an event, at most once.
     pub async fn record_fork(&self, id: u64) -> Result<(), Error> {
         let name = self.member(id)?.map_or_else(|| id.to_string(), |member| member.name);
         let actor = Actor::node(self.node_name());
@@ -58,7 +60,7 @@ impl Control {
         let txn = Txn::new()
             .when(Compare::absent(key.as_str()))
             .then(Op::put(key, format!("\"{}\"", event.time)));
-        // Another member may have been faster.
+        // The compare fails harmlessly if another member recorded it first.
         self.change(txn, event).await.map(drop)
     }
 }

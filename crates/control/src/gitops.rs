@@ -1,4 +1,4 @@
-//! Repositories: what is known of them, what is asked of them, and which objects belong to them.
+//! GitOps repositories: their status, pending requests and owned objects.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -16,23 +16,24 @@ use crate::{
     gitops_record, keyspace,
 };
 
-/// An action that was asked for, and the revision of that.
+/// A pending request with its revision.
 pub type Requested = (GitopsAction, GitopsRequest, Revision);
 
-/// The request that says that an application stays without its `gitops` object.
+/// Name of the request that keeps an application after its `gitops` object is deleted.
 const RELEASED: &str = "release";
 
-/// Ready replicas and all of them, by group and name of their objects.
+/// Ready and total replica counts, by group and name.
 type Running = BTreeMap<(String, String), (u32, u32)>;
 
 impl Control {
-    /// Every `gitops` object with what is known of its repository, or only one.
+    /// Lists all `gitops` objects with their status, or just the one named by `only`.
     pub async fn gitops(&self, only: Option<(&str, &str)>) -> Result<GitopsList, Error> {
         self.barrier().await?;
         let prefix =
             keyspace::objects_prefix(Some(smr_model::DEFAULT_PREFIX), Some(Kind::Gitops), None);
         let found = self.scan(RangeQuery::prefix(prefix))?;
-        // Dashboards ask this all the time, and most clusters have no repository.
+        // Skip the replica scan if possible: dashboards poll this, and most clusters have no
+        // repository.
         let running = if found.kvs.is_empty() { Running::new() } else { self.running()? };
         let mut items = Vec::new();
         for kv in &found.kvs {
@@ -48,14 +49,14 @@ impl Control {
         Ok(GitopsList { revision: found.revision, stale: self.is_stale(), items })
     }
 
-    /// One `gitops` object with what is known of its repository.
+    /// Returns one `gitops` object with its status.
     pub async fn gitops_of(&self, group: &str, name: &str) -> Result<GitopsView, Error> {
         let mut found = self.gitops(Some((group, name))).await?.items;
         let missing = || Error::NoObject { key: ObjectKey::new(Kind::Gitops, group, name) };
         found.pop().ok_or_else(missing)
     }
 
-    /// How many replicas each object has, by group and name, and how many of them are ready.
+    /// Counts the ready and total replicas of each object.
     fn running(&self) -> Result<Running, Error> {
         let mut running = Running::new();
         for view in self.merged(None, None)?.1 {
@@ -95,7 +96,7 @@ impl Control {
         })
     }
 
-    /// What is known of a repository, with the values of all changes, from the local copy.
+    /// Returns a repository's status with unmasked changes, from the local copy.
     pub fn gitops_status(&self, group: &str, name: &str) -> Result<Option<GitopsStatus>, Error> {
         self.stored_gitops(group, name, Disclosure::Everything)
     }
@@ -110,7 +111,7 @@ impl Control {
         kv.map(|kv| gitops_record::decode(&kv, &self.inner.data_key, disclosure)).transpose()
     }
 
-    /// Asks for something to be done about a repository. What is asked for twice is done once.
+    /// Requests an action on a repository. Duplicate requests are coalesced.
     pub async fn request_gitops(
         &self,
         group: &str,
@@ -132,7 +133,7 @@ impl Control {
         Ok(GitopsRequested { revision: outcome.revision })
     }
 
-    /// Removes a `gitops` object and leaves what came from its repository, which then belongs to nobody.
+    /// Deletes a `gitops` object but keeps the objects it created, which become unowned.
     pub async fn release_gitops(
         &self,
         group: &str,
@@ -148,7 +149,7 @@ impl Control {
         let stored = self.inner.store.get(&path)?;
         let seen = stored.ok_or_else(|| Error::NoObject { key: key.clone() })?.mod_revision;
         let mut step = self.plan_delete(&key, path, seen, actor)?;
-        // The leader may be syncing at this moment, and finds this when it is done.
+        // The leader may be syncing right now; it sees this marker when it finishes.
         let request = GitopsRequest { by: actor.name.clone(), time: now() };
         let value = serde_json::to_vec(&request).expect("a request is plain data");
         step.ops.push(Op::put(keyspace::gitops_request(group, name, RELEASED), value));
@@ -161,19 +162,19 @@ impl Control {
         }
     }
 
-    /// Whether the application of a removed `gitops` object stays, from the local copy.
+    /// Returns whether a deleted `gitops` object's application is to be kept, from the local copy.
     pub fn is_released(&self, group: &str, name: &str) -> Result<bool, Error> {
         Ok(self.inner.store.get(&keyspace::gitops_request(group, name, RELEASED))?.is_some())
     }
 
-    /// Forgets that an application stays: its `gitops` object is gone for good, or there is a new one.
+    /// Deletes the release marker, once the `gitops` object is gone for good or has been recreated.
     pub async fn forget_release(&self, term: u64, group: &str, name: &str) -> Result<(), Error> {
         let path = keyspace::gitops_request(group, name, RELEASED);
         self.inner.store.txn_local(term, Txn::new().then(Op::delete(path))).await?;
         Ok(())
     }
 
-    /// What was asked of a repository and is not done yet, from the local copy.
+    /// Returns a repository's pending requests from the local copy.
     pub fn gitops_requests(&self, group: &str, name: &str) -> Result<Vec<Requested>, Error> {
         let mut found = Vec::new();
         for action in GitopsAction::ALL {
@@ -186,8 +187,7 @@ impl Control {
         Ok(found)
     }
 
-    /// Writes what is known of a repository, as the leader of `term`, with what happened; `None` when the object
-    /// is gone.
+    /// Writes a repository's status and events as the leader of `term`. `None` deletes the status.
     pub async fn report_gitops(
         &self,
         term: u64,
@@ -210,7 +210,7 @@ impl Control {
         Ok(())
     }
 
-    /// Takes back what was asked for, once it is done, unless it was asked for again.
+    /// Deletes completed requests, unless they were made again in the meantime.
     pub async fn finish_gitops(
         &self,
         term: u64,
@@ -227,7 +227,7 @@ impl Control {
         Ok(())
     }
 
-    /// Every object that belongs to `owner`, from the local copy.
+    /// Returns all objects owned by `owner`, from the local copy.
     pub async fn owned_by(&self, owner: &Owner) -> Result<Vec<Arc<OpenObject>>, Error> {
         let mut objects = self.objects().await?.objects;
         objects.retain(|object| object.definition.meta.owner.as_ref() == Some(owner));
@@ -235,10 +235,10 @@ impl Control {
     }
 }
 
-/// Reads YAML or JSON documents as an apply would; a text without any has none.
+/// Parses YAML or JSON documents as an apply would, but accepts an empty input.
 ///
 /// # Errors
-/// [`Error::Invalid`] with every mistake.
+/// [`Error::Invalid`] with all errors.
 pub fn read_definitions(
     text: &str,
     source: &str,

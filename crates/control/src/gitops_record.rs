@@ -1,7 +1,8 @@
-//! What is known of a repository, as it is stored.
+//! Storage format of a repository's status.
 //!
-//! Its differences from the cluster have values of variables. In the readable part of the record they are masked, as
-//! viewers are shown them; the changes themselves are encrypted beside it.
+//! The diffs between repository and cluster contain variable values. The plain-text part of the
+//! record has them masked, as shown to viewers; the unmasked changes are stored encrypted in the
+//! same record.
 
 use std::collections::BTreeMap;
 
@@ -13,7 +14,7 @@ use smr_wire::{FieldChange, GitopsStatus};
 
 use crate::{Control, Disclosure, Error};
 
-/// Changes with their values, by the place of their object in [`GitopsStatus::objects`].
+/// Unmasked changes, by the index of their object in [`GitopsStatus::objects`].
 type Changes = BTreeMap<usize, Vec<FieldChange>>;
 
 #[derive(Serialize, Deserialize)]
@@ -24,7 +25,8 @@ struct StoredStatus {
     sealed: Option<String>,
 }
 
-/// Masks variables in the changes of `containers`; returns the changes that had any.
+/// Masks variables in the changes of `containers` and returns the originals of the affected
+/// changes.
 fn mask(status: &mut GitopsStatus) -> Changes {
     let mut masked = Changes::new();
     for (index, object) in status.objects.iter_mut().enumerate() {
@@ -44,7 +46,7 @@ fn mask(status: &mut GitopsStatus) -> Changes {
     masked
 }
 
-/// The value to store at `path`.
+/// Encodes a status for storage at `path`.
 pub(crate) fn encode(
     path: &str,
     status: &GitopsStatus,
@@ -61,7 +63,7 @@ pub(crate) fn encode(
     Ok(serde_json::to_vec(&record).expect("a status is plain data"))
 }
 
-/// Reads a stored value as far as it may be shown.
+/// Decodes a stored status, masked according to `disclosure`.
 pub(crate) fn decode(
     kv: &KeyValue,
     data_key: &DataKey,
@@ -70,7 +72,7 @@ pub(crate) fn decode(
     let damaged = |source| Error::Damaged { key: kv.key.clone(), source };
     let StoredStatus { mut status, sealed } = serde_json::from_slice(&kv.value).map_err(damaged)?;
     if disclosure == Disclosure::Viewer {
-        // Older versions stored them as they are.
+        // Older versions stored the values unmasked.
         mask(&mut status);
         return Ok(status);
     }
@@ -87,7 +89,8 @@ pub(crate) fn decode(
 }
 
 impl Control {
-    /// The record of a repository with its variables encrypted, if an older version left them readable.
+    /// Returns the record with its variables encrypted, if an older version stored them in plain
+    /// text.
     pub(crate) fn encrypted_gitops_status(&self, kv: &KeyValue) -> Result<Option<Vec<u8>>, Error> {
         let damaged = |source| Error::Damaged { key: kv.key.clone(), source };
         let StoredStatus { status, sealed } = serde_json::from_slice(&kv.value).map_err(damaged)?;

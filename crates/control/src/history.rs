@@ -1,4 +1,5 @@
-//! Former definitions of objects: written with the object, read by agents, rollouts and people.
+//! Previous definitions of objects. They are written together with the object and read by agents,
+//! rollouts and users.
 
 use smr_model::{Kind, ObjectKey};
 use smr_state::{KeyRange, KeyValue, Op, RangeQuery};
@@ -9,14 +10,15 @@ use crate::{
     record::StoredRecord,
 };
 
-/// Generations that are kept of an object, the present one included; more while replicas run older ones.
+/// Number of generations kept per object, including the current one. More are kept while replicas
+/// still run them.
 pub const GENERATIONS: u64 = 10;
-/// Changed fields that the summary of a change names.
+/// Maximum number of fields named in a change summary.
 const FIELDS: usize = 5;
 
 impl Control {
-    /// The object as it was at a generation, confidential values open, from the local copy. `None`
-    /// when that generation is not kept any more.
+    /// Returns the decrypted object at a generation from the local copy, or `None` if that
+    /// generation is no longer kept.
     pub async fn object_at(
         &self,
         key: &ObjectKey,
@@ -25,12 +27,12 @@ impl Control {
         if let Some(kv) = self.inner.store.get(&keyspace::history(key, generation))? {
             return self.decode_history(&kv).map(Some);
         }
-        // Records of single nodes of old have no history.
+        // Records written by old single-node versions have no history.
         Ok(self.object(key).await?.filter(|object| object.generation == generation))
     }
 
-    /// Every definition of an object that is kept, oldest first, the present one last; confidential
-    /// values open. From the local copy.
+    /// Returns all kept generations of an object from the local copy, decrypted and oldest first.
+    /// The last is the current one.
     pub async fn history(&self, key: &ObjectKey) -> Result<Vec<OpenObject>, Error> {
         self.generations(key)
     }
@@ -48,17 +50,17 @@ impl Control {
         Ok(kept)
     }
 
-    /// Reads a former definition from the key a watch of [`keyspace::HISTORY`] reported,
-    /// confidential values open.
+    /// Decodes and decrypts a history entry from a watch of [`keyspace::HISTORY`].
     pub fn decode_history(&self, kv: &KeyValue) -> Result<OpenObject, Error> {
         let Some((object, _)) = keyspace::parse_history(&kv.key) else { return self.decode(kv) };
-        // Sealed for the key of the object, as the same record there is.
+        // A history entry is a copy of the object's record, so it is encrypted for the object's
+        // key.
         let kv = KeyValue { key: keyspace::object(&object), ..kv.clone() };
         self.decode(&kv)
     }
 
-    /// What a change of an object writes beside it: `value`, the record of `generation`, and what
-    /// follows from it. `before` is the record that is replaced.
+    /// Returns the operations that add `value`, the record of `generation`, to the history and
+    /// prune old entries. `before` is the record being replaced.
     pub(crate) fn history_ops(
         &self,
         key: &ObjectKey,
@@ -78,8 +80,8 @@ impl Control {
             ops.push(Op::put(former, before.value.clone()));
         }
         if generation > GENERATIONS {
-            // What replicas still run, as long as a rollout that was paused leaves them there, is needed
-            // to run them again.
+            // Keep generations that replicas still run, for example during a paused rollout. They
+            // are needed to restart those replicas.
             let oldest = generation - GENERATIONS + 1;
             let oldest = self.oldest_assigned(key)?.map_or(oldest, |it| it.min(oldest));
             ops.push(Op::delete_range(KeyRange::Range {
@@ -90,17 +92,17 @@ impl Control {
         Ok(ops)
     }
 
-    /// The oldest generation that a replica of an object is assigned.
+    /// Returns the oldest generation assigned to any replica of an object.
     fn oldest_assigned(&self, key: &ObjectKey) -> Result<Option<u64>, Error> {
         let prefix = format!("{}{}/{}/", keyspace::ASSIGNMENTS, key.group, key.name);
         let found = self.scan(RangeQuery::prefix(prefix))?;
-        // What cannot be read holds nothing up; whoever reads assignments complains about it.
+        // Skip unreadable assignments. Their other readers report the error.
         let assigned = found.kvs.iter().filter_map(|kv| decode_assignment(kv).ok().flatten());
         Ok(assigned.map(|(_, assignment)| assignment.generation).min())
     }
 }
 
-/// What there is to say about kept definitions, newest first. `kept` is oldest first.
+/// Builds history entries, newest first. `kept` is oldest first.
 pub(crate) fn entries(kept: &[OpenObject]) -> Vec<HistoryEntry> {
     let message = |index: usize| match index.checked_sub(1) {
         Some(before) => summary(&kept[before], &kept[index]),

@@ -1,8 +1,9 @@
-//! What a tag means: the digest of an image belongs to a generation, so that all its replicas run the same.
+//! Resolves image tags to digests. Tags can move, so each generation pins its digests and all its
+//! replicas run the same image.
 //!
-//! The registry is asked when somebody applies a definition that says `pullPolicy: Always`, and when a
-//! restart asks for what is new. From then on the digest stays, however often the tag moves. What was pushed to the
-//! cluster is known without a registry, and counts with every apply and restart.
+//! The registry is queried when a user applies a definition with `pullPolicy: Always`, and when a
+//! restart asks for new images. The digest then stays fixed even if the tag moves. Images pushed to
+//! the cluster resolve without a registry, on every apply and restart.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -19,12 +20,12 @@ use crate::{Control, Error, control::now, pushed_images::pushed_of};
 /// Digests by image reference.
 pub(crate) type Digests = BTreeMap<String, String>;
 
-/// How long a registry may take to answer.
+/// Timeout for registry queries.
 const PATIENCE: Duration = Duration::from_secs(10);
 
-/// Whoever reaches registries.
+/// A client for image registries.
 pub trait Registries: Send + Sync {
-    /// The digest that an image has at its registry now, or why nobody can tell.
+    /// Returns the image's current digest at its registry, or an error message.
     fn digest(
         &self,
         image: String,
@@ -32,25 +33,25 @@ pub trait Registries: Send + Sync {
     ) -> BoxFuture<'static, Result<String, String>>;
 }
 
-/// When registries are asked.
+/// When registries are queried.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Ask {
-    /// A person applies: about everything that is always pulled.
+    /// A user's apply: for every image with `pullPolicy: Always`.
     Applied,
-    /// Definitions come from a place that brings them again and again: only when they are new.
+    /// A source that reapplies its definitions repeatedly: only for new or changed definitions.
     New,
-    /// Somebody wants what is new, whatever the definition says.
+    /// An explicit request for new images: for every pull policy except `Never`.
     Anyway,
 }
 
-/// Images of a definition.
+/// Returns the image references of a definition.
 pub(crate) fn images(definition: &Definition) -> Vec<String> {
     let Spec::Containers(spec, init) = &definition.spec else { return Vec::new() };
     let init = init.iter().map(|init| init.image_reference());
     std::iter::once(spec.image_reference()).chain(init).collect()
 }
 
-/// Differences between digests, as the fields of a definition are told.
+/// Returns digest changes in the form of field changes.
 pub(crate) fn changes(before: &Digests, after: &Digests) -> Vec<FieldChange> {
     let moved = after.iter().filter(|(image, digest)| before.get(*image) != Some(*digest));
     let change = |(image, digest): (&String, &String)| FieldChange {
@@ -63,13 +64,13 @@ pub(crate) fn changes(before: &Digests, after: &Digests) -> Vec<FieldChange> {
 }
 
 impl Control {
-    /// Has registries asked what tags mean. Without this, nobody asks.
+    /// Sets the registry client. Without one, registries are never queried.
     pub fn ask_registries(&self, registries: Arc<dyn Registries>) {
-        // Only the first one counts.
+        // Only the first call takes effect.
         let _ = self.inner.registries.set(registries);
     }
 
-    /// Asks registries about the images of definitions. What cannot be told is a warning.
+    /// Resolves the image digests of `definitions`. Failed lookups become warnings.
     pub(crate) async fn digests(
         &self,
         definitions: &[Definition],
@@ -106,7 +107,7 @@ impl Control {
         for definition in candidates {
             let mut definition = definition.clone();
             definition.meta.owner = owner.cloned();
-            // With what masks in it stand for: credentials among them.
+            // Replace masked values, including credentials, with the stored ones.
             let definition = self.look(&definition, owner)?.wanted;
             let key = definition.key();
             let before = stored.get(&key);
@@ -120,7 +121,7 @@ impl Control {
                 found.insert(key.clone(), known_here.clone());
             }
             let replica = ReplicaKey::new(&key.group, &key.name, 1);
-            // What waits for something that is missing is not pulled, either.
+            // A definition that cannot be rendered yet is not pulled either, so skip it.
             let (Ok(made), _) = render(&replica, &definition, &known, &node, now()) else {
                 continue;
             };

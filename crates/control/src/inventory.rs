@@ -1,4 +1,4 @@
-//! What nodes say of networks and volumes.
+//! The per-node status of networks and volumes.
 
 use smr_model::{Event, Inventory, Kind};
 use smr_state::{Op, Txn};
@@ -7,13 +7,13 @@ use smr_wire::{ApplyAction, ApplyResult, Warning};
 use crate::{Control, Error, cluster::encode, keyspace};
 
 impl Control {
-    /// What this node has said last, from the local copy.
+    /// Returns this node's last reported inventory from the local copy.
     pub fn inventory(&self) -> Result<Inventory, Error> {
         let found = self.record(&keyspace::inventory(self.node_id()))?;
         Ok(found.map(|(inventory, _)| inventory).unwrap_or_default())
     }
 
-    /// Stores what this node says, and what happened, in one transaction.
+    /// Stores this node's inventory and its events in one transaction.
     pub async fn put_inventory(
         &self,
         inventory: &Inventory,
@@ -32,7 +32,8 @@ impl Control {
     }
 }
 
-/// What an apply changed that engines do not change: what is there stays as it was made, or is made anew later.
+/// Returns warnings for updates that engines cannot make in place: a volume stays as it was
+/// created, and a network is recreated later.
 pub(crate) fn kept(results: &[ApplyResult]) -> Vec<Warning> {
     let changed = results.iter().filter(|result| {
         result.action == ApplyAction::Updated

@@ -1,27 +1,27 @@
-//! The object API over the keyspace: one place that validates, seals, proposes, lists and streams,
-//! whatever the front in front of it.
+//! The object API over the keyspace: the one place that validates, encrypts, proposes, lists and
+//! streams objects for all API frontends.
 //!
-//! Start reading at [`Control`]. What users change goes through one proposer (`propose.rs`): it
-//! compares with what is stored, checks the owner, seals confidential values and writes objects
-//! and their events in one transaction guarded by the revisions it looked at. Agents read
-//! [`OpenObject`]s and hand in [`Report`]s.
+//! Start reading at [`Control`]. All user changes go through one proposer (`propose.rs`). It
+//! compares them with the stored objects, checks ownership, encrypts confidential values, and
+//! writes objects and their events in one transaction guarded by the revisions it read. Agents read
+//! [`OpenObject`]s and submit [`Report`]s.
 //!
-//! What several nodes share is in here too: every generation of a `containers` object
-//! (`history.rs`), the leader's decisions ([`AssignmentBatch`], written under its term only), rollouts
-//! as people steer them, placement explained and planned ([`ClusterView`]). Whoever shows replicas uses
-//! [`ReplicaView`], one per replica, whatever nodes it is on its way between.
-//! [`Control::reading`] makes a handle whose reads are answered from the local copy at once.
+//! The crate also holds state shared between nodes: the generations of `containers` objects
+//! (`history.rs`), the leader's decisions ([`AssignmentBatch`], written only within its term), user
+//! control of rollouts, and placement explanations and plans ([`ClusterView`]). [`ReplicaView`]
+//! gives one view per replica, even while it moves between nodes. [`Control::reading`] returns a
+//! handle for stale reads from the local copy.
 //!
-//! The cluster is described here too: members, join tokens, certificates, authorities, settings. Each
-//! change to it is one transaction that compares what was decided on and writes an event; whoever
-//! passes the time in decides what has expired.
+//! Cluster administration is here too: members, join tokens, certificates, CAs and settings. Each
+//! change is one transaction that compares the records it was based on and writes an event. Expiry
+//! is judged by the time that the caller passes in.
 //!
-//! Not here: HTTP and roles (`smr-server`), what containers become (`smr-agent`), storage
+//! Not here: HTTP and roles (`smr-server`), running containers (`smr-agent`), storage
 //! (`smr-store`).
 //!
-//! Invariants: a request with a mistake in any document changes nothing; what is the same already
-//! is not written; a confidential value reaches the store only sealed, and leaves only masked
-//! unless it is asked for by name (`reveal`); a network or volume goes only together with the
+//! Invariants: a request with an error in any document changes nothing; unchanged objects are not
+//! written; a confidential value is stored only encrypted, and returned only masked unless
+//! explicitly requested (`reveal`); a network or volume can be deleted only together with the
 //! containers that use it.
 
 mod alerts;

@@ -1,9 +1,13 @@
-//! What `containers` look up - secrets, configurations, resources - belongs to a generation of theirs.
+//! Versioning of the secrets, configurations and resources that `containers` look up.
 //!
-//! A generation has what is stored as long as it is the last one. A change of something looked up
-//! begins the next generation in the same transaction, and its [`Mark`](crate::Mark) says which
-//! version those before it go on with. The versions themselves are in the history of the object that
-//! changed. So a replica is made from the same until its rollout gets to it, however often it dies.
+//! If replicas always read the latest value, one that crashed after a secret changed would restart
+//! with the new value ahead of its rollout. Lookups are therefore tied to the generation of the
+//! `containers` object.
+//!
+//! The latest generation uses the stored values. Changing a looked-up object starts the next
+//! generation in the same transaction, and that generation's [`Mark`](crate::Mark) records which
+//! version the earlier ones keep using. The versions themselves are in the history of the changed
+//! object.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -18,33 +22,33 @@ use smr_wire::FieldChange;
 
 use crate::{Control, Error, GENERATIONS, OpenObject, keyspace, mark::Versions};
 
-/// A change of something that may be looked up.
+/// A change to an object that `containers` may look up.
 pub(crate) struct Changed {
     /// Its generation before the change.
     pub(crate) from: u64,
     /// Its generation after it.
     pub(crate) to: u64,
-    /// What it is before the change.
+    /// Its definition before the change.
     pub(crate) before: Definition,
-    /// What it is after it; `None` when it is deleted.
+    /// Its definition after the change; `None` if it is deleted.
     pub(crate) after: Option<Definition>,
 }
 
-/// How a `containers` object is concerned by changes of what it looks up.
+/// How changes to looked-up objects affect one `containers` object.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Concern {
-    /// What its generations before the change go on with.
+    /// Versions that its existing generations keep using.
     pub(crate) until: Versions,
-    /// What its next generation has, where that is not stored yet when the generation is.
+    /// Versions that its next generation must use, if that generation is written before them.
     pub(crate) pins: Versions,
-    /// Whether the present definition looks one of them up, so that another generation begins.
-    /// Otherwise only replicas that a rollout has not got to do.
+    /// Whether the current definition uses a changed object, so that a new generation starts. If
+    /// not, only replicas on previous generations use it.
     pub(crate) renews: bool,
-    /// Whether replicas still have a former generation.
+    /// Whether any replica still runs a previous generation.
     pub(crate) is_behind: bool,
 }
 
-/// The part of a record that says which versions others have.
+/// The fields of a record needed to resolve lookup versions.
 #[derive(Deserialize)]
 struct Marked {
     uid: String,
@@ -52,7 +56,7 @@ struct Marked {
     mark: crate::Mark,
 }
 
-/// The objects before a change, or after it.
+/// All objects, either before or after a change.
 #[derive(Clone)]
 struct Known<'a>(BTreeMap<ObjectKey, &'a Definition>);
 
@@ -62,12 +66,12 @@ impl Objects for Known<'_> {
     }
 }
 
-/// Whether objects of a kind are looked up by `containers`.
+/// Returns whether `containers` can look up objects of this kind.
 pub(crate) fn is_looked_up(kind: Kind) -> bool {
     matches!(kind, Kind::Secret | Kind::Configuration | Kind::Resource)
 }
 
-/// Whether both give the same containers. Checks and credentials are no part of them.
+/// Returns whether both renderings give the same containers, ignoring probes and credentials.
 fn makes_the_same(one: &Result<Rendered, Reason>, other: &Result<Rendered, Reason>) -> bool {
     match (one, other) {
         (Ok(one), Ok(other)) => one.main == other.main && one.init == other.init,
@@ -76,7 +80,7 @@ fn makes_the_same(one: &Result<Rendered, Reason>, other: &Result<Rendered, Reaso
 }
 
 impl Concern {
-    /// What changes, as the fields of a definition are told.
+    /// Returns the changed lookups in the form of field changes.
     pub(crate) fn changes(&self, changed: &BTreeMap<ObjectKey, Changed>) -> Vec<FieldChange> {
         let concerned =
             changed.iter().filter(|(key, _)| self.until.contains_key(&keyspace::object(key)));
@@ -91,8 +95,8 @@ impl Concern {
 }
 
 impl Control {
-    /// What a generation of a `containers` object looks up that is not, or may not be, what is stored
-    /// now; `None` for a version that is not there. From the local copy.
+    /// Returns the looked-up objects for which a generation uses a specific version rather than the
+    /// stored one. A missing version is `None`. Reads the local copy.
     pub fn lookups_at(
         &self,
         object: &OpenObject,
@@ -107,14 +111,14 @@ impl Control {
         Ok(found)
     }
 
-    /// Versions of what a generation looks up, other than those that are stored now.
+    /// Returns the lookup versions of a generation that override the stored objects.
     pub(crate) fn versions_at(&self, object: &OpenObject) -> Result<Versions, Error> {
         let key = object.key();
         let start = keyspace::history(&key, object.generation + 1);
         let later = KeyRange::Range { start, end: keyspace::history(&key, u64::MAX) };
         let later = self.scan(RangeQuery::new(later))?;
         let mut versions = Versions::new();
-        // What the generation that comes first after it says counts.
+        // Iterate newest first, so that the closest later generation wins.
         for kv in later.kvs.iter().rev() {
             let record: Marked = serde_json::from_slice(&kv.value)
                 .map_err(|source| Error::Damaged { key: kv.key.clone(), source })?;
@@ -126,7 +130,7 @@ impl Control {
         Ok(versions)
     }
 
-    /// A looked-up object as it is, or was, at one of its generations.
+    /// Returns a looked-up object at the given generation.
     pub(crate) fn version(
         &self,
         key: &ObjectKey,
@@ -142,13 +146,13 @@ impl Control {
         former.map(|kv| self.decode_history(&kv)).transpose()
     }
 
-    /// The last version of a looked-up object that was deleted while it was in use.
+    /// Returns the last version of a looked-up object that was deleted while in use.
     pub(crate) fn last_version(&self, key: &ObjectKey) -> Result<Option<OpenObject>, Error> {
         let kept = self.scan(RangeQuery::prefix(keyspace::history_of(key)))?;
         kept.kvs.last().map(|kv| self.decode_history(kv)).transpose()
     }
 
-    /// The `containers` objects whose replicas look up something of what changes.
+    /// Returns the `containers` objects whose replicas are affected by `changed`.
     pub(crate) async fn concerned(
         &self,
         changed: &BTreeMap<ObjectKey, Changed>,
@@ -194,7 +198,7 @@ impl Control {
                 let used = used.iter().filter_map(|key| changed.get_key_value(key));
                 let used: Versions =
                     used.map(|(key, it)| (keyspace::object(key), it.from)).collect();
-                // Another part of it may have changed.
+                // The change may be to a key that this replica does not use.
                 let is_same = !used.is_empty() && makes_the_same(&was, &made(&after).0);
                 if is_same { Versions::new() } else { used }
             };
@@ -216,8 +220,9 @@ impl Control {
         Ok(concerned)
     }
 
-    /// What becomes of versions when objects are deleted: the last one of what others still look up is
-    /// kept for them, also if it comes back as something else. All others go.
+    /// Returns the history operations for deleting objects. The last version of an object that is
+    /// still looked up is kept for its users, even if the object is later recreated with other
+    /// content. The history of all others is deleted.
     pub(crate) async fn release(
         &self,
         deleted: &[ObjectKey],
@@ -225,7 +230,7 @@ impl Control {
         let looked_up = deleted.iter().filter(|key| is_looked_up(key.kind)).cloned();
         let mut gone: BTreeSet<ObjectKey> = looked_up.collect();
         if deleted.iter().any(|key| key.kind == Kind::Containers) {
-            // Perhaps they were the last ones that used something deleted before.
+            // These may have been the last users of an object that was deleted earlier.
             for kind in Kind::ALL.into_iter().filter(|kind| is_looked_up(*kind)) {
                 let versions = format!("{}{DEFAULT_PREFIX}/{kind}/", keyspace::HISTORY);
                 for kv in self.scan(RangeQuery::prefix(versions).keys_only())?.kvs {
@@ -238,7 +243,7 @@ impl Control {
         }
         let mut changed = BTreeMap::new();
         for key in gone {
-            // What cannot be read can still be deleted.
+            // An unreadable object can still be deleted.
             let stored = self.object(&key).await.ok().flatten();
             let last = stored.or_else(|| self.last_version(&key).ok().flatten());
             let Some(last) = last else { continue };
@@ -263,7 +268,8 @@ impl Control {
     }
 }
 
-/// Keeps the version of a looked-up object that is replaced for those that have it.
+/// Returns the operations that keep the replaced version of a looked-up object for the generations
+/// that use it.
 pub(crate) fn version_ops(
     key: &ObjectKey,
     before: &KeyValue,
@@ -276,7 +282,7 @@ pub(crate) fn version_ops(
         return Vec::new();
     }
     let mut ops = vec![Op::put(keyspace::history(key, from), before.value.clone())];
-    // Replicas of former generations may have any version.
+    // Do not prune while replicas run previous generations, which may use any version.
     if from > GENERATIONS && !users.any(|it| it.is_behind) {
         let end = keyspace::history(key, from - GENERATIONS + 1);
         ops.push(Op::delete_range(KeyRange::Range { start: keyspace::history_of(key), end }));

@@ -1,8 +1,13 @@
-//! What tells a generation of a `containers` object from another one, beside the definition.
+//! The inputs of a `containers` generation other than its definition.
 //!
-//! A change of something looked up writes the next generation of all that use it in the same transaction; the mark
-//! says which version those before it go on with, and `Control::lookups_at` gives agents that version. Where one
-//! transaction is too small, the generations are written first and wait for the version they name.
+//! Equal definitions can still need different containers: a secret changed, a tag moved, or a
+//! restart was requested. The [`Mark`] records these inputs, so that such changes are rolled out
+//! like any other.
+//!
+//! Changing a looked-up object writes the next generation of all its users in the same transaction.
+//! Their marks record which version earlier generations keep, and `Control::lookups_at` gives
+//! agents that version. If this does not fit in one transaction, the generations are written first
+//! and wait for the version they pin.
 
 use std::collections::BTreeMap;
 
@@ -14,31 +19,31 @@ use crate::{
     lookups::Concern,
 };
 
-/// Generations of objects that are looked up, by the objects' keys in the keyspace.
+/// Generations of looked-up objects, by keyspace key.
 pub(crate) type Versions = BTreeMap<String, u64>;
 
-/// What tells a generation of a `containers` object from another one with an equal definition.
+/// The inputs that distinguish generations of a `containers` object with equal definitions.
 ///
-/// Replicas of two generations are the same when the definitions differ in the count at most and
-/// [`Mark::turn`] is equal. Records from before there were marks have an empty one.
+/// Two generations have identical replicas if their definitions differ at most in the replica count
+/// and [`Mark::turn`] is equal. Records from older versions have an empty mark.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Mark {
-    /// Generation at which something beside the definition changed last.
+    /// The last generation at which an input other than the definition changed.
     #[serde(skip_serializing_if = "is_zero")]
     pub turn: u64,
-    /// Generation at which a restart of all replicas was asked for last.
+    /// The last generation that requested a restart of all replicas.
     #[serde(skip_serializing_if = "is_zero")]
     pub restart: u64,
-    /// Digests of its images by reference, as far as somebody looked.
+    /// Resolved image digests by reference.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub images: BTreeMap<String, String>,
-    /// Looked-up objects that changed with this generation, and the generation of theirs that the
-    /// generations before it have.
+    /// Looked-up objects that changed with this generation, each with the version that earlier
+    /// generations keep using.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) until: Versions,
-    /// Looked-up objects that this generation has as they were at one of theirs, whatever is
-    /// stored now.
+    /// Looked-up objects that this generation uses at a fixed version, regardless of the stored
+    /// one.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) pins: Versions,
 }
@@ -53,8 +58,8 @@ impl Mark {
         *self == Self::default()
     }
 
-    /// The mark of the generation that follows when the definition, what it looks up, or both change.
-    /// `concern` says what it looks up that changes, `found` what its images are at their registries.
+    /// Returns the mark of the next generation after a change to the definition, its lookups, or
+    /// both. `concern` describes the changed lookups, and `found` has newly resolved digests.
     pub(crate) fn next(
         &self,
         generation: u64,
@@ -64,7 +69,7 @@ impl Mark {
     ) -> Self {
         let (before, after) = definitions;
         let stays = before == after || is_scale_only(before, after);
-        // Whoever changes more than the count means what is stored now.
+        // Any change beyond the replica count drops the pins and uses the stored objects.
         let mut pins = if stays { self.pins.clone() } else { Versions::new() };
         let mut until = Versions::new();
         if let Some(concern) = concern {
@@ -80,7 +85,8 @@ impl Mark {
         Self { turn, restart: self.restart, images, until, pins }
     }
 
-    /// The digests of the images of a definition: what was found, and what was known before.
+    /// Returns the digests of a definition's images, preferring `found` over the previously known
+    /// ones.
     fn images_of(&self, definition: &Definition, found: Option<&Digests>) -> Digests {
         let mut images = self.images.clone();
         images.extend(found.cloned().unwrap_or_default());
@@ -89,8 +95,8 @@ impl Mark {
         images
     }
 
-    /// The mark of the same generation, with what those before it go on with, and with what its images
-    /// turned out to be; `None` when it says so already.
+    /// Returns this mark updated in place with the versions that earlier generations keep and with
+    /// resolved digests, or `None` if nothing changes.
     pub(crate) fn told(&self, concern: Option<&Concern>, found: Option<&Digests>) -> Option<Self> {
         let mut mark = self.clone();
         for (key, version) in concern.iter().flat_map(|concern| &concern.until) {
@@ -100,14 +106,15 @@ impl Mark {
         (mark != *self).then_some(mark)
     }
 
-    /// The mark of a generation that restarts all replicas, with what is stored now.
+    /// Returns the mark of a generation that restarts all replicas with the currently stored
+    /// lookups.
     pub(crate) fn restarted(&self, generation: u64) -> Self {
         let images = self.images.clone();
         Self { turn: generation, restart: generation, images, ..Self::default() }
     }
 
-    /// The mark of a generation that goes back to the one with `former`, which looked up `versions`
-    /// other than those that are stored now.
+    /// Returns the mark of a generation that rolls back to the one marked `former`. `versions` are
+    /// that generation's lookups that differ from the stored objects.
     pub(crate) fn back_to(&self, generation: u64, former: &Self, versions: Versions) -> Self {
         let same =
             self.restart == former.restart && self.pins == versions && self.images == former.images;
@@ -146,7 +153,8 @@ mod tests {
         let secret = concern(&[("s", 4)], true);
         let changed = first.next(3, (&more, &more), Some(&secret), None);
         assert_eq!((changed.turn, &changed.until), (3, &versions(&[("s", 4)])));
-        // The next ones are told from those before the secret, too.
+        // Later generations keep the turn, so they also differ from those before the secret
+        // changed.
         let next = changed.next(4, (&more, &one), None, None);
         assert_eq!((next.turn, next.until.len()), (3, 0));
         assert_eq!(changed.next(4, (&more, &other), None, None).turn, 3);
@@ -170,7 +178,7 @@ mod tests {
         assert_eq!((changed.turn, changed.pins.len()), (4, 0));
         let corrected = back.next(4, (&one, &one), Some(&concern(&[("s", 2)], true)), None);
         assert_eq!((corrected.turn, corrected.pins.len()), (4, 0));
-        // The definition alone differs.
+        // Only the definition differs.
         assert_eq!(now.back_to(3, &Mark::default(), Versions::new()).turn, 2);
     }
 

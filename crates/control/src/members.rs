@@ -1,9 +1,9 @@
-//! Members: who is one, how a node becomes one, and how it says at every start that it still is.
+//! Cluster membership: member records, joining, and registration at every start.
 //!
-//! A node counts in its data directory how often the directory was opened: its epoch. At start it
-//! puts the count into its record, compare-and-set. A directory that was copied, or restored from
-//! an old copy, brings a count that the cluster has seen already, and its node is told so instead
-//! of answering in the name of the other one.
+//! A copied or restored data directory would let two processes act as the same member. To detect
+//! this, a node counts how often its data directory was opened (its epoch) and writes the count to
+//! its member record by compare-and-set at startup. A copy presents an epoch that the cluster has
+//! already seen and is rejected.
 
 use std::{
     collections::BTreeSet,
@@ -26,29 +26,29 @@ use crate::{
     tokens::TokenRecord,
 };
 
-/// Most names, and most addresses, that a node asks for in its certificate.
+/// Maximum number of DNS names, and of IP addresses, in a node's certificate request.
 const NAMES: usize = 64;
 
-/// What a node says of itself when it starts.
+/// The information a node registers at startup.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct MemberFacts {
-    /// Name; of a member the one it joined with counts.
+    /// Node name. An existing member keeps the name it joined with.
     pub name: String,
-    /// Where other nodes reach it, `host:9212`.
+    /// Peer address, `host:9212`.
     pub peer: String,
-    /// Where its control API is reached, `https://host:1443`.
+    /// URL of its control API, `https://host:1443`.
     pub api: String,
     /// Id of its public key, [`Identity::key_id`].
     pub key_id: String,
     /// How often its data directory was opened, this time included; at least 1.
     pub epoch: u64,
-    /// Random text of this run of the process, so that an answer that got lost can be asked for
-    /// again.
+    /// Random id of this process instance, which makes registration safe to retry after a lost
+    /// response.
     pub instance: String,
 }
 
 impl MemberFacts {
-    /// The record of a node that is the first of its cluster.
+    /// Returns the member record for the first node of a cluster.
     pub(crate) fn first_member(&self, id: u64, joined: Timestamp) -> Member {
         Member {
             id,
@@ -63,12 +63,12 @@ impl MemberFacts {
     }
 }
 
-/// Whether a node may act as the member it takes itself for.
+/// The outcome of a node's registration.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Registration {
-    /// It may; its record as it is now.
+    /// Accepted, with the current member record.
     Registered(Member),
-    /// It may not, and has to stop.
+    /// Rejected; the node must stop.
     Refused(RegistrationRefused),
 }
 
@@ -86,10 +86,10 @@ pub enum RegistrationRefused {
         id: u64,
         /// Its name.
         name: String,
-        /// Who removed it.
+        /// Name of the user who removed it.
         by: String,
     },
-    /// The cluster has seen this count of the data directory, or a later one.
+    /// The data directory is a copy: the cluster has already seen this epoch or a later one.
     #[error(
         "the data directory of node `{id}` is a copy: it was opened `{mine}` times, the cluster \
          has seen `{seen}`; run the original, or empty this directory and join as a new node"
@@ -97,12 +97,12 @@ pub enum RegistrationRefused {
     Copy {
         /// Its id.
         id: u64,
-        /// Count of this data directory.
+        /// Epoch of this data directory.
         mine: u64,
-        /// Count in the member's record.
+        /// Epoch in the member record.
         seen: u64,
     },
-    /// The member has another key.
+    /// The member record has a different key.
     #[error(
         "node `{id}` (`{name}`) of the cluster is another machine: its key is not this one's; \
          empty the data directory and join as a new node"
@@ -113,7 +113,7 @@ pub enum RegistrationRefused {
         /// Its name.
         name: String,
     },
-    /// There is a cluster, and no such member in it.
+    /// The cluster has no member with this id.
     #[error("node `{id}` is not a member of cluster `{cluster}`; join it first")]
     NotAMember {
         /// Its id.
@@ -123,47 +123,47 @@ pub enum RegistrationRefused {
     },
 }
 
-/// A member that was removed, as it is kept under [`keyspace::REMOVED`].
+/// Tombstone of a removed member, stored under [`keyspace::REMOVED`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct RemovedMember {
     /// Its id, which is never used again.
     pub id: u64,
-    /// Its name, which may be.
+    /// Its name, which may be reused.
     pub name: String,
     /// Id of its public key.
     #[serde(default)]
     pub key_id: String,
     /// When it was removed.
     pub at: Timestamp,
-    /// By whom.
+    /// Name of the user who removed it.
     pub by: String,
 }
 
-/// Where the record of a joining node goes.
+/// The pending member record of a joining node.
 struct Place {
     member: Member,
-    /// What must still hold when it is written.
+    /// Compares that must hold when it is written.
     compares: Vec<Compare>,
 }
 
 impl Control {
-    /// Every member in order of id, from the local copy.
+    /// Returns all members in id order, from the local copy.
     pub fn members(&self) -> Result<Vec<Member>, Error> {
         Ok(self.records_by_id(keyspace::MEMBERS)?.into_values().collect())
     }
 
-    /// The member with an id, from the local copy.
+    /// Returns a member by id, from the local copy.
     pub fn member(&self, id: u64) -> Result<Option<Member>, Error> {
         Ok(self.record(&keyspace::member(id))?.map(|(member, _)| member))
     }
 
-    /// The member that was removed under an id, from the local copy. Peers refuse it by this.
+    /// Returns a removed member's tombstone from the local copy. Peers use it to reject that node.
     pub fn removed(&self, id: u64) -> Result<Option<RemovedMember>, Error> {
         Ok(self.record(&keyspace::removed(id))?.map(|(removed, _)| removed))
     }
 
-    /// A member by id or name.
+    /// Finds a member by id or name.
     ///
     /// # Errors
     /// [`ClusterError::NoNode`].
@@ -179,8 +179,8 @@ impl Control {
         })?)
     }
 
-    /// Makes this node the first member of a new cluster, or of one that has no member yet, unless
-    /// there are members already; then this is [`Control::register_self`].
+    /// Registers this node as the first member if the cluster has none. Otherwise behaves like
+    /// [`Control::register_self`].
     pub async fn register_founder(
         &self,
         facts: &MemberFacts,
@@ -195,7 +195,7 @@ impl Control {
                 .when(unchanged(keyspace::member(id), 0))
                 .then(Op::put(keyspace::member(id), encode(&member)))
                 .then(Op::put(keyspace::instance(id), facts.instance.as_str()));
-            // From the time when a node was always alone there may be an id without a member.
+            // Data from single-node versions may have a cluster id but no member.
             txn = match self.cluster_id()? {
                 Some(_) => txn.when(Compare::exists(keyspace::CLUSTER_ID)),
                 None => txn
@@ -212,14 +212,15 @@ impl Control {
         self.register_self(facts).await
     }
 
-    /// Says to the cluster that this node runs, with which epoch, and where it is reached. To be
-    /// called once at every start as soon as there is a leader; after an error again.
+    /// Registers this node's epoch and addresses. Call once per start as soon as there is a leader,
+    /// and retry on error.
     pub async fn register_self(&self, facts: &MemberFacts) -> Result<Registration, Error> {
         self.register_member(self.node_id(), facts).await
     }
 
-    /// The same for another node, which cannot say it itself: the leader looks for it where it was, and
-    /// it hears of no leader. What it says must have come with its certificate.
+    /// Registers another node on its behalf. A node whose address changed cannot register itself,
+    /// because the leader contacts the old address and the node never learns of a leader. The
+    /// caller must have authenticated `facts` with that node's certificate.
     pub async fn register_member(
         &self,
         id: u64,
@@ -244,7 +245,8 @@ impl Control {
                 ..old.clone()
             };
             if new == old {
-                // Only a call of this same process comes past `refuse` with a known epoch.
+                // A retry: only the same process instance passes `refuse` with an epoch that is
+                // already recorded.
                 return Ok(Registration::Registered(new));
             }
             let txn = Txn::new()
@@ -260,9 +262,9 @@ impl Control {
         Err(Error::Contended { key: format!("node {id}") })
     }
 
-    /// Whether what the local copy says forbids this node to act as the member it registered as:
-    /// it was removed, or another process opened the data directory, or a copy of it, later. To be
-    /// asked again whenever the member's record, or [`keyspace::removed`] of it, changes.
+    /// Returns why this node may no longer act as a member, according to the local copy: it was
+    /// removed, or another process has since opened the data directory or a copy of it. Call again
+    /// whenever the member's record or its [`keyspace::removed`] key changes.
     pub fn still_registered(
         &self,
         facts: &MemberFacts,
@@ -288,9 +290,9 @@ impl Control {
         Ok(None)
     }
 
-    /// Makes a node a member, on behalf of an administrator or of the holder of a join token: gives
-    /// it an id, signs its key for `lifetime`, and writes its record. Asking again with the same
-    /// key gives the same id, as long as the node has not started.
+    /// Admits a node on behalf of an administrator or a join token holder: assigns an id, issues a
+    /// certificate valid for `lifetime`, and writes the member record. Retrying with the same key
+    /// returns the same id until the node has started.
     ///
     /// # Errors
     /// [`ClusterError::MayNotJoin`] for other roles, [`ClusterError::TokenRefused`],
@@ -349,7 +351,7 @@ impl Control {
         Err(Error::Contended { key: "the list of members".to_owned() })
     }
 
-    /// The token of a caller that has one.
+    /// Returns the caller's join token, if it authenticated with one.
     fn token_of(
         &self,
         caller: &Identity,
@@ -361,7 +363,7 @@ impl Control {
         self.unexpired_token(caller, now).map(Some)
     }
 
-    /// The record of a node that joins: a new one, or the one its key has already.
+    /// Returns the record for a joining node: the existing one for its key, or a new one.
     fn place(
         &self,
         request: &JoinRequest,
@@ -397,7 +399,7 @@ impl Control {
             }
             name.clone()
         } else {
-            // `node-3` may be a name that somebody chose.
+            // A user may already have named another node `node-3`.
             let mut name = format!("node-{id}");
             while owner(&name).is_some() {
                 name.push_str("-x");
@@ -421,7 +423,7 @@ impl Control {
     }
 }
 
-/// Whom the certificate of a member is for: its name and where it is reached.
+/// Returns the certificate subject of a member: its name and addresses.
 pub(crate) fn subject(request: &JoinRequest, member: &Member) -> Result<Subject, Error> {
     let (mut domains, mut ips) = (request.domains.clone(), request.ips.clone());
     for address in [member.peer.as_str(), member.api.trim_start_matches("https://")] {
@@ -434,7 +436,7 @@ pub(crate) fn subject(request: &JoinRequest, member: &Member) -> Result<Subject,
     Ok(Subject::member(&member.name, member.id, &domains, &ips)?)
 }
 
-/// The host of `host:port`.
+/// Returns the host part of `host:port`.
 fn host_of(address: &str) -> Option<&str> {
     let host = address.trim_end_matches('/').rsplit_once(':')?.0;
     let host = host.strip_prefix('[').and_then(|host| host.strip_suffix(']')).unwrap_or(host);
@@ -469,12 +471,12 @@ fn check_request(request: &JoinRequest) -> Result<(), Error> {
     Ok(())
 }
 
-/// What somebody sent, no longer than anybody reads.
+/// Truncates user input for an error message.
 fn shortened(text: &str) -> String {
     text.chars().take(80).collect()
 }
 
-/// Whether the text is `host:port`.
+/// Returns whether the text is `host:port`.
 fn is_address(text: &str) -> bool {
     let port = text.rsplit_once(':').and_then(|(_, port)| port.parse::<u16>().ok());
     let is_host = |host: &str| {
@@ -486,13 +488,14 @@ fn is_address(text: &str) -> bool {
     port.is_some_and(|port| port > 0) && host_of(text).is_some_and(is_host)
 }
 
-/// Whether the text is `https://host:port`.
+/// Returns whether the text is `https://host:port`.
 pub(crate) fn is_api(text: &str) -> bool {
     text.strip_prefix("https://")
         .is_some_and(|rest| is_address(rest.strip_suffix('/').unwrap_or(rest)))
 }
 
-/// Nodes on one machine reach each other over its loopback addresses, all others need real ones.
+/// Rejects a mix of loopback and other peer addresses. Loopback works only if all nodes share one
+/// machine.
 fn check_reachable(peer: &str, members: &[Member]) -> Result<(), Error> {
     let is_here = |address: &str| {
         host_of(address).is_some_and(|host| {
@@ -517,7 +520,7 @@ fn check_reachable(peer: &str, members: &[Member]) -> Result<(), Error> {
     }
 }
 
-/// A label, and no id of a node.
+/// Returns whether the text is a DNS label that cannot be confused with a node id.
 fn is_name(text: &str) -> bool {
     (1..=63).contains(&text.len())
         && !text.chars().all(|c| c.is_ascii_digit())

@@ -1,5 +1,5 @@
-//! The overlay in the keyspace: its configuration, who leases which subnet, and what nodes say of their
-//! links. Formats are those of [`smr_mesh`], which flannel reads too.
+//! The overlay's state in the keyspace: configuration, subnet leases and link reports. It uses the
+//! flannel-compatible formats of [`smr_mesh`].
 
 mod ground;
 mod isolated;
@@ -28,31 +28,31 @@ pub use keys::{Hearers, OwnAnnouncement};
 pub use range::Judged;
 pub(crate) use survey::Survey;
 
-/// Everything the keyspace says of the overlay, at one revision.
+/// A snapshot of the overlay's state at one revision.
 #[derive(Debug, Clone, Default)]
 pub struct NetworkState {
     /// Revision this was read at.
     pub revision: Revision,
-    /// The network; `None` before a node has made it.
+    /// The network configuration; `None` until a node has created it.
     pub config: Option<NetworkConfig>,
     /// All leases.
     pub leases: Leases,
-    /// What nodes say of their links.
+    /// Link reports of all nodes.
     pub reports: Reports,
-    /// What cannot be read, each a sentence.
+    /// One error message per unreadable record.
     pub problems: Vec<String>,
 }
 
 /// Why a node has no subnet.
 #[derive(Debug, thiserror::Error)]
 pub enum LeaseError {
-    /// There is none left.
+    /// No subnet is free.
     #[error(transparent)]
     Exhausted(#[from] Exhausted),
-    /// There is none left for a network of its own.
+    /// No subnet is free for an isolated network.
     #[error(transparent)]
     NoSubnet(#[from] NoSubnet),
-    /// A node without a subnet of the network of all has none of others.
+    /// The node must lease a subnet of the cluster network first.
     #[error("this node has no subnet of the overlay yet")]
     NoPlace,
     /// The network is gone.
@@ -64,7 +64,7 @@ pub enum LeaseError {
     /// The keyspace could not be read or written.
     #[error(transparent)]
     Control(#[from] Error),
-    /// Others changed the leases all the time.
+    /// Every attempt conflicted with another node's lease.
     #[error("other nodes took every subnet that was free a moment before; it is tried again")]
     Contended,
 }
@@ -76,7 +76,7 @@ impl From<smr_store::Error> for LeaseError {
 }
 
 impl Control {
-    /// What the local copy says of the overlay.
+    /// Reads the overlay's state from the local copy.
     pub fn network(&self) -> Result<NetworkState, Error> {
         let found = self.scan(RangeQuery::prefix("/coreos.com/network/"))?;
         let mut state = NetworkState { revision: found.revision, ..NetworkState::default() };
@@ -104,7 +104,7 @@ impl Control {
         Ok(state)
     }
 
-    /// Makes the network unless there is one; returns what holds.
+    /// Creates the network configuration if there is none, and returns the one in effect.
     pub async fn found_network(&self, wanted: &NetworkConfig) -> Result<NetworkConfig, Error> {
         self.linearizable().await?;
         if let Some(config) = self.network()?.config {
@@ -117,8 +117,8 @@ impl Control {
         Ok(self.network()?.config.unwrap_or_else(|| wanted.clone()))
     }
 
-    /// Leases a subnet for this node, or keeps the one it has; what it is used for is in `lease`.
-    /// `previous` is what it had before, as far as it remembers.
+    /// Leases a subnet for this node, or keeps its current one. `lease` is the value to store;
+    /// `previous` is the subnet that the node remembers having.
     pub async fn lease_subnet(
         &self,
         config: &NetworkConfig,
@@ -132,7 +132,7 @@ impl Control {
             let (mine, closed): (Vec<_>, Vec<_>) = mine.partition(|(_, it)| it.network().is_none());
             let mine: Vec<SubnetKey> = mine.into_iter().map(|(subnet, _)| *subnet).collect();
             let known = previous.filter(|it| mine.contains(it)).or(mine.first().copied());
-            // What others have reserved is no reason to give up what is in use.
+            // Address pools restrict only new leases; a subnet in use is kept.
             let taken = match known {
                 Some(_) => state.leases.clone(),
                 None => reserved(&state.leases, &self.address_pools()?, None),
@@ -145,7 +145,8 @@ impl Control {
             let value = lease.to_json().into_bytes();
             let is_new = present.as_ref().is_none_or(|kv| kv.value != value);
             let others: Vec<&SubnetKey> = mine.iter().filter(|it| **it != subnet).collect();
-            // A node is reached in one way, whatever network the packet is of.
+            // Update the node's isolated-network leases too: its endpoint is the same for all
+            // networks.
             let closed = closed.into_iter().filter_map(|(subnet, present)| {
                 let wanted = lease.clone().of_network(present.network()?);
                 (*present != wanted).then(|| Op::put(subnet.key(), wanted.to_json().into_bytes()))
@@ -167,7 +168,7 @@ impl Control {
         Err(LeaseError::Contended)
     }
 
-    /// Stores what this node says of its links; nothing to say is no record.
+    /// Stores this node's link report. An empty report deletes the record.
     pub async fn put_link_report(&self, report: &LinkReport) -> Result<(), Error> {
         let key = format!("{REPORTS_PREFIX}{}", self.node_id());
         let present = self.inner.store.get(&key)?;
@@ -181,17 +182,18 @@ impl Control {
         Ok(())
     }
 
-    /// The leader's verdict on every node it has judged, from the local copy.
+    /// Returns the node health records from the local copy.
     pub fn node_health(&self) -> Result<BTreeMap<u64, NodeHealth>, Error> {
         self.records_by_id(keyspace::HEALTH)
     }
 
-    /// Whether a node was removed, as far as the local copy knows.
+    /// Returns whether the local copy marks a node as removed.
     pub fn is_removed(&self, node: u64) -> bool {
         matches!(self.inner.store.get(&keyspace::removed(node)), Ok(Some(_)))
     }
 
-    /// The keys that removed nodes have left in the overlay's part of the local copy, each with the node.
+    /// Returns the overlay keys left behind by removed nodes, each with its node id. Reads the
+    /// local copy.
     pub fn network_of_removed(
         &self,
         removed: &BTreeSet<u64>,
@@ -214,7 +216,7 @@ impl Control {
         Ok(keys)
     }
 
-    /// Makes the object of the network `cluster` unless there is one.
+    /// Creates the object of the `cluster` network if it does not exist.
     pub async fn ensure_cluster_network(&self, group: &str, name: &str) -> Result<(), Error> {
         let key = ObjectKey::new(Kind::Network, group, name);
         if self.object(&key).await?.is_some() {

@@ -1,4 +1,4 @@
-//! Fields that a node of an older version would pass over are refused while there is one.
+//! Rejects new fields while any member runs an older version that would ignore them.
 
 use serde::Deserialize;
 use smr_model::{Definition, NEW_FIELDS};
@@ -6,7 +6,7 @@ use smr_state::RangeQuery;
 
 use crate::{Control, Error, keyspace};
 
-/// The part of a node's status that tells what it knows.
+/// The fields of a node status that identify its supported definition version.
 #[derive(Default, Deserialize)]
 #[serde(default)]
 struct Knows {
@@ -15,7 +15,7 @@ struct Knows {
 }
 
 impl Control {
-    /// Refuses definitions with fields that a member does not know.
+    /// Rejects definitions with fields that a member does not support.
     pub(crate) fn check_new_fields(&self, definitions: &[Definition]) -> Result<(), Error> {
         let mut all = definitions.iter().map(|it| (it.key(), it.new_fields()));
         let Some((key, fields)) = all.find(|(_, fields)| !fields.is_empty()) else {
@@ -27,7 +27,7 @@ impl Control {
         }
     }
 
-    /// A member whose program is older than a version of the definitions.
+    /// Returns the name of a member that does not support definition version `version`, if any.
     pub(crate) fn older_node(&self, version: u32) -> Result<Option<String>, Error> {
         let nodes = self.scan(RangeQuery::prefix(keyspace::NODES))?;
         let known = nodes

@@ -1,4 +1,4 @@
-//! What views of replicas need of nodes: how they are called, and which of them are down.
+//! The node information needed for replica views: names, and which nodes are down.
 
 use std::collections::BTreeMap;
 
@@ -10,21 +10,21 @@ use smr_state::RangeQuery;
 
 use crate::{Control, Error, keyspace};
 
-/// Code of the reason of a replica whose node is down.
+/// Reason code of a replica whose node is down.
 const UNAVAILABLE: &str = "NodeUnavailable";
 
-/// Every node that is or was known.
+/// Names and health of all known nodes.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct NodeStates {
     names: BTreeMap<u64, String>,
-    /// What the leader says of those that are down.
+    /// The leader's message for each node that is down.
     down: BTreeMap<u64, String>,
-    /// Stopped replicas: for those without a node nobody reports it.
+    /// Stopped replicas. Needed for unassigned ones, for which no node reports a status.
     stops: BTreeMap<ObjectKey, StoppedReplicas>,
 }
 
 impl Control {
-    /// The nodes as the local copy has them.
+    /// Reads the node states from the local copy.
     pub(crate) fn node_states(&self) -> Result<NodeStates, Error> {
         let mut down = BTreeMap::new();
         for kv in self.scan(RangeQuery::prefix(keyspace::HEALTH))?.kvs {
@@ -42,7 +42,7 @@ impl Control {
         Ok(NodeStates { names: self.node_names()?, down, stops: stops.collect() })
     }
 
-    /// The name of every node that is or was known.
+    /// Returns the names of all known nodes.
     pub(crate) fn node_names(&self) -> Result<BTreeMap<u64, String>, Error> {
         #[derive(Deserialize)]
         struct Named {
@@ -70,8 +70,8 @@ impl NodeStates {
         self.stops.get(&replica.object()).is_some_and(|stopped| stopped.contains(replica.index))
     }
 
-    /// Nobody is served by a replica whose node is down, whatever that node said last. What has run to
-    /// its end has.
+    /// Marks a replica as not ready if its node is down, whatever that node last reported. Finished
+    /// and stopped replicas are left unchanged.
     pub(crate) fn correct(&self, mut status: ReplicaStatus, why: Option<&Reason>) -> ReplicaStatus {
         let ended = status.state.is_at_rest();
         let Some(verdict) = self.down.get(&status.node_id).filter(|_| !ended) else {
@@ -79,7 +79,7 @@ impl NodeStates {
         };
         status.ready = false;
         status.node_down = true;
-        // The leader may have said why it stays there.
+        // Prefer the leader's explanation of why the replica stays on that node.
         status.reason = match why.filter(|why| why.code == UNAVAILABLE) {
             Some(why) => Some(why.clone()),
             None => {

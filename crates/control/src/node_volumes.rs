@@ -1,4 +1,4 @@
-//! Which volumes the engines of nodes have, and which of them do not count any more.
+//! The volumes that each node reports, and the marks for forgotten volumes.
 
 use std::collections::BTreeMap;
 
@@ -13,8 +13,8 @@ use crate::{
 };
 
 impl Control {
-    /// Stores which volumes the engine of this node has. What users said of them stays. What is stored already is written
-    /// again only for the sake of its revision, if a search waits for the answer.
+    /// Stores this node's volume list, preserving forgotten marks. An unchanged list is rewritten
+    /// only to advance its revision when a search is waiting for it (`is_asked`).
     pub async fn put_node_volumes(
         &self,
         mut found: NodeVolumes,
@@ -31,7 +31,7 @@ impl Control {
             for (name, volume) in &mut found.volumes {
                 volume.is_forgotten = stored.volumes.get(name).is_some_and(|it| it.is_forgotten);
             }
-            // Revisions are never 0: a list with one was never given.
+            // Revision 0 is reserved for a list that was never reported.
             found.revision = found.revision.max(stored.revision).max(1);
             let is_answer = is_asked && found.revision > stored.revision;
             let is_same = stored.revision > 0 && stored.volumes == found.volumes;
@@ -48,7 +48,7 @@ impl Control {
         Err(Error::Contended { key })
     }
 
-    /// Adds to `txn` that volumes do not count any more where they are, or count again.
+    /// Adds to `txn` the operations that set or clear the forgotten mark of `volumes`.
     pub(crate) fn mark_volumes(
         &self,
         mut txn: Txn,
@@ -60,7 +60,7 @@ impl Control {
             by_node.entry(volume.node).or_default().push(&volume.source);
         }
         for (node, names) in by_node {
-            // Of removed nodes nothing is kept.
+            // Removed nodes have no volume list.
             if self.inner.store.get(&keyspace::member(node))?.is_none() {
                 continue;
             }
@@ -84,7 +84,8 @@ impl Control {
         Ok(txn)
     }
 
-    /// Says which other nodes have volumes of the names that were forgotten: perhaps it is the same machine, under a new id.
+    /// Warns about other nodes that have a volume with a forgotten volume's name. One may be the
+    /// same machine under a new id.
     pub(crate) fn warn_of_others(&self, forgotten: &[VolumeView]) -> Result<Vec<Warning>, Error> {
         let (lists, names) = (self.node_volumes()?, self.node_names()?);
         let mut warnings = Vec::new();
@@ -106,7 +107,7 @@ impl Control {
         Ok(warnings)
     }
 
-    /// What every node says of the volumes of its engine, from the local copy.
+    /// Returns every node's volume list from the local copy.
     pub fn node_volumes(&self) -> Result<BTreeMap<u64, NodeVolumes>, Error> {
         self.records_by_id(keyspace::VOLUMES)
     }

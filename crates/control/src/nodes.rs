@@ -1,4 +1,4 @@
-//! Nodes: who they are, how they do, what administrators say about them, and how they go.
+//! Listing, configuring and removing nodes.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,21 +18,21 @@ use crate::{
     record::StoredRecord,
 };
 
-/// Most labels that administrators give a node.
+/// Maximum number of labels that administrators can set on a node.
 const LABELS: usize = 64;
 
-/// A node that was removed for good.
+/// The result of removing a node.
 #[derive(Debug, Clone, PartialEq)]
 pub struct RemovedNode {
-    /// What is kept of it.
+    /// Its tombstone.
     pub member: RemovedMember,
-    /// Certificates of its machine's administrators that were revoked.
+    /// Its local admin certificates that were revoked.
     pub revoked: Vec<CertificateInfo>,
-    /// The one of them that was spared.
+    /// The local admin certificate that was spared.
     pub kept: Option<CertificateInfo>,
 }
 
-/// What the replicas on a node ask for.
+/// Replica counts and resource reservations on a node.
 #[derive(Debug, Clone, Copy, Default)]
 struct Requested {
     replicas: u64,
@@ -42,13 +42,13 @@ struct Requested {
 }
 
 impl Control {
-    /// Known nodes in order of id.
+    /// Lists the known nodes in id order.
     pub async fn nodes(&self) -> Result<NodeList, Error> {
         self.barrier().await?;
         Ok(NodeList { items: self.views()? })
     }
 
-    /// A node by id or name.
+    /// Returns a node by id or name.
     ///
     /// # Errors
     /// [`ClusterError::NoNode`].
@@ -57,11 +57,11 @@ impl Control {
         self.view(id_or_name)
     }
 
-    /// Changes what administrators say about a node.
+    /// Updates a node's settings and role.
     ///
     /// # Errors
-    /// [`ClusterError::NoNode`]; [`ClusterError::LastVoter`] for a role that leaves no voter;
-    /// [`Error::Parameter`] for labels.
+    /// [`ClusterError::NoNode`]; [`ClusterError::LastVoter`] if the new role would leave no voter;
+    /// [`Error::Parameter`] for invalid labels.
     pub async fn patch_node(
         &self,
         id_or_name: &str,
@@ -106,14 +106,14 @@ impl Control {
         Err(Error::Contended { key: format!("node {id_or_name}") })
     }
 
-    /// Removes a node from the cluster for good: its id is never used again, its certificates are
-    /// refused, and so are those that it made for the administrators of its machine, but for the one with the
-    /// serial number `spared`: nobody locks themselves out. What is stored about it goes. Its containers are placed
-    /// elsewhere by the leader, which also takes it out of consensus.
+    /// Permanently removes a node and deletes its records. Its id is never reused. Its certificates
+    /// are revoked, as are the local admin certificates it issued, except the one with serial
+    /// `spared`, so that callers do not lock themselves out. The leader then reschedules its
+    /// replicas and removes it from Raft.
     ///
     /// # Errors
     /// [`ClusterError::NoNode`]; [`ClusterError::NodeReady`] unless `force`;
-    /// [`ClusterError::LastVoter`] in any case.
+    /// [`ClusterError::LastVoter`] even with `force`.
     pub async fn remove_node(
         &self,
         id_or_name: &str,
@@ -129,7 +129,7 @@ impl Control {
             self.check_other_voter(member.id, &member.name)?;
             self.check_quorum_without(member.id, &member.name)?;
             let health = self.record::<NodeHealth>(&keyspace::health(member.id))?;
-            // Nobody has looked at a node that never started.
+            // Without a health record, a node counts as ready if it has ever started.
             let is_ready =
                 health.map_or(member.epoch > 0, |(health, _)| health.state == Health::Ready);
             if is_ready && !force {
@@ -157,7 +157,7 @@ impl Control {
         Err(Error::Contended { key: format!("node {id_or_name}") })
     }
 
-    /// Stores what is known of a node; writes nothing when that is stored already.
+    /// Stores a node's status. Writes nothing if it is unchanged.
     pub async fn put_node(&self, node: &NodeStatus) -> Result<Revision, Error> {
         let key = keyspace::node(node.id);
         let value = serde_json::to_vec(node).expect("a node status is plain data");
@@ -167,7 +167,7 @@ impl Control {
         Ok(self.inner.store.txn(Txn::new().then(Op::put(key, value))).await?.revision)
     }
 
-    /// The writes that remove a member.
+    /// Returns the tombstone and the operations that remove a member.
     pub(crate) fn removal(
         &self,
         member: &Member,
@@ -205,7 +205,7 @@ impl Control {
         Ok((removed, ops))
     }
 
-    /// Certificates that a node made for the administrators of its machine and that still work, and the spared one.
+    /// Returns a node's valid local admin certificates, with the spared one separate.
     fn administrators_of(
         &self,
         id: u64,
@@ -222,7 +222,7 @@ impl Control {
         Ok((records, kept))
     }
 
-    /// Refuses when no other member has a vote or may be given one.
+    /// Fails if no other member is a voter or eligible to become one.
     fn check_other_voter(&self, id: u64, name: &str) -> Result<(), Error> {
         let voters = self.consensus().voters;
         let others = self.members()?.into_iter().filter(|member| member.id != id);
@@ -233,8 +233,8 @@ impl Control {
         Ok(())
     }
 
-    /// Refuses when the voters that are left could not decide on other voters: a removed node is not
-    /// heard any more from that moment.
+    /// Fails if the remaining voters would lack the quorum to change the membership. A node's vote
+    /// is lost as soon as it is removed.
     fn check_quorum_without(&self, id: u64, name: &str) -> Result<(), Error> {
         let voters = self.consensus().voters;
         let members: BTreeMap<u64, Member> = self.records_by_id(keyspace::MEMBERS)?;
@@ -295,7 +295,7 @@ impl Control {
         Ok(statuses.into_iter().map(view).collect())
     }
 
-    /// What is assigned to each node, and how many replicas each has.
+    /// Returns the replica counts and resource reservations of each node.
     fn requested(&self) -> Result<BTreeMap<u64, Requested>, Error> {
         let mut objects: BTreeMap<ObjectKey, (u64, u64)> = BTreeMap::new();
         let mut nodes: BTreeMap<u64, Requested> = BTreeMap::new();
@@ -323,14 +323,15 @@ impl Control {
             requested.memory += memory;
             held.insert((replica, node));
         }
-        // Those that were moved away and are not gone yet count: a node is empty when nothing is left.
+        // Also count replicas that were reassigned but still exist here, so that a node is empty
+        // only when all are gone.
         let statuses = self.scan(RangeQuery::prefix(keyspace::STATUSES).keys_only())?;
         held.extend(statuses.kvs.iter().filter_map(|kv| keyspace::parse_status(&kv.key)));
         let is_drained = |node: &u64| {
             settings.get(node).is_some_and(|it| it.availability == Availability::Drain)
         };
         for (replica, node) in held {
-            // Nothing has to leave a node for the sake of what ran to its end there.
+            // Finished replicas do not block a drain.
             if is_drained(&node) && self.has_ended_on(&replica, node)? {
                 continue;
             }
@@ -341,7 +342,7 @@ impl Control {
         Ok(nodes)
     }
 
-    /// Thousandths of processors and bytes of memory that a replica of the object is promised.
+    /// Returns the CPU (millicores) and memory (bytes) reserved per replica of an object.
     fn asked_for(&self, key: &ObjectKey) -> Result<(u64, u64), Error> {
         let Some(kv) = self.inner.store.get(&keyspace::object(key))? else { return Ok((0, 0)) };
         let spec = StoredRecord::decode(&kv)
@@ -358,7 +359,7 @@ impl Control {
     }
 }
 
-/// What is added to a [`NodeView`] here.
+/// Helpers for filling in a [`NodeView`].
 trait Extend {
     fn requested(&mut self, requested: Requested);
     fn placed_in(&mut self, consensus: &Consensus);
@@ -380,7 +381,7 @@ impl Extend for NodeView {
     }
 }
 
-/// The status of a member that has not said anything of itself yet.
+/// Returns a placeholder status for a member that has not reported one yet.
 fn silent(member: &Member) -> NodeStatus {
     NodeStatus {
         id: member.id,
@@ -434,7 +435,7 @@ fn patched(old: &NodeSettings, patch: &NodePatch) -> Result<NodeSettings, Error>
     Ok(new)
 }
 
-/// The rules of `node.labels` in the configuration.
+/// Validates labels by the same rules as `node.labels` in the configuration.
 fn check_labels(patch: &NodePatch) -> Result<(), Error> {
     let refused = |value: &str, allowed: &str| {
         let (value, allowed) = (value.chars().take(80).collect(), allowed.to_owned());
@@ -458,7 +459,7 @@ fn check_labels(patch: &NodePatch) -> Result<(), Error> {
     Ok(())
 }
 
-/// How many voters answer besides `id`; `None` if that one has no vote.
+/// Counts the live voters other than `id`. Returns `None` if `id` is not a voter.
 fn voters_left(voters: &[u64], id: u64, answers: impl Fn(&u64) -> bool) -> Option<usize> {
     voters.contains(&id).then(|| voters.iter().filter(|it| **it != id && answers(it)).count())
 }

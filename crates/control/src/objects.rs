@@ -9,8 +9,8 @@ use crate::{
 };
 
 impl Control {
-    /// One object. Confidential values are masked unless `reveal`; whether the caller may ask for
-    /// that is decided by the front.
+    /// Returns one object. Confidential values are masked unless `reveal` is set, which the
+    /// frontend must authorize.
     pub async fn get(&self, key: &ObjectKey, reveal: bool) -> Result<Object, Error> {
         self.barrier().await?;
         let path = keyspace::object(key);
@@ -23,8 +23,8 @@ impl Control {
         Ok(object)
     }
 
-    /// Objects in key order. Confidential values are masked unless `reveal`; whether the caller
-    /// may ask for that is decided by the front.
+    /// Lists objects in key order. Confidential values are masked unless `reveal` is set, which the
+    /// frontend must authorize.
     pub async fn list(&self, query: &ObjectQuery) -> Result<ObjectList, Error> {
         let kind = kind_parameter(query.kind.as_deref())?;
         let selector = Selector::parse(query.selector.as_deref().unwrap_or_default())?;
@@ -68,8 +68,8 @@ impl Control {
         Ok(DeleteResponse { missing: Vec::new(), ..done.response() })
     }
 
-    /// Deletes every object of YAML or JSON documents. The documents are read as `apply` would
-    /// read them; only who they are about matters.
+    /// Deletes the objects named in YAML or JSON documents. The documents are parsed as by `apply`,
+    /// but only their keys are used.
     pub async fn remove(
         &self,
         body: &str,

@@ -13,14 +13,14 @@ use smr_wire::{ApplyQuery, Warning};
 
 use crate::Error;
 
-/// What an apply says beside its definitions.
+/// Options of an apply.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct ApplyOptions<'a> {
-    /// Objects that run where they were applied move to this node.
+    /// Whether to move objects that run where they were applied to this node.
     pub here: bool,
-    /// The definitions mount directories of this node's machine.
+    /// Whether the definitions mount directories of this node's machine.
     pub mounts_here: bool,
-    /// The definitions are all that a Compose project has, and of one group.
+    /// Whether the definitions are a complete Compose project, all in one group.
     pub is_project: bool,
     /// See [`ApplyQuery::compose_services`].
     pub compose_services: &'a str,
@@ -40,16 +40,17 @@ impl<'a> From<&'a ApplyQuery> for ApplyOptions<'a> {
 /// The node that an object counts as applied at after a change.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Origin {
-    /// The node that got the request. No replica moves for that.
+    /// The node that received the request. No replicas move.
     Here,
-    /// The same, and replicas move there.
+    /// The node that received the request, and the replicas move there.
     MovesHere,
-    /// The node it was applied at before.
+    /// The node it was previously applied at.
     StaysOn(u64),
 }
 
 impl Origin {
-    /// Decides for an object that is stored as applied at `stored`; 0 stands for the first member. `nodes` are the members.
+    /// Determines the origin of an object previously applied at node `stored`; 0 means the first
+    /// member. `nodes` are the members.
     pub(crate) fn of(
         definition: &Definition,
         stored: u64,
@@ -70,8 +71,8 @@ impl Origin {
         }
     }
 
-    /// Refuses directories of this machine for an object that stays on another one: there they would be missing, made
-    /// empty, or other ones of the same name.
+    /// Rejects bind mounts of this machine's directories for an object that stays on another node.
+    /// There the directories would be missing, created empty, or unrelated.
     pub(crate) fn check(
         self,
         definition: &Definition,
@@ -94,7 +95,7 @@ impl Origin {
     }
 }
 
-/// The first directory of a host that keeps replicas on it.
+/// Returns the first bind mount that pins replicas to their host.
 fn first_directory(spec: &ContainersSpec) -> Option<(usize, &str)> {
     let is_it =
         |volume: &smr_model::spec::Volume| volume.kind == VolumeType::Bind && !volume.movable;
@@ -102,7 +103,7 @@ fn first_directory(spec: &ContainersSpec) -> Option<(usize, &str)> {
     volumes.find(|(_, it)| is_it(it)).map(|(index, it)| (index, it.host_path.as_str()))
 }
 
-/// Tells that a change moved nothing.
+/// Returns the warning that an updated object stays on its node.
 pub(crate) fn stays(key: &ObjectKey, node: u64, nodes: &BTreeMap<u64, String>) -> Warning {
     let message =
         format!("`{key}` stays on {}, where it was applied; `--here` moves it", name(nodes, node));

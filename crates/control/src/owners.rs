@@ -1,11 +1,12 @@
-//! Who may change an object that has an owner, and the warnings for users who do.
+//! Ownership checks, and warnings for users who modify owned objects.
 
 use smr_model::{ObjectKey, Owner};
 use smr_wire::Warning;
 
 use crate::Error;
 
-/// No owner changes what belongs to another one. People may: the owner sees it, and has the last word.
+/// Rejects a change by one owner to another owner's object. Users may change it, but the owner's
+/// next sync reverts the change.
 pub(crate) fn check_owner(
     key: &ObjectKey,
     stored: Option<&Owner>,
@@ -19,7 +20,7 @@ pub(crate) fn check_owner(
     }
 }
 
-/// What a person is told who deletes an object that belongs to another one.
+/// Returns the warning for a user who deletes an owned object.
 pub(crate) fn made_again(key: &ObjectKey, owner: &Owner) -> Warning {
     let owner = format!("{}/{}/{}", owner.kind, owner.group, owner.name);
     let message = format!(
@@ -28,7 +29,7 @@ pub(crate) fn made_again(key: &ObjectKey, owner: &Owner) -> Warning {
     Warning { message }
 }
 
-/// What a person is told who changes an object that belongs to another one.
+/// Returns the warning for a user who changes an owned object.
 pub(crate) fn belongs(key: &ObjectKey, owner: &Owner) -> Warning {
     let owner = format!("{}/{}/{}", owner.kind, owner.group, owner.name);
     let message = format!(

@@ -1,4 +1,4 @@
-//! Assignments of replicas to nodes: read by agents and fronts, written by the leader alone.
+//! Assignments of replicas to nodes. Agents and frontends read them; only the leader writes them.
 
 use std::collections::BTreeMap;
 
@@ -8,22 +8,22 @@ use smr_state::{KeyValue, RangeQuery, Revision};
 
 use crate::{Control, Error, keyspace};
 
-/// Every assignment with the revision it was last changed at.
+/// All assignments with their modification revisions.
 pub type Assignments = BTreeMap<ReplicaKey, (Assignment, Revision)>;
 
-/// What became of an [`AssignmentBatch`].
+/// The result of writing an [`AssignmentBatch`].
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Written {
     /// Revision of the last transaction that was written; 0 when none was.
     pub revision: Revision,
-    /// Group and name of the objects whose writes, or the rest of them, were not made, because
-    /// something they were decided on had changed. Look at them again.
+    /// Group and name of objects whose writes were skipped, fully or in part, because their inputs
+    /// changed. The caller must decide on them again.
     pub conflicts: Vec<(String, String)>,
 }
 
 impl Control {
-    /// Every assignment and the revision of that, from the local copy. One that cannot be read is
-    /// logged and left out.
+    /// Returns all assignments and the read revision, from the local copy. Unreadable ones are
+    /// logged and skipped.
     pub async fn assignments(&self) -> Result<(Revision, Assignments), Error> {
         let found = self.scan(RangeQuery::prefix(keyspace::ASSIGNMENTS))?;
         let assignment = |kv: &KeyValue| {
@@ -38,9 +38,8 @@ impl Control {
         Ok((found.revision, found.kvs.iter().filter_map(assignment).collect()))
     }
 
-    /// Writes what the leader decided; only on the leader itself, and only as long as it leads in
-    /// `term` (`Store::leadership` tells it). What finds something else than was seen is left out and
-    /// named.
+    /// Writes the leader's decisions. Succeeds only on the leader of `term` (see
+    /// `Store::leadership`). Writes whose compares fail are skipped and reported as conflicts.
     pub async fn write_assignments(
         &self,
         term: u64,
@@ -55,7 +54,7 @@ impl Control {
                     continue;
                 }
             }
-            // One object that changed does not hold up the others.
+            // Write each object separately, so that one conflict does not block the others.
             for pack in bin {
                 let object = pack.object.clone();
                 match self.write_pack(term, pack).await? {
@@ -69,7 +68,7 @@ impl Control {
         Ok(written)
     }
 
-    /// Writes one transaction; nothing is written, and `None` comes back, if a compare fails.
+    /// Commits one transaction. Returns `None` if a compare fails.
     async fn write_pack(&self, term: u64, pack: Pack) -> Result<Option<Revision>, Error> {
         let mut txn = pack.txn;
         if !pack.events.is_empty() {
@@ -83,8 +82,8 @@ impl Control {
     }
 }
 
-/// The replica and assignment of a key that a watch of [`keyspace::ASSIGNMENTS`] reported; `None` for a
-/// key of something else.
+/// Decodes a key from a watch of [`keyspace::ASSIGNMENTS`]. Returns `None` if it is not an
+/// assignment key.
 pub fn decode_assignment(kv: &KeyValue) -> Result<Option<(ReplicaKey, Assignment)>, Error> {
     let Some(replica) = keyspace::parse_assignment(&kv.key) else { return Ok(None) };
     let assignment = serde_json::from_slice(&kv.value)

@@ -1,7 +1,8 @@
-//! What Compose projects are made of.
+//! The object lists of Compose projects.
 //!
-//! A service that is taken out of a Compose file would run on without anybody noticing: an apply sees only what is still
-//! in the file. So the last apply of a project leaves a list of its objects, and the next one compares.
+//! An apply sees only what is still in the file, so a service removed from a Compose file would
+//! keep running unnoticed. Each apply of a project therefore stores its list of objects for the
+//! next one to compare against.
 
 use std::collections::BTreeSet;
 
@@ -15,8 +16,8 @@ use crate::{
 };
 
 impl Control {
-    /// Takes note of the objects of a project, all in one group. Returns those that were in it before and still exist:
-    /// they stay on the list until they are removed.
+    /// Records a project's objects, which must all be in one group. Returns the orphans: previous
+    /// objects that still exist, except volumes. They stay on the list until they are deleted.
     pub(crate) async fn note_project(
         &self,
         applied: &[&ObjectKey],
@@ -43,7 +44,7 @@ impl Control {
                     continue;
                 }
             }
-            // Their data would go with them.
+            // Do not suggest removing volumes, which would delete their data.
             left.retain(|key| key.kind != Kind::Volume);
             return Ok(left.into_iter().collect());
         }

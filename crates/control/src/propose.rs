@@ -1,4 +1,5 @@
-//! From what is wanted to transactions: compare with what is stored, check owners, write.
+//! Turns definitions into transactions: compares them with the stored objects, checks ownership and
+//! writes.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -23,17 +24,17 @@ use crate::{
     steps::{BYTES, Step, joined, op_bytes},
 };
 
-/// How often a request is tried again when others change the same objects meanwhile.
+/// Maximum attempts for a request that conflicts with concurrent writes.
 pub(crate) const ATTEMPTS: usize = 16;
 
-/// Where replicas without placement go from now on.
+/// How a request chooses the home node, where replicas without placement rules run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Home<'a> {
-    /// As the options of an apply say that was sent to this node.
+    /// By the options of an apply sent to this node.
     Applied(ApplyOptions<'a>),
-    /// To where they went before; to this node when they are new.
+    /// Existing objects keep their home; new ones get this node.
     Kept,
-    /// The same, and the definitions were made of a Compose file.
+    /// Like `Kept`, for definitions converted from a Compose file.
     KeptForProject,
 }
 
@@ -48,59 +49,59 @@ impl Home<'_> {
     }
 }
 
-/// What a request asks for beside definitions.
+/// The context of a request being planned.
 struct Request<'a> {
-    /// How many definitions it has; what is planned beyond them is concerned by them.
+    /// Number of definitions in the request. Higher indexes are objects affected through lookups.
     asked: usize,
     home: Home<'a>,
     actor: &'a Actor,
     names: BTreeMap<(Kind, String), ObjectKey>,
-    /// What images are at their registries, as far as anybody asked.
+    /// Resolved image digests.
     digests: &'a BTreeMap<ObjectKey, Digests>,
-    /// What is looked up by others and changes.
+    /// Looked-up objects that this request changes.
     changed: BTreeMap<ObjectKey, Changed>,
-    /// Objects that look it up.
+    /// Objects that look them up.
     concerned: BTreeMap<ObjectKey, Concern>,
     survey: Survey,
-    /// Names of the members, read when they are needed.
+    /// Member names, loaded on first use.
     nodes: OnceLock<BTreeMap<u64, String>>,
 }
 
-/// A definition beside what is stored.
+/// A desired definition together with the stored object.
 pub(crate) struct Looked {
     kv: Option<KeyValue>,
     stored: Option<OpenObject>,
-    /// Last version of something that is looked up, was deleted, and is made anew.
+    /// Last version of a deleted looked-up object that is being recreated.
     former: Option<OpenObject>,
     pub(crate) wanted: Definition,
 }
 
-/// What is to become of definitions, by their place in the request.
+/// Planned results, by index in the request.
 type Planned = Vec<(usize, ApplyResult)>;
 
-/// What became of definitions.
+/// The result of proposing definitions.
 pub(crate) struct Proposed {
-    /// Revision of the last transaction, or of what was looked at when nothing was written.
+    /// Revision of the last transaction, or the read revision if nothing was written.
     pub(crate) revision: Revision,
     /// One for each definition, in order.
     pub(crate) results: Vec<ApplyResult>,
-    /// Other objects, which look up what was changed and get another generation by that.
+    /// Other objects that got a new generation because they look up a changed object.
     pub(crate) followers: Vec<ApplyResult>,
-    /// What a person should know who changed what belongs to something else.
+    /// Warnings for the user, for example about changing owned objects.
     pub(crate) warnings: Vec<Warning>,
 }
 
-/// What a delete found.
+/// The result of a delete.
 pub(crate) struct Deleted {
     pub(crate) revision: Revision,
     pub(crate) deleted: Vec<ObjectKey>,
     pub(crate) missing: Vec<ObjectKey>,
-    /// What a person should know who deleted what belongs to something else.
+    /// Warnings about deleting owned objects.
     pub(crate) warnings: Vec<Warning>,
 }
 
 impl Deleted {
-    /// The answer to whoever asked for it.
+    /// Converts to the API response.
     pub(crate) fn response(self) -> DeleteResponse {
         let Self { revision, deleted, missing, warnings } = self;
         DeleteResponse { revision, deleted, missing, warnings }
@@ -108,8 +109,8 @@ impl Deleted {
 }
 
 impl Control {
-    /// Makes the definitions, which are valid and about different objects, what is stored. What looks
-    /// up a secret or the like that changes gets its next generation in the same transaction.
+    /// Stores the definitions, which must be valid and for distinct objects. Objects that look up a
+    /// changed secret, configuration or resource get their next generation in the same transaction.
     pub(crate) async fn propose(
         &self,
         definitions: Vec<Definition>,
@@ -218,8 +219,8 @@ impl Control {
         Err(Error::Contended { key: contended.unwrap_or_default() })
     }
 
-    /// Deletes the objects; those that do not exist are reported, not refused. Networks and
-    /// volumes go only together with all that use them.
+    /// Deletes objects. Missing ones are reported, not treated as errors. Networks and volumes can
+    /// be deleted only together with all their users.
     pub(crate) async fn propose_delete(
         &self,
         keys: Vec<ObjectKey>,
@@ -236,7 +237,7 @@ impl Control {
             for key in &keys {
                 let path = keyspace::object(key);
                 let Some(kv) = self.inner.store.get(&path)? else { continue };
-                // What cannot be read can still be deleted.
+                // An unreadable object can still be deleted.
                 if let Ok(stored) = self.decode(&kv) {
                     let present = self.present_owner(&stored)?;
                     check_owner(key, present.as_ref(), owner)?;
@@ -247,7 +248,8 @@ impl Control {
             let found: Vec<ObjectKey> =
                 steps.iter().flat_map(|step| &step.events).map(|it| it.object.clone()).collect();
             let unused = self.check_unused(&found)?;
-            // Each kept version goes with its own object, so that no step grows with the request.
+            // Attach each history operation to its own object's step, so that no step grows with
+            // the request.
             let mut versions = self.release(&found).await?;
             for (step, key) in steps.iter_mut().zip(&found) {
                 step.add(versions.remove(key));
@@ -258,7 +260,7 @@ impl Control {
             result.deleted.extend(found.into_iter().take(committed.steps));
             contended = committed.conflict;
             if contended.is_none() {
-                // Who goes too makes nothing again.
+                // An owner that is deleted too will not recreate anything.
                 let stays =
                     |it: &Owner| !keys.contains(&ObjectKey::new(it.kind, &it.group, &it.name));
                 let again = owned.iter().filter(|(_, it)| owner.is_none() && stays(it));
@@ -301,7 +303,7 @@ impl Control {
         Ok(step)
     }
 
-    /// The owner of an object, unless that is gone itself.
+    /// Returns the owner of an object, unless that owner no longer exists.
     fn present_owner(&self, stored: &OpenObject) -> Result<Option<Owner>, Error> {
         let Some(owner) = &stored.definition.meta.owner else { return Ok(None) };
         let key = ObjectKey::new(owner.kind, &owner.group, &owner.name);
@@ -309,7 +311,8 @@ impl Control {
         Ok(found.map(|_| owner.clone()))
     }
 
-    /// Puts a definition beside what is stored; masks in it stand for that.
+    /// Loads the stored object for a definition, checks ownership, and replaces masks with the
+    /// stored values.
     pub(crate) fn look(
         &self,
         definition: &Definition,
@@ -341,8 +344,8 @@ impl Control {
         Ok(Looked { kv, stored, former, wanted })
     }
 
-    /// What to do about every definition, and about what is concerned by them: results by place in the
-    /// request, those of others from `count` on.
+    /// Plans all definitions and the objects they affect. Results are indexed by position in the
+    /// request; affected objects are numbered from `count`.
     fn plan_all(
         &self,
         looked: &[(usize, Looked)],
@@ -394,7 +397,7 @@ impl Control {
         Ok(request.nodes.get_or_init(|| nodes))
     }
 
-    /// What to do about one definition.
+    /// Plans one definition.
     fn plan_one(
         &self,
         index: usize,
@@ -440,7 +443,8 @@ impl Control {
         if is_equal && !renews {
             result.action = ApplyAction::Unchanged;
             let Some(mark) = stored.mark.told(concern, found) else { return Ok((result, None)) };
-            // Only replicas that a rollout has not got to look it up, or all run that image.
+            // Update only the mark, without a new generation: either only replicas on previous
+            // generations use the changed lookup, or all replicas already run the resolved image.
             let object = OpenObject { mark, ..stored.clone() };
             let step = self.step(index, &object, kv.as_ref(), None, request)?;
             return Ok((result, Some(step)));
@@ -493,7 +497,8 @@ impl Control {
         Ok((result, Some(step)))
     }
 
-    /// Whether all replicas run these images already, of which no digest is stored.
+    /// Returns whether all replicas already run the resolved images, for which no digest was stored
+    /// yet.
     fn runs_already(&self, stored: &OpenObject, found: &[FieldChange]) -> Result<bool, Error> {
         let key = stored.key();
         let (_, replicas) = self.merged(Some(&key.group), Some(&key.name))?;
@@ -507,7 +512,7 @@ impl Control {
         Ok(!replicas.is_empty() && found.iter().all(runs))
     }
 
-    /// A new object.
+    /// Creates the record of a new object.
     fn made(&self, definition: &Definition, generation: u64, actor: &Actor) -> OpenObject {
         let now = now();
         let seed = format!("{} {}", keyspace::object(&definition.key()), now.as_nanosecond());
@@ -527,7 +532,8 @@ impl Control {
         }
     }
 
-    /// What writing an object in the place of `before` takes.
+    /// Builds the step that replaces `before` with `object`, including lookup versions, virtual
+    /// addresses and the name reservation.
     fn step(
         &self,
         index: usize,
@@ -561,7 +567,7 @@ impl Control {
         Ok(step)
     }
 
-    /// Writes an object, and its history, in the place of `before`.
+    /// Builds a step that replaces `before` with `object` and updates the history.
     pub(crate) fn write(
         &self,
         object: &OpenObject,
@@ -576,8 +582,8 @@ impl Control {
         Ok(Step::new(&path, before.map_or(0, |kv| kv.mod_revision), ops, event))
     }
 
-    /// Keeps others from giving what they make the name that the object has on the engine, from the
-    /// same transaction on.
+    /// Reserves the object's engine name in the same transaction, so that no other object can take
+    /// it.
     fn reservation(
         &self,
         key: &ObjectKey,
@@ -591,7 +597,8 @@ impl Control {
             let holder = std::str::from_utf8(&kv.value).ok().and_then(keyspace::parse_object);
             match holder {
                 Some(other) if other == *key => return Ok(None),
-                // Restored by hand, or the like: a name counts only as long as its object is there.
+                // A reservation counts only while its object exists. Stale ones can remain, for
+                // example after a manual restore.
                 Some(other) if self.inner.store.get(&keyspace::object(&other))?.is_some() => {
                     let key = Box::new(key.clone());
                     return Err(Error::NameTaken { key, other: Box::new(other) });
@@ -605,7 +612,7 @@ impl Control {
         Ok(Some(compare))
     }
 
-    /// Which object has which name on the engine, of stored objects and of those in the request.
+    /// Maps engine names to objects, covering stored objects and those in the request.
     fn engine_names(
         &self,
         definitions: &[Definition],
@@ -630,7 +637,7 @@ impl Control {
     }
 }
 
-/// The name that what is made of the object has on the engine, where there must be only one of it.
+/// Returns the object's name in the engine, for kinds where it must be unique.
 fn engine_name(key: &ObjectKey) -> Option<(Kind, String)> {
     let name = match key.kind {
         Kind::Containers | Kind::Volume => format!("{}-{}", key.group, key.name),
@@ -640,7 +647,7 @@ fn engine_name(key: &ObjectKey) -> Option<(Kind, String)> {
     Some((key.kind, name))
 }
 
-/// What is looked up by others, and becomes something else.
+/// Returns the looked-up objects whose content changes.
 fn changed(looked: &[(usize, Looked)]) -> BTreeMap<ObjectKey, Changed> {
     let of = |it: &Looked| {
         let before = it.stored.as_ref().or(it.former.as_ref())?;
@@ -657,8 +664,8 @@ fn changed(looked: &[(usize, Looked)]) -> BTreeMap<ObjectKey, Changed> {
     looked.iter().filter_map(|(_, it)| of(it)).collect()
 }
 
-/// Steps that are too many for one transaction: first those that say what they will look up, then what
-/// is looked up.
+/// Orders steps that do not fit in one transaction: first the generations that pin new versions,
+/// then the looked-up objects.
 fn in_advance(mut steps: Vec<Step>) -> Vec<Step> {
     let is_looked_up = |step: &Step| step.links.iter().any(|key| step.is_about(key));
     steps.sort_by_key(is_looked_up);
@@ -666,7 +673,8 @@ fn in_advance(mut steps: Vec<Step>) -> Vec<Step> {
 }
 
 impl Request<'_> {
-    /// Has the generations that follow wait for what they look up.
+    /// Pins the next generations to the new lookup versions, so that they wait until those are
+    /// stored.
     fn go_ahead(&mut self) {
         let changed = &self.changed;
         for concern in self.concerned.values_mut().filter(|concern| concern.renews) {

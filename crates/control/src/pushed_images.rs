@@ -1,4 +1,4 @@
-//! What tags mean that were pushed to the cluster instead of a registry, and the credentials of registries.
+//! Image tags pushed directly to the cluster, and registry credentials.
 
 use std::collections::BTreeMap;
 
@@ -17,26 +17,26 @@ use crate::{
     keyspace,
 };
 
-/// An image that somebody pushed to the cluster.
+/// An image pushed to the cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct PushedImage {
     /// Its name, as it was pushed.
     pub image: String,
-    /// What tells it from others: its id on the engine that it was pushed to.
+    /// Its identity: the image id on the engine that it was pushed to.
     pub digest: String,
-    /// When.
+    /// Time of the push.
     pub time: Timestamp,
     /// Name of the node that it was pushed to.
     pub node: String,
-    /// Who pushed it.
+    /// Name of the user who pushed it.
     pub by: String,
 }
 
-/// By full name.
+/// Pushed images by fully qualified name.
 pub(crate) type PushedImages = BTreeMap<String, PushedImage>;
 
-/// The images of a definition that were pushed.
+/// Returns the digests of those images of a definition that were pushed to the cluster.
 pub(crate) fn pushed_of(definition: &Definition, pushed: &PushedImages) -> Digests {
     let found = images(definition).into_iter().filter(|image| !image.contains('@'));
     let found = found.filter_map(|image| {
@@ -47,22 +47,22 @@ pub(crate) fn pushed_of(definition: &Definition, pushed: &PushedImages) -> Diges
 }
 
 impl Control {
-    /// What a tag means that was pushed to the cluster, from the local copy.
+    /// Returns the pushed image for a tag, from the local copy.
     pub fn pushed_image(&self, image: &str) -> Result<Option<PushedImage>, Error> {
         let found = self.record(&keyspace::image(&full_image_name(image)))?;
         Ok(found.map(|(image, _)| image))
     }
 
-    /// Everything that was pushed to the cluster, by full name.
+    /// Returns all pushed images by fully qualified name.
     pub fn pushed_images(&self) -> Result<BTreeMap<String, PushedImage>, Error> {
         let found = self.scan(RangeQuery::prefix(keyspace::IMAGES))?;
-        // One that cannot be read is pushed again.
+        // Skip unreadable records; pushing again repairs them.
         let images = found.kvs.iter().filter_map(|kv| serde_json::from_slice(&kv.value).ok());
         Ok(images.map(|it: PushedImage| (full_image_name(&it.image), it)).collect())
     }
 
-    /// From now on a tag means the image with this digest, which this node has. Objects that use it get it with
-    /// their next apply or restart.
+    /// Points a tag at `digest`, an image that this node has. Objects that use the tag pick it up
+    /// on their next apply or restart.
     pub async fn image_pushed(
         &self,
         image: &str,
@@ -81,7 +81,8 @@ impl Control {
         Ok(pushed)
     }
 
-    /// Objects that use an image that was pushed and go on with another one until somebody applies or restarts them.
+    /// Returns the objects that use the pushed tag but keep running another image until they are
+    /// applied or restarted.
     pub async fn outdated_by(&self, pushed: &PushedImage) -> Result<Vec<ObjectKey>, Error> {
         let all = [(full_image_name(&pushed.image), pushed.clone())].into();
         let mut outdated = Vec::new();
@@ -100,7 +101,8 @@ impl Control {
         Ok(outdated)
     }
 
-    /// From now on a tag means again what it means at its registry. Whether it was pushed at all.
+    /// Deletes a pushed tag, so that it resolves through its registry again. Returns whether it
+    /// existed.
     pub async fn forget_pushed_image(&self, image: &str) -> Result<bool, Error> {
         self.linearizable().await?;
         let is_known = self.pushed_image(image)?.is_some();
@@ -109,7 +111,8 @@ impl Control {
         Ok(is_known)
     }
 
-    /// The credentials that are kept for the registry of an image. Whoever cannot read them asks as anybody.
+    /// Returns the stored credentials for an image's registry. Unreadable credentials yield `None`,
+    /// so the registry is accessed anonymously.
     pub async fn registry_auth(&self, image: &str) -> Option<RegistryAuth> {
         let key = registry_login(registry_of(image))?;
         let found = self.object(&key).await;

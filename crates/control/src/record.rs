@@ -1,7 +1,7 @@
-//! Objects as they are stored: definition, bookkeeping, and encrypted confidential values.
+//! Storage format of objects: definition, metadata and encrypted confidential values.
 //!
-//! Of `containers`, the readable part of a record is what viewers are shown, with masks in place of values. So their
-//! lists and watches decrypt nothing, however many objects there are.
+//! For `containers`, the plain-text part of a record is the masked form shown to viewers. Their
+//! lists and watches therefore need no decryption, however many objects there are.
 
 use std::collections::BTreeMap;
 
@@ -18,10 +18,11 @@ use smr_wire::Object;
 
 use crate::{Error, keyspace, mark::Mark};
 
-/// How much of a definition an answer shows.
+/// How much of a definition a response reveals.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Disclosure {
-    /// For viewers: values of confidential kinds, credentials, and what containers are started with are masked.
+    /// For viewers: confidential kinds, credentials and container inputs such as variables are
+    /// masked.
     Viewer,
     /// For operators and administrators: values of confidential kinds and credentials are masked.
     Operator,
@@ -30,48 +31,48 @@ pub enum Disclosure {
 }
 
 impl Disclosure {
-    /// What a role is shown unless it asks for more.
+    /// Returns the default disclosure for a role.
     pub fn of(role: Role) -> Self {
         if role.may_change() { Self::Operator } else { Self::Viewer }
     }
 }
 
-/// An object with its bookkeeping, confidential values open.
+/// A decrypted object with its metadata.
 #[derive(Debug, Clone, PartialEq)]
 pub struct OpenObject {
-    /// What the user applied.
+    /// The applied definition.
     pub definition: Definition,
-    /// Tells objects apart that had the same key one after the other.
+    /// Unique id that distinguishes objects which had the same key at different times.
     pub uid: String,
     /// Counts changes of the definition, from 1.
     pub generation: u64,
     /// Keyspace revision of the last change.
     pub revision: u64,
-    /// When it was made.
+    /// Creation time.
     pub created: Timestamp,
     /// When it was last changed.
     pub updated: Timestamp,
-    /// Id of the node that received the apply; 0 in records of single nodes of old, where it stands
-    /// for the first member.
+    /// Id of the node that received the apply. Records from old single-node versions have 0, which
+    /// means the first member.
     pub home: u64,
-    /// Who changed it last; empty in records of old.
+    /// Name of the user who last changed it; empty in old records.
     pub by: String,
-    /// What tells its generation from others, beside the definition.
+    /// Inputs of this generation other than the definition.
     pub mark: Mark,
-    /// When its generation began.
+    /// Revision at which this generation began.
     pub(crate) begin: GenerationBegin,
 }
 
-/// The revision that began a generation. Records are also written again without a new one: [`OpenObject::revision`] says
-/// when that was last.
+/// The revision that began a generation. It can be older than [`OpenObject::revision`], because
+/// records are also rewritten without a new generation.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct GenerationBegin {
     generation: u64,
     revision: Revision,
 }
 
-/// The value of an object's key. What is confidential is taken out of the definition and sealed
-/// for the key: a JSON object, pointer to value.
+/// The value stored under an object's key. Confidential values are moved out of the definition into
+/// a map from JSON pointer to value, which is encrypted and bound to that key.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct StoredRecord {
     pub(crate) uid: String,
@@ -84,11 +85,11 @@ pub(crate) struct StoredRecord {
     pub(crate) by: String,
     #[serde(default, skip_serializing_if = "Mark::is_empty")]
     pub(crate) mark: Mark,
-    /// [`GenerationBegin`], where the record was written again since.
+    /// The revision of [`GenerationBegin`], if the record has been rewritten since.
     #[serde(default, skip_serializing_if = "is_zero")]
     begun: Revision,
-    /// Whether the definition has a mask wherever something is encrypted. Versions that encrypted only credentials left
-    /// the field out of it.
+    /// Whether the definition has a mask in place of each encrypted value. Versions that encrypted
+    /// only credentials removed the field instead.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     masked: bool,
     pub(crate) definition: Value,
@@ -102,17 +103,18 @@ fn is_zero(revision: &Revision) -> bool {
 }
 
 impl OpenObject {
-    /// The identity of the object.
+    /// Returns the key of the object.
     pub fn key(&self) -> ObjectKey {
         self.definition.key()
     }
 
-    /// The revision at which its generation began. Assignments are compared with this one: encrypting a record changes its revision only.
+    /// Returns the revision at which this generation began. Assignments are compared with it,
+    /// because encrypting a record changes its revision but not its generation.
     pub fn generation_revision(&self) -> Revision {
         if self.begin.generation == self.generation { self.begin.revision } else { self.revision }
     }
 
-    /// The value to store.
+    /// Encrypts and serializes the object for storage.
     pub(crate) fn encode(&self, data_key: &DataKey) -> Result<Vec<u8>, Error> {
         let begun = Some(self.begin).filter(|begin| begin.generation == self.generation);
         let mut record = StoredRecord {
@@ -132,7 +134,7 @@ impl OpenObject {
         Ok(record.encode())
     }
 
-    /// Reads a stored value.
+    /// Parses and decrypts a stored value.
     pub(crate) fn decode(kv: &KeyValue, data_key: &DataKey) -> Result<Self, Error> {
         let mut record = StoredRecord::decode(kv)?;
         record.open(&kv.key, data_key)?;
@@ -155,7 +157,7 @@ impl OpenObject {
 }
 
 impl StoredRecord {
-    /// Reads a stored value without opening what is sealed.
+    /// Parses a stored value without decrypting it.
     pub(crate) fn decode(kv: &KeyValue) -> Result<Self, Error> {
         serde_json::from_slice(&kv.value)
             .map_err(|source| Error::Damaged { key: kv.key.clone(), source })
@@ -165,7 +167,7 @@ impl StoredRecord {
         serde_json::to_vec(self).expect("a record is plain data with string keys")
     }
 
-    /// Encrypts what is confidential in the definition, for the key of the object: a JSON object, pointer to value.
+    /// Encrypts the definition's confidential values, bound to the object's key.
     fn seal(&mut self, key: &ObjectKey, data_key: &DataKey) -> Result<(), Error> {
         let mut secrets = Map::new();
         if key.kind == Kind::Containers {
@@ -195,14 +197,14 @@ impl StoredRecord {
         Ok(())
     }
 
-    /// The same record with everything confidential encrypted, if an older version left variables of containers
-    /// readable. It keeps its generation, and says since when it has it.
+    /// Returns the record fully encrypted, if an older version stored container variables in plain
+    /// text. The generation and its start revision are preserved.
     pub(crate) fn encrypted(
         kv: &KeyValue,
         key: &ObjectKey,
         data_key: &DataKey,
     ) -> Result<Option<Vec<u8>>, Error> {
-        /// The part that tells most records apart.
+        /// The one field needed to skip most records without parsing them fully.
         #[derive(Deserialize)]
         struct Brief {
             #[serde(default)]
@@ -226,13 +228,13 @@ impl StoredRecord {
         Ok(Some(record.encode()))
     }
 
-    /// Leaves only the bookkeeping.
+    /// Drops the definition, leaving only the metadata.
     pub(crate) fn forget_definition(&mut self) {
         self.definition = Value::Null;
         self.sealed = None;
     }
 
-    /// Puts what is encrypted for the key at `path` back into the definition.
+    /// Decrypts the values bound to `path` and restores them in the definition.
     fn open(&mut self, path: &str, data_key: &DataKey) -> Result<(), Error> {
         let Some(sealed) = self.sealed.take() else { return Ok(()) };
         let plain = data_key
@@ -247,7 +249,7 @@ impl StoredRecord {
         Ok(())
     }
 
-    /// The object as the API shows it.
+    /// Converts to the API representation, masked according to `disclosure`.
     pub(crate) fn into_object(
         mut self,
         key: ObjectKey,
@@ -282,7 +284,7 @@ fn mask_for_viewers(definition: &mut Value, kind: Kind) {
     }
 }
 
-/// A definition in its canonical form.
+/// Serializes a definition to its canonical JSON form.
 pub(crate) fn to_value(definition: &Definition) -> Value {
     serde_json::to_value(definition).expect("a definition is plain data with string keys")
 }
@@ -300,8 +302,8 @@ fn put_back(definition: &mut Value, pointer: &str, value: Value) {
     }
 }
 
-/// Puts the stored values back where a definition carries the mask instead, as happens when what
-/// was shown is edited and applied again. Returns the first path that has no stored value.
+/// Replaces masks in a definition with the stored values, so that masked output can be edited and
+/// applied again. Returns the first masked path without a stored value.
 pub(crate) fn unmask(new: &mut Value, old: Option<&Value>, kind: Kind) -> Option<String> {
     if kind == Kind::Gitops {
         return unmask_address(new, old);
@@ -316,8 +318,8 @@ pub(crate) fn unmask(new: &mut Value, old: Option<&Value>, kind: Kind) -> Option
     }
 }
 
-/// The same for the address of a repository, of which a part is hidden. It has to be the very same address: what lets
-/// somebody in is told to no other server.
+/// Unmasks the credentials in a repository URL. The rest of the URL must be unchanged, so that they
+/// are never sent to another server.
 fn unmask_address(new: &mut Value, old: Option<&Value>) -> Option<String> {
     let place = "/spec/repoURL";
     let shown = new.pointer(place).and_then(Value::as_str).map(str::to_owned);

@@ -1,10 +1,9 @@
-//! Following a part of the keyspace, without a gap: what changed, and when everything has to be read
-//! anew.
+//! Gap-free tracking of a part of the keyspace, like a Kubernetes reflector.
 //!
-//! Whoever acts on the keyspace keeps what it needs of it in memory and has a [`Reflector`] keep that
-//! up to date. A watch may end at any time: it fell behind history that is compacted, or the local copy
-//! was replaced by a snapshot. The reflector then watches from the present on and returns
-//! [`Change::Everything`], and its reader reads everything again: nothing in between is missed.
+//! Controllers cache the keys they need and use a [`Reflector`] to keep the cache current. A watch
+//! can end at any time, because it fell behind compaction or a snapshot replaced the local copy.
+//! The reflector then starts a new watch at the current revision and returns
+//! [`Change::Everything`]. The caller rereads everything, so no change is missed.
 
 use std::time::Duration;
 
@@ -13,47 +12,49 @@ use smr_state::{Cache, KeyRange, RangeQuery, Revision};
 use smr_store::{Error, Store, Watch, WatchBatch};
 use tokio::time::Instant;
 
-/// Time between two complete readings. It doubles as long as watches end at once, as those of a store do
-/// that is being stopped.
+/// Delay between two full reads. It doubles while watches keep ending immediately, as they do when
+/// the store is shutting down.
 const PAUSE: Duration = Duration::from_millis(10);
 const LONGEST_PAUSE: Duration = Duration::from_millis(500);
 
-/// What a [`Reflector`] says.
+/// A notification from a [`Reflector`].
 #[derive(Debug)]
 pub enum Change {
-    /// Something may have been missed, or nothing was read yet: everything has to be read.
+    /// The caller must read everything: this is the first notification, or changes may have been
+    /// missed.
     Everything,
-    /// One revision changed this. It may be older than what was read last.
+    /// The changes of one revision, which may be older than the last full read.
     One(WatchBatch),
 }
 
-/// Follows ranges of keys for as long as it is asked.
+/// Watches key ranges and restarts the watches when they end.
 #[derive(Debug)]
 pub struct Reflector {
     store: Store,
     ranges: Vec<KeyRange>,
     watches: Vec<Watch>,
-    /// What was read is of this revision; nobody watched yet.
+    /// Revision that the caller has already read, until the first watch starts from it.
     read: Option<Revision>,
-    /// When everything was asked for last, and how long to wait before it is again.
+    /// Time of the last full read request, and the delay before the next.
     asked: Option<(Instant, Duration)>,
 }
 
 impl Reflector {
-    /// Its first answer is [`Change::Everything`].
+    /// Creates a reflector whose first notification is [`Change::Everything`].
     pub fn new(store: &Store, ranges: impl IntoIterator<Item = KeyRange>) -> Self {
         let ranges = ranges.into_iter().collect();
         Self { store: store.clone(), ranges, watches: Vec::new(), read: None, asked: None }
     }
 
-    /// For somebody who has read everything as it was at `revision`: says what changed since.
+    /// Creates a reflector that reports changes after `revision`, for a caller that has already
+    /// read that revision.
     pub fn since(store: &Store, range: KeyRange, revision: Revision) -> Self {
         Self { read: Some(revision), ..Self::new(store, [range]) }
     }
 
-    /// Follows what a cache is made of; for [`update`](Self::update).
+    /// Creates a reflector over the prefixes of cache `C`, for use with [`update`](Self::update).
     pub fn of<C: Cache>(store: &Store) -> Self {
-        // One range for all, so that changes come in the order in which they were made.
+        // Use a single range for all prefixes, so that changes arrive in commit order.
         let start = C::PREFIXES.iter().min().map_or_else(String::new, |it| (*it).to_owned());
         let last = C::PREFIXES.iter().max().copied().unwrap_or_default();
         // Prefixes end with a slash, and `0` comes after it.
@@ -61,7 +62,7 @@ impl Reflector {
         Self::new(store, [KeyRange::Range { start, end }])
     }
 
-    /// What changes next. Each change is told once, those of one range in their order.
+    /// Waits for the next change. Each change is delivered once, in order within its range.
     ///
     /// Cancel-safe: a dropped call loses nothing.
     pub async fn next(&mut self) -> Change {
@@ -99,20 +100,19 @@ impl Reflector {
         }
     }
 
-    /// What has changed already.
+    /// Returns the next change if one is ready.
     pub fn try_next(&mut self) -> Option<Change> {
         self.next().now_or_never()
     }
 
-    /// Waits until anything changes, and takes note of all that has: for readers that look at
-    /// everything each time. The first call does not wait.
+    /// Waits for a change and discards all pending ones, for callers that reread everything each
+    /// time. The first call returns immediately.
     pub async fn changed(&mut self) {
         self.next().await;
         while self.try_next().is_some() {}
     }
 
-    /// Waits until anything changes, and brings `cache` up to date with all that has. The first call
-    /// reads everything.
+    /// Waits for a change and applies all pending ones to `cache`. The first call reads everything.
     pub async fn update<C: Cache>(&mut self, cache: &mut C) {
         let mut change = self.next().await;
         loop {
@@ -134,7 +134,7 @@ impl Reflector {
         }
     }
 
-    /// What was asked for could not be read: asks for it again, after a pause.
+    /// Schedules another [`Change::Everything`] after a delay. Call this when a full read failed.
     pub fn again(&mut self) {
         self.watches.clear();
     }
@@ -154,10 +154,10 @@ impl Reflector {
     }
 }
 
-/// Reads everything that a cache is made of, as it is at one revision.
+/// Fills a cache from a consistent read at one revision.
 ///
 /// # Errors
-/// The keyspace cannot be read; the cache is as it was.
+/// Fails if the keyspace cannot be read; the cache is then unchanged.
 pub fn read<C: Cache>(store: &Store, cache: &mut C) -> Result<(), Error> {
     let mut read: Option<Revision> = None;
     let mut kvs = Vec::new();

@@ -1,4 +1,4 @@
-//! Another generation with a definition there is or was: a restart of all replicas, and going back.
+//! New generations from an existing definition: rolling restarts and rollbacks.
 
 use smr_model::{Kind, ObjectKey, ReplicaKey, Rollout, RolloutState};
 use smr_state::{KeyValue, RangeQuery, Revision};
@@ -14,7 +14,7 @@ use crate::{
 };
 
 impl Control {
-    /// Whether every node restarts replicas for a generation that asks for nothing else.
+    /// Returns whether every node supports restart-only generations.
     pub(crate) fn all_tell_restarts_apart(&self) -> Result<bool, Error> {
         #[derive(serde::Deserialize)]
         #[serde(rename_all = "camelCase")]
@@ -28,7 +28,7 @@ impl Control {
         Ok(nodes.kvs.iter().all(|kv| able(kv).unwrap_or(false)))
     }
 
-    /// Begins a generation that restarts the replicas of an object.
+    /// Starts a generation that restarts the replicas of an object.
     pub(crate) async fn restart_object(
         &self,
         key: &ObjectKey,
@@ -49,8 +49,8 @@ impl Control {
         Ok(RestartResponse { revision, replicas, generation, warnings: Vec::new() })
     }
 
-    /// Rolls out what the tags of an object's images mean at their registries now, if that is something
-    /// else than its replicas run.
+    /// Resolves an object's image tags again and starts a rollout if they differ from the running
+    /// images.
     pub async fn restart_with_new_images(
         &self,
         group: &str,
@@ -75,8 +75,8 @@ impl Control {
         Ok(RestartResponse { revision: done.revision, replicas, generation, warnings })
     }
 
-    /// Goes back to a former generation, the one before the present one when none is named: its
-    /// definition, with what it looked up, becomes the next one.
+    /// Rolls back to generation `to`, by default the previous one. Its definition and lookup
+    /// versions become the next generation.
     pub(crate) async fn undo(
         &self,
         key: &ObjectKey,
@@ -109,13 +109,14 @@ impl Control {
         let (revision, generation) =
             self.next_generation(key, "changed", "changed", actor, back).await?;
         let stored = self.stored_rollout(key)?.map(|(rollout, _)| rollout);
-        // Failures are forgiven to another definition; the word of a person is not.
+        // A new definition clears a pause caused by failures, but not one requested by a user.
         let is_held =
             |rollout: &Rollout| rollout.state == RolloutState::Paused && rollout.failed.is_empty();
         Ok(RolloutResponse { revision, generation, rollout: stored.filter(is_held) })
     }
 
-    /// Versions of what a generation looks up that are other ones than those stored now, and are kept.
+    /// Returns a generation's lookup versions that are still in the history and differ from the
+    /// stored objects.
     fn versions_kept(&self, object: &OpenObject) -> Result<crate::mark::Versions, Error> {
         let mut kept = crate::mark::Versions::new();
         for (path, version) in self.versions_at(object)? {
@@ -129,7 +130,7 @@ impl Control {
         Ok(kept)
     }
 
-    /// Writes the next generation of an object: what `next` makes of the present one.
+    /// Writes the next generation of an object, computed from the current one by `next`.
     async fn next_generation(
         &self,
         key: &ObjectKey,

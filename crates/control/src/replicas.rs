@@ -18,11 +18,11 @@ use crate::{
     node_states::NodeStates, placement::decode_assignment,
 };
 
-/// Events shown with a replica.
+/// Number of events shown with a replica.
 const EVENTS: usize = 20;
 
 impl Control {
-    /// Statuses of replicas in natural order.
+    /// Lists replica statuses in natural order.
     pub async fn replicas(&self, query: &ReplicaQuery) -> Result<ReplicaList, Error> {
         self.barrier().await?;
         let (revision, views) = self.merged(query.group.as_deref(), query.name.as_deref())?;
@@ -37,7 +37,7 @@ impl Control {
         Ok(ReplicaList { revision, stale: self.is_stale(), items, service_addresses })
     }
 
-    /// The replica with this generated name; its status says which node has it. From the local copy.
+    /// Finds a replica's status, including its node, by generated name. Reads the local copy.
     pub async fn find_replica(&self, group: &str, generated: &str) -> Result<ReplicaStatus, Error> {
         let (_, views) = self.merged(Some(group), None)?;
         let mut known = Vec::new();
@@ -52,7 +52,7 @@ impl Control {
         Err(Error::NoReplica { group: group.to_owned(), name: generated.to_owned(), known })
     }
 
-    /// Everything known about the replica with this generated name.
+    /// Returns the details of a replica by generated name.
     pub async fn replica(&self, group: &str, generated: &str) -> Result<ReplicaDetail, Error> {
         self.barrier().await?;
         let status = self.find_replica(group, generated).await?;
@@ -72,8 +72,8 @@ impl Control {
         Ok(ReplicaDetail { status, definition, events, service_addresses })
     }
 
-    /// Asks for a restart of the replica with this generated name, at once; or, if `name` is that of a
-    /// `containers` object, of all its replicas, which a rollout gets to one after the other. Stopped replicas are started.
+    /// Requests a restart. A replica's generated name restarts that replica immediately; the name
+    /// of a `containers` object starts a rolling restart. Stopped replicas are started.
     pub async fn restart(
         &self,
         group: &str,
@@ -105,7 +105,7 @@ impl Control {
                 replicas
             }
         };
-        // The time alone would do for one node; the node keeps two apart that ask at once.
+        // The node id disambiguates simultaneous requests on different nodes.
         let token = format!("{}-{}", now().as_nanosecond(), self.node_id());
         let mut txn = Txn::new();
         let mut events = Vec::with_capacity(replicas.len());
@@ -122,7 +122,7 @@ impl Control {
         Ok(RestartResponse { revision, replicas: names, ..RestartResponse::default() })
     }
 
-    /// Images of replicas, in natural order of the replicas.
+    /// Lists the replicas' images, in natural order of the replicas.
     pub async fn images(&self) -> Result<ImageList, Error> {
         let replicas = self.replicas(&ReplicaQuery::default()).await?;
         let image = |status: ReplicaStatus| Image {
@@ -134,8 +134,8 @@ impl Control {
         Ok(ImageList { revision, stale, items: items.into_iter().map(image).collect() })
     }
 
-    /// Replicas that are assigned or exist, and before the leader has seen the object those that will
-    /// be.
+    /// Returns an object's assigned or existing replicas, or the expected ones if the leader has
+    /// not processed it yet.
     pub(crate) fn replicas_of(
         &self,
         key: &ObjectKey,
@@ -150,13 +150,13 @@ impl Control {
         Ok((1..=spec.replica_count()).map(replica).collect())
     }
 
-    /// The replicas that match, one view each, in natural order.
+    /// Returns one view per matching replica, in natural order.
     pub(crate) fn merged(
         &self,
         group: Option<&str>,
         name: Option<&str>,
     ) -> Result<(Revision, Vec<ReplicaView>), Error> {
-        // Everything is read at one revision, so that nothing is between two places.
+        // Read at a single revision, so that statuses and assignments are consistent.
         let revision = self.revision();
         let found = self.parts(group, name, revision)?;
         let nodes = self.node_states()?;
@@ -166,7 +166,7 @@ impl Control {
         Ok((revision, views))
     }
 
-    /// What is stored of the replicas that match.
+    /// Reads the stored records of the matching replicas.
     pub(crate) fn parts(
         &self,
         group: Option<&str>,
@@ -193,36 +193,36 @@ impl Control {
     }
 }
 
-/// One replica as it is shown: what its node says, or, before that, what is known from where it is
-/// assigned.
+/// The view of one replica: the status from its node, or one derived from its assignment until the
+/// node reports.
 #[derive(Debug, Clone, PartialEq)]
 pub struct ReplicaView {
-    /// The status that counts.
+    /// The effective status.
     pub status: ReplicaStatus,
-    /// Where it is to be; `None` for one that is being removed.
+    /// Its assignment; `None` if it is being removed.
     pub assignment: Option<Assignment>,
     /// Whether the status comes from a node.
     pub is_reported: bool,
 }
 
 impl ReplicaView {
-    /// The generation it is to run.
+    /// Returns the generation that the replica should run.
     pub fn wanted(&self) -> u64 {
         self.assignment.as_ref().map_or(self.status.generation, |wanted| wanted.generation)
     }
 }
 
-/// What is stored of one replica.
+/// The stored records of one replica.
 #[derive(Debug, Default)]
 pub(crate) struct Parts {
-    /// By id of the node.
+    /// Statuses by node id.
     statuses: BTreeMap<u64, ReplicaStatus>,
     assignment: Option<Assignment>,
 }
 
 impl Parts {
-    /// Takes in what was written; whose it is, and whether its view may have changed. `None` for a key
-    /// of something else.
+    /// Applies a put. Returns the replica and whether its view may have changed, or `None` for an
+    /// unrelated key.
     pub(crate) fn put(
         known: &mut BTreeMap<ReplicaKey, Self>,
         kv: &KeyValue,
@@ -239,7 +239,7 @@ impl Parts {
         Ok(Some((replica, parts.shows(node))))
     }
 
-    /// Takes in that a key was removed; as [`Parts::put`].
+    /// Applies a delete. Returns the same as [`Parts::put`].
     pub(crate) fn remove(
         known: &mut BTreeMap<ReplicaKey, Self>,
         path: &str,
@@ -262,34 +262,34 @@ impl Parts {
         Some((replica, visible))
     }
 
-    /// Whether the view is made from the status of this node.
+    /// Returns whether the view uses this node's status.
     fn shows(&self, node: u64) -> bool {
         self.assignment.as_ref().is_none_or(|assignment| assignment.node == Some(node))
     }
 
-    /// Whether the view has to name a node that has said nothing yet.
+    /// Returns whether the view needs the name of a node that has not reported a status yet.
     pub(crate) fn needs_name(&self) -> bool {
         let node = self.assignment.as_ref().and_then(|assignment| assignment.node);
         node.is_some_and(|id| !self.statuses.contains_key(&id))
     }
 
-    /// Whether no node can run the replica.
+    /// Returns whether no node can run the replica.
     pub(crate) fn has_no_node(&self) -> bool {
         self.assignment.as_ref().is_some_and(|assignment| assignment.node.is_none())
     }
 
-    /// Whether the replica is assigned to this node.
+    /// Returns whether the replica is assigned to this node.
     pub(crate) fn is_on(&self, node: u64) -> bool {
         self.assignment.as_ref().is_some_and(|assignment| assignment.node == Some(node))
     }
 
-    /// The one view of the replica; `None` if there is none.
+    /// Merges the records into one view; `None` if there are no records.
     pub(crate) fn merge(&self, key: &ReplicaKey, nodes: &NodeStates) -> Option<ReplicaView> {
         let view = |status, is_reported| {
             Some(ReplicaView { status, assignment: self.assignment.clone(), is_reported })
         };
         let Some(wanted) = &self.assignment else {
-            // Being removed; where there is still a container, that is what matters.
+            // The replica is being removed. Prefer a node that still has its container.
             let last = self.statuses.values().max_by_key(|status| {
                 (status.engine_state.is_some(), status.since, Reverse(status.node_id))
             })?;
@@ -297,7 +297,7 @@ impl Parts {
         };
         if let Some(status) = wanted.node.and_then(|id| self.statuses.get(&id)) {
             let mut status = status.clone();
-            // The node does not know why it keeps a replica that the leader would rather have elsewhere.
+            // Only the leader knows why a replica stays on an unsuitable node.
             status.reason = status.reason.or_else(|| wanted.reason.clone());
             return view(nodes.correct(status, wanted.reason.as_ref()), true);
         }

@@ -1,4 +1,4 @@
-//! What agents read and hand in.
+//! Reading and reporting replica statuses, for agents.
 
 use std::collections::BTreeMap;
 
@@ -7,31 +7,31 @@ use smr_state::{Op, RangeQuery, Revision, Txn};
 
 use crate::{Control, Error, keyspace};
 
-/// Operations of one transaction.
+/// Maximum operations per transaction.
 const OPS: usize = 1000;
 
-/// What became of replicas, as one agent saw it.
+/// A batch of status updates and events from one agent.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Report {
     /// New statuses.
     pub put: Vec<ReplicaStatus>,
     /// Replicas that are gone from this node.
     pub remove: Vec<ReplicaKey>,
-    /// What happened, oldest first. Revision and an empty node name are filled in.
+    /// Events, oldest first. The revision and an empty node name are filled in.
     pub events: Vec<Event>,
 }
 
 impl Report {
-    /// Whether there is nothing to hand in.
+    /// Returns whether there is nothing to report.
     pub fn is_empty(&self) -> bool {
         self.put.is_empty() && self.remove.is_empty() && self.events.is_empty()
     }
 }
 
 impl Control {
-    /// Every status any node has of a replica, in key order, and the revision of that; from the
-    /// local copy. A replica that moves has one on each of its two nodes, see
-    /// [`ReplicaStatus::node_id`]; [`Control::replicas`] shows the one that counts.
+    /// Returns all replica statuses in key order and the read revision, from the local copy. A
+    /// moving replica has a status on both nodes (see [`ReplicaStatus::node_id`]);
+    /// [`Control::replicas`] returns only the effective one.
     pub async fn statuses(&self) -> Result<(Revision, Vec<ReplicaStatus>), Error> {
         let found = self.scan(RangeQuery::prefix(keyspace::STATUSES))?;
         let statuses = found.kvs.iter().filter_map(|kv| {
@@ -44,8 +44,8 @@ impl Control {
         Ok((found.revision, statuses.collect()))
     }
 
-    /// The restart token of every replica that has one; a replica whose status carries another
-    /// token is to be restarted. From the local copy.
+    /// Returns all restart tokens from the local copy. A replica must be restarted if its status
+    /// has a different token.
     pub async fn restart_tokens(&self) -> Result<BTreeMap<ReplicaKey, String>, Error> {
         let found = self.scan(RangeQuery::prefix(keyspace::RESTARTS))?;
         let token = |kv: smr_state::KeyValue| {
@@ -54,8 +54,8 @@ impl Control {
         Ok(found.kvs.into_iter().filter_map(token).collect())
     }
 
-    /// Stores a report: the node's own statuses and events in one transaction, in several only when there are
-    /// more than about 1,000 changes. Answers with the revision afterwards.
+    /// Stores this node's statuses and events, and returns the resulting revision. Uses one
+    /// transaction unless there are more than about 1,000 changes.
     pub async fn report(&self, report: Report) -> Result<Revision, Error> {
         let Report { put, remove, mut events } = report;
         for event in &mut events {

@@ -1,4 +1,4 @@
-//! Rollouts: how far they are, and what people do about them. The steps are the leader's.
+//! Rollout status and user actions on rollouts. The leader advances them.
 
 use std::collections::BTreeMap;
 
@@ -11,15 +11,15 @@ use crate::{
     Actor, Control, Error, OpenObject, control::now, history, keyspace, replicas::ReplicaView,
 };
 
-/// Every rollout by group and name of its object, with the revision it was last changed at.
+/// All rollouts with their modification revisions, by group and name.
 pub type Rollouts = BTreeMap<GroupName, (Rollout, Revision)>;
 
-/// How often a change is tried again when the leader writes the same rollout meanwhile.
+/// Maximum attempts for a change that conflicts with the leader's writes.
 const ATTEMPTS: usize = 16;
 
 impl Control {
-    /// Every rollout and the revision of that, from the local copy. One that cannot be read is logged
-    /// and left out.
+    /// Returns all rollouts and the read revision, from the local copy. Unreadable ones are logged
+    /// and skipped.
     pub async fn rollouts(&self) -> Result<(Revision, Rollouts), Error> {
         let found = self.scan(RangeQuery::prefix(keyspace::ROLLOUTS))?;
         let rollout = |kv: &KeyValue| {
@@ -34,7 +34,7 @@ impl Control {
         Ok((found.revision, found.kvs.iter().filter_map(rollout).collect()))
     }
 
-    /// How a change reaches the replicas of a `containers` object, and its former definitions.
+    /// Returns the rollout status and history of a `containers` object.
     pub async fn rollout(&self, group: &str, name: &str) -> Result<RolloutView, Error> {
         self.barrier().await?;
         let key = ObjectKey::new(Kind::Containers, group, name);
@@ -61,8 +61,8 @@ impl Control {
         })
     }
 
-    /// Pauses, resumes, promotes or undoes. `to` is for [`RolloutAction::Undo`]: the generation to go
-    /// back to, the one before the present one when absent.
+    /// Pauses, resumes, promotes or undoes a rollout. For [`RolloutAction::Undo`], `to` is the
+    /// target generation, by default the previous one.
     pub async fn change_rollout(
         &self,
         group: &str,
@@ -122,8 +122,7 @@ impl Control {
     }
 }
 
-/// Group and name of the object, and the rollout, of a key that a watch of [`keyspace::ROLLOUTS`]
-/// reported; `None` for a key of something else.
+/// Decodes a key from a watch of [`keyspace::ROLLOUTS`]. Returns `None` if it is not a rollout key.
 pub fn decode_rollout(kv: &KeyValue) -> Result<Option<(GroupName, Rollout)>, Error> {
     let Some(object) = keyspace::parse_rollout(&kv.key) else { return Ok(None) };
     let rollout = serde_json::from_slice(&kv.value)
@@ -131,7 +130,7 @@ pub fn decode_rollout(kv: &KeyValue) -> Result<Option<(GroupName, Rollout)>, Err
     Ok(Some((object, rollout)))
 }
 
-/// Does to the rollout what was asked for; whether that changes it.
+/// Applies `action` to the rollout and returns whether it changed.
 fn turn(
     rollout: &mut Rollout,
     key: &ObjectKey,
@@ -149,7 +148,7 @@ fn turn(
         }
         (RolloutAction::Resume, S::Paused) => {
             rollout.state = S::Updating;
-            // What failed so far was looked at.
+            // Resuming acknowledges the failures so far.
             rollout.failed.clear();
             rollout.message = format!("resumed by {by}");
             ("resume", true)

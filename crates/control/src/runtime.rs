@@ -1,4 +1,5 @@
-//! What the fronts need from a node besides the keyspace: one trait per concern, which the node fills in.
+//! Node services that API frontends need in addition to the keyspace. There is one trait per
+//! concern, implemented by the node.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -16,10 +17,10 @@ use tokio::sync::mpsc;
 
 use crate::Actor;
 
-/// The node, as far as it is not in the keyspace.
+/// The node's services outside the keyspace.
 #[derive(Clone)]
 pub struct Runtime {
-    /// Its state.
+    /// Health and leadership.
     pub node: Arc<dyn NodeState>,
     /// Logs and commands of replicas.
     pub replicas: Arc<dyn ReplicaStreams>,
@@ -27,47 +28,46 @@ pub struct Runtime {
     pub network: Arc<dyn NetworkControl>,
     /// Backups of the cluster's state.
     pub backups: Arc<dyn Backups>,
-    /// The programs that nodes run.
+    /// Binary upgrades of nodes.
     pub programs: Arc<dyn Programs>,
     /// Git repositories that definitions come from.
     pub repositories: Arc<dyn Repositories>,
     /// Images on nodes.
     pub images: Arc<dyn Images>,
-    /// Who is told of alerts.
+    /// Alert receivers.
     pub alerts: Arc<dyn AlertReceivers>,
-    /// What nodes and replicas use.
+    /// Resource usage of nodes and replicas.
     pub usage: Arc<dyn ResourceUsage>,
 }
 
-/// Whether a node works, how far it is, and whether it leads.
+/// A node's health, progress and leadership.
 #[async_trait]
 pub trait NodeState: Send + Sync {
-    /// Waits until the node has taken in the objects of the keyspace up to `revision`, and
-    /// statuses tell what follows from them. The caller bounds the time.
+    /// Waits until the node has processed all objects up to `revision` and the statuses reflect
+    /// them. The caller must apply a timeout.
     async fn settled(&self, revision: u64);
 
-    /// Hands the lead to the voter with the id `to`, or to the one that is most up to date; asks
-    /// the leader to do so when this node does not lead.
+    /// Transfers leadership to voter `to`, or to the most up-to-date voter. Forwards the request if
+    /// this node is not the leader.
     async fn transfer(&self, to: Option<u64>) -> Result<(), ApiError>;
 
-    /// Whether the node and its parts work.
+    /// Returns the health of the node and its components.
     async fn health(&self) -> Health;
 
-    /// Asks every other member whether it is there, within a second or two: why it is not, by id, and nothing for
-    /// those that are. Members that cannot be asked are left out.
+    /// Pings all other members, taking a second or two at most. Returns the error for each
+    /// unreachable one, by id. Members that cannot be pinged are omitted.
     async fn reach_members(&self) -> BTreeMap<u64, String>;
 
-    /// Versions of the node.
+    /// Returns the node's version information.
     fn version(&self) -> Version;
 }
 
-/// What containers of replicas write, and commands in them.
+/// Logs of replicas and command execution in them.
 #[async_trait]
 pub trait ReplicaStreams: Send + Sync {
-    /// The log of a replica's container. The stream ends at the end of the log, or, when
-    /// following, with the container. The node of the replica is asked, unless this is
-    /// `handed_on` by another node already: while a replica moves, two could go on asking each
-    /// other.
+    /// Streams a replica's container log until its end or, when following, until the container
+    /// exits. The request is forwarded to the replica's node unless it was already forwarded
+    /// (`handed_on`), which prevents loops while a replica moves.
     async fn logs(
         &self,
         replica: &ReplicaKey,
@@ -75,7 +75,8 @@ pub trait ReplicaStreams: Send + Sync {
         handed_on: bool,
     ) -> Result<BoxStream<'static, Result<LogChunk, ApiError>>, ApiError>;
 
-    /// The reconciler's own log about a replica, text lines; of its node, as [`logs`](Self::logs).
+    /// Streams the reconciler's trace of a replica as text lines. Forwarded like
+    /// [`logs`](Self::logs).
     async fn debug_log(
         &self,
         replica: &ReplicaKey,
@@ -83,8 +84,8 @@ pub trait ReplicaStreams: Send + Sync {
         handed_on: bool,
     ) -> Result<BoxStream<'static, Bytes>, ApiError>;
 
-    /// Runs a command in a replica's container. `query.command` is a JSON array of at least one
-    /// text. The command is abandoned when the session is dropped. On its node, as
+    /// Runs a command in a replica's container. `query.command` is a non-empty JSON array of
+    /// strings. The command is abandoned when the session is dropped. Forwarded like
     /// [`logs`](Self::logs).
     async fn exec(
         &self,
@@ -93,8 +94,8 @@ pub trait ReplicaStreams: Send + Sync {
         handed_on: bool,
     ) -> Result<ExecSession, ApiError>;
 
-    /// Runs a command in a new container beside a replica, which is removed when the session is dropped. Otherwise as
-    /// [`exec`](Self::exec).
+    /// Like [`exec`](Self::exec), but in a new one-off container next to the replica, which is
+    /// removed when the session is dropped.
     async fn run(
         &self,
         replica: &ReplicaKey,
@@ -103,19 +104,19 @@ pub trait ReplicaStreams: Send + Sync {
     ) -> Result<ExecSession, ApiError>;
 }
 
-/// The network between containers, as this node has it.
+/// The container network, as seen from this node.
 #[async_trait]
 pub trait NetworkControl: Send + Sync {
-    /// The network between containers.
+    /// Returns the network's status.
     async fn status(&self) -> Result<NetworkStatus, ApiError>;
 
-    /// The way of a packet to `host`: a name, a node or an address.
+    /// Traces the route of a packet to `host`: a name, a node or an address.
     async fn trace(&self, host: &str) -> Result<NetworkTrace, ApiError>;
 
-    /// What is in the way of another range for the network on this node.
+    /// Returns this node's conflicts with a new network range.
     async fn fit(&self, range: &NetworkRange) -> Result<NetworkFit, ApiError>;
 
-    /// Gives the network another range, unless something is in the way on any node.
+    /// Changes the network's range, unless any node has a conflict.
     async fn change(
         &self,
         change: &NetworkChange,
@@ -126,13 +127,12 @@ pub trait NetworkControl: Send + Sync {
 /// Backups of the cluster's state.
 #[async_trait]
 pub trait Backups: Send + Sync {
-    /// An online backup: a complete file, opened for reading from its beginning. It is nobody
-    /// else's business to remove it. `lock` is what the caller sent in
-    /// [`smr_wire::routes::BACKUP_LOCK`].
+    /// Takes an online backup and returns the complete file, positioned at its start. The caller
+    /// does not need to delete it. `lock` is the value sent in [`smr_wire::routes::BACKUP_LOCK`].
     async fn backup(&self, lock: Option<&str>) -> Result<tokio::fs::File, ApiError>;
 }
 
-/// Where definitions come from: Git repositories, and packs.
+/// Sources of definitions: Git repositories and packs.
 #[async_trait]
 pub trait Repositories: Send + Sync {
     /// Changes a definition in the repository of a `gitops` object.
@@ -144,7 +144,7 @@ pub trait Repositories: Send + Sync {
         actor: &Actor,
     ) -> Result<GitopsCommitted, ApiError>;
 
-    /// Applies packs, if they are signed as the cluster asks.
+    /// Applies packs if they satisfy the cluster's signature policy.
     async fn apply_packs(
         &self,
         packs: PackApply,
@@ -156,14 +156,14 @@ pub trait Repositories: Send + Sync {
 /// Images on nodes.
 #[async_trait]
 pub trait Images: Send + Sync {
-    /// The images of all nodes that answer.
+    /// Lists the images on all reachable nodes.
     async fn stored(&self) -> Result<StoredImageList, ApiError>;
 
-    /// What this node has of an image that somebody is about to push.
+    /// Returns which parts of an image this node already has, before a push.
     async fn plan(&self, push: &ImagePush) -> Result<ImagePushPlan, ApiError>;
 
-    /// Takes an image, which comes as an archive; an empty one stands for the image that is here already. From
-    /// now on its tag means it, wherever it is needed.
+    /// Imports an image archive and points its tag at it cluster-wide. An empty archive refers to
+    /// the image already on this node.
     async fn push(
         &self,
         query: &ImagePushQuery,
@@ -172,28 +172,30 @@ pub trait Images: Send + Sync {
     ) -> Result<ImagePushed, ApiError>;
 }
 
-/// Who is told of alerts.
+/// The receivers of alert notifications.
 #[async_trait]
 pub trait AlertReceivers: Send + Sync {
-    /// Sends a test message to every receiver that the leader has; asks the leader when that is another node.
+    /// Sends a test message to all of the leader's receivers. Forwards the request if this node is
+    /// not the leader.
     async fn test(&self) -> Result<AlertTest, ApiError>;
 }
 
-/// What nodes and replicas use of processors and memory.
+/// CPU and memory usage of nodes and replicas.
 #[async_trait]
 pub trait ResourceUsage: Send + Sync {
-    /// Of all nodes, or of this one. Nodes read it only while somebody asks, so the first answer takes a moment.
+    /// Returns the usage of all nodes or of this one. Nodes sample only on demand, so the first
+    /// response takes a moment.
     async fn usage(&self, query: &UsageQuery) -> Result<UsageList, ApiError>;
 }
 
-/// The programs that nodes run.
+/// Binary upgrades of nodes.
 #[async_trait]
 pub trait Programs: Send + Sync {
-    /// The program of the node with this id; that node is asked when it is another one.
+    /// Returns information about a node's binary, forwarding the request if necessary.
     async fn program(&self, node: u64) -> Result<ProgramInfo, ApiError>;
 
-    /// Gives the node with this id another program, which comes as `body`. When this returns, the
-    /// node has taken it and is about to restart with it.
+    /// Uploads a new binary to a node. On return, the node has accepted it and is about to restart
+    /// with it.
     async fn put_program(
         &self,
         node: u64,
@@ -201,47 +203,47 @@ pub trait Programs: Send + Sync {
         body: BoxStream<'static, Result<Bytes, ApiError>>,
     ) -> Result<ProgramInfo, ApiError>;
 
-    /// Ends the trial of the program the node with this id was given.
+    /// Ends the trial period of a node's new binary.
     async fn end_trial(&self, node: u64, end: TrialEnd) -> Result<ProgramInfo, ApiError>;
 }
 
 /// A piece of a container's log.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LogChunk {
-    /// From the standard error stream.
+    /// Whether the data is from standard error.
     pub stderr: bool,
-    /// What was written.
+    /// The output bytes.
     pub data: Bytes,
 }
 
 /// A running command.
 pub struct ExecSession {
-    /// What goes in; dropped when the client is gone.
+    /// Input channel; dropped when the client disconnects.
     pub input: mpsc::Sender<ExecInput>,
-    /// What comes out, ended by [`ExecOutput::Exit`] or [`ExecOutput::Error`].
+    /// Output stream, terminated by [`ExecOutput::Exit`] or [`ExecOutput::Error`].
     pub output: BoxStream<'static, ExecOutput>,
 }
 
-/// What goes into a command.
+/// Input to a command.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ExecInput {
     /// Bytes for its standard input.
     Data(Bytes),
     /// The end of its standard input.
     Eof,
-    /// Its terminal has this size now.
+    /// The terminal was resized.
     Resize(Resize),
 }
 
-/// What comes out of a command.
+/// Output of a command.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ExecOutput {
-    /// Standard output, and everything with a terminal.
+    /// Standard output, or all output if there is a terminal.
     Stdout(Bytes),
     /// Standard error.
     Stderr(Bytes),
-    /// It ended with this code; nothing follows.
+    /// The command exited with this code. Ends the stream.
     Exit(i64),
-    /// It could not be run or was lost; nothing follows.
+    /// The command could not be started or was lost. Ends the stream.
     Error(ApiError),
 }

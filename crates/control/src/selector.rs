@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use crate::Error;
 
-/// Conditions on labels; all must hold. The empty selector holds for everything.
+/// A conjunction of label conditions. The empty selector matches everything.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Selector(Vec<Condition>);
 
@@ -17,7 +17,7 @@ enum Condition {
 }
 
 impl Selector {
-    /// Reads a selector. `a==b` is the same as `a=b`; `a!=b` also holds where there is no `a`.
+    /// Parses a selector. `a==b` is the same as `a=b`; `a!=b` also matches if `a` is absent.
     ///
     /// # Errors
     /// [`Error::Parameter`] for a condition without a label.
@@ -33,7 +33,7 @@ impl Selector {
         Ok(Self(conditions))
     }
 
-    /// Whether every condition holds.
+    /// Returns whether every condition holds.
     pub fn matches(&self, labels: &BTreeMap<String, String>) -> bool {
         self.0.iter().all(|condition| match condition {
             Condition::Equal(label, value) => labels.get(label) == Some(value),
@@ -43,7 +43,7 @@ impl Selector {
         })
     }
 
-    /// Whether it holds for everything.
+    /// Returns whether the selector has no conditions.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }

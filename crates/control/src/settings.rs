@@ -10,16 +10,16 @@ use crate::{
 };
 
 impl Control {
-    /// The settings in force, from the local copy.
+    /// Returns the current settings from the local copy.
     pub fn settings(&self) -> Result<ClusterSettings, Error> {
         let found = self.record(keyspace::CLUSTER_SETTINGS)?;
         Ok(found.map(|(settings, _)| settings).unwrap_or_default())
     }
 
-    /// Changes the settings; answers with all of them.
+    /// Updates the settings and returns all of them.
     ///
     /// # Errors
-    /// [`Error::Parameter`] for a value that is not allowed.
+    /// [`Error::Parameter`] for an invalid value.
     pub async fn patch_settings(
         &self,
         patch: &ClusterSettingsPatch,

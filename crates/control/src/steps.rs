@@ -1,4 +1,4 @@
-//! Parts of a request that are written together, in as few transactions as fit.
+//! Packs the atomic steps of a request into as few transactions as possible.
 
 use std::collections::BTreeSet;
 
@@ -7,37 +7,37 @@ use smr_state::{CmpOp, Compare, MAX_TXN_BYTES, Op, Revision, Txn};
 
 use crate::{Control, Error};
 
-/// Operations of one transaction; larger requests take several.
+/// Maximum operations per transaction; larger requests use several.
 pub(crate) const OPS: usize = 1000;
-/// Bytes of one transaction; room is left for its events.
+/// Maximum bytes per transaction, leaving space for its events.
 pub(crate) const BYTES: usize = MAX_TXN_BYTES - 256 * 1024;
 
-/// What is written together or not at all.
+/// A group of writes that must be committed atomically.
 pub(crate) struct Step {
-    /// Places in the request.
+    /// Indexes of its definitions in the request.
     pub(crate) indexes: Vec<usize>,
-    /// What must be as it was seen.
+    /// Compares that guard the writes.
     pub(crate) compares: Vec<Compare>,
     pub(crate) ops: Vec<Op>,
     pub(crate) bytes: usize,
     pub(crate) events: Vec<Event>,
-    /// Objects that steps with one of them in common change, or look up: they are one step.
+    /// Looked-up objects that the step changes or uses. Steps that share one are merged.
     pub(crate) links: BTreeSet<ObjectKey>,
 }
 
-/// How far [`Control::commit`] came.
+/// The progress made by [`Control::commit`].
 pub(crate) struct Committed {
     /// Number of steps that were written.
     pub(crate) steps: usize,
     /// Revision of the last transaction, if one was written.
     pub(crate) revision: Option<Revision>,
-    /// Key of the first object of a transaction that found something else than was seen.
+    /// Key of the first object in the transaction whose compare failed.
     pub(crate) conflict: Option<String>,
 }
 
 impl Step {
-    /// A step about the object at `path`, which was last changed at revision `seen`; 0 when there was
-    /// none.
+    /// Creates a step for the object at `path`, last modified at revision `seen`; 0 if it did not
+    /// exist.
     pub(crate) fn new(path: &str, seen: Revision, ops: Vec<Op>, event: Option<Event>) -> Self {
         Self {
             indexes: Vec::new(),
@@ -49,7 +49,7 @@ impl Step {
         }
     }
 
-    /// A step of one operation that depends on nothing.
+    /// Creates a step with one operation and no compares.
     pub(crate) fn unconditional(op: Op) -> Self {
         Self { compares: Vec::new(), ..Self::new("", 0, vec![op], None) }
     }
@@ -61,7 +61,7 @@ impl Step {
         }
     }
 
-    /// Whether it changes that object.
+    /// Returns whether the step changes this object.
     pub(crate) fn is_about(&self, key: &ObjectKey) -> bool {
         self.events.iter().any(|event| event.object == *key)
     }
@@ -81,7 +81,7 @@ impl Step {
     }
 }
 
-/// Makes one step of those that are linked. `None` when that would be more than fits into a transaction.
+/// Merges linked steps. Returns `None` if a merged step would exceed the transaction limits.
 pub(crate) fn joined(steps: Vec<Step>) -> Option<Vec<Step>> {
     let mut joined: Vec<Step> = Vec::with_capacity(steps.len());
     for step in steps {
@@ -109,8 +109,8 @@ pub(crate) fn op_bytes(op: &Op) -> usize {
 }
 
 impl Control {
-    /// Writes steps in as few transactions as fit, in order, until one finds something else than
-    /// was seen, or `condition` does not hold any more.
+    /// Commits steps in order, in as few transactions as possible. Stops at the first transaction
+    /// in which a compare or `condition` fails.
     pub(crate) async fn commit(
         &self,
         steps: Vec<Step>,

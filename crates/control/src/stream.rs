@@ -1,4 +1,4 @@
-//! What event streams and watches share: changes one after the other, and signs of life between.
+//! Shared implementation of event streams and watches: ordered changes, with heartbeats while idle.
 
 use std::{collections::VecDeque, time::Duration};
 
@@ -10,25 +10,25 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::Error;
 
-/// A stream without anything to say says so this often.
+/// Interval of progress notifications on an idle stream.
 const PROGRESS: Duration = Duration::from_secs(15);
-/// How often is compared what is told without being stored.
+/// Polling interval for state that is not in the keyspace.
 const LOOK: Duration = Duration::from_secs(1);
 
-/// A stream of a front: never fails, but may end with [`StreamItem::Error`].
+/// A response stream. Errors are delivered as a final [`StreamItem::Error`].
 pub(crate) type Items = BoxStream<'static, StreamItem>;
 
-/// Makes lines of what happens.
+/// Converts changes to stream items.
 pub(crate) trait Translate: Send + 'static {
-    /// What a change of the keyspace means.
+    /// Returns the items for one keyspace change.
     fn change(&mut self, batch: WatchBatch) -> Result<Vec<StreamItem>, Error>;
 
-    /// Whether there is more to tell than changes of the keyspace.
+    /// Returns whether the stream also needs polling.
     fn looks(&self) -> bool {
         false
     }
 
-    /// What became different without a change, or was put off.
+    /// Polls for deferred updates and for changes outside the keyspace.
     fn look(&mut self) -> Result<Vec<StreamItem>, Error> {
         Ok(Vec::new())
     }
@@ -48,14 +48,14 @@ struct State<T> {
     store: Store,
     ready: VecDeque<StreamItem>,
     translate: T,
-    /// When to look next.
+    /// Time of the next poll.
     look: Option<Instant>,
-    /// Since when nothing was said, and the revision of then.
+    /// Start of the current idle period, and the revision at that time.
     quiet: Option<(Instant, Revision)>,
     ended: bool,
 }
 
-/// First `past`, then what `translate` makes of every change of `range` from revision `from` on.
+/// Streams `past`, followed by the translated changes of `range` from revision `from`.
 pub(crate) fn follow(
     store: &Store,
     past: Vec<StreamItem>,
@@ -91,7 +91,8 @@ async fn next<T: Translate>(mut state: State<T>) -> Option<(StreamItem, State<T>
             state.take(seen);
             continue;
         }
-        // Whatever happened up to here has been delivered if nothing comes in the time below.
+        // If the watch stays idle for the whole interval, everything up to this revision has been
+        // delivered.
         let revision = state.store.revision();
         let (since, revision) = *state.quiet.get_or_insert((now, revision));
         if since + PROGRESS <= now {

@@ -1,5 +1,5 @@
-//! Templates are checked when an object is applied, not when a replica is rendered: a mistake is
-//! told to whoever made it.
+//! Checks template syntax at apply time, so that errors reach the user instead of surfacing when a
+//! replica is rendered.
 
 use smr_model::{Definition, Kind, Spec, field_path, spec::ContainersSpec};
 use smr_template::{Delimiters, ErrorKind, check};
@@ -8,23 +8,24 @@ use smr_template::{Delimiters, ErrorKind, check};
 pub(crate) struct Mistake {
     /// Path of the field.
     pub(crate) path: String,
-    /// What is wrong, where in the text.
+    /// Description and position of the error.
     pub(crate) message: String,
-    /// What to do if the text was never meant to be a template; empty when it says nothing new.
+    /// Advice in case the text was not meant as a template; may be empty.
     pub(crate) hint: &'static str,
-    /// A `resource` may be placed without rendering (`raw: true`), which its object does not know.
+    /// Whether this is an error or a warning. A `resource` gets only warnings, because it may be
+    /// mounted without rendering (`raw: true`).
     pub(crate) is_error: bool,
 }
 
-/// For files, which can be placed as they are.
+/// Hint for files, which can be mounted unrendered.
 const RAW: &str = "text between `((` and `))` is a template; write `raw: true` where the file is \
                    placed, unless it is meant to be one";
-/// For everything else.
+/// Hint for all other fields.
 const LITERAL: &str = "text between `((` and `))` is a template; write `(( \"((\" ))` for `((`, unless \
                        it is meant to be one";
 
-/// Every template of the definition that cannot be rendered, whatever else exists, and what is hardly
-/// meant to be one.
+/// Returns the templates in a definition that can never be rendered, and text that was probably not
+/// meant as a template.
 pub(crate) fn mistakes(definition: &Definition) -> Vec<Mistake> {
     let mut found = Found::default();
     match &definition.spec {
@@ -125,8 +126,8 @@ impl Found {
     }
 }
 
-/// The line with a template that is nothing but a number, such as `while ((1))`: it would be replaced by
-/// the number, and is the shell's. `$((1))` is no template.
+/// Returns the line of a template that is just a number, such as `while ((1))`. That is shell
+/// arithmetic, which rendering would replace with the number. `$((1))` is not a template.
 fn arithmetic(text: &str) -> Option<usize> {
     let is_number = |inner: &str| {
         let inner = inner.trim().trim_start_matches(['-', '+', '!']);

@@ -1,5 +1,5 @@
-//! Join tokens: who may become a member without being an administrator. What is stored of a token
-//! lets nobody in: its key is in the text that is handed out once.
+//! Join tokens, which let a node join without administrator credentials. The private key is only in
+//! the token string, which is returned once, so the stored record cannot be used to join.
 
 use std::time::Duration;
 
@@ -18,12 +18,12 @@ use crate::{
     members::is_api,
 };
 
-/// Most nodes that may join with one token.
+/// Maximum number of nodes that can join with one token.
 const USES: u32 = 1000;
-/// Shortest and longest life of a token, seconds.
+/// Allowed range of a token's lifetime, in seconds.
 const TTL: std::ops::RangeInclusive<u64> = 60..=30 * 24 * 3600;
 
-/// What is stored of a token.
+/// Stored record of a token.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct TokenRecord {
@@ -43,7 +43,7 @@ pub(crate) struct TokenRecord {
 }
 
 impl TokenRecord {
-    /// Refuses a node that is one too many; one that joined with the token may ask again.
+    /// Fails if the token is used up. A node that already joined with it may retry.
     pub(crate) fn check_uses_left(&self, id: u64) -> Result<(), Error> {
         if self.joined.contains(&id) || self.joined.len() < self.uses as usize {
             return Ok(());
@@ -78,10 +78,11 @@ impl TokenRecord {
 }
 
 impl Control {
-    /// Makes a join token. The answer is the only place its text ever is.
+    /// Creates a join token. The token string appears only in the response.
     ///
     /// # Errors
-    /// [`Error::Parameter`], [`ClusterError::NoAuthorities`]; [`ClusterError::JoinToken`] for addresses.
+    /// [`Error::Parameter`], [`ClusterError::NoAuthorities`]; [`ClusterError::JoinToken`] for
+    /// invalid addresses.
     pub async fn create_token(
         &self,
         wanted: &TokenCreate,
@@ -123,7 +124,7 @@ impl Control {
         Ok(TokenCreated { info: record.info(now), token: text })
     }
 
-    /// Every join token, oldest first.
+    /// Lists all join tokens, oldest first.
     pub async fn tokens(&self, now: Timestamp) -> Result<TokenList, Error> {
         self.barrier().await?;
         let found = self.scan(RangeQuery::prefix(keyspace::TOKENS))?;
@@ -169,8 +170,8 @@ impl Control {
         Err(Error::Contended { key: format!("token {id}") })
     }
 
-    /// The token of whoever presents the certificate in it, if it is valid at `now`; whether it has
-    /// uses left is another question, see [`TokenRecord::check_uses_left`].
+    /// Returns the token for the caller's certificate if it is valid at `now`. Does not check the
+    /// usage limit; see [`TokenRecord::check_uses_left`].
     pub(crate) fn unexpired_token(
         &self,
         caller: &Identity,
@@ -190,7 +191,7 @@ impl Control {
         Ok((record, seen))
     }
 
-    /// Where the control API of members that are not down is reached.
+    /// Returns the control API URLs of members that are not down.
     fn api_endpoints(&self) -> Result<Vec<String>, Error> {
         const MOST: usize = 8;
         let health = self.records_by_id::<smr_model::NodeHealth>(keyspace::HEALTH)?;
@@ -205,12 +206,12 @@ impl Control {
     }
 }
 
-/// The writes that forget tokens that ended before `before`.
+/// Returns the operation that deletes a token if it expired before `before`.
 pub(crate) fn forget(record: &TokenRecord, before: Timestamp) -> Option<Op> {
     (record.expires < before).then(|| Op::delete(keyspace::token(&record.id)))
 }
 
-/// How long what has ended is still shown.
+/// How long expired records remain listed.
 pub(crate) const SHOWN: SignedDuration = SignedDuration::from_hours(24);
 
 fn check(wanted: &TokenCreate) -> Result<(), Error> {

@@ -1,4 +1,4 @@
-//! Who uses a network or a volume: what containers need is not deleted under them.
+//! Protects networks and volumes from deletion while containers use them.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,9 +11,9 @@ use smr_state::{CmpOp, Compare, KeyRange, RangeQuery, Target};
 use crate::{Control, Error, keyspace, record::StoredRecord};
 
 impl Control {
-    /// Refuses to delete networks and volumes that containers use which stay. The condition that
-    /// comes back holds as long as nobody changes an object after this look; none when nothing
-    /// of the kind is to be deleted.
+    /// Rejects deleting networks or volumes that remaining containers use. Returns a compare that
+    /// fails if any object is written after this check, or `None` if no network or volume is being
+    /// deleted.
     pub(crate) fn check_unused(&self, going: &[ObjectKey]) -> Result<Option<Compare>, Error> {
         let is_needed = |key: &&ObjectKey| matches!(key.kind, Kind::Network | Kind::Volume);
         let mut users: BTreeMap<&ObjectKey, Vec<ObjectKey>> =
@@ -29,7 +29,7 @@ impl Control {
             if key.kind != Kind::Containers || going.contains(&key) {
                 continue;
             }
-            // The agent leaves alone what cannot be read.
+            // The agent ignores unreadable objects too.
             let Ok(record) = StoredRecord::decode(kv) else { continue };
             let Ok(definition) = serde_json::from_value(record.definition) else { continue };
             for (wanted, users) in &mut users {
@@ -52,8 +52,8 @@ impl Control {
     }
 }
 
-/// Whether containers of the definition are made with the network or volume, by the rules they
-/// are rendered by. `exists` tells which objects there are.
+/// Returns whether the definition's containers use the network or volume, resolving names as
+/// rendering does. `exists` reports whether an object exists.
 fn uses(definition: &Definition, wanted: &ObjectKey, exists: impl Fn(&ObjectKey) -> bool) -> bool {
     let Spec::Containers(spec, init) = &definition.spec else { return false };
     let group = &definition.meta.group;
@@ -77,7 +77,7 @@ fn mounts(
             .find(&exists);
         match object {
             Some(object) => object == *wanted,
-            // The engine's own name for it, from any group.
+            // Otherwise match by engine name, which works across groups.
             None => volume.name == format!("{}-{}", wanted.group, wanted.name),
         }
     })

@@ -1,5 +1,5 @@
-//! What users say about where the data of a volume are: after a machine joined again under another id, or when several
-//! nodes have a volume of that name.
+//! Manual assignment of a volume to a node. Needed after a machine rejoins under a new id, or when
+//! several nodes have a volume of the same name.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,19 +18,19 @@ use crate::{
     volumes::{view, written},
 };
 
-/// Replicas of one transaction.
+/// Maximum replicas per transaction.
 const AT_ONCE: usize = 200;
 
-/// What has to be written for one replica.
+/// The update for one replica: its key, its new record and the placed volume.
 type Change = (ReplicaKey, ReplicaVolumes, LocatedVolume);
 
 impl Control {
-    /// Writes down that a node has the data of a volume: of replicas that wait for it, and of those whose data were on a
-    /// node that was removed. `volume` is its name on the engine, or a path of the host.
+    /// Records that a node has a volume's data. Applies to replicas waiting for the volume and to
+    /// those whose data was on a removed node. `volume` is an engine volume name or a host path.
     ///
     /// # Errors
     ///
-    /// When no replica waits for it, or the node does not have it.
+    /// Fails if no replica is waiting for the volume, or if the node does not have it.
     pub async fn place_volume(
         &self,
         volume: &str,
@@ -54,7 +54,7 @@ impl Control {
         Err(Error::Contended { key: format!("volume {volume}") })
     }
 
-    /// Whether all was written; nobody changed anything meanwhile then.
+    /// Writes the changes. Returns `false` on a conflict with a concurrent write.
     async fn write_places(
         &self,
         member: &Member,
@@ -87,7 +87,8 @@ impl Control {
         let members: BTreeSet<u64> = self.members()?.into_iter().map(|it| it.id).collect();
         let known = self.replica_volumes()?;
         let mut changes = Vec::new();
-        // Those that had it on a node that is gone. The machine may be the same, under another id.
+        // Find replicas whose volume was on a removed node, possibly this machine under its
+        // previous id.
         let is_lost = |it: &LocatedVolume| it.source == volume && !members.contains(&it.node);
         let lost = known.values().flat_map(|it| &it.volumes).filter(|it| is_lost(it));
         let lost: BTreeSet<u64> = lost.map(|it| it.node).collect();
@@ -97,7 +98,7 @@ impl Control {
                 former.insert(*id);
             }
         }
-        // Several removed nodes had one each: only what this machine had is meant, by its name.
+        // If several removed nodes had such a volume, prefer those with this node's name.
         let meant = if lost.len() > 1 && !former.is_empty() { former } else { lost };
         for (replica, volumes) in &known {
             let mut volumes = volumes.clone();
@@ -118,7 +119,8 @@ impl Control {
         Ok(changes)
     }
 
-    /// Replicas without a node that would use a volume and have no record of it.
+    /// Returns updates for unassigned replicas that use the volume but have no location record for
+    /// it.
     async fn waiting_for(
         &self,
         volume: &str,
@@ -158,7 +160,7 @@ impl Control {
         Ok(found)
     }
 
-    /// Refuses a node whose engine does not have a volume, as far as it has said what it has.
+    /// Fails if the node has reported its volumes and this one is not among them.
     fn check_has_volume(&self, volume: &str, member: &Member) -> Result<(), Error> {
         let lists = self.node_volumes()?;
         let has = |id: &u64| lists.get(id).is_some_and(|it| it.volumes.contains_key(volume));
@@ -174,7 +176,7 @@ impl Control {
         Err(Error::Parameter { name: "node", value: member.name.clone(), allowed })
     }
 
-    /// Why nothing is to be done about a volume.
+    /// Builds the error that explains why no replica needs the volume placed.
     fn nothing_to_place(&self, volume: &str) -> Result<Error, Error> {
         let names = self.node_names()?;
         let known = self.replica_volumes()?;

@@ -1,5 +1,5 @@
-//! Where the data of replicas are: written down by the node that has them before anything is written to a
-//! volume, kept until the volume is removed or somebody says so.
+//! Locations of replica data. A node records a volume before the first write to it, and the record
+//! stays until the volume is removed or a user forgets it.
 
 use std::collections::BTreeMap;
 
@@ -22,33 +22,33 @@ pub enum ClaimError {
     /// Another node has data of the replica.
     #[error("the data of `{}` are on {on}", volume.source)]
     Elsewhere {
-        /// What is there.
+        /// The volume on that node.
         volume: LocatedVolume,
-        /// The node, as messages name it.
+        /// Description of the node for messages.
         on: String,
     },
     /// The leader has moved or removed the replica meanwhile.
     #[error("it is no longer assigned to this node")]
     Reassigned,
-    /// It could not be written down, or not be read.
+    /// The record could not be read or written.
     #[error(transparent)]
     Other(#[from] Error),
 }
 
 impl Control {
-    /// The volumes of every replica that has any, from the local copy. What cannot be read is logged and
-    /// left out.
+    /// Returns the volume records of all replicas from the local copy. Unreadable ones are logged
+    /// and skipped.
     pub fn replica_volumes(&self) -> Result<BTreeMap<ReplicaKey, ReplicaVolumes>, Error> {
         let found = self.scan(RangeQuery::prefix(keyspace::LOCATIONS))?;
         Ok(found.kvs.iter().filter_map(decode_location).collect())
     }
 
-    /// Writes down that this node has volumes of a replica; answers with all that is known of its volumes
-    /// then. Nothing is written when it is known already, so that this works without a quorum.
+    /// Records that this node has a replica's volumes and returns the replica's full record. Writes
+    /// nothing if they are already recorded, so that case works without a quorum.
     ///
     /// # Errors
     ///
-    /// When the data are on another node and may not be left behind.
+    /// Fails if the data is on another node and is not movable.
     pub async fn claim_volumes(
         &self,
         replica: &ReplicaKey,
@@ -68,7 +68,7 @@ impl Control {
             };
             let txn = match check {
                 ClaimCheck::Allowed(txn) => txn,
-                // The local copy may be behind.
+                // The local copy may be stale: retry after a read barrier.
                 _ if attempt == 0 => continue,
                 ClaimCheck::Reassigned => return Err(ClaimError::Reassigned),
                 ClaimCheck::Elsewhere(volume) => {
@@ -91,8 +91,8 @@ impl Control {
         Err(Error::Contended { key }.into())
     }
 
-    /// This node does not have volumes of a replica any more, because they were removed. With `if_gone` only
-    /// if the object does not exist; whether it was done.
+    /// Deletes the records of volumes that were removed from this node. With `if_gone`, does so
+    /// only if the object no longer exists. Returns whether the records are gone.
     pub async fn release_volumes(
         &self,
         replica: &ReplicaKey,
@@ -124,7 +124,7 @@ impl Control {
         Err(Error::Contended { key })
     }
 
-    /// The volumes that keep replicas where they are.
+    /// Lists the volumes that pin replicas to nodes.
     pub async fn volumes(&self) -> Result<VolumeList, Error> {
         self.barrier().await?;
         let revision = self.revision();
@@ -144,12 +144,13 @@ impl Control {
         Ok(VolumeList { revision, stale: self.is_stale(), items: volumes })
     }
 
-    /// Forgets where the data of a replica, or of all replicas of an object, are: it may start anywhere then,
-    /// without them. The volumes themselves stay. `source` names one volume; all otherwise.
+    /// Forgets the data location of a replica, or of all replicas of an object, so that they can
+    /// start on any node without their data. The volumes themselves are not deleted. `source`
+    /// selects one volume; the default is all.
     ///
     /// # Errors
     ///
-    /// When nothing is known of such a replica or volume.
+    /// Fails if there is no record of the replica or volume.
     pub async fn forget_volumes(
         &self,
         group: &str,
@@ -184,7 +185,7 @@ impl Control {
                     break;
                 }
                 let txn = Txn::new().when(unchanged(key.clone(), seen)).then(written(&key, &known));
-                // The node says that it has them as long as they are there: they do not count any more.
+                // The node keeps reporting the volumes while they exist, so mark them as forgotten.
                 let txn = self.mark_volumes(txn, &gone, true)?;
                 let object = smr_model::ObjectKey::new(
                     smr_model::Kind::Containers,
@@ -220,8 +221,8 @@ impl Control {
     }
 }
 
-/// Reads what is known of the volumes of a replica; `None` for something else, and for what cannot be read,
-/// which is logged.
+/// Decodes a replica's volume record. Returns `None` for other keys and for unreadable records,
+/// which are logged.
 pub fn decode_location(kv: &KeyValue) -> Option<(ReplicaKey, ReplicaVolumes)> {
     let replica = keyspace::parse_location(&kv.key)?;
     let volumes = parse(kv).inspect_err(|error: &Error| {
@@ -231,7 +232,7 @@ pub fn decode_location(kv: &KeyValue) -> Option<(ReplicaKey, ReplicaVolumes)> {
     Some((replica, volumes.ok()?))
 }
 
-/// The record, or its removal when nothing is left in it.
+/// Returns the operation that stores the record, or deletes it if it is empty.
 pub(crate) fn written(key: &str, known: &ReplicaVolumes) -> Op {
     if known.is_empty() { Op::delete(key) } else { Op::put(key, encode(known)) }
 }

@@ -24,9 +24,8 @@ use crate::{
 };
 
 impl Control {
-    /// Events as they happen: first those that are kept (from a revision, the last few, or none,
-    /// see [`EventQuery`]), then, if the query says `follow`, all further ones. When nothing
-    /// happens, a progress line comes every 15 seconds.
+    /// Streams events: first the retained ones selected by [`EventQuery`], then new ones if
+    /// `follow` is set. An idle stream sends a progress item every 15 seconds.
     pub async fn follow_events(&self, query: &EventQuery) -> Result<Items, Error> {
         let filter = Filter::parse(query)?;
         self.barrier().await?;
@@ -45,16 +44,17 @@ impl Control {
         })
     }
 
-    /// Objects, replicas, nodes and rollouts as they change; of a replica that moves, what the node says
-    /// that it is assigned to. Without `from`, everything that is there comes first, then
-    /// [`WatchKind::Synced`]. Resumes at `from` as long as history is kept. Confidential values are
-    /// masked. When nothing happens, a progress line comes every 15 seconds.
+    /// Streams changes to objects, replicas, nodes and rollouts. A moving replica is shown with the
+    /// status from its assigned node. Without `from`, the stream starts with the current state,
+    /// followed by [`WatchKind::Synced`]. With `from`, it resumes there unless that revision is
+    /// compacted. Confidential values are masked. An idle stream sends a progress item every 15
+    /// seconds.
     pub async fn watch(&self, query: &WatchQuery) -> Result<Items, Error> {
         let scope = Scope::parse(query)?;
         self.barrier().await?;
         let head = self.revision();
         let from = query.from.unwrap_or(head + 1);
-        // What comes before `from` is only taken in, not told.
+        // Changes before `from` update the watch's state but are not sent.
         let start = from.min(head + 1);
         let before = start.saturating_sub(1);
         let mut known = BTreeMap::new();
@@ -81,16 +81,16 @@ impl Control {
     }
 }
 
-/// A watch and what it knows.
+/// The state of one watch.
 struct Watching {
     control: Control,
     scope: Scope,
     known: BTreeMap<ReplicaKey, Parts>,
     states: NodeStates,
     nodes: Option<ToldNodes>,
-    /// First revision that is told.
+    /// First revision to send.
     from: Revision,
-    /// The last one that was taken in.
+    /// Last revision processed.
     revision: Revision,
 }
 
@@ -113,7 +113,7 @@ impl Translate for Watching {
     }
 
     fn look(&mut self) -> Result<Vec<StreamItem>, Error> {
-        // Another node was asked before, which may be ahead of this one.
+        // The client may be resuming from another node that is ahead of this one.
         let is_there = self.revision + 1 >= self.from;
         match &mut self.nodes {
             Some(nodes) if is_there && nodes.is_outdated(&self.control) => {
@@ -125,7 +125,7 @@ impl Translate for Watching {
 }
 
 impl Watching {
-    /// Everything in scope as it is at a revision, closed by [`WatchKind::Synced`].
+    /// Returns everything in scope at a revision, followed by [`WatchKind::Synced`].
     fn present(&mut self, revision: Revision) -> Result<Vec<WatchEvent>, Error> {
         let mut events = Vec::new();
         if self.scope.shows(Watched::Objects) {
@@ -150,7 +150,7 @@ impl Watching {
         Ok(events)
     }
 
-    /// What one revision means to a watch: at most one line per object, replica and rollout.
+    /// Converts one revision to watch events: at most one per object, replica and rollout.
     fn changes(&mut self, batch: &WatchBatch) -> Result<Vec<WatchEvent>, Error> {
         let revision = batch.revision;
         let mut events = Vec::new();
@@ -180,7 +180,7 @@ impl Watching {
             } else if self.scope.shows(Watched::Replicas)
                 && let Some(node) = keyspace::parse_id(keyspace::HEALTH, path)
             {
-                // It went down or came back: what it says of its replicas counts otherwise now.
+                // The node went down or came back, which changes the views of its replicas.
                 judged = true;
                 let there = self.known.iter().filter(|(_, parts)| parts.is_on(node));
                 changed.extend(there.map(|(key, _)| key.clone()));
@@ -208,7 +208,7 @@ impl Watching {
         Ok(events)
     }
 
-    /// An object that was written; nothing if it is out of scope.
+    /// Returns the event for a written object, or `None` if it is out of scope.
     fn object(&self, kv: &KeyValue) -> Result<Option<WatchEvent>, Error> {
         let Some(key) = self.scope.object(&kv.key) else { return Ok(None) };
         let mut record = StoredRecord::decode(kv)?;
@@ -222,7 +222,7 @@ impl Watching {
         Ok(Some(WatchEvent { object: Some(object), ..event }))
     }
 
-    /// A rollout that was written; nothing if it is out of scope.
+    /// Returns the event for a written rollout, or `None` if it is out of scope.
     fn rollout(&self, kv: &KeyValue) -> Result<Option<WatchEvent>, Error> {
         let Some(key) = self.scope.rollout(&kv.key) else { return Ok(None) };
         let rollout = decode_rollout(kv)?.map(|(_, rollout)| rollout);
@@ -256,7 +256,7 @@ fn lines(events: Vec<WatchEvent>) -> Vec<StreamItem> {
     events.into_iter().map(|event| StreamItem::Watch(Box::new(event))).collect()
 }
 
-/// The object of a replica's generated name.
+/// Returns an object key with the replica's generated name.
 fn replica_object(replica: &ReplicaKey) -> ObjectKey {
     ObjectKey::new(Kind::Containers, &replica.group, replica.generated_name())
 }

@@ -17,7 +17,7 @@ use support::{
     containers, kim,
 };
 
-/// A second member that has started.
+/// Adds a second member and registers it as started.
 async fn second(it: &Fixture) -> (Control, Machine) {
     let two = machine(Some("two"), "192.0.2.2");
     join(it, &two, &admin()).await.unwrap();
@@ -111,7 +111,7 @@ async fn a_removed_node_is_gone_for_good() {
     own.key_id = two.key.id();
     let Registration::Refused(why) = second.register_self(&own).await.unwrap() else { panic!() };
     assert!(matches!(why, RegistrationRefused::Removed { id: 2, .. }), "{why}");
-    // Its id is not used again, its name may be.
+    // The id is never reused, but the name can be.
     let answer = join(&it, &machine(Some("two"), "192.0.2.9"), &admin()).await.unwrap();
     assert_eq!((answer.id, answer.name.as_str()), (3, "two"));
     assert_eq!(
@@ -146,10 +146,10 @@ async fn the_last_voter_stays() {
         error.to_string(),
         "node `node-1` is the last one with a vote: without it there is no cluster"
     );
-    // Another member that may vote but does not yet is not enough.
+    // A member that is eligible but not yet a voter is not enough.
     second(&it).await;
     assert!(it.remove_node("1", true, &kim(), now(), None).await.is_err());
-    // A node that never started has nothing to lose.
+    // A node that never started can be removed without force.
     join(&it, &machine(Some("three"), "192.0.2.3"), &admin()).await.unwrap();
     it.remove_node("three", false, &kim(), now(), None).await.unwrap();
 }
@@ -199,7 +199,7 @@ async fn certificates_are_listed_and_revoked() {
     assert_eq!((gone.len(), gone[0].reason.as_str()), (1, "left (by kim)"));
     assert_eq!(it.revoked_serials().unwrap(), [serial.clone()].into());
     assert!(it.revoke(&serial, &why, &kim(), now()).await.unwrap().revoked.is_empty());
-    // By name: the other one.
+    // Revoking by name covers the remaining certificate.
     assert_eq!(it.revoke("ann", &why, &kim(), now()).await.unwrap().revoked.len(), 1);
     let error = it.revoke("bob", &why, &kim(), now()).await.unwrap_err();
     assert_eq!(error.code(), Code::NotFound);
@@ -207,7 +207,7 @@ async fn certificates_are_listed_and_revoked() {
     it.revoke(&unknown, &why, &kim(), now()).await.unwrap();
     assert_eq!(it.revoked_serials().unwrap().len(), 3);
 
-    // What has ended is forgotten a day later; the unknown one is kept.
+    // Records are deleted a day after expiry; the unknown serial is kept.
     assert_eq!(it.forget_ended(at(24)).await.unwrap(), 0);
     assert_eq!(it.forget_ended(at(24 * 40)).await.unwrap(), 4);
     assert_eq!(it.revoked_serials().unwrap(), [unknown].into());
@@ -234,7 +234,7 @@ async fn certificates_of_machines_are_listed_and_revoked_one_by_one() {
     let it = founded().await;
     let made = it.issue_user("admin", Role::Admin, DAY, &kim(), now()).await.unwrap();
     let serial = made.identity().serial.clone();
-    // As a node makes it: nobody has recorded it.
+    // A certificate issued locally by a node starts out unrecorded.
     it.store().delete(&keyspace::certificate(&serial)).await.unwrap();
     for _ in 0..2 {
         it.record_local(&made, now()).await.unwrap();
@@ -266,7 +266,7 @@ async fn a_member_renews_its_certificate_and_nobody_else_does() {
         request: two.request.request.clone(),
         ..CertificateRequest::default()
     };
-    // Long after its end: the key is what counts.
+    // Renewal works long after expiry, because the key proves the identity.
     let renewed = it.renew(&request, &old, DAY * 90, at(24 * 400)).await.unwrap();
     let new = two.key.complete(&renewed.certificate, &renewed.authorities).unwrap();
     assert_eq!((new.identity().node_id, &new.identity().key_id), (Some(2), &old.key_id));
@@ -297,7 +297,7 @@ async fn a_revoked_node_does_not_come_back_when_its_certificate_has_ended() {
         request: two.request.request.clone(),
         ..CertificateRequest::default()
     };
-    // Renewed in time; the first one ends, then the second one is revoked.
+    // Renewed in time; the first certificate expires, then the second is revoked.
     let second = it.renew(&request, &first, DAY * 90, at(24 * 80)).await.unwrap();
     let second = two.key.complete(&second.certificate, &second.authorities).unwrap();
     it.revoke("two", &RevokeRequest::default(), &kim(), at(24 * 100)).await.unwrap();
@@ -308,7 +308,7 @@ async fn a_revoked_node_does_not_come_back_when_its_certificate_has_ended() {
             assert_eq!(error.code(), Code::Forbidden, "{error}");
         }
     }
-    // Who is no member any more is refused by that.
+    // A removed node is rejected as a non-member, so its revocations can be deleted.
     it.remove_node("two", true, &kim(), at(24 * 400), None).await.unwrap();
     it.forget_ended(at(24 * 500)).await.unwrap();
     assert!(it.revoked_serials().unwrap().is_empty());
@@ -342,7 +342,7 @@ async fn the_authority_is_replaced_in_steps_that_wait_for_everybody() {
     assert_eq!(it.revision(), revision);
     let error = rotate(step(Switch)).await.unwrap_err();
     assert_eq!(error.to_string(), "node `two` does not trust the new authority yet");
-    // By force only past nodes that are down.
+    // Force skips only nodes that are down.
     let force = RotateRequest { action: Switch, force: true };
     assert!(rotate(force).await.is_err());
     second.report_trust(&both, "y").await.unwrap();
@@ -356,7 +356,7 @@ async fn the_authority_is_replaced_in_steps_that_wait_for_everybody() {
         "nodes `node-1`, `two` still present a certificate; users `ann` still have certificates of \
          the old authority"
     );
-    // Both nodes renew theirs; ann is cut off.
+    // Both nodes renew their certificates; ann loses access.
     let founder = machine(None, "192.0.2.1");
     let mut first = identity("node-1", Role::Node);
     first.node_id = Some(1);

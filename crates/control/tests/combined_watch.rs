@@ -1,4 +1,4 @@
-//! One watch of everything: whoever is cut off again and again ends with what is there.
+//! A watch of all resources converges on the current state despite repeated disconnects.
 
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
@@ -20,7 +20,7 @@ use support::{control, kim, node_status, status};
 
 const ALL: &str = "replicas,objects,nodes,rollouts";
 
-/// Whoever watches, and what he knows.
+/// A watching client and its cached state.
 #[derive(Default)]
 struct Page {
     objects: BTreeMap<ObjectKey, Object>,
@@ -65,7 +65,7 @@ impl Page {
         let WatchEvent { kind, revision, what, key, object, replica, rollout, id, node } = event;
         self.is_whole |= kind == WatchKind::Synced;
         if self.is_whole {
-            // What this revision changed may not have come in full yet.
+            // This revision's events may be incomplete, so resume at it.
             self.from = self.from.max(Some(revision));
         }
         let is_put = kind == WatchKind::Put;
@@ -88,7 +88,7 @@ fn put<K: Ord, V>(all: &mut BTreeMap<K, V>, key: K, value: Option<V>) {
     }
 }
 
-/// The same numbers for the same seed.
+/// A deterministic random number generator.
 struct Chance(u64);
 
 impl Chance {
@@ -120,7 +120,7 @@ fn rollout(to: u64) -> Rollout {
     }
 }
 
-/// Does one thing that may happen in a cluster.
+/// Performs one random cluster operation.
 async fn happen(it: &Control, chance: &mut Chance) {
     let store = it.store();
     let key = replica(chance);
@@ -132,7 +132,7 @@ async fn happen(it: &Control, chance: &mut Chance) {
                 format!("kind: containers\nmeta: {{group: g, name: {}}}\nspec: {spec}\n", key.name);
             it.apply(&text, "c.yaml", false, &kim()).await.unwrap();
         }
-        // It may not be there.
+        // The object may not exist.
         2 => drop(it.delete(&key.object(), None, &kim()).await),
         3 | 4 => {
             let status = ReplicaStatus {
@@ -192,7 +192,7 @@ async fn whoever_is_cut_off_again_and_again_ends_with_what_is_there() {
         page.open(&it).await;
         for _ in 0..80 {
             happen(&it, &mut chance).await;
-            // Some of what has come is read, perhaps only half of a revision.
+            // Read some of the pending events, possibly only part of a revision.
             for _ in 0..chance.below(6) {
                 let Some(stream) = &mut page.stream else { break };
                 match stream.next().now_or_never().flatten() {
@@ -208,7 +208,7 @@ async fn whoever_is_cut_off_again_and_again_ends_with_what_is_there() {
                 0 | 1 => page.cut(),
                 2 => {
                     let revision = it.revision().saturating_sub(chance.below(10));
-                    // Perhaps more is compacted already.
+                    // Fails if a later revision is already compacted.
                     drop(it.store().compact(revision.max(1)).await);
                 }
                 _ => {}
@@ -224,7 +224,8 @@ async fn whoever_is_cut_off_again_and_again_ends_with_what_is_there() {
         let (_, rollouts) = it.rollouts().await.unwrap();
         let nodes = it.nodes().await.unwrap().items;
         let mut stream = page.stream.take().unwrap();
-        // A quiet stream has told everything. Not before: the store has deadlines of its own.
+        // An idle stream has delivered everything. Pause time only now, because the store has its
+        // own timeouts.
         tokio::time::pause();
         loop {
             match stream.next().await.unwrap() {

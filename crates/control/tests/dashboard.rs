@@ -10,7 +10,7 @@ use smr_pki::{DataKey, Role};
 use smr_wire::{ApiError, Code, DashboardLinkCreate};
 use support::cluster::{at, founded, identity, now};
 
-/// What a node says of itself that serves its pages there.
+/// Stores a node status with this dashboard URL.
 async fn serve(control: &Control, dashboard: &str) {
     let node = serde_json::json!({
         "id": 1, "name": "node-1", "addresses": [], "version": "1", "engine": "", "engineReady": true,
@@ -59,7 +59,7 @@ async fn a_link_is_good_once_in_the_whole_cluster_and_for_five_minutes() {
     let unknown = it.use_dashboard_link("", "one", now()).await.unwrap_err();
     assert_eq!(unknown.code(), Code::Unauthenticated);
 
-    // What has ended is forgotten a day later.
+    // Links are deleted a day after expiry.
     assert_eq!(it.forget_ended(at(24)).await.unwrap(), 0);
     assert_eq!(it.forget_ended(at(25)).await.unwrap(), 2);
 }
@@ -81,7 +81,7 @@ async fn a_browser_gets_no_more_than_its_user_has() {
         let error = it.create_dashboard_link(&bad, &viewer, now()).await.unwrap_err();
         assert_eq!(error.code(), Code::BadRequest, "{error}");
     }
-    // Never longer than the certificate.
+    // A session never outlives the certificate.
     let month = wanted("viewer", 30 * 86_400);
     let link = it.create_dashboard_link(&month, &viewer, at(999)).await.unwrap();
     assert_eq!(link.until, viewer.not_after);

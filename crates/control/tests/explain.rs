@@ -1,4 +1,4 @@
-//! Why replicas are where they are, and where documents would go.
+//! Placement explanations and plans.
 
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
@@ -17,7 +17,7 @@ fn at() -> jiff::Timestamp {
     "2026-01-01T00:00:00Z".parse().unwrap()
 }
 
-/// A member with 4 processors and some memory.
+/// Adds a member with 4 CPUs and the given memory.
 async fn node(it: &Control, id: u64, memory: u64) {
     let member = Member {
         id,
@@ -113,7 +113,7 @@ async fn a_plan_says_where_documents_would_go_and_writes_nothing() {
     let fewer = plan(&cache(1, "a")).await;
     assert_eq!(fewer, [row(1, PlanAction::Change, Some(1)), row(2, PlanAction::Remove, None)]);
     let moved = plan(&cache(2, "b")).await;
-    // Node 2 has room for one of them: the other one keeps running where it is.
+    // Node 2 has capacity for only one replica; the other stays where it is.
     assert_eq!(moved, [row(1, PlanAction::Move, Some(2)), row(2, PlanAction::Change, Some(1))]);
     let fresh = cache(1, "b").replace("name: cache", "name: other");
     let fresh = plan(&fresh).await;

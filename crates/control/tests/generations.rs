@@ -1,4 +1,5 @@
-//! What begins a generation of a `containers` object beside its definition: what it looks up, and restarts.
+//! Generations of a `containers` object that are started by lookups and restarts rather than by its
+//! definition.
 
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
@@ -33,7 +34,7 @@ async fn apply(it: &Control, text: &str) -> ApplyResponse {
     it.apply(text, FILE, false, &kim()).await.unwrap()
 }
 
-/// The value of the secret that a generation looks up, if that is not what is stored.
+/// Returns the secret value that a generation uses, if it overrides the stored one.
 async fn own(it: &Control, name: &str, generation: u64) -> Option<String> {
     let key = object(Kind::Containers, name);
     let object = it.object_at(&key, generation).await.unwrap().unwrap();
@@ -74,7 +75,7 @@ async fn a_changed_secret_begins_a_generation_of_what_looks_it_up() {
     let view = it.rollout("g", "web").await.unwrap();
     assert_eq!(view.history[0].message, "secret/g/s");
 
-    // What nobody looks up, and what is the same already, begins nothing.
+    // Unused keys and unchanged values start no generation.
     assert!(
         apply(&it, &secret("key", "three").replace("other: x", "other: y"))
             .await
@@ -109,7 +110,7 @@ async fn a_secret_that_is_deleted_and_comes_back_is_a_change() {
     assert_eq!((done.results[0].action, done.results[0].generation), (ApplyAction::Created, 2));
     assert_eq!(done.followers.len(), 1);
     assert_eq!(own(&it, "web", 1).await.as_deref(), Some("one"));
-    // Nothing of it is left when nobody needs it any more.
+    // The history is deleted once nothing uses it.
     it.delete_all(vec![s], None, &kim()).await.unwrap();
     it.delete_all(vec![object(Kind::Containers, "web")], None, &kim()).await.unwrap();
     let left = smr_state::RangeQuery::prefix(keyspace::HISTORY);
@@ -124,7 +125,7 @@ async fn going_back_brings_the_former_secret_until_there_is_another_one() {
     let undo = async || it.change_rollout("g", "web", RolloutAction::Undo, None, &kim()).await;
     assert_eq!(undo().await.unwrap().generation, 3);
     assert_eq!(own(&it, "web", 3).await.as_deref(), Some("good"));
-    // Also through what changes nothing, and through another count.
+    // The pin survives a no-op apply and a change of the replica count.
     assert_eq!(apply(&it, &web("web")).await.results[0].action, ApplyAction::Unchanged);
     apply(&it, &web("web").replace("replicas: 2", "replicas: 3")).await;
     assert_eq!(own(&it, "web", 4).await.as_deref(), Some("good"));
@@ -145,7 +146,7 @@ async fn a_restart_of_an_object_is_a_generation_and_one_of_a_replica_is_not() {
     it.report(Report { put: vec![support::status("web", 1)], ..Report::default() }).await.unwrap();
     let one = it.restart("g", "g-web-1", &kim()).await.unwrap();
     assert_eq!((one.generation, one.replicas.len()), (None, 1));
-    // The next ones are as much restarted as this one.
+    // Later generations inherit the restart mark.
     apply(&it, &web("web").replace("replicas: 2", "replicas: 3")).await;
     assert_eq!((mark(&it, "web").await.restart, mark(&it, "web").await.turn), (2, 2));
     let error = it.restart("g", "nothing", &kim()).await.unwrap_err();
@@ -167,7 +168,7 @@ async fn one_secret_of_more_objects_than_a_transaction_takes() {
     assert_eq!(own(&it, "w7", 2).await.as_deref(), Some("two"));
 }
 
-/// A registry where every tag means the digest that is set, or that is silent.
+/// A fake registry that resolves every tag to the configured digest, or fails if there is none.
 struct Registry(Mutex<Option<&'static str>>);
 
 impl Registries for Registry {
@@ -181,7 +182,7 @@ impl Registries for Registry {
     }
 }
 
-/// Definition of a replica that is always pulled, with credentials `ci:s3cret`.
+/// Returns a definition with the given pull policy and the credentials `ci:s3cret`.
 fn pulled(policy: &str) -> String {
     let more = format!("image: web, pullPolicy: {policy}, registryAuth: Y2k6czNjcmV0");
     containers("g", "web").replace("image: web", &more)
@@ -198,7 +199,7 @@ async fn a_tag_that_moved_is_a_change_when_somebody_applies_or_asks() {
     assert_eq!(apply(&it, &pulled("Always")).await.results[0].action, ApplyAction::Unchanged);
 
     *registry.0.lock().unwrap() = Some("sha256:2");
-    // Files that are read at every start ask for nothing new.
+    // Reapplying unchanged manifests, as at every start, does not query the registry.
     let text = serde_json::to_value(it.get(&object(Kind::Containers, "web"), true).await.unwrap());
     let definition = serde_json::from_value(text.unwrap()["definition"].clone()).unwrap();
     let same = it.apply_definitions(vec![definition], None, false, &kim()).await.unwrap();
@@ -217,7 +218,7 @@ async fn a_tag_that_moved_is_a_change_when_somebody_applies_or_asks() {
     *registry.0.lock().unwrap() = Some("sha256:3");
     assert_eq!(restart().await.generation, Some(3));
     assert_eq!(restart().await.generation, None);
-    // A restart as such has the image it had.
+    // A plain restart keeps the pinned image.
     *registry.0.lock().unwrap() = Some("sha256:4");
     it.restart("g", "web", &kim()).await.unwrap();
     assert_eq!(image().await.as_deref(), Some("sha256:3"));

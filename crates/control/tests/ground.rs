@@ -1,4 +1,4 @@
-//! What would cost a node its way to the others, a port or its data is refused when it is applied.
+//! Apply rejects objects that conflict with a node's routes, ports or data directory.
 
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
@@ -70,7 +70,8 @@ async fn a_range_that_somebody_needs_is_refused_with_the_reason() {
         let wanted = network("front", &format!("ipv4AddressPool: {range}"));
         let error = apply(&it, &wanted).await.unwrap_err();
         assert!(error.contains(why), "{range}: {error}");
-        // Such a driver makes no route on the host: its containers are to be where the hosts are.
+        // macvlan adds no route on the host, and its containers are meant to share the hosts'
+        // network.
         let wanted = network("lan", &format!("driver: macvlan, ipv4AddressPool: {range}"));
         apply(&it, &wanted).await.unwrap();
     }
@@ -79,7 +80,7 @@ async fn a_range_that_somebody_needs_is_refused_with_the_reason() {
     assert!(apply(&it, &both).await.unwrap_err().contains("are partly the same"));
     apply(&it, &network("front", "ipv4AddressPool: 10.62.0.0/16")).await.unwrap();
 
-    // Whoever joins later is no reason to refuse what is there.
+    // A conflict that a node reports later does not block updates to an existing network.
     it.put_ground(&Ground { routers: vec!["10.62.0.1".parse().unwrap()], ..Ground::default() })
         .await
         .unwrap();

@@ -1,4 +1,4 @@
-//! Keys and the range of the network change, in a real store.
+//! Key rotation and network range changes, on a real store.
 
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
@@ -26,7 +26,7 @@ async fn put(it: &Fixture, key: &str, value: String) {
     it.store().txn(Txn::new().then(Op::put(key, value.into_bytes()))).await.unwrap();
 }
 
-/// The first node with its lease, one of another node, and one of somebody else.
+/// Sets up leases for the first node, another node and an external peer.
 async fn network() -> Fixture {
     let it = control().await;
     found(&it).await;

@@ -49,7 +49,7 @@ async fn the_first_node_founds_the_cluster_once() {
 #[tokio::test]
 async fn a_copy_of_the_data_directory_is_told_apart_from_the_original() {
     let it = founded().await;
-    // A lost answer can be asked for again by the same process, and by no other.
+    // The same process can retry after a lost response; another process cannot.
     registered(it.register_self(&facts(1, "first")).await.unwrap());
     let copy = refused(it.register_self(&facts(1, "other")).await.unwrap());
     assert_eq!(copy, RegistrationRefused::Copy { id: 1, mine: 1, seen: 1 });
@@ -61,7 +61,7 @@ async fn a_copy_of_the_data_directory_is_told_apart_from_the_original() {
         "the data directory of node `1` is a copy: it was opened `4` times, the cluster has seen \
          `5`; run the original, or empty this directory and join as a new node"
     );
-    // The copy was faster: the original learns it from its record.
+    // The copy registered first; the original detects this from its member record.
     registered(it.register_self(&facts(6, "copy")).await.unwrap());
     assert!(it.still_registered(&facts(6, "copy")).unwrap().is_none());
     assert!(it.still_registered(&facts(5, "fifth")).unwrap().is_some());
@@ -124,20 +124,20 @@ async fn an_administrator_admits_nodes_with_small_ids() {
     assert_eq!(it.find_member("node-2").unwrap(), member);
     assert_eq!(it.find_member("2").unwrap(), member);
 
-    // The answer got lost: the same key asks again, and is the same node.
+    // After a lost response, a retry with the same key gets the same id.
     let again = join(&it, &two, &admin()).await.unwrap();
     assert_eq!((again.id, again.members.len()), (2, 2));
     // Another machine is another node.
     let three = join(&it, &machine(Some("web"), "192.0.2.3"), &admin()).await.unwrap();
     assert_eq!((three.id, three.name.as_str()), (3, "web"));
 
-    // Who has started has a history, and a lost history must not come back as the same node.
+    // Once a node has started, it must not rejoin under the same id after losing its state.
     let options = Options { node_id: 2, node_name: "node-2".to_owned() };
     let second = Control::new(it.store().clone(), DataKey::from_bytes(&[7; 32]), options);
     let mut own = facts(1, "two");
     own.key_id = two.key.id();
     registered(second.register_self(&own).await.unwrap());
-    // It has moved, and another member says so for it; the same run may ask again, a copy may not.
+    // Another member registers the node's new address. The same instance may retry; a copy may not.
     let mut moved = facts(2, "moved");
     moved.key_id = two.key.id();
     moved.peer = "192.0.2.77:9212".to_owned();
@@ -172,12 +172,12 @@ async fn a_name_belongs_to_one_node() {
     );
     assert!(error.hint.unwrap().contains("`smrctl node rm node-1` frees its name"));
 
-    // Of two at once, one gets the name.
+    // Only one of two concurrent joins gets the name.
     let (a, b) = (machine(Some("web"), "192.0.2.2"), machine(Some("web"), "192.0.2.3"));
     let caller = admin();
     let (a, b) = tokio::join!(join(&it, &a, &caller), join(&it, &b, &caller));
     assert_eq!([a.is_ok(), b.is_ok()].iter().filter(|ok| **ok).count(), 1);
-    // A default name does not take one that somebody chose.
+    // A default name avoids names chosen by users.
     join(&it, &machine(Some("node-4"), "192.0.2.4"), &admin()).await.unwrap();
     let four = join(&it, &machine(None, "192.0.2.5"), &admin()).await.unwrap();
     assert_eq!((four.id, four.name.as_str()), (4, "node-4-x"));
@@ -215,9 +215,9 @@ async fn a_single_use_token_admits_one_of_two_at_once() {
         format!("join token `{id}` was used 1 times, which is as often as it may")
     );
     assert_eq!(it.members().unwrap().len(), 2);
-    // The token says what the node is, whatever it asks for.
+    // The token's role overrides the requested one.
     assert_eq!(it.member(answer.id).unwrap().unwrap().role, NodeRole::Worker);
-    // The winner may ask again.
+    // The winner may retry.
     assert_eq!(join(&it, &winner, &caller).await.unwrap().id, answer.id);
     let tokens = it.tokens(now()).await.unwrap().items;
     assert_eq!((tokens[0].state, &tokens[0].joined), (TokenState::UsedUp, &vec![answer.id]));

@@ -1,4 +1,4 @@
-//! Subnets of the overlay and of networks of their own, in a real store.
+//! Subnet leases of the cluster network and of isolated networks, on a real store.
 
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
@@ -34,7 +34,7 @@ async fn put(it: &Fixture, subnet: &str, lease: &Lease) {
     it.store().txn(Txn::new().then(Op::put(key, lease.to_json().into_bytes()))).await.unwrap();
 }
 
-/// A node with a subnet of the network of all.
+/// Sets up a node with a subnet of the cluster network.
 async fn node() -> Fixture {
     let it = control().await;
     it.found_network(&config()).await.unwrap();
@@ -61,7 +61,7 @@ async fn a_subnet_of_a_network_is_leased_once_follows_the_node_and_is_given_back
     assert_eq!(it.revision(), revision, "nothing to write");
     assert_eq!(leases(&it, "back"), [(subnet.to_string(), own(51820).of_network("back"))]);
 
-    // The node has another port: both leases say so, in one step, and stay what they were.
+    // A port change updates both leases in one transaction and keeps their subnets.
     let main = it.lease_subnet(&config(), None, &own(7)).await.unwrap();
     assert_eq!(main.to_string(), "10.10.1.0-24");
     assert_eq!(it.revision(), revision + 1);
@@ -105,7 +105,7 @@ async fn pools_are_checked_when_they_are_applied_and_kept_free() {
     let error = apply(&it, &network("cluster", "")).await.unwrap_err();
     assert!(error.contains("all containers may join"), "{error}");
 
-    // Node 2, which would have that subnet by its number, gets another.
+    // Node 2's default subnet is reserved, so it gets another.
     let lease = Lease::wireguard(2, [10, 77, 0, 2].into(), 51820, PublicKey([2; 32]));
     let pools = [("back".to_owned(), "10.10.2.0/24".parse().unwrap())].into();
     let taken = smr_mesh::reserved(&it.network().unwrap().leases, &pools, None);
@@ -118,7 +118,7 @@ async fn pools_are_checked_when_they_are_applied_and_kept_free() {
     assert!(error.contains("the network has subnet `10.10.2.0/24`"), "{error}");
     apply(&it, &network("back", ", ipv4AddressPool: 10.10.2.0/24, internal: true")).await.unwrap();
 
-    // All of a pool is taken.
+    // The pool is exhausted.
     it.release_network(&SubnetKey::parse("10.10.2.0-24").unwrap()).await.unwrap();
     put(&it, "10.10.2.0-24", &lease.of_network("back")).await;
     let error = it.lease_network("back", None).await.unwrap_err().to_string();

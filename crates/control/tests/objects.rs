@@ -1,4 +1,4 @@
-//! Apply, patch, list, delete: what changes, what does not, and what is refused.
+//! Apply, patch, list and delete, including no-ops and rejected requests.
 
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
@@ -149,7 +149,7 @@ async fn secrets_are_sealed_masked_and_revealed_on_request() {
 #[tokio::test]
 async fn a_patch_cannot_read_a_secret_as_another_kind() {
     let it = control().await;
-    // As a template this would be refused with words of the value.
+    // Parsed as a template, this value would cause an error that quotes it.
     let body = "kind: secret\nmeta: {group: g, name: s}\nspec: {data: {k: '((hunter2 ))'}}\n";
     it.apply(body, "s.yaml", false, &kim()).await.unwrap();
     for patch in [json!({"kind": "configuration"}), json!({"kind": null}), json!({"kind": 1})] {
@@ -204,7 +204,7 @@ async fn a_token_in_the_address_of_a_repository_is_not_shown() {
         async |reveal| it.get(&app, reveal).await.unwrap().definition["spec"]["repoURL"].clone();
     assert_eq!((stored(false).await, stored(true).await), (shown.into(), address.into()));
     assert_eq!(it.gitops_of("g", "app").await.unwrap().repository, shown);
-    // What was shown can be applied again; it stands for nothing at another server.
+    // A masked URL can be applied again, but not with a different server.
     let again = it.apply(&body(shown), "a.yaml", false, &kim()).await.unwrap();
     assert_eq!(again.results[0].action, ApplyAction::Unchanged);
     let other = it.apply(&body("https://******@other/app"), "a.yaml", false, &kim()).await;
@@ -249,7 +249,7 @@ async fn people_change_what_is_owned_and_other_owners_do_not() {
     let warning = &changed.warnings[0].message;
     assert!(warning.starts_with("`configuration/g/a` belongs to `gitops/g/repo`"), "{warning}");
     let a = key(Kind::Configuration, "a");
-    // It still belongs to the repository, which puts it back.
+    // The repository still owns the object and reverts the change.
     let same = it.apply(&configuration("a", "y"), "a.yaml", false, &kim()).await.unwrap();
     assert_eq!((same.results[0].action, same.warnings.len()), (ApplyAction::Unchanged, 0));
     let back =
@@ -268,7 +268,7 @@ async fn people_change_what_is_owned_and_other_owners_do_not() {
     let warning = &gone.warnings[0].message;
     assert!(warning.contains("`gitops/g/repo`, whose next sync makes it again"), "{warning}");
 
-    // Nothing makes it again once its owner is gone too.
+    // No warning if the owner is deleted too, since nothing will recreate the object.
     it.apply_definitions(definitions, Some(&owner), false, &kim()).await.unwrap();
     let both = vec![a, key(Kind::Gitops, "repo")];
     assert!(it.delete_all(both, None, &kim()).await.unwrap().warnings.is_empty());
@@ -375,7 +375,7 @@ async fn volumes_and_networks_stay_while_containers_use_them() {
         let error = it.remove(STORAGE, "s.yaml", &kim()).await.unwrap_err().to_string();
         assert!(error.contains("volume/g/dv") && error.contains("network/g/net"), "{error}");
         assert_eq!(it.revision(), before, "nothing was deleted");
-        // With its user, in whatever order.
+        // Deleting them together with their user works in any order.
         assert_eq!(it.remove(&pack, "p.yaml", &kim()).await.unwrap().deleted.len(), 3);
     }
 }
@@ -383,7 +383,7 @@ async fn volumes_and_networks_stay_while_containers_use_them() {
 #[tokio::test]
 async fn what_only_looks_like_a_use_keeps_nothing() {
     let it = control().await;
-    // An object of that very name comes before the engine's name of another one.
+    // An exact object name takes precedence over another object's engine name.
     let nearer = "kind: volume\nmeta: {group: g, name: g-dv}\n---\n";
     let user = user_of_storage("g", "g-dv");
     let bind = "---\n".to_owned()

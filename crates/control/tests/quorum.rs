@@ -1,4 +1,4 @@
-//! What is possible, and what is said, when too few nodes answer.
+//! Behavior and error messages without a quorum.
 
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
@@ -12,7 +12,7 @@ use smr_wire::{Code, ReplicaQuery, RolloutAction};
 use support::{configuration, containers, kim};
 use tempfile::TempDir;
 
-/// One of two voters; the other one was never there.
+/// Starts one of two voters; the other never runs.
 async fn alone(dir: &TempDir) -> Control {
     let mut options = Options::new(dir.path());
     options.heartbeat = Duration::from_millis(50);

@@ -1,4 +1,4 @@
-//! Following the keyspace: nothing is missed, whatever happens to the watches.
+//! The reflector misses no change, even when watches end.
 
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
@@ -11,12 +11,12 @@ use smr_state::{Cache, Event, EventKind, KeyRange, KeyValue, Op, RangeQuery, Rev
 use smr_store::Store;
 use support::control;
 
-/// A copy of two parts of the keyspace.
+/// A cache of two key prefixes.
 #[derive(Debug, Default)]
 struct Copy {
     kvs: BTreeMap<String, Vec<u8>>,
     revision: Revision,
-    /// How often everything was read.
+    /// Number of full reads.
     readings: usize,
 }
 
@@ -52,7 +52,7 @@ fn stored(store: &Store) -> BTreeMap<String, Vec<u8>> {
     Copy::PREFIXES.iter().flat_map(list).map(|kv| (kv.key, kv.value)).collect()
 }
 
-/// More than a watch holds for somebody who does not look, and then the history of it goes, too.
+/// Overflows an unread watch's buffer, then compacts the history.
 async fn outrun(store: &Store) {
     for size in 1..4 {
         put(store, "/a/large", vec![size; 900 * 1024]).await;

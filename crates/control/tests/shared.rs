@@ -1,4 +1,4 @@
-//! What several nodes share: history, assignments, one view per replica, rollouts.
+//! State shared between nodes: history, assignments, replica views and rollouts.
 
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
@@ -24,7 +24,7 @@ fn web(tag: &str) -> String {
     )
 }
 
-/// base64 of `u:` and a password for the tag.
+/// Returns base64 of `u:` and a password derived from the tag.
 fn auth(tag: &str) -> &'static str {
     const AUTHS: [&str; 4] = ["dTowMDA=", "dTowMDE=", "dTowMDI=", "dTowMDM="];
     AUTHS[tag.parse::<usize>().unwrap() % 4]
@@ -117,7 +117,7 @@ async fn what_replicas_still_run_is_kept() {
     let it = control().await;
     apply(&it, &web("1")).await;
     apply(&it, &web("2")).await;
-    // A rollout that was paused leaves the second replica where it is.
+    // A paused rollout leaves the second replica on its old generation.
     assign(&it, 1, Some(to(Some(1), 4))).await;
     assign(&it, 2, Some(to(Some(1), 2))).await;
     for tag in 3..=GENERATIONS + 5 {
@@ -171,7 +171,7 @@ async fn a_change_at_another_node_moves_an_object_only_when_it_says_so() {
     let said = applied.warnings.iter().any(|it| it.message.contains("stays on node `n1`"));
     assert!(said, "{:?}", applied.warnings);
 
-    // Also when nothing else changes: moving it is all that the user wants.
+    // `here` moves the object even if nothing else changes.
     let site = ApplyOptions { here: true, ..ApplyOptions::default() };
     let applied = second.apply_at(&web("2"), "t.yaml", site, false, &kim()).await.unwrap();
     assert_eq!(home().await, 2);
@@ -281,7 +281,7 @@ async fn a_watch_tells_one_story_of_a_replica_that_moves() {
     let from = it.revision() + 1;
     assign(&it, 1, Some(to(Some(1), 1))).await;
     assign(&it, 1, Some(to(Some(2), 1))).await;
-    // Of no interest: the node it leaves.
+    // Updates from the previous node are not reported.
     report(&it, &[ReplicaStatus { state: ReplicaState::Kill, ..on(1, 1) }]).await;
     report(&it, &[on(2, 1)]).await;
     it.report(Report { remove: vec![replica(1)], ..Report::default() }).await.unwrap();
@@ -311,7 +311,7 @@ async fn a_watch_tells_one_story_of_a_replica_that_moves() {
         ]
     );
 
-    // From later on it is the same story.
+    // Resuming from a later revision gives the same events.
     let later = WatchQuery { from: Some(from + 3), ..query };
     let told = changes(&it, &later, 3).await;
     assert_eq!(told[0].revision, from + 3);
@@ -355,7 +355,7 @@ async fn a_batch_writes_what_did_not_change_meanwhile() {
     let (_, known) = it.assignments().await.unwrap();
     assert_eq!(known.len(), 1501);
 
-    // The same decision again is refused: it was made on something else.
+    // Repeating the write conflicts, because its compare is stale.
     let mut batch = AssignmentBatch::new();
     batch.put(&replica(1), &to(Some(2), 1), 0);
     let written = it.write_assignments(term(&it), batch).await.unwrap();
@@ -501,7 +501,7 @@ async fn what_left_a_project_is_named_until_it_is_removed() {
     let data = "kind: volume\nmeta: {group: shop, name: data}\n";
     let whole = [&service("web"), &service("db"), data].join("---\n");
     assert!(apply(&whole, false).await.is_empty());
-    // Something that was never in the project is none of its business.
+    // Objects that were never part of the project are not orphans.
     it.apply(&service("other"), "other.yaml", false, &kim()).await.unwrap();
     assert_eq!(apply(&service("web"), true).await, ["db"], "a volume has data, and is not named");
     assert_eq!(apply(&service("web"), false).await, ["db"]);

@@ -145,7 +145,7 @@ async fn a_quiet_stream_says_that_it_is_alive() {
     let mut watch = it.watch(&WatchQuery { what, ..WatchQuery::default() }).await.unwrap();
     assert!(matches!(watch.next().await, Some(StreamItem::Watch(_))));
     let revision = it.revision();
-    // Not before: the store's own deadlines would be over while its disk works.
+    // Pause time only now; earlier, the store's timeouts would fire during disk I/O.
     tokio::time::pause();
     assert_eq!(watch.next().await, Some(StreamItem::Progress(revision)));
 }

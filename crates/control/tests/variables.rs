@@ -1,4 +1,4 @@
-//! Variables of containers: who sees them, how they are stored, and what a mask in a definition means.
+//! Container variables: masking, storage, and applying masked definitions.
 
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
@@ -29,7 +29,7 @@ fn key() -> ObjectKey {
     ObjectKey::new(Kind::Containers, "g", "db")
 }
 
-/// Everything that is stored, as text.
+/// Dumps the keyspace as text.
 fn stored(control: &Control) -> String {
     let found = control.store().range(&RangeQuery::prefix("/smr/")).unwrap().kvs;
     let line =
@@ -41,7 +41,7 @@ async fn shown(control: &Control) -> Value {
     control.get(&key(), false).await.unwrap().definition
 }
 
-/// Writes every record of the object, and of a repository, as versions did that encrypted only credentials.
+/// Rewrites the object and repository records in the old format, which encrypted only credentials.
 async fn make_old(it: &Fixture) {
     for prefix in [keyspace::OBJECTS, keyspace::HISTORY] {
         for kv in it.store().range(&RangeQuery::prefix(prefix)).unwrap().kvs {
@@ -114,7 +114,7 @@ async fn a_masked_variable_keeps_its_value() {
     let definition = shown(&it.answering(Role::Admin)).await;
     assert_eq!(definition["spec"]["envs"], json!(["PASSWORD=secret", "USER=app"]));
 
-    // What a viewer was shown is what is stored.
+    // Applying a viewer's masked copy changes nothing.
     let mut text = shown(&it).await;
     let same = it.apply(&text.to_string(), "t", false, &kim()).await.unwrap();
     assert_eq!(same.results[0].action, ApplyAction::Unchanged);
@@ -133,7 +133,7 @@ async fn what_an_older_version_stored_is_encrypted_once_and_no_generation_begins
     it.apply(&containers("g", "web"), "t", false, &kim()).await.unwrap();
     make_old(&it).await;
     assert!(stored(&it).contains(PASSWORD));
-    // Masked for viewers before it is encrypted, too.
+    // Values are masked for viewers even before they are encrypted.
     assert!(!shown(&it).await.to_string().contains(PASSWORD));
     let before = it.object(&key()).await.unwrap().unwrap();
 

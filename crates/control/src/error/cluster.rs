@@ -1,10 +1,10 @@
-//! Why a request about members, tokens, certificates or settings could not be met.
+//! Errors of requests about members, tokens, certificates and settings.
 
 use jiff::Timestamp;
 use smr_pki::{AuthoritiesError, JoinTokenError, PkiError, Role, RotationError};
 use smr_wire::Code;
 
-/// A request about the cluster itself that could not be met. Nothing was changed.
+/// A failed cluster administration request. Nothing was changed.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum ClusterError {
@@ -13,7 +13,7 @@ pub enum ClusterError {
     NoNode {
         /// Id or name, as given.
         node: String,
-        /// Names of the nodes there are.
+        /// Names of the existing nodes.
         known: Vec<String>,
     },
     /// Another member has the name.
@@ -23,10 +23,10 @@ pub enum ClusterError {
         name: String,
         /// Id of the member that has it.
         id: u64,
-        /// Where that one is reached.
+        /// Peer address of that member.
         peer: String,
     },
-    /// The key is that of a member that has been started since it joined.
+    /// The key belongs to a member that has already joined and started.
     #[error("this machine's key is that of node `{id}` (`{name}`), which has joined and started")]
     AlreadyMember {
         /// Id of the member.
@@ -39,10 +39,10 @@ pub enum ClusterError {
     NodeHidden {
         /// Its name.
         name: String,
-        /// Where it says that it is reached.
+        /// Its advertised peer address.
         peer: String,
     },
-    /// The role allows no joining.
+    /// The caller's role does not permit joining.
     #[error("`{name}` has the role `{role}`, which cannot admit a node")]
     MayNotJoin {
         /// Name in the certificate.
@@ -50,12 +50,12 @@ pub enum ClusterError {
         /// Role in the certificate.
         role: Role,
     },
-    /// A join token that lets nobody in.
+    /// The join token was rejected.
     #[error("join token `{id}` {problem}")]
     TokenRefused {
         /// Id of the token.
         id: String,
-        /// Why not.
+        /// The reason.
         problem: TokenProblem,
     },
     /// No such token.
@@ -64,19 +64,19 @@ pub enum ClusterError {
         /// As given.
         id: String,
     },
-    /// Nobody has said where the control API is reached.
+    /// No member advertises a control API address.
     #[error("no member says where other machines reach its control API")]
     NoEndpoints,
-    /// A token cannot be made so.
+    /// The token cannot be created with these parameters.
     #[error(transparent)]
     JoinToken(#[from] JoinTokenError),
-    /// A certificate for somebody who is no member.
+    /// A certificate was requested by a non-member.
     #[error("`{name}` is no member of the cluster, or its certificate is not good any more")]
     NotAMember {
         /// Name in the certificate.
         name: String,
     },
-    /// Neither a serial number nor a name.
+    /// No certificate matches the serial number or name.
     #[error("no certificate has the serial number or name `{wanted}`")]
     NoCertificate {
         /// As given.
@@ -85,13 +85,13 @@ pub enum ClusterError {
     /// The authorities are not in the keyspace yet.
     #[error("the cluster has no certificate authority yet")]
     NoAuthorities,
-    /// The authorities in the keyspace cannot be used.
+    /// The stored CAs cannot be loaded.
     #[error("the cluster's certificate authorities cannot be opened")]
     Authorities {
-        /// Why.
+        /// The underlying error.
         source: Box<AuthoritiesError>,
     },
-    /// A step of replacing the authority out of turn.
+    /// A CA rotation step is out of order.
     #[error(transparent)]
     Rotation(#[from] RotationError),
     /// Nodes that do not trust the new authority yet.
@@ -100,7 +100,7 @@ pub enum ClusterError {
         /// Their names.
         nodes: Vec<String>,
     },
-    /// A node that encrypts nothing.
+    /// The node has no WireGuard key because it does not encrypt overlay traffic.
     #[error("node `{name}` has no WireGuard key: its overlay is off, or does not encrypt")]
     NoKey {
         /// Its name.
@@ -115,51 +115,51 @@ pub enum ClusterError {
     /// Certificates that would stop working.
     #[error("{}", old_certificates(nodes, users))]
     OldCertificates {
-        /// Names of nodes that present a certificate of the old authority.
+        /// Names of nodes that present a certificate from the old CA.
         nodes: Vec<String>,
         /// Names of users that have one.
         users: Vec<String>,
     },
-    /// A key, name or address that cannot be in a certificate, or the signing failed.
+    /// A key, name or address is invalid in a certificate, or signing failed.
     #[error(transparent)]
     Pki(#[from] PkiError),
-    /// No such pages.
+    /// The target serves no dashboard.
     #[error("{}", no_pages(node.as_deref()))]
     NoDashboard {
-        /// The node that was asked for, if others do.
+        /// The requested node, if other nodes serve one.
         node: Option<String>,
-        /// Where others serve them.
+        /// Nodes that serve a dashboard.
         others: Vec<String>,
     },
-    /// More rights than whoever hands them on has.
+    /// The requested role exceeds the caller's.
     #[error("`{name}` has the role `{role}`, and cannot give a browser the role `{wanted}`")]
     RoleTooHigh {
         /// Name in the certificate.
         name: String,
         /// Role in the certificate.
         role: Role,
-        /// What was asked for.
+        /// The requested role.
         wanted: Role,
     },
-    /// A link that signs no browser in.
+    /// The dashboard link was rejected.
     #[error("this link {problem}")]
     LinkRefused {
-        /// Why not.
+        /// The reason.
         problem: LinkProblem,
     },
-    /// A node that is ready.
+    /// The node to remove is still ready.
     #[error("node `{name}` is ready: removing it takes it from the cluster while it works")]
     NodeReady {
         /// Its name.
         name: String,
     },
-    /// The cluster cannot be without a voter.
+    /// The node is the last voter.
     #[error("node `{name}` is the last one with a vote: without it there is no cluster")]
     LastVoter {
         /// Its name.
         name: String,
     },
-    /// What is left could not agree on anything any more.
+    /// Removing the voter would lose the quorum.
     #[error(
         "node `{name}` has a vote that is needed: without it {left} of {voters} voters answer, too few \
          to agree on anything"
@@ -167,30 +167,30 @@ pub enum ClusterError {
     VoterNeeded {
         /// Its name.
         name: String,
-        /// Voters besides it that answer.
+        /// Number of other voters that are up.
         left: usize,
-        /// Voters there are.
+        /// Total number of voters.
         voters: usize,
     },
 }
 
-/// Why a join token lets nobody in.
+/// Why a join token was rejected.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum TokenProblem {
     /// The cluster does not know it.
     #[error("is not known to this cluster: it is of another cluster, or was deleted")]
     Unknown,
-    /// Its time is over.
+    /// It has expired.
     #[error("expired at {at}")]
     Expired {
-        /// Its end.
+        /// Expiry time.
         at: Timestamp,
     },
-    /// As many nodes joined as may.
+    /// It has reached its usage limit.
     #[error("was used {uses} times, which is as often as it may")]
     UsedUp {
-        /// How often it may be used.
+        /// The usage limit.
         uses: u32,
     },
     /// Its certificate was revoked.
@@ -198,17 +198,17 @@ pub enum TokenProblem {
     Revoked,
 }
 
-/// Why a link signs no browser in.
+/// Why a dashboard link was rejected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum LinkProblem {
     /// The cluster does not know it.
     #[error("is not known to this cluster")]
     Unknown,
-    /// Another browser was faster.
+    /// Another browser already used it.
     #[error("was used before, and is good only once")]
     Used,
-    /// Its time is over.
+    /// It has expired.
     #[error("is older than 5 minutes")]
     Late,
 }

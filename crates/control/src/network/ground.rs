@@ -1,4 +1,4 @@
-//! What hosts need for themselves, as each node says of its own: objects have to leave it alone.
+//! Host resources that each node reports as reserved. Objects must not conflict with them.
 
 use std::{
     collections::BTreeMap,
@@ -17,20 +17,20 @@ use crate::{
     keyspace,
 };
 
-/// What a node and its host need for themselves.
+/// The addresses, ports and paths that a node and its host depend on.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Ground {
-    /// Addresses of the host on the links that lead to others.
+    /// The host's addresses on external interfaces.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub addresses: Vec<IpAddr>,
-    /// Routers that the host sends packets to.
+    /// The host's gateways.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub routers: Vec<IpAddr>,
-    /// Name servers that the host asks.
+    /// The host's name servers.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub resolvers: Vec<IpAddr>,
-    /// Where the node listens.
+    /// Ports that the node listens on.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub ports: Vec<Listening>,
     /// The node's data directory.
@@ -46,15 +46,16 @@ pub struct Listening {
     pub port: u16,
     /// Its protocol.
     pub protocol: Protocol,
-    /// The address; `None` for all of the host.
+    /// The listen address; `None` for all addresses.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub address: Option<IpAddr>,
-    /// The key of `smr.toml` that says so.
+    /// The `smr.toml` key that configures it.
     pub key: String,
 }
 
 impl Ground {
-    /// The port of the node that somebody would take who listens there too. `None` for all addresses of the host.
+    /// Returns the node's listener that conflicts with binding `port` on `at`. `None` for `at`
+    /// means all addresses.
     pub fn taken(&self, port: u16, protocol: Protocol, at: Option<IpAddr>) -> Option<&Listening> {
         self.ports.iter().find(|it| {
             let is_there = it.address.is_none() || at.is_none() || it.address == at;
@@ -62,13 +63,13 @@ impl Ground {
         })
     }
 
-    /// Whether a path of the host is the node's data directory, or in it.
+    /// Returns whether a host path is the node's data directory or inside it.
     pub fn holds(&self, path: &str) -> bool {
         !self.data.is_empty() && plain(path).starts_with(plain(&self.data))
     }
 }
 
-/// The path without `.` and `..`.
+/// Resolves `.` and `..` lexically.
 fn plain(path: &str) -> PathBuf {
     let mut plain = PathBuf::new();
     for component in Path::new(path).components() {
@@ -82,7 +83,7 @@ fn plain(path: &str) -> PathBuf {
 }
 
 impl Control {
-    /// Stores what this node needs for itself; writes nothing when that is stored already.
+    /// Stores this node's reserved resources. Writes nothing if they are unchanged.
     pub async fn put_ground(&self, ground: &Ground) -> Result<(), Error> {
         let (key, value) = (keyspace::ground(self.node_id()), encode(ground));
         if self.inner.store.get(&key)?.is_none_or(|kv| kv.value != value) {
@@ -91,12 +92,13 @@ impl Control {
         Ok(())
     }
 
-    /// What members have said, by the name of the node; nodes of earlier versions say nothing.
+    /// Returns each member's reserved resources by node name; `None` for older versions, which
+    /// report none.
     pub(super) fn grounds(&self) -> Result<BTreeMap<String, Option<Ground>>, Error> {
         let mut said: BTreeMap<u64, Ground> = BTreeMap::new();
         for kv in self.scan(RangeQuery::prefix(keyspace::GROUNDS))?.kvs {
             if let Some(id) = keyspace::parse_id(keyspace::GROUNDS, &kv.key) {
-                // One that a later version wrote differently says nothing.
+                // Skip records in a newer, unreadable format.
                 said.extend(parse(&kv).ok().map(|ground| (id, ground)));
             }
         }
@@ -104,7 +106,7 @@ impl Control {
         Ok(members.map(|member| (member.name, said.remove(&member.id))).collect())
     }
 
-    /// The addresses at which nodes of the cluster reach each other.
+    /// Returns the addresses at which the nodes reach each other.
     pub fn node_addresses(&self) -> Result<Vec<Landmark>, Error> {
         let mut found = Vec::new();
         let names: BTreeMap<u64, String> =
@@ -122,7 +124,7 @@ impl Control {
         Ok(sorted(found))
     }
 
-    /// All addresses that some node of the cluster has to reach: those of the others, and what each says it needs.
+    /// Returns all addresses that must stay reachable: node addresses, gateways and name servers.
     pub(super) fn landmarks(&self) -> Result<Vec<Landmark>, Error> {
         let mut found = self.node_addresses()?;
         let node = |name: &String, address| Landmark { address, what: What::Node(name.clone()) };
@@ -139,7 +141,7 @@ impl Control {
 }
 
 fn sorted(mut found: Vec<Landmark>) -> Vec<Landmark> {
-    // Those are of no network.
+    // Loopback and unspecified addresses belong to no network.
     found.retain(|it| !it.address.is_loopback() && !it.address.is_unspecified());
     found.sort();
     found.dedup();

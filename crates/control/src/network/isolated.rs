@@ -1,4 +1,4 @@
-//! Networks with driver `overlay`: which there are, and this node's subnets of them.
+//! Isolated networks (driver `overlay`) and this node's subnet leases in them.
 
 use std::collections::BTreeMap;
 
@@ -13,20 +13,21 @@ use crate::{
     keyspace,
 };
 
-/// The network of all, which no network can be made as.
+/// Name of the cluster network, which isolated networks cannot use.
 const OF_ALL: &str = "cluster";
 
 /// A network with driver `overlay`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct OverlayNetwork {
-    /// Its object. Its name on the engine, which is unique in the cluster, is the object's name.
+    /// Key of its object. The object's name is also its engine name, which is unique in the
+    /// cluster.
     pub key: ObjectKey,
     /// Its definition.
     pub spec: NetworkSpec,
 }
 
 impl OverlayNetwork {
-    /// The network that a definition describes, if it is one of driver `overlay`.
+    /// Returns the network that a definition describes, if it has driver `overlay`.
     pub fn of(definition: &Definition) -> Option<Self> {
         match &definition.spec {
             Spec::Network(spec) if spec.is_overlay() && definition.meta.name != OF_ALL => {
@@ -36,19 +37,19 @@ impl OverlayNetwork {
         }
     }
 
-    /// Largest packet of its containers, bytes, where the overlay carries `overlay` at most.
+    /// Returns the containers' MTU in bytes, capped at the overlay's MTU `overlay`.
     pub fn mtu(&self, overlay: u16) -> u16 {
         self.spec.mtu().map_or(overlay, |mtu| mtu.min(overlay))
     }
 }
 
-/// The key range of the objects of networks.
+/// Returns the key prefix of all network objects.
 pub fn network_objects() -> String {
     let prefix = ObjectKey::new(Kind::Network, "", "").prefix;
     keyspace::objects_prefix(Some(&prefix), Some(Kind::Network), None)
 }
 
-/// The address pools of those that have one.
+/// Returns the address pools of the networks that define one.
 fn pools(networks: &BTreeMap<String, OverlayNetwork>) -> Pools {
     let pool = |(name, network): (&String, &OverlayNetwork)| {
         Some((name.clone(), network.spec.ipv4_address_pool.parse().ok()?))
@@ -57,12 +58,12 @@ fn pools(networks: &BTreeMap<String, OverlayNetwork>) -> Pools {
 }
 
 impl Control {
-    /// The networks with driver `overlay` of the local copy, by name.
+    /// Returns the networks with driver `overlay` by name, from the local copy.
     pub fn overlay_networks(&self) -> Result<BTreeMap<String, OverlayNetwork>, Error> {
         let found = self.scan(RangeQuery::prefix(network_objects()))?;
         let mut networks = BTreeMap::new();
         for kv in &found.kvs {
-            // What cannot be read is told of by the agent.
+            // The agent reports unreadable objects.
             let Ok(object) = self.decode(kv) else { continue };
             if let Some(network) = OverlayNetwork::of(&object.definition) {
                 networks.insert(network.key.name.clone(), network);
@@ -71,12 +72,12 @@ impl Control {
         Ok(networks)
     }
 
-    /// The pools that subnets of others are not leased from.
+    /// Returns the address pools that are reserved for isolated networks.
     pub fn address_pools(&self) -> Result<Pools, Error> {
         Ok(pools(&self.overlay_networks()?))
     }
 
-    /// Refuses a network with driver `overlay` that could not work beside what there is.
+    /// Rejects a network with driver `overlay` that conflicts with the existing configuration.
     pub(crate) fn check_overlay_network(&self, wanted: &Definition) -> Result<(), Error> {
         let key = wanted.key();
         let Spec::Network(spec) = &wanted.spec else { return Ok(()) };
@@ -94,7 +95,8 @@ impl Control {
             return Err(Error::invalid(&key, "prefix", message, format!("write `{prefix}`")));
         }
         let state = self.network()?;
-        // Without an overlay there is nothing to compare with; replicas are told of that.
+        // Without an overlay there is nothing to check against. The replicas' status will report
+        // that.
         let (Ok(pool), Some(config)) = (network.spec.ipv4_address_pool.parse(), state.config)
         else {
             return Ok(());
@@ -109,8 +111,8 @@ impl Control {
         })
     }
 
-    /// Leases a subnet of network `name` for this node, or keeps the one it has. `previous` is what it had
-    /// before. This node has a subnet of the network of all already.
+    /// Leases a subnet of network `name` for this node, or keeps its current one. `previous` is its
+    /// earlier subnet. The node must already have a subnet of the cluster network.
     pub async fn lease_network(
         &self,
         name: &str,
@@ -163,7 +165,7 @@ impl Control {
         Err(LeaseError::Contended)
     }
 
-    /// Gives a subnet of this node back. Not that of the network of all.
+    /// Releases this node's subnet of an isolated network. Ignores subnets of the cluster network.
     pub async fn release_network(&self, subnet: &SubnetKey) -> Result<(), LeaseError> {
         let key = subnet.key();
         let Some(kv) = self.inner.store.get(&key)? else { return Ok(()) };

@@ -1,6 +1,5 @@
-//! How nodes change their WireGuard keys, as far as it is in the keyspace: the keys that leases name, what
-//! other nodes have applied of it, and who asked for another key. The order of steps is that of
-//! [`smr_mesh::rotation`].
+//! Keyspace state of WireGuard key rotation: the keys announced in leases, the peers'
+//! acknowledgements, and rotation requests. [`smr_mesh::rotation`] defines the sequence of steps.
 
 use std::collections::BTreeSet;
 
@@ -17,42 +16,43 @@ use crate::{
     keyspace,
 };
 
-/// What this node's leases say of its keys.
+/// The keys that this node announces in its leases.
 #[derive(Debug, Clone)]
 pub struct OwnAnnouncement {
     /// The keys.
     pub keys: Announced,
-    /// Whether all leases of the node say the same.
+    /// Whether all of the node's leases announce the same keys.
     pub is_same: bool,
-    /// When that was last changed.
+    /// Revision of the most recent lease change.
     pub revision: Revision,
-    /// The keys of the leases, with their revisions.
+    /// The leases, with their keyspace keys and revisions.
     leases: Vec<(String, Revision, Lease)>,
 }
 
-/// Who has to hear of an announcement of this node.
+/// The peers that have yet to acknowledge this node's announcement.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Hearers {
-    /// Nodes that are alive and have not applied it.
+    /// Live nodes that have not applied it.
     pub behind: Vec<u64>,
-    /// Whether there are peers that are no nodes.
+    /// Whether there are peers that are not cluster nodes.
     pub foreign: bool,
 }
 
-/// What a node has applied of the keys of the others.
+/// The revision up to which a node has applied its peers' keys.
 #[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
 struct Applied {
     revision: Revision,
 }
 
-/// Somebody wants a node to have another key.
+/// A request to rotate a node's key.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 struct Asked {
     by: String,
 }
 
 impl Control {
-    /// What the local copy says of the keys of this node; nothing while it has no lease with a key.
+    /// Returns this node's announced keys from the local copy, or `None` if it has no lease with a
+    /// key.
     pub fn own_announcement(&self) -> Result<Option<OwnAnnouncement>, Error> {
         let mut own: Option<OwnAnnouncement> = None;
         for kv in self.inner.store.list(SUBNETS_PREFIX)?.kvs {
@@ -61,7 +61,8 @@ impl Control {
             else {
                 continue;
             };
-            // The lease of the network of all is written first; those of closed networks follow.
+            // The cluster network's lease is authoritative: it is written before those of isolated
+            // networks.
             let is_main = lease.network().is_none();
             let entry = (kv.key, kv.mod_revision, lease);
             match &mut own {
@@ -83,9 +84,9 @@ impl Control {
         Ok(own)
     }
 
-    /// Writes other keys into all leases of this node, unless these have changed since. Returns whether
-    /// it was done. When that puts another key in use, the one who asked for it has what he wanted, and
-    /// there is an event.
+    /// Writes `keys` to all of this node's leases and returns `false` if any changed since `own`
+    /// was read. If the active key changes, also clears the pending rotation request and emits an
+    /// event.
     pub async fn announce_keys(
         &self,
         own: &OwnAnnouncement,
@@ -112,12 +113,12 @@ impl Control {
         Ok(self.change(txn, event).await?.is_some())
     }
 
-    /// Whether somebody asked this node for another key.
+    /// Returns whether a key rotation was requested for this node.
     pub fn is_asked_for_key(&self) -> bool {
         matches!(self.inner.store.get(&keyspace::key_request(self.node_id())), Ok(Some(_)))
     }
 
-    /// Who has not applied what this node announced at `revision`.
+    /// Returns the peers that have not applied this node's announcement at `revision`.
     pub fn hearers(&self, revision: Revision) -> Result<Hearers, Error> {
         let health = self.node_health()?;
         let state = self.network()?;
@@ -143,7 +144,8 @@ impl Control {
         Ok(hearers)
     }
 
-    /// Says that this node has applied everything up to `revision`, if somebody waits for that.
+    /// Acknowledges that this node has applied all keys up to `revision`, if a rotating peer is
+    /// waiting for that.
     pub async fn put_keys_applied(&self, revision: Revision) -> Result<(), Error> {
         let mut awaited = 0;
         for kv in self.inner.store.list(SUBNETS_PREFIX)?.kvs {
@@ -162,8 +164,8 @@ impl Control {
         Ok(())
     }
 
-    /// Asks nodes for another WireGuard key: this one, those named, or all. They make one as soon as they
-    /// hear of it, one that is down when it is back.
+    /// Requests a WireGuard key rotation on this node, the named nodes, or all nodes. Each rotates
+    /// as soon as it sees the request; a node that is down does so when it returns.
     ///
     /// # Errors
     /// [`ClusterError::NoNode`]; [`ClusterError::NoKey`].

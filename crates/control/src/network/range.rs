@@ -1,4 +1,4 @@
-//! Another range for the network of the cluster: what the keyspace has against it, and the change.
+//! Checking and changing the address range of the cluster network.
 
 use ipnet::Ipv4Net;
 use smr_mesh::{CONFIG_KEY, Fixed, NetworkConfig, Refused, SUBNETS_PREFIX, Users, check_change};
@@ -13,32 +13,32 @@ use crate::{
     keyspace,
 };
 
-/// Group and name of the object of the network of all.
+/// Group and name of the cluster network's object.
 const CLUSTER: (&str, &str) = ("internal", "cluster");
 /// Driver of networks that are part of the overlay.
 const OVERLAY: &str = "overlay";
 
-/// A change of the network's range, as far as the keyspace can judge it.
+/// A proposed range change, checked against the keyspace.
 #[derive(Debug, Clone)]
 pub struct Judged {
-    /// The network as it is.
+    /// The current configuration.
     pub current: NetworkConfig,
-    /// The network as it is to be.
+    /// The desired configuration.
     pub wanted: NetworkConfig,
     /// Names of the nodes that get another subnet.
     pub moves: Vec<String>,
-    /// How many services get other virtual addresses.
+    /// Number of services whose virtual addresses change.
     pub services: usize,
-    /// What is in the way, each with its remedy.
+    /// Conflicts that block the change, each with a suggested fix.
     pub reasons: Vec<String>,
     /// Revision of the configuration.
     seen: Revision,
-    /// Revision of everything else.
+    /// Revision at which the other inputs were read.
     revision: Revision,
 }
 
 impl Control {
-    /// What the keyspace says of another range. Length of subnets as before, unless one is given.
+    /// Checks a new range against the keyspace. The subnet length is kept unless one is given.
     ///
     /// # Errors
     /// [`ClusterError::NoNetwork`].
@@ -54,7 +54,7 @@ impl Control {
         let mut wanted = current.clone();
         wanted.network = range;
         wanted.subnet_len = subnet_len.unwrap_or(current.subnet_len());
-        // Bounds are of the range that was.
+        // The subnet bounds applied to the previous range.
         (wanted.subnet_min, wanted.subnet_max) = (None, None);
         let containers = self.containers_on_cluster().await?;
         let fixed = self.fixed_networks().await?;
@@ -69,18 +69,18 @@ impl Control {
         Ok(Judged { current, wanted, moves, services, reasons, seen, revision: state.revision })
     }
 
-    /// Changes the network as judged. The nodes do the rest as soon as they hear of it.
+    /// Commits a checked range change. The nodes reconfigure themselves when they see it.
     ///
     /// # Errors
-    /// [`ClusterError::NetworkStays`]; [`Error::Contended`] if the network has changed since, or what it was judged by:
-    /// leases, networks, members.
+    /// [`ClusterError::NetworkStays`]; [`Error::Contended`] if the configuration, leases, networks
+    /// or members changed since the check.
     pub async fn change_network(&self, judged: &Judged, actor: &Actor) -> Result<Revision, Error> {
         let Judged { current, wanted, reasons, seen, revision, .. } = judged;
         if !reasons.is_empty() {
             let refused = Refused { network: current.network, reasons: reasons.clone() };
             return Err(ClusterError::from(refused).into());
         }
-        // Nobody may have come meanwhile whom nobody has asked.
+        // Fail if a lease, network or member has appeared that the check did not cover.
         let txn = Txn::new()
             .when(unchanged(CONFIG_KEY, *seen))
             .when(untouched(SUBNETS_PREFIX, *revision))
@@ -101,7 +101,7 @@ impl Control {
         }
     }
 
-    /// What has containers on the network of all, in words.
+    /// Describes the objects that have containers on the cluster network.
     async fn containers_on_cluster(&self) -> Result<Vec<String>, Error> {
         let mut found = Vec::new();
         for object in self.objects().await?.objects {
@@ -124,7 +124,7 @@ impl Control {
         Ok(found)
     }
 
-    /// Networks with a range that somebody has written down.
+    /// Returns the networks with an explicit address range.
     async fn fixed_networks(&self) -> Result<Vec<Fixed>, Error> {
         let mut found = Vec::new();
         for object in self.objects().await?.objects {

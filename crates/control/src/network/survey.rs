@@ -1,4 +1,5 @@
-//! Objects that would cost a node its way to the others, a port or its data are refused before anything is stored.
+//! Admission checks that reject objects which would break a node's connectivity, take one of its
+//! ports or mount its data directory.
 
 use std::{collections::BTreeMap, net::IpAddr};
 
@@ -13,21 +14,22 @@ use smr_state::RangeQuery;
 use super::{Ground, Listening, network_objects};
 use crate::{Control, Error};
 
-/// The driver that makes a route on the host.
+/// The network driver that adds a route on the host.
 const BRIDGE: &str = "bridge";
 
-/// What the definitions of a request are compared with. Empty for those that cannot be in anybody's way.
+/// The cluster state that a request's definitions are checked against. Empty if none of them can
+/// conflict.
 #[derive(Debug, Default)]
 pub(crate) struct Survey {
     landmarks: Vec<Landmark>,
-    /// The range of the network of all.
+    /// The range of the cluster network.
     overlay: Option<IpNet>,
-    /// Ranges of networks that the definitions of others, or of this request, ask for.
+    /// Ranges of bridge networks, both stored and in this request.
     ranges: BTreeMap<ObjectKey, IpNet>,
     grounds: BTreeMap<String, Option<Ground>>,
 }
 
-/// The range that a network has on each host.
+/// Returns the range that a bridge network occupies on each host.
 fn range(definition: &Definition) -> Option<IpNet> {
     let Spec::Network(spec) = &definition.spec else { return None };
     is_bridge(spec).then(|| spec.ipv4_address_pool.parse().ok()).flatten()
@@ -37,12 +39,14 @@ fn is_bridge(spec: &NetworkSpec) -> bool {
     spec.driver.is_empty() || spec.driver == BRIDGE
 }
 
-/// Whether the network is the one that nodes lease subnets of, whatever its object says.
+/// Returns whether `key` is the cluster network, from which nodes lease subnets regardless of its
+/// definition.
 fn is_of_all(key: &ObjectKey) -> bool {
     (key.group.as_str(), key.name.as_str()) == ("internal", "cluster")
 }
 
-/// Ports of the host that containers would listen on, each with its place in the definition.
+/// Returns the host ports that the containers would bind, each with whether it is through host
+/// networking.
 fn host_ports(spec: &ContainersSpec) -> Vec<(PortBinding, bool)> {
     let is_host = spec.network_mode == "host";
     let bindings = ports(spec).unwrap_or_default().into_iter();
@@ -52,7 +56,7 @@ fn host_ports(spec: &ContainersSpec) -> Vec<(PortBinding, bool)> {
         .collect()
 }
 
-/// Paths of the host that containers get, each with its field.
+/// Returns the host paths that the containers mount, each with its field path.
 fn host_paths(spec: &ContainersSpec) -> Vec<(String, &str)> {
     let volumes = spec.volumes.iter().enumerate();
     let volumes = volumes
@@ -66,14 +70,14 @@ fn host_paths(spec: &ContainersSpec) -> Vec<(String, &str)> {
 }
 
 impl Control {
-    /// Reads what the definitions have to be compared with.
+    /// Reads the state needed to check `definitions`.
     pub(crate) fn survey(&self, definitions: &[Definition]) -> Result<Survey, Error> {
         let mut survey = Survey::default();
         if definitions.iter().any(|it| range(it).is_some()) {
             survey.landmarks = self.landmarks()?;
             survey.overlay = self.network()?.config.map(|config| config.network.into());
             for kv in &self.scan(RangeQuery::prefix(network_objects()))?.kvs {
-                // What cannot be read is told of by the agent.
+                // The agent reports unreadable objects.
                 let Ok(object) = self.decode(kv) else { continue };
                 let range = range(&object.definition);
                 survey.ranges.extend(range.map(|range| (object.key(), range)));
@@ -99,7 +103,8 @@ impl Control {
 }
 
 impl Survey {
-    /// Refuses what would take something from a node. What was stored before is no reason: it is there already.
+    /// Rejects a definition that conflicts with a node's resources. Conflicts already present in
+    /// `stored` are tolerated.
     pub(crate) fn check(
         &self,
         wanted: &Definition,
@@ -158,7 +163,7 @@ impl Survey {
                 listening.key
             );
             let hint = match listening.address {
-                // The node needs it at that one only.
+                // The node listens on one address only, so binding another address would work.
                 Some(_) => {
                     format!("name the address of the host it is for, as in `192.0.2.7:{port}`")
                 }
@@ -187,8 +192,8 @@ impl Survey {
         Ok(())
     }
 
-    /// The port, and the key of the configuration it comes from, if every node needs it itself: where one does not, the
-    /// container may run there.
+    /// Returns the conflicting port and listener if every node uses the port itself. If any node
+    /// does not, the container can run there.
     fn taken(&self, binding: &PortBinding, is_host: bool) -> Option<(u16, &Listening)> {
         let port = if is_host { binding.container } else { binding.host? };
         let at: Option<IpAddr> = binding.host_ip.parse().ok();
@@ -199,7 +204,8 @@ impl Survey {
                 binding.protocol,
                 at.filter(|ip| !ip.is_unspecified()),
             )?;
-            // Whoever is on the host's network may listen on one address only.
+            // With host networking the process may bind only a different address, so a conflict is
+            // not certain.
             if is_host && taken.address.is_some() {
                 return None;
             }

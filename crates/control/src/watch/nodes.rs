@@ -1,5 +1,5 @@
-//! Nodes in a watch. What is told of a node comes from many records, and some of it from none: the views are
-//! made anew and compared with those that were told.
+//! Node events in a watch. A node's view is built from many records and from unstored Raft state,
+//! so views are rebuilt and compared with the last ones sent.
 
 use std::collections::BTreeMap;
 
@@ -9,34 +9,36 @@ use smr_wire::{NodeView, WatchEvent, WatchKind, Watched};
 
 use crate::{Control, Error, cluster::Consensus, keyspace};
 
-/// The nodes as a watch has told them.
+/// The node views that a watch last sent.
 #[derive(Debug, Default)]
 pub(super) struct ToldNodes {
     views: BTreeMap<u64, NodeView>,
     consensus: Consensus,
-    /// Whether something was written since that may concern them.
+    /// Whether a later write may have changed the views.
     outdated: bool,
-    /// Revision from which removed nodes are to be told, before anything else.
+    /// For a resumed watch: the revision from which node removals must be sent first.
     removed_from: Option<Revision>,
 }
 
-/// When a written key is told.
+/// How soon a write is reflected in node events.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Told {
-    /// It says something about a node itself.
+    /// Immediately: the key describes a node itself.
     AtOnce,
-    /// It may change what is placed on nodes, as many others do at the same time.
+    /// At the next poll: the key may affect a node's replica counts, and such writes come in
+    /// bursts.
     Soon,
     Never,
 }
 
 impl ToldNodes {
-    /// Nodes of a watch that goes on at a revision: nothing is known of what was told before.
+    /// Creates the state for a watch that resumes at `from`, where the views sent earlier are
+    /// unknown.
     pub(super) fn resumed(from: Revision) -> Self {
         Self { removed_from: Some(from), outdated: true, ..Self::default() }
     }
 
-    /// Takes in what was written; whether to tell it at once.
+    /// Notes written keys and returns whether to send an update immediately.
     pub(super) fn written(&mut self, events: &[Event]) -> bool {
         let drains = self.views.values().any(|view| view.availability == Availability::Drain);
         let told = |event: &Event| when(event, drains);
@@ -44,18 +46,19 @@ impl ToldNodes {
         events.iter().any(|event| told(event) == Told::AtOnce)
     }
 
-    /// Whether there may be something new.
+    /// Returns whether the views may have changed.
     pub(super) fn is_outdated(&self, control: &Control) -> bool {
         self.outdated || self.consensus != control.consensus()
     }
 
-    /// What is different from what was told; `revision` is one up to which the watch has told everything.
+    /// Returns events for the views that changed since the last call. The watch must have sent
+    /// everything up to `revision`.
     pub(super) fn news(
         &mut self,
         control: &Control,
         revision: Revision,
     ) -> Result<Vec<WatchEvent>, Error> {
-        // Before the views are made: what changes meanwhile is looked at again.
+        // Reset before building the views, so that concurrent changes trigger another pass.
         self.consensus = control.consensus();
         self.outdated = false;
         let mut events = Vec::new();
@@ -101,7 +104,8 @@ fn when(event: &Event, drains: bool) -> Told {
     if starts(&own) {
         return Told::AtOnce;
     }
-    // Of statuses it counts how many there are; on a node that is drained also whether they have ended.
+    // A status matters only when it is created or deleted, except during a drain, where finishing
+    // matters too.
     let counts = event.kind == EventKind::Delete || event.kv.version == 1 || drains;
     let placed = starts(&[keyspace::ASSIGNMENTS, keyspace::OBJECTS])
         || (counts && key.starts_with(keyspace::STATUSES));

@@ -1,4 +1,4 @@
-//! What a watch shows, and which keys tell it.
+//! The scope of a watch and the key range that covers it.
 
 use std::collections::BTreeSet;
 
@@ -8,11 +8,11 @@ use smr_wire::{WatchQuery, Watched};
 
 use crate::{Error, keyspace, objects::kind_parameter};
 
-/// What a watch shows.
+/// The resources that a watch reports.
 #[derive(Debug, Clone)]
 pub(super) struct Scope {
     what: BTreeSet<Watched>,
-    /// Whether each line says what it is about.
+    /// Whether each event names its resource type.
     pub(super) marked: bool,
     /// Whether definitions are left out.
     pub(super) names: bool,
@@ -50,7 +50,8 @@ impl Scope {
         match self.what.iter().collect::<Vec<_>>()[..] {
             [W::Objects] => KeyRange::prefix(keyspace::OBJECTS),
             [W::Rollouts] => KeyRange::prefix(keyspace::ROLLOUTS),
-            // Verdicts on nodes, assignments, rollouts and statuses; what lies between them changes rarely.
+            // One range from node health to statuses, which includes assignments and rollouts. The
+            // other keys in it rarely change.
             [W::Replicas] | [W::Replicas, W::Rollouts] => KeyRange::Range {
                 start: keyspace::HEALTH.to_owned(),
                 end: format!("{}\u{7f}", keyspace::STATUSES),
@@ -59,21 +60,21 @@ impl Scope {
         }
     }
 
-    /// The object of a key, if it is in scope.
+    /// Parses an object key, if it is in scope.
     pub(super) fn object(&self, path: &str) -> Option<ObjectKey> {
         let key = keyspace::parse_object(path).filter(|_| self.shows(Watched::Objects))?;
         let admitted = self.kind.is_none_or(|kind| kind == key.kind) && self.has(&key.group);
         admitted.then_some(key)
     }
 
-    /// Whether a key is that of a status or an assignment in scope.
+    /// Returns whether a key is a status or assignment in scope.
     pub(super) fn has_replica(&self, path: &str) -> bool {
         let replica = keyspace::parse_assignment(path)
             .or_else(|| keyspace::parse_status(path).map(|(replica, _)| replica));
         self.shows(Watched::Replicas) && replica.is_some_and(|replica| self.has(&replica.group))
     }
 
-    /// The object whose rollout a key is, if it is in scope.
+    /// Returns the object of a rollout key, if it is in scope.
     pub(super) fn rollout(&self, path: &str) -> Option<ObjectKey> {
         let (group, name) =
             keyspace::parse_rollout(path).filter(|_| self.shows(Watched::Rollouts))?;

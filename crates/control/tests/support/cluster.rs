@@ -1,4 +1,4 @@
-//! A cluster of one node with its authority, and machines that want to join it.
+//! Fixtures: a single-node cluster with a CA, and machines that join it.
 
 use std::time::Duration;
 
@@ -16,7 +16,7 @@ pub(crate) fn now() -> Timestamp {
     "2026-01-01T00:00:00Z".parse().unwrap()
 }
 
-/// `hours` after [`now`].
+/// Returns the time `hours` after [`now`].
 pub(crate) fn at(hours: i64) -> Timestamp {
     now() + jiff::SignedDuration::from_hours(hours)
 }
@@ -32,7 +32,7 @@ pub(crate) fn facts(epoch: u64, instance: &str) -> MemberFacts {
     }
 }
 
-/// The first member, with authorities.
+/// Creates a cluster with its first member and CAs.
 pub(crate) async fn founded() -> Fixture {
     let it = super::control().await;
     found(&it).await;
@@ -72,7 +72,7 @@ pub(crate) fn machine(name: Option<&str>, address: &str) -> Machine {
     Machine { key, request }
 }
 
-/// An administrator, as a server sees one.
+/// Returns an administrator's identity.
 pub(crate) fn admin() -> Identity {
     identity("kim", Role::Admin)
 }
@@ -92,7 +92,7 @@ pub(crate) async fn token(control: &Control, wanted: TokenCreate) -> TokenCreate
     control.create_token(&wanted, &super::kim(), now()).await.unwrap()
 }
 
-/// Who comes with the token.
+/// Returns the identity of the token's holder.
 pub(crate) fn joiner(token: &TokenCreated) -> Identity {
     let token = JoinToken::parse(token.token.expose(), now()).unwrap();
     token.credentials().identity().clone()

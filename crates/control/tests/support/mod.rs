@@ -1,4 +1,4 @@
-//! A control over a real store in a directory of its own.
+//! A `Control` over a real store in a temporary directory.
 
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 #![allow(dead_code, reason = "every test file uses its part")]
