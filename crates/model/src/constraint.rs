@@ -117,7 +117,7 @@ impl FromStr for Constraint {
             return Err(ConstraintError::Operator {
                 column: self::column(text, at),
                 found: sign.to_owned(),
-                allowed: format!("`{attribute}` can be compared by ==, !="),
+                allowed: format!("`{attribute}` supports only == and !="),
             });
         }
         let value = read_value(after.trim(), column, &attribute, operator)?;
@@ -211,25 +211,27 @@ fn read_value(
     match attribute {
         Attribute::Cpus => {
             let cpus: Cpus =
-                text.parse().map_err(|_| bad("write for example `0.5`, `2`, `500m`"))?;
+                text.parse().map_err(|_| bad("expected a number of CPUs, such as `0.5`, `2` or `500m`"))?;
             return Ok(Value::Number(cpus.0));
         }
         Attribute::Memory => {
             let bytes: Bytes =
-                text.parse().map_err(|_| bad("write for example `512MiB`, `64g`"))?;
+                text.parse().map_err(|_| bad("expected a size, such as `512MiB` or `64g`"))?;
             return Ok(Value::Number(bytes.0));
         }
         Attribute::Id if operator.is_ordered() => {
-            return text.parse().map(Value::Number).map_err(|_| bad("a node id is a number"));
+            return text.parse().map(Value::Number).map_err(|_| bad("a node ID must be a number"));
         }
         Attribute::Ip => {
-            return network(text).ok_or_else(|| bad("write `10.0.0.1` or `10.0.0.0/8`"));
+            return network(text).ok_or_else(|| bad("expected an IP address or range, such as `10.0.0.1` or \
+                `10.0.0.0/8`"));
         }
         _ => {}
     }
     let value = text_or_regex(text, column)?;
     match (&value, attribute) {
-        (Value::Regex(_), _) if operator.is_ordered() => Err(bad("order needs a plain value")),
+        (Value::Regex(_), _) if operator.is_ordered() => Err(bad("a regular expression cannot be used with <, <=, > \
+            or >=")),
         (Value::Text(role), Attribute::Role)
             if !role.contains('*')
                 && !["voter", "worker", "manager"].contains(&role.to_lowercase().as_str()) =>
@@ -237,7 +239,7 @@ fn read_value(
             Err(bad("allowed: voter (also `manager`), worker"))
         }
         (Value::Text(id), Attribute::Id) if !id.contains('*') && id.parse::<u64>().is_err() => {
-            Err(bad("a node id is a number; names are `node.name`"))
+            Err(bad("a node ID must be a number; use `node.name` to match by name"))
         }
         _ => Ok(value),
     }
@@ -247,7 +249,7 @@ fn read_value(
 fn text_or_regex(text: &str, column: usize) -> Result<Value, ConstraintError> {
     let Some(rest) = text.strip_prefix('/') else { return Ok(Value::Text(text.to_owned())) };
     let Some(pattern) = rest.strip_suffix('/') else {
-        let allowed = "a regular expression ends with `/`".to_owned();
+        let allowed = "a regular expression must end with `/`".to_owned();
         return Err(ConstraintError::Value { column, value: text.to_owned(), allowed });
     };
     match regex::RegexBuilder::new(pattern).size_limit(1 << 20).build() {
@@ -255,7 +257,7 @@ fn text_or_regex(text: &str, column: usize) -> Result<Value, ConstraintError> {
         Err(_) => Err(ConstraintError::Value {
             column,
             value: text.to_owned(),
-            allowed: "it is not a regular expression (syntax RE2)".to_owned(),
+            allowed: "invalid regular expression (RE2 syntax)".to_owned(),
         }),
     }
 }

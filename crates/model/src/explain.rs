@@ -52,7 +52,7 @@ pub struct FieldSummary {
 /// Error for a path that names no kind or field.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "there is no {}{}",
+    "unknown {}{}",
     if parent.is_empty() {
         format!("kind `{element}`")
     } else {
@@ -144,7 +144,7 @@ fn document(kind: Kind) -> Field {
     let spec = shape::spec(kind);
     let described = match spec {
         Shape::Object(object) => object.description.clone(),
-        _ => "Anything; stored as it is, for external readers.".to_owned(),
+        _ => "Arbitrary data, stored unchanged for external clients.".to_owned(),
     };
     let needs_spec = !matches!(kind, Kind::Network | Kind::Volume);
     let mut fields = vec![
@@ -157,8 +157,8 @@ fn document(kind: Kind) -> Field {
         field("spec", &described, needs_spec, spec.clone()),
     ];
     if kind == Kind::Containers {
-        let text = "A container that runs to its end before each replica starts; it has the fields \
-                    of `spec`, those about replication aside.";
+        let text = "A container that runs to completion before each replica starts. It accepts the fields of `spec`, \
+            except those for replication.";
         fields.push(field("initContainer", text, false, spec.clone()));
     }
     let title = kind.as_str().to_owned();
@@ -200,7 +200,7 @@ fn type_in_words(shape: &Shape) -> String {
         Shape::Size => "size".to_owned(),
         Shape::Processors => "processors".to_owned(),
         Shape::Integer { .. } => "whole number".to_owned(),
-        Shape::Mode => "mode of a file".to_owned(),
+        Shape::Mode => "file mode".to_owned(),
         Shape::Number => "number".to_owned(),
         Shape::Boolean => "true or false".to_owned(),
         Shape::Choice(_) => "word".to_owned(),
@@ -225,10 +225,10 @@ fn allowed(shape: &Shape) -> Vec<String> {
         Shape::Choice(choices) => {
             choices.iter().map(|c| format!("{}: {}", c.word, c.description)).collect()
         }
-        Shape::Duration => vec!["a number with a unit, ns us ms s m h d: `1m30s`".to_owned()],
+        Shape::Duration => vec!["a number with a unit (ns, us, ms, s, m, h, d): `1m30s`".to_owned()],
         Shape::Size => vec!["a number with KiB, MiB, GiB or TiB: `512MiB`".to_owned()],
         Shape::Processors => vec!["`0.5`, `2`, or thousandths: `500m`".to_owned()],
-        Shape::Mode => vec!["octal with a zero in front: `0644`".to_owned()],
+        Shape::Mode => vec!["octal with a leading zero: `0644`".to_owned()],
         Shape::Integer { min, max } if *max < u64::MAX => vec![format!("{min} to {max}")],
         Shape::List(inner) => allowed(inner),
         _ => Vec::new(),

@@ -27,15 +27,15 @@ impl JsonSchema for FileMode {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum ModeError {
     /// The input is not a mode in any notation.
-    #[error("`{text}` is not a mode; write it in octal, for example `0644`")]
+    #[error("`{text}` is not a file mode; write it in octal, for example `0644`")]
     None {
         /// The text as given.
         text: String,
     },
     /// The octal and decimal readings are equally plausible.
     #[error(
-        "`{text}` can mean 0{octal:o} and, as a decimal number, 0{decimal:o}; write the mode with a \
-         zero in front"
+        "`{text}` is ambiguous: 0{octal:o} if read as octal, 0{decimal:o} if read as decimal; write the mode with a \
+         leading zero"
     )]
     Unclear {
         /// The text as given.

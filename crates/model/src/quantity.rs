@@ -8,19 +8,19 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum QuantityError {
     /// Not a duration.
-    #[error("`{text}` is not a duration; write for example `30s`, `1m30s` or `500ms`")]
+    #[error("`{text}` is not a duration; use a value such as `30s`, `1m30s` or `500ms`")]
     Duration {
         /// The text as given.
         text: String,
     },
     /// Not a byte size.
-    #[error("`{text}` is not a size; write for example `512MiB`, `64m` or `1Gi`")]
+    #[error("`{text}` is not a size; use a value such as `512MiB`, `64m` or `1Gi`")]
     Bytes {
         /// The text as given.
         text: String,
     },
     /// Not a CPU amount.
-    #[error("`{text}` is not a number of processors; write for example `0.5`, `2` or `500m`")]
+    #[error("`{text}` is not a number of CPUs; use a value such as `0.5`, `2` or `500m`")]
     Cpus {
         /// The text as given.
         text: String,

@@ -28,7 +28,7 @@ pub fn json_schema() -> Value {
         "type": "object",
         "required": ["kind", "meta"],
         "properties": {
-            "kind": {"description": "What the object is.", "oneOf": kinds},
+            "kind": {"description": "The type of the object.", "oneOf": kinds},
             "prefix": {
                 "description": "Prefix and version of the object.",
                 "type": "string",
@@ -38,7 +38,7 @@ pub fn json_schema() -> Value {
             "meta": meta,
             "spec": {},
             "initContainer": {},
-            "state": {"description": "Written by servers, ignored when read."},
+            "state": {"description": "Set by the server; ignored on input."},
         },
         "additionalProperties": false,
         "allOf": conditions,

@@ -19,14 +19,14 @@ pub(crate) enum Foreign {
 
 use Foreign::{Like, Refused, Same};
 
-const LIMITS: &str = "write `memory` and `cpus` in `spec`";
+const LIMITS: &str = "set `memory` and `cpus` in `spec`";
 const SECURITY: &str =
-    "write `user`, `readOnly`, `privileged`, `capabilities`, `capDrop` and `securityOpt` in `spec`";
-const VARIABLES: &str = "write the variables into `envs`, or into a `configuration` object";
+    "set `user`, `readOnly`, `privileged`, `capabilities`, `capDrop` and `securityOpt` in `spec`";
+const VARIABLES: &str = "put the variables in `envs` or in a `configuration` object";
 
 /// Entries are (type, field as written, treatment).
 const FOREIGN: &[(&str, &str, Foreign)] = &[
-    ("ContainersSpec", "command", Like("entrypoint", "for what Docker calls command write `args`")),
+    ("ContainersSpec", "command", Like("entrypoint", "the equivalent of Docker's `command` is `args`")),
     ("ContainersSpec", "cmd", Same("args")),
     ("ContainersSpec", "env", Same("envs")),
     ("ContainersSpec", "environment", Same("envs")),
@@ -50,22 +50,22 @@ const FOREIGN: &[(&str, &str, Foreign)] = &[
     ("ContainersSpec", "dns_opt", Same("dnsOptions")),
     ("ContainersSpec", "memswap_limit", Same("memorySwap")),
     ("ContainersSpec", "limits", Refused(LIMITS)),
-    ("ContainersSpec", "deploy", Refused("write `replicas`, `memory` and `cpus` in `spec`")),
+    ("ContainersSpec", "deploy", Refused("set `replicas`, `memory` and `cpus` in `spec`")),
     ("ContainersSpec", "env_file", Refused(VARIABLES)),
     ("ContainersSpec", "envFrom", Refused(VARIABLES)),
-    ("ContainersSpec", "mounts", Refused("write `volumes`")),
-    ("ContainersSpec", "volumeMounts", Refused("write `volumes`")),
+    ("ContainersSpec", "mounts", Refused("use `volumes`")),
+    ("ContainersSpec", "volumeMounts", Refused("use `volumes`")),
     ("ContainersSpec", "secrets", Refused("use `(( lookup \"secret/GROUP/NAME:KEY\" ))`")),
-    ("ContainersSpec", "net", Refused("write `network_mode`, or `networks`")),
-    ("ContainersSpec", "network", Refused("write `network_mode`, or `networks`")),
+    ("ContainersSpec", "net", Refused("use `network_mode` or `networks`")),
+    ("ContainersSpec", "network", Refused("use `network_mode` or `networks`")),
     ("Volume", "ro", Same("readOnly")),
     ("Volume", "target", Same("mountPoint")),
     ("Volume", "destination", Same("mountPoint")),
     ("Volume", "dst", Same("mountPoint")),
     ("Volume", "mountPath", Same("mountPoint")),
-    ("Volume", "rw", Refused("write `readOnly: true` where nothing may be written")),
-    ("Volume", "mode", Refused("write `readOnly: true` where nothing may be written")),
-    ("Volume", "options", Refused("write `readOnly: true` where nothing may be written")),
+    ("Volume", "rw", Refused("use `readOnly: true` for a read-only mount")),
+    ("Volume", "mode", Refused("use `readOnly: true` for a read-only mount")),
+    ("Volume", "options", Refused("use `readOnly: true` for a read-only mount")),
     ("ResourceMount", "target", Same("mountPoint")),
     ("ResourceMount", "mountPath", Same("mountPoint")),
     ("ResourceMount", "mode", Same("permissions")),

@@ -7,10 +7,10 @@ use std::char::{REPLACEMENT_CHARACTER, decode_utf16};
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum NotText {
     /// An archive such as zip or tar. Office documents are zip files too.
-    #[error("this is an archive, not a text; unpack it and name the directory that was in it")]
+    #[error("this is an archive, not a text file; extract it and specify the extracted directory")]
     Archive,
     /// Other binary data, such as an executable or image.
-    #[error("this is not a text")]
+    #[error("this is not a text file")]
     Binary,
     /// A legacy single-byte encoding, which cannot be identified.
     #[error("line {line}, column {column} is not UTF-8; save the file as UTF-8")]
@@ -21,7 +21,7 @@ pub enum NotText {
         column: usize,
     },
     /// The input starts in this encoding but is invalid later.
-    #[error("this begins as {encoding} and is damaged; save the file as UTF-8")]
+    #[error("the file starts as {encoding} but contains invalid data; save the file as UTF-8")]
     Damaged {
         /// Name of the encoding.
         encoding: &'static str,

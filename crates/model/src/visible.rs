@@ -8,7 +8,7 @@ pub(crate) fn unseen(c: char) -> Option<&'static str> {
         '\u{feff}' => "byte-order mark",
         '\u{ad}' => "soft hyphen",
         '\u{61c}' | '\u{200e}' | '\u{200f}' | '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}' => {
-            "mark for the direction of writing"
+            "bidirectional control character"
         }
         c if !c.is_ascii() && c.is_whitespace() => "typographic space",
         _ => return None,

@@ -143,7 +143,7 @@ fn hint(name: &str) -> String {
     }
     let label = name.strip_prefix("node.").unwrap_or(name);
     if !label.contains('.') {
-        return format!("for a label write `node.labels.{label}`");
+        return format!("to match a label, use `node.labels.{label}`");
     }
     let names: Vec<&str> = canonical().collect();
     format!("allowed: {}, node.labels.NAME, engine.labels.NAME", names.join(", "))

@@ -4,7 +4,7 @@
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ConstraintError {
     /// The rule is empty.
-    #[error("is empty; write for example `node.labels.zone==eu`")]
+    #[error("is empty; expected a rule such as `node.labels.zone==eu`")]
     Empty,
     /// The operator is missing or invalid.
     #[error("column {column}: {}; {allowed}", operator(found, allowed))]
@@ -17,7 +17,7 @@ pub enum ConstraintError {
         allowed: String,
     },
     /// The attribute is missing.
-    #[error("column {column}: an attribute is missing; write for example `node.labels.zone==eu`")]
+    #[error("column {column}: an attribute is missing; expected a rule such as `node.labels.zone==eu`")]
     NoAttribute {
         /// Column where it was expected.
         column: usize,
@@ -33,7 +33,7 @@ pub enum ConstraintError {
         hint: String,
     },
     /// `node.labels.` without a name.
-    #[error("column {column}: the name of the label is missing")]
+    #[error("column {column}: the label name is missing")]
     NoLabel {
         /// Column where the name was expected.
         column: usize,
@@ -68,8 +68,8 @@ pub enum ConstraintError {
 
 fn target_text(target: &str) -> String {
     match target {
-        "" => "names nothing to be placed beside".to_owned(),
-        target => format!("nothing can be placed beside `{target}`"),
+        "" => "the affinity target is missing".to_owned(),
+        target => format!("invalid affinity target `{target}`"),
     }
 }
 
@@ -79,6 +79,6 @@ fn operator(found: &str, allowed: &str) -> String {
         found if allowed.starts_with("allowed") || allowed.starts_with("did you mean") => {
             format!("`{found}` is not an operator")
         }
-        found => format!("`{found}` is not possible here"),
+        found => format!("`{found}` is not allowed here"),
     }
 }

@@ -75,8 +75,8 @@ fn check_command(check: &mut Value, path: &str, walk: &mut Walk<'_>) {
                 command.splice(..1, ["/bin/sh".into(), "-c".into()]);
             }
             Some("NONE") if command.len() == 1 => {
-                let message = "`NONE` is no command, and the image's check cannot be switched off";
-                let hint = "write a command that succeeds, or leave the check out";
+                let message = "`NONE` is not a command, and the image's health check cannot be disabled";
+                let hint = "use a command that always succeeds, or omit the check";
                 let path = format!("{path}.command");
                 walk.say(Severity::Error, &path, message.to_owned(), hint);
             }
@@ -97,7 +97,7 @@ fn dashes(object: &Value, path: &str, field: &str, walk: &mut Walk<'_>) {
 }
 
 fn not_a_minus(dash: char, path: &str, walk: &mut Walk<'_>) {
-    let message = format!("a word begins with `{dash}`, which is not `-`");
+    let message = format!("an argument begins with `{dash}` instead of `-`");
     walk.say(Severity::Warning, path, message, "options begin with `-` or `--`");
 }
 
@@ -133,7 +133,7 @@ fn variables(spec: &Value, root: &str, walk: &mut Walk<'_>) {
                 let is_harmless = *before == value || walk.is_data();
                 let severity = if is_harmless { Severity::Warning } else { Severity::Error };
                 let message = format!("`{name}` is set twice, first in `envs[{first}]`");
-                walk.say(severity, &path, message, "keep one of the two");
+                walk.say(severity, &path, message, "remove one of the two");
             }
         }
     }
@@ -149,5 +149,5 @@ fn repository(spec: &mut Value, root: &str, walk: &mut Walk<'_>) {
     }
     let message = format!("is read as `{user}@{host}:{path}`");
     *url = format!("{user}@{host}:{path}");
-    walk.say(Severity::Warning, &format!("{root}.repoURL"), message, "write `:` behind the host");
+    walk.say(Severity::Warning, &format!("{root}.repoURL"), message, "put `:` after the host");
 }

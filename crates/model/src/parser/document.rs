@@ -166,7 +166,7 @@ impl<'a> Envelope<'a> {
         let prefix = spelling::prefix(&written);
         if spelling::is_word(&written) {
             let message = format!("`{written}` has no version and is read as `{prefix}`");
-            let hint = "leave the prefix out, or write for example `example.com/v1`";
+            let hint = "omit the prefix, or add a version, as in `example.com/v1`";
             walk.say(Severity::Warning, "prefix", message, hint);
         }
         Some(prefix)

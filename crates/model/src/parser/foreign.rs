@@ -20,7 +20,7 @@ pub(super) fn rewrite(title: &str, field: &str, node: &Node) -> Rewritten {
             Rewritten::To(with(node, Content::List(entries.iter().map(assignment).collect())))
         }
         ("ContainersSpec", "envs", Content::List(items)) if items.iter().any(is_taken) => {
-            let message = "a variable takes its value from another object".to_owned();
+            let message = "a variable cannot reference another object with this syntax".to_owned();
             Rewritten::Refused(message, "write `KEY=(( lookup \"secret/GROUP/NAME:KEY\" ))`")
         }
         ("ContainersSpec", "envs", Content::List(items)) => each(node, items, named_variable),
@@ -29,7 +29,7 @@ pub(super) fn rewrite(title: &str, field: &str, node: &Node) -> Rewritten {
         ("ContainersSpec", "capabilities", Content::Map(entries)) => capabilities(entries),
         ("ContainersSpec", "resources", Content::Map(_)) => Rewritten::Refused(
             "expected a list of files, found a mapping".to_owned(),
-            "for limits write `memory` and `cpus` in `spec`",
+            "to set limits, use `memory` and `cpus` in `spec`",
         ),
         ("ResourceMount", "permissions", Content::Scalar { .. }) => {
             let entry = Entry { value: node.clone(), ..entry(node, "permissions", "") };
@@ -196,6 +196,6 @@ fn capabilities(entries: &[Entry]) -> Rewritten {
         return Rewritten::To(value.clone());
     }
     let message = "expected a list of capabilities to add, found a mapping".to_owned();
-    let hint = "write for example `capabilities: [NET_ADMIN]`; no field takes any away";
+    let hint = "use a list such as `capabilities: [NET_ADMIN]`; to drop capabilities, use `capDrop`";
     Rewritten::Refused(message, hint)
 }

@@ -196,7 +196,7 @@ impl Loader<'_> {
     }
 
     fn alias(&mut self, id: usize, start: Position) -> Result<Node, Mistake> {
-        let itself = || mistake(start, "an alias contains itself");
+        let itself = || mistake(start, "an alias refers to itself");
         let node = self.anchors.get(&id).ok_or_else(itself)?;
         if self.stack.len() + node.height() > MAX_DEPTH {
             return Err(too_deep(start));
@@ -207,7 +207,7 @@ impl Loader<'_> {
     }
 
     fn spend(&mut self, node: &Node) -> Result<(), Mistake> {
-        let too_much = || mistake(node.position, "anchors and aliases expand to too much");
+        let too_much = || mistake(node.position, "anchors and aliases expand beyond the size limit");
         self.budget = self.budget.checked_sub(node.weight()).ok_or_else(too_much)?;
         Ok(())
     }
@@ -235,7 +235,7 @@ impl Loader<'_> {
                     match map.seen.get(&key.text) {
                         Some(first) => {
                             let message = format!(
-                                "key `{}` occurs twice in one mapping, first on line {}",
+                                "duplicate key `{}`, first defined on line {}",
                                 key.text, first.line
                             );
                             self.report.error(key.position, "", message, String::new());
@@ -272,8 +272,8 @@ impl Key {
     fn new(node: Node) -> Result<Self, Mistake> {
         match node.content {
             Content::Scalar { .. } if matches!(node.oddity, Some(Oddity::Tag { .. })) => {
-                let hint = "put a text that begins with `!` in quotes".to_owned();
-                Err(Mistake { hint, ..mistake(node.position, "a key of a mapping has a tag") })
+                let hint = "quote strings that begin with `!`".to_owned();
+                Err(Mistake { hint, ..mistake(node.position, "a mapping key cannot have a tag") })
             }
             Content::Scalar { text, plain } => Ok(Self { text, position: node.position, plain }),
             _ => Err(mistake(node.position, NO_KEY)),
@@ -292,7 +292,7 @@ impl Key {
         }
         let first = self.text.chars().next().and_then(unseen);
         if let Some(unseen) = first {
-            let message = format!("a {unseen} is in front of this key");
+            let message = format!("a {unseen} precedes this key");
             return Some((message, "indent with ordinary spaces"));
         }
         if let Some(unseen) = self.text.chars().next_back().and_then(unseen) {
@@ -307,7 +307,7 @@ impl Key {
     }
 }
 
-const NO_KEY: &str = "a key of a mapping must be a text";
+const NO_KEY: &str = "a mapping key must be a string";
 
 fn mistake(position: Position, message: &str) -> Mistake {
     Mistake { position, message: message.to_owned(), hint: String::new() }

@@ -97,39 +97,38 @@ impl Oddity {
         let (severity, message, hint) = match self {
             Self::Tag { is_text: true, .. } if confidential => (
                 Severity::Error,
-                "begins with `!`, which makes a tag of it that means nothing here".to_owned(),
+                "begins with `!`, so it is parsed as an unsupported YAML tag".to_owned(),
                 "put the value in quotes",
             ),
             Self::Tag { name, .. } => (
                 Severity::Error,
-                format!("`{name}` is a tag of YAML that means nothing here"),
-                "put a text that begins with `!` in quotes; a tool that knows the tag has to read the \
-                 file first",
+                format!("unsupported YAML tag `{name}`"),
+                "quote strings that begin with `!`, or preprocess the file with a tool that supports the tag",
             ),
             Self::Anchor => (
                 Severity::Warning,
-                "is empty, for `&` begins the name of an anchor".to_owned(),
-                "put a text that begins with `&` in quotes",
+                "is empty because `&` starts a YAML anchor".to_owned(),
+                "quote strings that begin with `&`",
             ),
             Self::Nothing => (
                 Severity::Warning,
-                "is empty, for the word that is written there means nothing in YAML".to_owned(),
-                "put it in quotes if it is meant, or write `''`",
+                "is empty because YAML reads this value as null".to_owned(),
+                "quote it to use it as a string, or write `''`",
             ),
             Self::Edge { unseen, is_last } => (
                 Severity::Warning,
                 format!("{} with a {unseen}", if *is_last { "ends" } else { "begins" }),
-                "nobody sees it, and it is part of the text; remove it",
+                "the character is invisible but part of the value; remove it",
             ),
             Self::Comment { unseen } => (
                 Severity::Warning,
-                format!("has a {unseen} in front of `#`, so that no comment begins there"),
-                "write an ordinary space, or put the text in quotes",
+                format!("has a {unseen} before `#`, so `#` does not start a comment"),
+                "use an ordinary space, or quote the value",
             ),
             Self::Quotes(quote) => (
                 Severity::Warning,
-                format!("`{quote}` is no quote of YAML, but part of the text"),
-                "write `\"` instead, or put the text in `'` if it is meant",
+                format!("`{quote}` is not a YAML quote and becomes part of the value"),
+                "use `\"` instead, or enclose the value in `'` if this is intended",
             ),
         };
         (severity, message, hint.to_owned())

@@ -13,12 +13,11 @@ impl Walk<'_> {
         let hint = match &node.content {
             Content::Scalar { text, .. } => return Some(text.clone()),
             Content::Map(_) => {
-                "`: ` makes a mapping of a text: put the whole text in quotes, or several lines \
-                 behind `|`"
+                "`: ` turns a string into a mapping; quote the whole string, or use `|` for multiple lines"
             }
-            Content::List(_) => "put a text that begins with `[` or `- ` in quotes",
+            Content::List(_) => "quote strings that begin with `[` or `- `",
         };
-        self.wrong(node, path, "a text", hint);
+        self.wrong(node, path, "a string", hint);
         None
     }
 
@@ -44,7 +43,7 @@ impl Walk<'_> {
 
     pub(super) fn integer(&mut self, node: &Node, path: &str, min: u64, max: u64) -> Option<Value> {
         let limits = match max {
-            u64::MAX => format!("a whole number from {min}"),
+            u64::MAX => format!("a whole number of at least {min}"),
             max => format!("a whole number from {min} to {max}"),
         };
         if let Content::Scalar { text, .. } = &node.content
@@ -119,7 +118,7 @@ impl Walk<'_> {
         if let Some(word) = word {
             return Some(Value::String(word.to_owned()));
         }
-        self.wrong(node, path, "one of the allowed words", &allowed);
+        self.wrong(node, path, "one of the allowed values", &allowed);
         None
     }
 }

@@ -26,8 +26,8 @@ pub(super) struct Mistake {
 }
 
 /// Hint for `{{ }}`, which is sometimes valid YAML but never what the user meant.
-pub(super) const TEMPLATE: &str = "`{{ }}` is a template in packs only: apply the directory with \
-                                   `Pack.yaml`, or put the value in quotes if it is text";
+pub(super) const TEMPLATE: &str = "`{{ }}` templates work only in packs; apply the directory that contains \
+    `Pack.yaml`, or quote the value if it is literal text";
 
 /// Locates and describes a syntax error.
 pub(super) fn explain(error: &ScanError, text: &str, before: &Before) -> Mistake {
@@ -57,7 +57,7 @@ type Told = (Option<usize>, Option<String>, String);
 impl Found<'_> {
     fn mistake(&self, kind: &ErrorKind) -> Told {
         let hint = |text: &str| (None, None, text.to_owned());
-        let in_quotes = |c: char| hint(&format!("put a text that begins with `{c}` in quotes"));
+        let in_quotes = |c: char| hint(&format!("quote strings that begin with `{c}`"));
         match kind {
             ErrorKind::MappingValueNotAllowed => self.second_colon(),
             ErrorKind::SimpleKeyExpected => match self.line(self.at).trim_start().strip_prefix('-')
@@ -76,10 +76,10 @@ impl Found<'_> {
                 (quote, Some("this quote is not closed".to_owned()), String::new())
             }
             ErrorKind::InvalidTrailingSingleQuotedScalar => hint(
-                "the text ended with the quote before; write `''` for a quote that belongs to it",
+                "the string ended at the previous quote; write `''` for a literal quote",
             ),
             ErrorKind::InvalidTrailingDoubleQuotedScalar => hint(
-                "the text ended with the quote before; write `\\\"` for a quote that belongs to it",
+                "the string ended at the previous quote; write `\\\"` for a literal quote",
             ),
             ErrorKind::UnknownQuotedScalarEscape
             | ErrorKind::InvalidQuotedScalarHexEscape
@@ -88,13 +88,13 @@ impl Found<'_> {
             | ErrorKind::MissingLowSurrogate
             | ErrorKind::UnpairedLowSurrogate
             | ErrorKind::InvalidUnicodeEscape => {
-                hint("`\\` begins an escape in double quotes; put the text in single quotes")
+                hint("`\\` starts an escape sequence in double quotes; use single quotes")
             }
             ErrorKind::UnknownAnchor | ErrorKind::MissingAnchorOrAliasName => {
                 if self.text[self.at..].starts_with('&') {
-                    hint("`&` begins the name of an anchor; put the text in quotes")
+                    hint("`&` starts a YAML anchor; quote the value")
                 } else {
-                    hint("`*` begins the name of an alias; put the text in quotes")
+                    hint("`*` starts a YAML alias; quote the value")
                 }
             }
             ErrorKind::InvalidTagTerminator
@@ -102,7 +102,7 @@ impl Found<'_> {
             | ErrorKind::MissingTagUri
             | ErrorKind::InvalidTagEscape
             | ErrorKind::InvalidGlobalTagCharacter
-            | ErrorKind::UnclosedVerbatimTag => hint("`!` begins a tag; put the text in quotes"),
+            | ErrorKind::UnclosedVerbatimTag => hint("`!` starts a YAML tag; quote the value"),
             ErrorKind::InvalidBlockScalarHeader => {
                 let begin = if self.text[self.at..].starts_with('|') { '|' } else { '>' };
                 in_quotes(begin)
@@ -110,7 +110,7 @@ impl Found<'_> {
             ErrorKind::UnexpectedCharacter { .. }
                 if self.line(self.at).trim_start().starts_with("```") =>
             {
-                hint("remove the line with backquotes, it belongs to the page the text comes from")
+                hint("remove the line with backticks; it is a Markdown code fence")
             }
             ErrorKind::UnexpectedCharacter { character: '@' | '`' | '%' } => {
                 in_quotes(self.text[self.at..].chars().next().unwrap_or('@'))
@@ -123,7 +123,7 @@ impl Found<'_> {
                 match begun {
                     "]" => in_quotes('['),
                     "}" => in_quotes('{'),
-                    _ => hint("indent it as the lines that it belongs to"),
+                    _ => hint("align it with the other lines of its block"),
                 }
             }
             _ => hint(""),
@@ -138,7 +138,7 @@ impl Found<'_> {
             && self.before.last.end == self.at
             && self.text[begin..self.at].contains(['\n', '\r']);
         if !continued {
-            let hint = "a text that holds `: ` needs quotes";
+            let hint = "quote strings that contain `: `";
             return (None, None, hint.to_owned());
         }
         let mut offset = begin;
@@ -153,7 +153,7 @@ impl Found<'_> {
             offset = line.end + 1;
         }
         let line = position_of(self.text, self.at).line;
-        let message = format!("this text goes on on line {line}, where a key is");
+        let message = format!("this string continues on line {line}, which contains a key");
         let hint = "a `:` is missing here, or that line is indented too far";
         (Some(begin), Some(message), hint.to_owned())
     }

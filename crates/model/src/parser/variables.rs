@@ -55,14 +55,14 @@ pub fn parse_variables(text: &str, source: &SourceName) -> Result<Variables, Vec
         None => Variables::new(),
         Some((_, Content::Map(entries))) => map(&entries, "", &mut report),
         Some((position, _)) => {
-            let message = "variables are lines of `NAME: VALUE`".to_owned();
+            let message = "expected variables as `NAME: VALUE` lines".to_owned();
             report.error(position, "", message, String::new());
             Variables::new()
         }
     };
     if let Some(second) = documents.next() {
-        let message = "variables are one document, and here begins another".to_owned();
-        report.error(second.position, "", message, "remove the line `---` before it".to_owned());
+        let message = "variables must be in a single document, but a second one starts here".to_owned();
+        report.error(second.position, "", message, "remove the preceding `---` line".to_owned());
     }
     let issues = report.into_issues();
     if issues.iter().any(Issue::is_error) { Err(issues) } else { Ok(variables) }

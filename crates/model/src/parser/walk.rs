@@ -59,7 +59,7 @@ impl<'a> Walk<'a> {
             Shape::Size => self.quantity(node, path, "a size", |text| {
                 text.parse::<Bytes>().map_err(|e| e.to_string())
             }),
-            Shape::Processors => self.quantity(node, path, "a number of processors", |text| {
+            Shape::Processors => self.quantity(node, path, "a number of CPUs", |text| {
                 text.parse::<Cpus>().map_err(|e| e.to_string())
             }),
             Shape::Integer { min, max } => self.integer(node, path, *min, *max),
@@ -172,7 +172,7 @@ impl<'a> Walk<'a> {
         let hint = match meant {
             Some(name) => format!("did you mean `{name}`?"),
             None if object.title == "DataSpec" => {
-                "write `data:` below `spec:`, and the values below `data:`".to_owned()
+                "nest `data:` under `spec:`, and the values under `data:`".to_owned()
             }
             None => fields(object),
         };
@@ -267,7 +267,7 @@ impl<'a> Walk<'a> {
             }
             if item.is_null() {
                 let hint = match inner {
-                    Shape::Text => "write `''` for an empty text",
+                    Shape::Text => "write `''` for an empty string",
                     _ => "",
                 };
                 self.wrong(item, &path, expected(inner), hint);
@@ -328,7 +328,7 @@ impl<'a> Walk<'a> {
             Content::Scalar { .. } if node.is_null() => "nothing".to_owned(),
             Content::Scalar { .. } if self.confidential => "another value (not shown)".to_owned(),
             Content::Scalar { text, plain } if *plain => format!("`{}`", shown(text)),
-            Content::Scalar { text, .. } => format!("the text `{}`", shown(text)),
+            Content::Scalar { text, .. } => format!("the string `{}`", shown(text)),
         }
     }
 }
@@ -355,10 +355,10 @@ fn fields(object: &ObjectShape) -> String {
 
 fn expected(shape: &Shape) -> &'static str {
     match shape {
-        Shape::Text => "a text",
+        Shape::Text => "a string",
         Shape::Duration => "a duration",
         Shape::Size => "a size",
-        Shape::Processors => "a number of processors",
+        Shape::Processors => "a number of CPUs",
         Shape::Integer { .. } => "a whole number",
         Shape::Mode => "a mode",
         Shape::Number => "a number",

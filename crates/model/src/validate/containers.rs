@@ -78,7 +78,7 @@ pub(super) fn init(meta: &Meta, init: &ContainersSpec, problems: &mut Problems) 
 
 fn image_and_tag(spec: &ContainersSpec, root: &str, problems: &mut Problems) {
     if spec.image.is_empty() {
-        problems.error(format!("{root}.image"), "is missing", "name an image, for example `nginx`");
+        problems.error(format!("{root}.image"), "is missing", "specify an image, for example `nginx`");
         return;
     }
     match image::check(&spec.image, &spec.tag) {
@@ -99,11 +99,11 @@ fn dependencies(meta: &Meta, spec: &ContainersSpec, root: &str, problems: &mut P
             names::name(&dependency.name, &format!("{path}.name"), true, problems);
         }
         if dependency.timeout.is_some_and(|t| t.0.is_zero()) {
-            problems.error(format!("{path}.timeout"), "must be longer than 0", "");
+            problems.error(format!("{path}.timeout"), "must be greater than 0", "");
         }
         if depends_on_itself(meta, dependency) {
             let message = format!("depends on itself, as `{}`", dependency.name);
-            problems.error(format!("{path}.name"), message, "name other replicas");
+            problems.error(format!("{path}.name"), message, "a dependency must refer to other replicas");
         }
     }
 }
@@ -124,12 +124,12 @@ fn networks(spec: &ContainersSpec, root: &str, problems: &mut Problems) {
     for (index, network) in spec.networks.iter().enumerate() {
         let path = format!("{root}.networks[{index}].name");
         if !mounts::engine_name(&network.name) {
-            let message = format!("`{}` is not the name of a network", network.name);
+            let message = format!("`{}` is not a valid network name", network.name);
             problems.error(&path, message, "");
         }
         if !seen.insert(&network.name) {
             let message = format!("network `{}` is listed twice", network.name);
-            problems.error(path, message, "networks are told apart by name alone");
+            problems.error(path, message, "networks are identified by name only");
         }
     }
     let mode = spec.network_mode.strip_prefix("container:").unwrap_or(&spec.network_mode);
@@ -139,7 +139,7 @@ fn networks(spec: &ContainersSpec, root: &str, problems: &mut Problems) {
         problems.error(format!("{root}.network_mode"), message, hint);
     }
     if !spec.has_addresses() {
-        let message = format!("cannot be joined with `network_mode: {}`", spec.network_mode);
+        let message = format!("cannot be combined with `network_mode: {}`", spec.network_mode);
         let given =
             [("networks", !spec.networks.is_empty()), ("endpoint", spec.endpoint.is_some())];
         for (field, _) in given.iter().filter(|(_, given)| *given) {
@@ -155,7 +155,7 @@ fn networks(spec: &ContainersSpec, root: &str, problems: &mut Problems) {
     for (index, alias) in spec.aliases.iter().enumerate() {
         let path = format!("{root}.aliases[{index}]");
         if !is_host_name(alias) {
-            let message = format!("`{alias}` is not a name that can be looked up");
+            let message = format!("`{alias}` is not a valid DNS name");
             problems.error(&path, message, "allowed: letters, digits, `-`, `_` and `.`");
         } else if spec.network_mode == "host" {
             problems.warning(&path, "has no effect with `network_mode: host`", "");
@@ -168,7 +168,7 @@ fn networks(spec: &ContainersSpec, root: &str, problems: &mut Problems) {
         }
         if address != "host-gateway" && address.parse::<IpAddr>().is_err() {
             let message = format!("`{address}` is not an IP address");
-            problems.error(&path, message, "allowed besides addresses: `host-gateway`");
+            problems.error(&path, message, "allowed: an IP address or `host-gateway`");
         }
     }
 }
@@ -207,7 +207,7 @@ fn published_ports(spec: &ContainersSpec, root: &str, problems: &mut Problems) {
             });
             if let (Some((_, other)), false) = (other, collided) {
                 collided = true;
-                let message = format!("host port {host} is taken by `ports[{other}]`");
+                let message = format!("host port {host} is already used by `ports[{other}]`");
                 problems.error(format!("{root}.ports[{index}].host"), message, "");
             }
             others.push((ip.clone(), index));
@@ -220,7 +220,7 @@ fn published_ports(spec: &ContainersSpec, root: &str, problems: &mut Problems) {
                 "only one of {} replicas per node can have host port {host}",
                 spec.replica_count()
             ),
-            "leave `host` out, or spread the replicas over as many nodes",
+            "omit `host`, or run each replica on a different node",
         );
     }
     if spec.network_mode == "host" && fixed.is_some() {
@@ -243,13 +243,13 @@ fn references(spec: &ContainersSpec, root: &str, problems: &mut Problems) {
             problems.error(
                 format!("{path}.key"),
                 "is missing",
-                "name a key of the resource's `data` or `binaryData`",
+                "specify a key from the resource's `data` or `binaryData`",
             );
         }
         let mode = resource.permissions.as_ref().and_then(|p| p.permissions);
         if let Some(mode) = mode.filter(|mode| *mode > mode::LARGEST) {
             let message = format!("mode {mode} (octal {mode:o}) is too large");
-            let hint = "write octal with a leading zero, `0644`";
+            let hint = "use octal with a leading zero, for example `0644`";
             problems.error(format!("{path}.permissions.permissions"), message, hint);
         }
     }

@@ -12,7 +12,7 @@ pub(super) enum Fault {
 pub(super) fn check(image: &str, tag: &str) -> Result<(), Fault> {
     let at_image = |message: String| Err(Fault::Image(message));
     if image.contains('@') {
-        return at_image(format!("`{image}` carries a digest; write it as `tag: sha256:...`"));
+        return at_image(format!("`{image}` includes a digest; specify it as `tag: sha256:...`"));
     }
     let (first, rest) = image.split_once('/').unwrap_or(("", image));
     let is_host = first == "localhost" || first.contains(['.', ':']) || first.starts_with('[');
@@ -21,11 +21,11 @@ pub(super) fn check(image: &str, tag: &str) -> Result<(), Fault> {
         return at_image(format!("`{first}` is not a registry address"));
     }
     if let Some((_, extra)) = path.rsplit_once(':') {
-        return at_image(format!("`{image}` carries a tag; write `tag: {extra}`"));
+        return at_image(format!("`{image}` includes a tag; specify it as `tag: {extra}`"));
     }
     if path.is_empty() || !path.split('/').all(component) {
         let upper = image.chars().any(|c| c.is_ascii_uppercase());
-        let why = if upper { ", names are lower case" } else { "" };
+        let why = if upper { "; names must be lower case" } else { "" };
         return at_image(format!("`{image}` is not an image name{why}"));
     }
     if tag.is_empty() {

@@ -32,7 +32,7 @@ pub(super) fn all(spec: &ContainersSpec, root: &str, problems: &mut Problems) {
             absolute(&resource.host_path, format!("{path}.hostPath"), problems);
         } else if resource.read_only {
             let hint =
-                "a placed file is the container's own; `readOnly` is for files with a `hostPath`";
+                "the file is copied into the container; `readOnly` applies only to files with a `hostPath`";
             problems.warning(format!("{path}.readOnly"), "is accepted but has no effect", hint);
         }
         selinux_label(&resource.selinux, &path, problems);
@@ -54,7 +54,7 @@ pub(super) fn all(spec: &ContainersSpec, root: &str, problems: &mut Problems) {
             absolute(&device.container, format!("{path}.container"), problems);
         }
         if device.permissions.chars().any(|c| !matches!(c, 'r' | 'w' | 'm')) {
-            let message = format!("`{}` is not an access", device.permissions);
+            let message = format!("invalid device permissions `{}`", device.permissions);
             problems.error(format!("{path}.permissions"), message, "allowed: any of `r`, `w`, `m`");
         }
     }
@@ -65,7 +65,7 @@ fn source(volume: &Volume, path: &str, problems: &mut Problems) {
         VolumeType::Bind => {
             let path = format!("{path}.hostPath");
             if volume.host_path.is_empty() {
-                let hint = "name a path on the host, or use `type: volume`";
+                let hint = "specify a path on the host, or use `type: volume`";
                 problems.error(path, "is missing", hint);
             } else {
                 absolute(&volume.host_path, path, problems);
@@ -74,9 +74,9 @@ fn source(volume: &Volume, path: &str, problems: &mut Problems) {
         VolumeType::Volume => {
             let name = &volume.name;
             if name.is_empty() {
-                problems.error(format!("{path}.name"), "is missing", "name a volume");
+                problems.error(format!("{path}.name"), "is missing", "specify a volume name");
             } else if !name.contains("((") && !engine_name(name) {
-                let message = format!("`{name}` is not the name of a volume");
+                let message = format!("`{name}` is not a valid volume name");
                 problems.error(format!("{path}.name"), message, "");
             }
         }
@@ -96,8 +96,8 @@ fn source(volume: &Volume, path: &str, problems: &mut Problems) {
 
 fn selinux_label(label: &str, path: &str, problems: &mut Problems) {
     if !matches!(label, "" | "z" | "Z") {
-        let message = format!("`{label}` is not a label");
-        let hint = "allowed: `z` (shared among containers), `Z` (for this one alone)";
+        let message = format!("`{label}` is not an SELinux label option");
+        let hint = "allowed: `z` (shared among containers), `Z` (private to this container)";
         problems.error(format!("{path}.selinux"), message, hint);
     }
 }
@@ -109,15 +109,15 @@ fn files(volume: &Volume, path: &str, problems: &mut Problems) {
         if volume.kind == VolumeType::Volume {
             names::name(&volume.seed, &path, false, problems);
         } else {
-            problems.error(path, "is for volumes", "write `type: volume`");
+            problems.error(path, "applies only to volumes", "write `type: volume`");
         }
     } else {
         if volume.kind != VolumeType::Files && volume.file_info.is_some() {
-            let hint = "it is for `type: files` and volumes with a `seed`";
+            let hint = "it applies only to `type: files` and volumes with a `seed`";
             problems.warning(format!("{path}.fileInfo"), "is accepted but has no effect", hint);
         }
         if volume.sync_seed {
-            let hint = "name a `resource` object in `seed`";
+            let hint = "set `seed` to a `resource` object";
             problems.warning(format!("{path}.syncSeed"), "is accepted but has no effect", hint);
         }
     }
@@ -136,7 +136,7 @@ fn shared(spec: &ContainersSpec, volume: &Volume, path: &str, problems: &mut Pro
         problems.warning(
             format!("{path}.name"),
             "replicas on the same node write to the same volume",
-            &format!("for a volume each, write `{}-(( .index ))`", volume.name),
+            &format!("for one volume per replica, use `{}-(( .index ))`", volume.name),
         );
     }
 }
@@ -150,11 +150,11 @@ pub(super) fn engine_name(name: &str) -> bool {
 /// Validates a mount point and returns whether it is valid.
 fn mount_point(point: &str, path: &str, problems: &mut Problems) -> bool {
     if point.is_empty() {
-        problems.error(path, "is missing", "name an absolute path in the container");
+        problems.error(path, "is missing", "specify an absolute path in the container");
         return false;
     }
     if clean(point) == "/" {
-        problems.error(path, "the root of the container cannot be replaced", "");
+        problems.error(path, "cannot mount over the container's root directory", "");
         return false;
     }
     absolute(point, path.to_owned(), problems)
@@ -168,7 +168,7 @@ pub(super) fn absolute(text: &str, path: String, problems: &mut Problems) -> boo
         problems.error(
             path,
             format!("`{text}` is not an absolute path"),
-            "begin with `/`, without `..`",
+            "the path must start with `/` and must not contain `..`",
         );
     }
     valid

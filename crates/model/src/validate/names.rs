@@ -29,12 +29,12 @@ pub(super) fn identity(definition: &Definition, problems: &mut Problems) {
             problems.error(
                 "meta.name",
                 format!("host name `{}` has {length} characters", host.generated_name()),
-                "group, name and replica number together may have 63",
+                "group, name and replica number together must not exceed 63 characters",
             );
         }
     }
     if definition.kind() == Kind::Network && PREDEFINED.contains(&meta.name.as_str()) {
-        let message = format!("`{}` is a network of the engine's own", meta.name);
+        let message = format!("`{}` is a predefined Docker network", meta.name);
         problems.error("meta.name", message, "choose another name");
     }
     if definition.kind() == Kind::Volume {
@@ -59,7 +59,7 @@ pub(super) fn prefix(text: &str, path: &str, problems: &mut Problems) {
         problems.error(
             path,
             format!("`{text}` is not a prefix and version"),
-            "write for example `simplecontainer.io/v1`, with exactly one `/`",
+            "use exactly one `/`, as in `simplecontainer.io/v1`",
         );
     }
 }

@@ -26,7 +26,7 @@ pub(super) fn data(kind: Kind, spec: &DataSpec, problems: &mut Problems) {
             problems.error(&path, "a key is empty", "");
         }
         if key.contains(':') {
-            let hint = "`:` parts object and key in `lookup`";
+            let hint = "`:` separates the object from the key in `lookup`";
             problems.error(&path, format!("key `{key}` contains `:`"), hint);
         }
         if value.len() > LARGEST_VALUE {
@@ -45,29 +45,29 @@ const LARGEST_BASE64: usize = LARGEST_VALUE.div_ceil(3) * 4;
 fn binary_data(kind: Kind, spec: &DataSpec, problems: &mut Problems) {
     use base64::{Engine, engine::general_purpose::STANDARD};
     if kind != Kind::Resource && !spec.binary_data.is_empty() {
-        let hint = "write texts into `data`";
-        return problems.error("spec.binaryData", format!("a `{kind}` has no files"), hint);
+        let hint = "put text values in `data`";
+        return problems.error("spec.binaryData", format!("a `{kind}` cannot contain files"), hint);
     }
     for (key, value) in &spec.binary_data {
         let path = field_path("spec.binaryData", key);
         if key.is_empty() || key.contains(':') {
-            problems.error(&path, format!("`{key}` is not a key"), "name it without `:`");
+            problems.error(&path, format!("`{key}` is not a valid key"), "use a non-empty key without `:`");
         }
         if spec.data.contains_key(key) {
-            problems.error(&path, "is in `data` too", "keep one of the two");
+            problems.error(&path, "is also in `data`", "remove one of the two");
         }
         if value.len() > LARGEST_BASE64 {
             let message = format!("has about {} bytes", value.len() / 4 * 3);
             problems.error(&path, message, "at most 1048576 (1 MiB) are allowed");
         } else if !is_template(value) && STANDARD.decode(value).is_err() {
-            problems.error(&path, "is not base64", "write what `base64 -w0 FILE` prints");
+            problems.error(&path, "is not base64", "use the output of `base64 -w0 FILE`");
         }
     }
 }
 
 pub(super) fn volume(spec: &VolumeSpec, problems: &mut Problems) {
     if !spec.engine_name.is_empty() && !super::mounts::engine_name(&spec.engine_name) {
-        let message = format!("`{}` is not the name of a volume", spec.engine_name);
+        let message = format!("`{}` is not a valid volume name", spec.engine_name);
         problems.error("spec.engineName", message, "");
     }
 }
@@ -77,7 +77,7 @@ pub(super) fn network(spec: &NetworkSpec, problems: &mut Problems) {
     if !pool.is_empty()
         && let Err(message) = cidr(pool)
     {
-        problems.error("spec.ipv4AddressPool", message, "write for example `10.20.0.0/16`");
+        problems.error("spec.ipv4AddressPool", message, "use CIDR notation, for example `10.20.0.0/16`");
     }
     if spec.is_overlay() {
         overlay_options(spec, problems);
@@ -92,15 +92,15 @@ fn overlay_options(spec: &NetworkSpec, problems: &mut Problems) {
         match option.as_str() {
             MTU_OPTION => {
                 if !value.parse::<u16>().is_ok_and(|mtu| mtu >= SMALLEST_MTU) {
-                    let message = format!("`{value}` is not a size of packets in bytes");
-                    problems.error(&path, message, "write a number from 576 to 65535");
+                    let message = format!("`{value}` is not a valid MTU");
+                    problems.error(&path, message, "use a number of bytes from 576 to 65535");
                 }
             }
             "encrypted" => {
                 if !matches!(value.as_str(), "" | "true") {
                     let message =
-                        "whether packets to other nodes are encrypted is up to `overlay.backend`";
-                    problems.error(&path, message, "leave the option out");
+                        "encryption between nodes is determined by `overlay.backend`";
+                    problems.error(&path, message, "remove the option");
                 }
             }
             _ => {
@@ -121,13 +121,13 @@ fn cidr(text: &str) -> Result<(), String> {
         return Err(wrong());
     };
     if !(1..=30).contains(&length) {
-        return Err(format!("`{text}` has no room for containers, the length must be 1 to 30"));
+        return Err(format!("`{text}` is not usable for containers; the prefix length must be 1 to 30"));
     }
     let mask = u32::MAX << (32 - length);
     let network = std::net::Ipv4Addr::from(u32::from(address) & mask);
     if network != address {
         return Err(format!(
-            "`{text}` has bits beyond its length, the network is `{network}/{length}`"
+            "`{text}` has host bits set; the network is `{network}/{length}`"
         ));
     }
     Ok(())
@@ -143,7 +143,7 @@ pub(super) fn gitops(spec: &GitopsSpec, problems: &mut Problems) {
         problems.error("spec.revision", message, "");
     }
     if spec.directory_path.split('/').any(|part| part == "..") {
-        let message = format!("`{}` leads out of the repository", spec.directory_path);
+        let message = format!("`{}` points outside the repository", spec.directory_path);
         problems.error("spec.directoryPath", message, "");
     }
     if spec.pooling_interval.is_some_and(|i| i.0.as_secs() < 1) {
@@ -165,8 +165,8 @@ pub(super) fn gitops(spec: &GitopsSpec, problems: &mut Problems) {
         }
     }
     if spec.cert_key_ref.is_some() && spec.http_auth_ref.is_some() {
-        let hint = "keep the one that fits `repoURL`";
-        problems.warning("spec.certKeyRef", "has no effect beside `httpAuthRef`", hint);
+        let hint = "keep the one that matches `repoURL`";
+        problems.warning("spec.certKeyRef", "has no effect when `httpAuthRef` is set", hint);
     }
 }
 
@@ -176,22 +176,22 @@ fn pack(place: &str, spec: &GitopsSpec, problems: &mut Problems) {
     let (host, repository) = place.split_once('/').unwrap_or((place, ""));
     let version = repository.split_once('@').or_else(|| repository.split_once(':'));
     if host.contains('@') {
-        let hint = "put user and password into an `httpauth` object and name it in `httpAuthRef`";
-        problems.error("spec.repoURL", "carries a password", hint);
+        let hint = "store the username and password in an `httpauth` object and reference it in `httpAuthRef`";
+        problems.error("spec.repoURL", "contains a password", hint);
     } else if host.is_empty() || repository.is_empty() || url.contains(char::is_whitespace) {
         let hint = "write `oci://HOST/REPOSITORY`";
-        problems.error("spec.repoURL", format!("`{url}` names no pack"), hint);
+        problems.error("spec.repoURL", format!("`{url}` is not a valid pack reference"), hint);
     } else if let Some((_, version)) = version {
-        let hint = format!("put `{version}` into `revision`");
-        problems.error("spec.repoURL", "names a version", &hint);
+        let hint = format!("move `{version}` to `revision`");
+        problems.error("spec.repoURL", "includes a version", &hint);
     }
     if spec.revision.is_empty() && host != place && version.is_none() {
-        let hint = "write the version of the pack, or a digest";
+        let hint = "specify the pack's version or digest";
         problems.error("spec.revision", "is missing", hint);
     }
     if !spec.signed_by.is_empty() {
-        let hint = "signatures of packs are asked for by `packs.require_signature` in smr.toml";
-        problems.error("spec.signedBy", "is for commits", hint);
+        let hint = "to require signed packs, set `packs.require_signature` in smr.toml";
+        problems.error("spec.signedBy", "applies only to Git commits", hint);
     }
     let ssh = [
         ("spec.hostKey", !spec.host_key.is_empty()),
@@ -223,8 +223,8 @@ fn repository(spec: &GitopsSpec, problems: &mut Problems) {
             hint,
         );
     } else if carries_password(url) {
-        let hint = "put user and password into an `httpauth` object and name it in `httpAuthRef`";
-        problems.error("spec.repoURL", "carries a password", hint);
+        let hint = "store the username and password in an `httpauth` object and reference it in `httpAuthRef`";
+        problems.error("spec.repoURL", "contains a password", hint);
     }
     for (index, key) in spec.signed_by.iter().chain([&spec.host_key]).enumerate() {
         let is_host_key = index == spec.signed_by.len();
@@ -236,7 +236,7 @@ fn repository(spec: &GitopsSpec, problems: &mut Problems) {
             if is_host_key { "spec.hostKey".to_owned() } else { format!("spec.signedBy[{index}]") };
         problems.error(
             path,
-            "is no public key of SSH",
+            "is not an SSH public key",
             "write a line such as `ssh-ed25519 AAAA...`",
         );
     }
@@ -283,7 +283,7 @@ pub(super) fn certkey(spec: &CertkeySpec, problems: &mut Problems) {
 
 /// Message and hint for a PEM value that was folded into one line.
 const FOLDED: (&str, &str) =
-    ("is PEM on one line, which no program reads", "write `|` behind the field, not `>`");
+    ("is PEM data folded into one line, which is invalid", "use `|` instead of `>` after the field name");
 
 fn is_folded_pem(text: &str) -> bool {
     text.trim_start().starts_with("-----BEGIN ") && !text.trim().contains('\n')

@@ -34,7 +34,7 @@ pub(super) fn all(spec: &ContainersSpec, root: &str, problems: &mut Problems) {
         spread_over(placement, &path, problems);
         platforms(placement, &path, problems);
         if placement.max_per_node == Some(0) {
-            let hint = "leave it out for no limit";
+            let hint = "omit it for no limit";
             problems.error(format!("{path}.maxPerNode"), "must be at least 1", hint);
         }
         strategy(spec, placement, root, problems);
@@ -53,7 +53,7 @@ fn spread(spec: &ContainersSpec, root: &str, problems: &mut Problems) {
     let path = format!("{root}.spread.agents");
     match spread.spread {
         SpreadKind::Specific if spread.agents.is_empty() => {
-            problems.error(path, "is missing", "`specific` needs node ids; or use `uniform`");
+            problems.error(path, "is missing", "`specific` requires node IDs; list them, or use `uniform`");
         }
         SpreadKind::Uniform if !spread.agents.is_empty() => {
             problems.warning(path, "has no effect with `uniform`", "");
@@ -64,7 +64,7 @@ fn spread(spec: &ContainersSpec, root: &str, problems: &mut Problems) {
     for (index, agent) in spread.agents.iter().enumerate() {
         let path = format!("{root}.spread.agents[{index}]");
         if *agent == 0 {
-            problems.error(path, "`0` is not a node id", "node ids begin at 1");
+            problems.error(path, "`0` is not a valid node ID", "node IDs start at 1");
         } else if !seen.insert(agent) {
             problems.error(path, format!("node {agent} is listed twice"), "");
         }
@@ -80,7 +80,7 @@ fn constraints(placement: &Placement, root: &str, problems: &mut Problems) {
             Ok(constraint) => {
                 let other = read.iter().find(|(_, other)| excludes(&constraint, other));
                 if let Some((other, _)) = other {
-                    let message = format!("can never hold together with `constraints[{other}]`");
+                    let message = format!("contradicts `constraints[{other}]`");
                     problems.error(path, message, "");
                 }
                 read.push((index, constraint));
@@ -137,7 +137,7 @@ fn affinity(placement: &Placement, root: &str, problems: &mut Problems) {
                 let target = affinity.target.to_string();
                 match read.get(&target) {
                     Some((other, anti)) if *anti != affinity.anti => {
-                        let message = format!("can never hold together with `affinity[{other}]`");
+                        let message = format!("contradicts `affinity[{other}]`");
                         problems.error(path, message, "");
                     }
                     _ => {
@@ -157,7 +157,7 @@ fn spread_over(placement: &Placement, root: &str, problems: &mut Problems) {
         match Attribute::parse(text) {
             Err(error) => problems.error(path, error.to_string(), ""),
             Ok(_) if index == MOST_LEVELS => {
-                problems.error(path, "is one too many", "at most 4 attributes");
+                problems.error(path, "exceeds the limit", "at most 4 attributes");
             }
             Ok(attribute) if !seen.insert(attribute.clone()) => {
                 problems.warning(path, format!("`{text}` is listed twice"), "");
@@ -186,18 +186,18 @@ fn strategy(spec: &ContainersSpec, placement: &Placement, root: &str, problems: 
     let global = placement.strategy == Some(Strategy::Global);
     match (&spec.spread, placement.strategy) {
         (Some(_), Some(Strategy::Global)) => {
-            let message = "`global` and `spread` exclude each other";
+            let message = "`global` and `spread` are mutually exclusive";
             problems.error(path, message, "remove one of the two");
         }
         (Some(_), Some(_)) => {
-            let message = "has no effect, for `spread` chooses the nodes";
+            let message = "has no effect because `spread` selects the nodes";
             problems.warning(path, message, "remove one of the two");
         }
         _ => {}
     }
     if global && spec.replicas.is_some() {
         let message = "has no effect with `placement.strategy: global`";
-        let hint = "there is one replica on every node that fits";
+        let hint = "one replica runs on every eligible node";
         problems.warning(format!("{root}.replicas"), message, hint);
     }
     if global && placement.max_per_node.is_some() {
@@ -210,18 +210,18 @@ fn update(spec: &ContainersSpec, policy: &UpdatePolicy, root: &str, problems: &m
     if let Some(ratio) = policy.max_failure_ratio
         && !(0.0..=1.0).contains(&ratio)
     {
-        let message = format!("{ratio} is not a share");
+        let message = format!("{ratio} is out of range");
         problems.error(format!("{root}.maxFailureRatio"), message, "allowed: 0 to 1");
     }
     let global = spec.placement.as_ref().and_then(|it| it.strategy) == Some(Strategy::Global);
     match policy.canary {
         Some(0) => {
-            let hint = "leave it out to change all replicas";
+            let hint = "omit it to update all replicas";
             problems.error(format!("{root}.canary"), "must be at least 1", hint);
         }
         Some(canary) if canary > spec.replica_count() && !global => {
             let message =
-                format!("{canary} is more than there are replicas ({})", spec.replica_count());
+                format!("{canary} exceeds the number of replicas ({})", spec.replica_count());
             problems.error(format!("{root}.canary"), message, "");
         }
         _ => {}

@@ -12,7 +12,7 @@ pub(super) fn all(spec: &ContainersSpec, root: &str, problems: &mut Problems) {
         {
             if given {
                 let message = "has no effect on readiness checks";
-                problems.warning(format!("{path}.{name}"), message, "it belongs to `liveness`");
+                problems.warning(format!("{path}.{name}"), message, "it applies only to `liveness`");
             }
         }
     }
@@ -20,13 +20,13 @@ pub(super) fn all(spec: &ContainersSpec, root: &str, problems: &mut Problems) {
         let path = format!("{root}.liveness[{index}]");
         one(probe, &path, problems);
         if probe.healthcheck {
-            let message = "is for `readiness`";
+            let message = "applies only to `readiness`";
             let hint =
-                "write the command of the check here, and a replica that fails it is restarted";
+                "specify the health check's command here to restart replicas that fail it";
             problems.error(format!("{path}.healthcheck"), message, hint);
         }
         if probe.interval.is_some_and(|i| i.0.is_zero()) {
-            problems.error(format!("{path}.interval"), "must be longer than 0", "");
+            problems.error(format!("{path}.interval"), "must be greater than 0", "");
         }
         if probe.failures == Some(0) {
             problems.error(format!("{path}.failures"), "must be at least 1", "");
@@ -35,7 +35,7 @@ pub(super) fn all(spec: &ContainersSpec, root: &str, problems: &mut Problems) {
     if let Some(check) = &spec.healthcheck {
         let path = format!("{root}.healthcheck");
         if check.command.is_empty() && *check != Healthcheck::default() {
-            let hint = "name a command, or write `healthcheck: {}` for no check";
+            let hint = "specify a command, or use `healthcheck: {}` for no check";
             problems.error(format!("{path}.command"), "is missing", hint);
         }
         for (name, value) in [("interval", check.interval), ("timeout", check.timeout)] {
@@ -56,22 +56,22 @@ fn one(probe: &Probe, path: &str, problems: &mut Problems) {
     let given: Vec<&str> = given.iter().filter(|(_, is)| *is).map(|(name, _)| *name).collect();
     match given.as_slice() {
         [_] => {}
-        [] => problems.error(path, "checks nothing", "give one of `command`, `url` and `tcp`"),
+        [] => problems.error(path, "defines no check", "set one of `command`, `url` or `tcp`"),
         // Upstream gives `command` precedence over `url`.
         ["command", "url"] => {
-            problems.warning(path, "`url` has no effect beside `command`", "give one of them");
+            problems.warning(path, "`url` has no effect when `command` is set", "set only one of them");
         }
         many => {
             let message = format!("has {}", many.join(" and "));
-            problems.error(path, message, "give one of `command`, `url` and `tcp`");
+            problems.error(path, message, "set only one of `command`, `url` or `tcp`");
         }
     }
     if !probe.url.is_empty() && !is_template(&probe.url) && !is_url(&probe.url) {
-        let message = format!("`{}` is not an http or https address", probe.url);
+        let message = format!("`{}` is not an HTTP or HTTPS URL", probe.url);
         problems.error(
             format!("{path}.url"),
             message,
-            "write for example `http://localhost:8080/`",
+            "use a URL such as `http://localhost:8080/`",
         );
     }
     let port = probe.tcp.parse::<u16>();
@@ -90,7 +90,7 @@ fn one(probe: &Probe, path: &str, problems: &mut Problems) {
         }
     }
     if probe.timeout.is_some_and(|t| t.0.is_zero()) {
-        problems.error(format!("{path}.timeout"), "must be longer than 0", "");
+        problems.error(format!("{path}.timeout"), "must be greater than 0", "");
     }
 }
 

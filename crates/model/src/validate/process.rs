@@ -27,13 +27,13 @@ pub(super) fn all(spec: &ContainersSpec, root: &str, problems: &mut Problems) {
         for (index, name) in names.iter().enumerate().filter(|(_, name)| !capability(name)) {
             let path = format!("{root}.{field}[{index}]");
             let message = format!("`{name}` is not a capability");
-            problems.error(path, message, "write for example `NET_ADMIN`, or `ALL`");
+            problems.error(path, message, "use a name such as `NET_ADMIN`, or `ALL`");
         }
     }
     modes(&spec.engine, root, problems);
     if !spec.stop_signal.is_empty() && !signal(&spec.stop_signal) {
         let message = format!("`{}` is not a signal", spec.stop_signal);
-        let hint = "write for example `SIGTERM` or `15`";
+        let hint = "use a name or number, such as `SIGTERM` or `15`";
         problems.error(format!("{root}.stopSignal"), message, hint);
     }
     if spec.user.contains(char::is_whitespace) || spec.user.matches(':').count() > 1 {
@@ -64,11 +64,11 @@ fn modes(options: &EngineOptions, root: &str, problems: &mut Problems) {
     let score = &options.oom_score_adj;
     if !score.is_empty() && !score.parse().is_ok_and(|it: i32| (-1000..=1000).contains(&it)) {
         let path = format!("{root}.oomScoreAdj");
-        problems.error(path, format!("`{score}` is no score"), "allowed: -1000 to 1000");
+        problems.error(path, format!("`{score}` is not a valid OOM score adjustment"), "allowed: -1000 to 1000");
     }
     if options.pids_limit == Some(0) {
-        let hint = "leave it out for no limit";
-        problems.error(format!("{root}.pidsLimit"), "lets no process start", hint);
+        let hint = "omit it for no limit";
+        problems.error(format!("{root}.pidsLimit"), "would prevent any process from starting", hint);
     }
 }
 
@@ -107,10 +107,10 @@ const SIGNALS: &str = "\
 
 pub(super) fn limits(spec: &ContainersSpec, root: &str, problems: &mut Problems) {
     if spec.cpus.is_some_and(|c| c.0 < 10) {
-        problems.error(format!("{root}.cpus"), "is too little", "at least `10m` is needed");
+        problems.error(format!("{root}.cpus"), "is too low", "at least `10m` is needed");
     }
     if let Some(memory) = spec.memory.filter(|m| m.0 < LEAST_MEMORY) {
-        let message = format!("`{memory}` is too little");
+        let message = format!("`{memory}` is too low");
         problems.error(format!("{root}.memory"), message, "the engine needs at least `6MiB`");
     }
     if let (Some(limit), Some(promised)) = (spec.memory, spec.memory_reservation)
@@ -131,7 +131,7 @@ pub(super) fn limits(spec: &ContainersSpec, root: &str, problems: &mut Problems)
         });
         let path = field_path(&format!("{root}.sysctls"), name);
         if !well_formed || !known.iter().any(|prefix| name.starts_with(prefix)) {
-            let message = format!("`{name}` is not a parameter a container has of its own");
+            let message = format!("`{name}` is not a namespaced kernel parameter");
             let hint =
                 "allowed: `net.*`, `fs.mqueue.*`, `kernel.msg*`, `kernel.sem`, `kernel.shm*`";
             problems.error(path, message, hint);
@@ -141,14 +141,14 @@ pub(super) fn limits(spec: &ContainersSpec, root: &str, problems: &mut Problems)
         }
     }
     if spec.logging.as_ref().is_some_and(|l| l.driver.is_empty()) {
-        let hint = "name a log driver, for example `json-file`";
+        let hint = "specify a log driver, for example `json-file`";
         problems.error(format!("{root}.logging.driver"), "is missing", hint);
     }
     if !spec.registry_auth.is_empty() && !is_template(&spec.registry_auth) {
         // The value is a password, so it is not shown.
         if !is_user_and_password(&spec.registry_auth) {
-            let hint = "write base64 of `user:password`";
-            problems.error(format!("{root}.registryAuth"), "cannot be read", hint);
+            let hint = "use `user:password` encoded as base64";
+            problems.error(format!("{root}.registryAuth"), "cannot be decoded", hint);
         }
     }
 }
