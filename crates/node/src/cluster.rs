@@ -56,10 +56,10 @@ pub(crate) async fn who(config: &Config) -> anyhow::Result<NodeRecord> {
             Some(id) if record.joined => tracing::warn!(
                 configured = id,
                 id = record.id,
-                "the node keeps the id the cluster gave it"
+                "ignoring the configured ID; the node keeps the ID assigned by the cluster"
             ),
             Some(id) => bail!(
-                "`node.id` is {id}, but `{}` is the data directory of node {}; ids never change",
+                "`node.id` is {id}, but `{}` is the data directory of node {}; node IDs cannot be changed",
                 data.display(),
                 record.id
             ),
@@ -67,7 +67,7 @@ pub(crate) async fn who(config: &Config) -> anyhow::Result<NodeRecord> {
         }
         if !has_store && record.epoch > 0 && !record.cluster.is_empty() {
             bail!(
-                "the state of node {} of cluster `{}` is missing from `{}`; put it back, or {}",
+                "the state of node {} of cluster `{}` is missing from `{}`; restore it, or {}",
                 record.id,
                 record.cluster,
                 data.display(),
@@ -78,7 +78,7 @@ pub(crate) async fn who(config: &Config) -> anyhow::Result<NodeRecord> {
             tracing::warn!(
                 configured = config.node.name,
                 name = record.name,
-                "the node keeps the name it joined with"
+                "ignoring the configured name; the node keeps the name it joined with"
             );
         }
         return Ok(record);
@@ -149,7 +149,7 @@ pub(crate) fn link(
         };
         let listener = Listener::start(listen, peers.clone(), Arc::new(service))?;
         for address in listener.addresses() {
-            tracing::info!(%address, "other nodes are answered");
+            tracing::info!(%address, "listening for other nodes");
         }
         Some(listener)
     };
@@ -289,7 +289,7 @@ pub(crate) async fn register(
                 fatal.send_replace(Some(refused.into()));
                 return;
             }
-            Err(error) => tracing::warn!(%error, "the node cannot be registered, trying again"),
+            Err(error) => tracing::warn!(%error, "failed to register the node, retrying"),
         }
         tokio::select! {
             () = stop.cancelled() => return,
@@ -310,7 +310,7 @@ pub(crate) async fn alone(
     if let Some(record) = NodeRecord::load(&config.data.dir)? {
         NodeRecord { alone: false, ..record }.save(&config.data.dir)?;
     }
-    tracing::warn!("this node goes on as the only member of the cluster");
+    tracing::warn!("this node continues as the only member of the cluster");
     Ok(())
 }
 

@@ -23,19 +23,19 @@ use smr_wire::{ApiError, Code};
 use crate::{identity::Identity, join::api_url, run::reachable, web_certificate::CertificateFiles};
 
 /// The hint shown when a browser's session is no longer valid.
-const HINT: &str = "make a new link with `smrctl dashboard --at` and open it in this browser";
+const HINT: &str = "create a new link with `smrctl dashboard --at` and open it in this browser";
 
 /// Loads the `[dashboard]` certificate, if one is configured. Called early, so that a configuration
 /// error prevents startup.
 pub(crate) fn certificate(config: &Dashboard) -> anyhow::Result<Option<Arc<CertificateFiles>>> {
     if config.listen.is_empty() {
         if config.files.is_some() || !config.names.is_empty() {
-            tracing::warn!("`[dashboard]` serves no pages: set `dashboard.listen`");
+            tracing::warn!("`[dashboard]` is configured but not enabled; set `dashboard.listen`");
         }
         return Ok(None);
     }
     let files = config.files.as_ref().map(CertificateFiles::open).transpose();
-    Ok(files.context("the dashboard cannot be served")?.map(Arc::new))
+    Ok(files.context("cannot serve the dashboard")?.map(Arc::new))
 }
 
 /// The running dashboard server.
@@ -86,14 +86,14 @@ impl Served {
         };
         let version = smr_wire::program_version().to_owned();
         let front = Front::start(pages, version, &listen, tls)
-            .context("the dashboard cannot be served (`dashboard.listen`)")?;
+            .context("cannot serve the dashboard (`dashboard.listen`)")?;
         let port = front.addresses().first().map_or(0, SocketAddr::port);
         let url = format!("https://{host}:{port}");
-        tracing::info!(%url, "the dashboard is served");
+        tracing::info!(%url, "serving the dashboard");
         if is_own {
             tracing::warn!(
-                "browsers warn of the dashboard's certificate, which is the node's own; set `dashboard.certificate` \
-                 and `dashboard.key` to one that they trust"
+                "the dashboard uses the node's own certificate, so browsers will show a warning; set \
+                 `dashboard.certificate` and `dashboard.key` to a trusted certificate and its key"
             );
         }
         Ok(Some(Self { front, url }))
@@ -187,8 +187,8 @@ impl ServingNode for Pages {
         if asked == "-" || asked == own || self.control.find_member(asked).is_ok() {
             return Ok(if asked == "-" { own } else { asked }.to_owned());
         }
-        let message = format!("there is no cluster `{asked}` here");
-        let hint = format!("addresses of pages begin with `/{own}/` at this node");
+        let message = format!("cluster `{asked}` not found");
+        let hint = format!("on this node, page URLs start with `/{own}/`");
         Err(ApiError::new(Code::NotFound, message).hint(hint))
     }
 
@@ -200,7 +200,7 @@ impl ServingNode for Pages {
     fn pass(&self, token: &str) -> Result<Pass, ApiError> {
         let refused = |why: String| ApiError::new(Code::Unauthenticated, why).hint(HINT);
         let pass = Pass::read(token, &self.key()?);
-        let pass = pass.ok_or_else(|| refused("this browser is not signed in here".to_owned()))?;
+        let pass = pass.ok_or_else(|| refused("this browser is not signed in".to_owned()))?;
         if self.revoked.is_revoked(&pass.serial) {
             let message = format!(
                 "this browser was signed in by `{}`, whose certificate is revoked",
@@ -210,7 +210,7 @@ impl ServingNode for Pages {
         }
         if Timestamp::now() > pass.until {
             return Err(refused(
-                "the time for which this browser was signed in is over".to_owned(),
+                "this browser's session has expired".to_owned(),
             ));
         }
         Ok(pass)

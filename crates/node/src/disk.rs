@@ -22,13 +22,13 @@ pub(crate) fn refuse_remote(dir: &Path) -> anyhow::Result<()> {
     let Some(kind) = remote(found.f_type as u64) else { return Ok(()) };
     if dir.join("store").exists() {
         tracing::warn!(dir = %dir.display(), kind,
-            "the data directory is on a network file system, where two nodes may open it at once and what was \
-             synced may be lost; stop the node and move it to a disk of this machine");
+            "the data directory is on a network file system, where two nodes can open it at once and synced data can \
+             be lost; stop the node and move the directory to a local disk");
         return Ok(());
     }
     bail!(
-        "`{}` is on a network file system ({kind}), where locks do not keep two nodes apart and what was synced \
-         may be lost; name a directory on a disk of this machine as `data.dir`",
+        "`{}` is on a network file system ({kind}), where locking is unreliable and synced data can be lost; set \
+         `data.dir` to a directory on a local disk",
         dir.display()
     )
 }

@@ -53,7 +53,7 @@ impl FormerMembership {
             // have no leftovers.
             tracing::debug!(
                 error = format!("{error:#}"),
-                "what this machine may have of a former membership cannot be removed yet"
+                "cannot clean up after a previous cluster membership yet"
             );
             tokio::select! {
                 () = stop.cancelled() => return,
@@ -80,7 +80,7 @@ impl FormerMembership {
                 tracing::warn!(
                     former = node,
                     removed = names,
-                    "removed what this machine had of a former membership; volumes stay"
+                    "removed leftovers of a previous cluster membership; volumes are kept"
                 );
                 self.control.note_former_membership(node, &names).await?;
             }
@@ -113,7 +113,8 @@ async fn remove(engine: &DockerEngine) -> anyhow::Result<Vec<String>> {
             tracing::warn!(
                 network = network.name,
                 containers = users.join(", "),
-                "a network of a former membership is in use by containers that smr has not made; it stays"
+                "keeping a network from a previous cluster membership: it is in use by containers that smr did not \
+                 create"
             );
         }
     }

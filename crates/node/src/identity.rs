@@ -72,9 +72,8 @@ impl Identity {
         let sealed = record.joined || store.get(keyspace::CLUSTER_ID)?.is_some();
         if !data_key.exists() && sealed {
             bail!(
-                "`{0}` is missing, and what the store holds is sealed with it; put it back from \
-                 your copy of `pki`, or give up the values of all secrets and make a new one: \
-                 `head -c 32 /dev/urandom > {0}`",
+                "`{0}` is missing, and the stored data is encrypted with it; restore it from your copy of `pki`, or \
+                 create a new key and lose the values of all secrets: `head -c 32 /dev/urandom > {0}`",
                 data_key.display()
             );
         }
@@ -160,7 +159,7 @@ impl Identity {
             let lifetime = self.config.certificates.authority;
             let authority = Authority::load_or_create(&self.dir, lifetime, Timestamp::now())?;
             let set = AuthoritySet::new(authority);
-            control.found_authorities(&set).await.context("cannot store the authority")?;
+            control.found_authorities(&set).await.context("cannot store the certificate authority")?;
         }
         std::fs::remove_file(&path).with_context(|| format!("cannot remove `{}`", path.display()))
     }
@@ -193,7 +192,7 @@ impl Identity {
         }
         if ensure_local_admin(&contexts, set.active(), admin, Timestamp::now())? {
             tracing::info!(context = %self.record.name, dir = %dir.display(),
-                "context for this machine written");
+                "wrote the local context");
         }
         Ok(())
     }
@@ -210,7 +209,7 @@ impl Identity {
         let mut news = Reflector::new(&store, [KeyRange::key(keyspace::AUTHORITIES)]);
         loop {
             if let Err(error) = self.renew(&control, &bound).await {
-                tracing::error!(error = format!("{error:#}"), "certificates cannot be renewed");
+                tracing::error!(error = format!("{error:#}"), "failed to renew certificates");
             }
             let is_due = || self.renew_at() <= Timestamp::now();
             let not_before = if is_due() { Instant::now() + RENEWAL_PAUSE } else { Instant::now() };
@@ -293,9 +292,9 @@ fn authorities(
 fn stored_authorities(store: &Store, data_key: &DataKey) -> anyhow::Result<Option<AuthoritySet>> {
     let Some(kv) = store.get(keyspace::AUTHORITIES)? else { return Ok(None) };
     let sealed: SealedAuthorities =
-        serde_json::from_slice(&kv.value).context("the stored authorities are damaged")?;
+        serde_json::from_slice(&kv.value).context("the stored certificate authorities are corrupt")?;
     let set = sealed.open(data_key).context(
-        "the stored authorities cannot be opened; is `pki/data.key` that of this cluster?",
+        "cannot decrypt the stored certificate authorities; check that `pki/data.key` belongs to this cluster",
     )?;
     Ok(Some(set))
 }

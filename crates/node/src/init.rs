@@ -26,7 +26,7 @@ const PASSED_ON: [(SignalKind, Signal); 4] = [
 pub fn run_as_init() -> anyhow::Result<ExitCode> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_io().build()?;
     runtime.block_on(async {
-        let mut ended = signal(SignalKind::child()).context("cannot wait for signals")?;
+        let mut ended = signal(SignalKind::child()).context("cannot install signal handlers")?;
         let mut arguments = std::env::args_os();
         let name = arguments.next().unwrap_or_else(|| "smr".into());
         let node = Command::new("/proc/self/exe")
@@ -34,9 +34,9 @@ pub fn run_as_init() -> anyhow::Result<ExitCode> {
             .args(arguments)
             .spawn()
             .context("cannot start the node")?;
-        let node = Pid::from_raw(node.id().cast_signed()).context("a process has a number")?;
+        let node = Pid::from_raw(node.id().cast_signed()).context("invalid process ID")?;
         for (kind, passed) in PASSED_ON {
-            let mut heard = signal(kind).context("cannot wait for signals")?;
+            let mut heard = signal(kind).context("cannot install signal handlers")?;
             tokio::spawn(async move {
                 while heard.recv().await.is_some() {
                     // The child may have just exited.

@@ -77,12 +77,12 @@ pub(crate) async fn join(config: &Config) -> anyhow::Result<NodeRecord> {
 /// standard input or the environment are stored. A user's own file is left alone.
 fn drop_token(path: &Path, data: &Path) {
     if !path.starts_with(data) {
-        tracing::info!(path = %path.display(), "the join token is not needed any more");
+        tracing::info!(path = %path.display(), "the join token is no longer needed");
         return;
     }
     if let Err(error) = std::fs::remove_file(path) {
         tracing::warn!(path = %path.display(), %error,
-            "the join token is not needed any more and cannot be removed; remove it");
+            "failed to remove the join token, which is no longer needed; remove it manually");
     }
 }
 
@@ -100,8 +100,8 @@ fn ways_in(config: &Config) -> anyhow::Result<Vec<Context>> {
     if let Some(path) = &cluster.token_file {
         let text = read_token(path)?.with_context(|| {
             format!(
-                "there is no join token at `{}` (cluster.token_file); put there what `smrctl token \
-                 create --quiet` prints on a member of the cluster",
+                "no join token found at `{}` (cluster.token_file); run `smrctl token create --quiet` on a cluster \
+                 member and save the output there",
                 path.display()
             )
         })?;
@@ -116,8 +116,8 @@ fn ways_in(config: &Config) -> anyhow::Result<Vec<Context>> {
     let store = ContextStore::open(&config.contexts.dir);
     let context = store.current().with_context(|| {
         format!(
-            "to join {} this node needs a join token (cluster.token_file; `smrctl token create` makes \
-             one), or a context of an administrator imported with `smr agent import`",
+            "to join {}, this node needs a join token (cluster.token_file; create one with `smrctl token create`) or \
+             an administrator's context imported with `smr agent import`",
             cluster.join.join(", ")
         )
     })?;
@@ -131,7 +131,8 @@ fn read_token(path: &Path) -> anyhow::Result<Option<Zeroizing<Vec<u8>>>> {
     match read_private(path) {
         Err(PkiError::OpenToOthers { source, .. }) if is_read_only(&source) => {
             tracing::warn!(path = %path.display(),
-                "the join token is open to others, and stays so: its file system is read-only");
+                "the join token is accessible to other users, and its permissions cannot be changed: the file system \
+                 is read-only");
             Ok(Some(std::fs::read(path).map(Zeroizing::new)?))
         }
         read => Ok(read?),
@@ -166,7 +167,7 @@ async fn ask(
                     tracing::warn!(
                         api = context.api_url(),
                         error = &error as &dyn std::error::Error,
-                        "cannot ask to join, trying again"
+                        "join request failed, retrying"
                     );
                     unreachable.push(shown(context.api_url(), &error));
                 }
@@ -174,9 +175,9 @@ async fn ask(
                     let api = context.api_url();
                     let what = match &error {
                         ClientError::Tls { .. } => format!(
-                            "`{api}` and this node do not trust each other; check that it is the \
-                             control API of the cluster that the token, or the context, is of: \
-                             `smrctl token create` there makes a new token"
+                            "`{api}` and this node do not trust each other; check that it is the control API of the \
+                             cluster that issued the token or context, or run `smrctl token create` there for a \
+                             new token"
                         ),
                         _ => format!("`{api}` refused this node"),
                     };
@@ -186,8 +187,8 @@ async fn ask(
         }
         if begun.elapsed() + PAUSE > patience {
             bail!(
-                "no member of the cluster could be asked to join within {} s: {}; check that the \
-                 addresses are right, that nodes run there, and that no firewall is between",
+                "no cluster member accepted the join request within {} s: {}; check that the addresses are correct, \
+                 that the nodes are running, and that no firewall blocks them",
                 patience.as_secs_f32(),
                 unreachable.join("; ")
             );
@@ -200,7 +201,7 @@ async fn ask(
 fn shown(api: &str, error: &ClientError) -> String {
     use std::error::Error as _;
     match (error, error.source()) {
-        (ClientError::Api(refusal), _) => format!("`{api}` answers: {refusal}"),
+        (ClientError::Api(refusal), _) => format!("`{api}` responded: {refusal}"),
         (_, Some(cause)) => format!("{error}: {cause}"),
         (_, None) => error.to_string(),
     }

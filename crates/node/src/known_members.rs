@@ -35,7 +35,7 @@ pub(crate) async fn remember(control: Control, data: PathBuf, stop: Cancellation
         if let Ok(Err(error)) = saved.await {
             tracing::warn!(
                 error = format!("{error:#}"),
-                "`node.json` does not list the members of today"
+                "failed to update the member list in `node.json`"
             );
         }
     }

@@ -57,8 +57,8 @@ fn started(control: &Control, undone: Option<&str>) -> Report {
         message,
     };
     let version = smr_wire::program_version();
-    let undone = undone.map(|why| event("upgrade_failed", format!("back on v{version}: {why}")));
-    let works = event("cluster_started", format!("runs v{version}"));
+    let undone = undone.map(|why| event("upgrade_failed", format!("rolled back to v{version}: {why}")));
+    let works = event("cluster_started", format!("running v{version}"));
     Report { events: undone.into_iter().chain([works]).collect(), ..Report::default() }
 }
 
@@ -95,8 +95,8 @@ pub(crate) async fn run(
         {
             if info.rootless && !facts.borrow().rootless {
                 tracing::warn!(
-                    "the engine runs without root: this host and other nodes do not reach its containers, and \
-                     checks have to be by `command`"
+                    "the engine is rootless: its containers are unreachable from this host and other nodes, and \
+                     checks must use `command`"
                 );
             }
             facts.send_replace(info);
@@ -112,7 +112,7 @@ pub(crate) async fn run(
             engine_message: match now {
                 EngineStatus::Down(why) => why,
                 EngineStatus::Ready => String::new(),
-                EngineStatus::Unknown => "not asked yet".to_owned(),
+                EngineStatus::Unknown => "not checked yet".to_owned(),
             },
             os: info.os,
             kernel: info.kernel,
@@ -138,10 +138,10 @@ pub(crate) async fn run(
             told = stored.is_ok();
         }
         if let Err(error) = &stored {
-            tracing::warn!(%error, "the node's status cannot be stored, trying again");
+            tracing::warn!(%error, "failed to store the node's status, retrying");
         }
         if let Err(error) = record_local(&config, &control).await {
-            tracing::warn!(error = format!("{error:#}"), "the local context is not recorded");
+            tracing::warn!(error = format!("{error:#}"), "failed to record the local context");
         }
         tokio::select! {
             () = stop.cancelled() => return,

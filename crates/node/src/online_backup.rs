@@ -24,7 +24,7 @@ impl Backups for OnlineBackups {
     async fn backup(&self, lock: Option<&str>) -> Result<tokio::fs::File, ApiError> {
         let lock = lock.map(KeyLock::from_word).transpose().map_err(|error| {
             let header = smr_wire::routes::BACKUP_LOCK;
-            ApiError::new(Code::BadRequest, format!("the header `{header}` is no lock: {error}"))
+            ApiError::new(Code::BadRequest, format!("invalid `{header}` header: {error}"))
         })?;
         let internal = |what: String| ApiError::new(Code::Internal, what);
         let name = format!("backup-{}.smr", Timestamp::now().as_nanosecond());
@@ -52,7 +52,7 @@ impl Backups for OnlineBackups {
         // Unlink the file now; the open handle stays readable.
         let removed = tokio::fs::remove_file(&path).await;
         if let Err(error) = removed {
-            tracing::warn!(path = %path.display(), %error, "cannot remove a sent backup");
+            tracing::warn!(path = %path.display(), %error, "cannot remove the temporary backup file");
         }
         file.map_err(|error| internal(format!("the backup cannot be read: {error}")))
     }

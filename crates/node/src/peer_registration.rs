@@ -63,7 +63,7 @@ impl Introduction {
                 }
                 tracing::warn!(
                     address = self.request.peer,
-                    "this node hears no leader of the cluster, and waits for one: {}",
+                    "no contact with a cluster leader, waiting for one: {}",
                     reasons.join("; ")
                 );
             }
@@ -112,11 +112,10 @@ impl Introduction {
                     tracing::info!(
                         address = self.request.peer,
                         via,
-                        "another member has told the cluster where this node is reached"
+                        "registered this node's address through another member"
                     );
                     reasons.push(format!(
-                        "the cluster knows that this node is reached at `{}`, and its leader did not \
-                         come by yet",
+                        "this node is registered at `{}`, but the leader has not contacted it yet",
                         self.request.peer
                     ));
                     break;

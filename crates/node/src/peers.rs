@@ -122,7 +122,7 @@ impl Circle {
         let found = control.store().list(keyspace::REMOVED)?;
         let records = found.kvs.iter().filter_map(|kv| {
             serde_json::from_slice::<RemovedMember>(&kv.value)
-                .inspect_err(|error| tracing::error!(key = %kv.key, %error, "damaged record"))
+                .inspect_err(|error| tracing::error!(key = %kv.key, %error, "corrupt record"))
                 .ok()
         });
         let recovered = control.store().get(keyspace::CLUSTER_RECOVERED)?;
@@ -186,7 +186,7 @@ impl Circle {
             match self.refresh(&control) {
                 Ok(()) => changed(),
                 Err(error) => {
-                    tracing::warn!(%error, "the list of members cannot be read, trying again");
+                    tracing::warn!(%error, "failed to read the member list, retrying");
                     changes.again();
                 }
             }
@@ -243,8 +243,8 @@ impl Service for NodeService {
             return verdict;
         }
         if self.circle.revoked.is_revoked(&caller.identity.serial) {
-            let text = "its certificate was revoked; remove the node with `smrctl node rm`, and let \
-                        it join again with an empty data directory, for its key may be in other hands";
+            let text = "its certificate was revoked and its key may be compromised; remove the node with `smrctl node \
+                rm`, then join it again with an empty data directory";
             return Membership::Revoked(text.to_owned());
         }
         verdict
@@ -252,7 +252,7 @@ impl Service for NodeService {
 
     async fn raft(&self, _: u64, rpc: Rpc) -> Result<Vec<u8>, ServiceError> {
         if !self.late.admits(rpc.kind) {
-            let text = format!("node `{}` gives no vote before others know it", self.peers.id());
+            let text = format!("node `{}` does not vote until other members recognize it", self.peers.id());
             return Err(ServiceError(text));
         }
         Ok(self.store.handle(rpc).await?)
@@ -297,7 +297,7 @@ impl Service for NodeService {
     async fn image(&self, _: u64, request: ImageRequest) -> Result<ImageStream, ServiceError> {
         match self.images.get() {
             Some(images) => images.open(&request).await,
-            None => Err(ServiceError("the node is being started".to_owned())),
+            None => Err(ServiceError("the node is starting".to_owned())),
         }
     }
 
@@ -314,7 +314,7 @@ impl Service for NodeService {
             return Ok(Membership::Copy(text));
         }
         if self.store.leader().is_none() {
-            let text = format!("node `{}` hears no leader either", self.peers.id());
+            let text = format!("node `{}` has no contact with a leader either", self.peers.id());
             return Err(ServiceError(text));
         }
         let facts = MemberFacts {

@@ -61,14 +61,14 @@ pub(crate) async fn let_go(config: &Config, owner: Owner, ended: &anyhow::Result
         Ok(Ok(0)) => {}
         Ok(Ok(count)) => tracing::warn!(
             containers = count,
-            "this node was removed from the cluster: its containers are removed, volumes stay"
+            "this node was removed from the cluster; its containers were removed and its volumes kept"
         ),
         Ok(Err(error)) => tracing::error!(
             error = &error as &dyn std::error::Error,
-            "this node was removed from the cluster, and its containers could not be removed; \
-             the next start tries again"
+            "this node was removed from the cluster, but its containers could not be removed; retrying at the next \
+             start"
         ),
-        Err(_) => tracing::error!("the engine did not remove the containers of this node in time"),
+        Err(_) => tracing::error!("timed out waiting for the engine to remove this node's containers"),
     }
     true
 }

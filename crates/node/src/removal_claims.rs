@@ -92,7 +92,8 @@ impl RemovalClaims {
                 Ok(None) => self.reject(&said).await,
                 Ok(Some(refused)) => return Some(refused.into()),
                 Err(error) if begun.elapsed() >= PATIENCE => {
-                    tracing::warn!(%error, by = first.by, "no majority of the cluster contradicts");
+                    tracing::warn!(%error, by = first.by, "accepting a member's claim that this node was removed: no \
+                        quorum is available to refute it");
                     return Some(Doom::of(first));
                 }
                 Err(_) => {}
@@ -112,13 +113,13 @@ impl RemovalClaims {
                     tracing::error!(
                         by,
                         said = removal.text,
-                        "a member went on as a cluster of its own, with a backup or as a survivor; a majority of \
-                         this cluster works, so it is not believed: stop it, remove it with `smrctl node rm`, empty \
-                         its data directory, and join it again"
+                        "a member formed its own cluster through a restore or recovery; ignoring it because this \
+                         cluster has a quorum: stop that member, remove it with `smrctl node rm`, empty its data \
+                         directory, and join it again"
                     );
                 }
                 Err(error) => {
-                    tracing::warn!(by, %error, "a member that left the cluster is not noted yet")
+                    tracing::warn!(by, %error, "cannot record yet that a member left the cluster")
                 }
             }
         }

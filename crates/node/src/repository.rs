@@ -30,9 +30,9 @@ pub(crate) async fn run(config: Gitops, control: Control, stop: CancellationToke
         tokio::select! {
             () = stop.cancelled() => return,
             applied = applied => match applied {
-                Ok(_) => return tracing::info!("gitops/{GROUP}/{NAME} is what `gitops.repository` names"),
+                Ok(_) => return tracing::info!("applied `gitops.repository` as gitops/{GROUP}/{NAME}"),
                 Err(error) => tracing::warn!(error = format!("{error:#}"),
-                    "what `gitops.repository` names cannot be applied, trying again"),
+                    "failed to apply `gitops.repository`, retrying"),
             }
         }
         tokio::select! {

@@ -77,8 +77,8 @@ pub fn run(config: Config) -> anyhow::Result<()> {
 
 async fn node(config: Config, program: &Arc<Program>) -> anyhow::Result<()> {
     // Install the handlers before starting anything, so that no signal is lost.
-    let mut terminate = signal(SignalKind::terminate()).context("cannot wait for signals")?;
-    let mut interrupt = signal(SignalKind::interrupt()).context("cannot wait for signals")?;
+    let mut terminate = signal(SignalKind::terminate()).context("cannot install signal handlers")?;
+    let mut interrupt = signal(SignalKind::interrupt()).context("cannot install signal handlers")?;
     let certificate = dashboard::certificate(&config.dashboard)?;
     refuse_somebody_elses(&config.data.dir)?;
     ensure_private_dir(&config.data.dir)?;
@@ -109,7 +109,7 @@ async fn node(config: Config, program: &Arc<Program>) -> anyhow::Result<()> {
                         why.ok().and_then(|why| why.clone()).map_or(Ok(()), |why| Err(why.into()))
                     }
                     () = parts.agent.ended() => {
-                        Err(anyhow::anyhow!("the agent ended; its log lines say why"))
+                        Err(anyhow::anyhow!("the agent exited; see the log for the cause"))
                     }
                     fault = broken(&store) => {
                         Err(anyhow::anyhow!("the store stopped: {fault}"))
@@ -130,10 +130,10 @@ async fn node(config: Config, program: &Arc<Program>) -> anyhow::Result<()> {
         // Remove the overlay rules: its containers are gone, and the next node on this host has
         // another identity.
         if let Err(error) = remove_rules(&config).await {
-            tracing::warn!(error = format!("{error:#}"), "the overlay is still on this machine");
+            tracing::warn!(error = format!("{error:#}"), "failed to remove the overlay network from this machine");
         }
     } else {
-        tracing::info!("stopped; containers go on running");
+        tracing::info!("stopped; containers keep running");
     }
     result
 }
@@ -336,7 +336,7 @@ async fn serve(
     if let Some(file) = &config.gitops.webhook_secret_file {
         let secret = repository::read(file)?;
         // An empty secret would let any client sign requests.
-        anyhow::ensure!(!secret.trim().is_empty(), "`{}` has no secret in it", file.display());
+        anyhow::ensure!(!secret.trim().is_empty(), "`{}` does not contain a secret", file.display());
         for address in reachable(&config.gitops.webhook_listen) {
             let started = start_webhook(address, secret.trim(), control.clone()).await?;
             telemetry.push(started);
@@ -364,7 +364,7 @@ async fn serve(
         move || match control.still_registered(&facts) {
             Ok(None) => {}
             Ok(Some(refused)) => drop(fatal.send_replace(Some(refused.into()))),
-            Err(error) => tracing::warn!(%error, "the node's own record cannot be read"),
+            Err(error) => tracing::warn!(%error, "cannot read this node's member record"),
         }
     };
     let known = control.clone();
@@ -428,7 +428,7 @@ async fn serve(
         api = addresses.join(", "), "ready");
     let ready = [sd_notify::NotifyState::Ready];
     if let Err(error) = sd_notify::notify(&ready) {
-        tracing::debug!(%error, "nobody to notify");
+        tracing::debug!(%error, "cannot notify systemd");
     }
     Ok(Parts { stop, links, leader, agent, network, server, pages, telemetry, tasks })
 }
@@ -451,8 +451,8 @@ impl Parts {
         // Transfer leadership, so that the others need not wait for an election timeout.
         match tokio::time::timeout(HANDOVER, store.step_down()).await {
             Ok(Ok(())) => {}
-            Ok(Err(error)) => tracing::warn!(%error, "the lead was not handed over"),
-            Err(_) => tracing::warn!("nobody took the lead over in time"),
+            Ok(Err(error)) => tracing::warn!(%error, "failed to transfer leadership"),
+            Err(_) => tracing::warn!("leadership transfer timed out"),
         }
         for telemetry in self.telemetry {
             telemetry.shutdown().await;
@@ -486,7 +486,7 @@ fn refuse_somebody_elses(dir: &Path) -> anyhow::Result<()> {
         return Ok(());
     }
     anyhow::bail!(
-        "`{}` has files that are not of smr; name a new or empty directory as `data.dir`",
+        "`{}` contains files that do not belong to smr; set `data.dir` to a new or empty directory",
         dir.display()
     )
 }
@@ -522,7 +522,7 @@ pub(crate) fn reachable(configured: &[SocketAddr]) -> Vec<SocketAddr> {
         if address.is_ipv4() || has_ipv6 {
             addresses.push(address);
         } else {
-            tracing::warn!(%address, "this host has no IPv6, the address is left out");
+            tracing::warn!(%address, "skipping the address: this host has no IPv6");
         }
         if address.is_ipv6() && address.ip().is_unspecified() {
             addresses.push(SocketAddr::from(([0, 0, 0, 0], address.port())));

@@ -26,6 +26,6 @@ pub(crate) async fn patiently<T>(start: impl Future<Output = T>) -> T {
 fn extend() {
     let longer = u32::try_from(LONGER.as_micros()).unwrap_or(u32::MAX);
     if let Err(error) = sd_notify::notify(&[NotifyState::ExtendTimeoutUsec(longer)]) {
-        tracing::debug!(%error, "nobody to notify");
+        tracing::debug!(%error, "cannot notify systemd");
     }
 }

@@ -62,7 +62,7 @@ impl Transport for LatePeers {
         };
         match self.peers.get() {
             None => unsent("this node is still starting"),
-            Some(_) if !self.admits(rpc.kind) => unsent("no vote before others know this node"),
+            Some(_) if !self.admits(rpc.kind) => unsent("this node does not vote until other members recognize it"),
             Some(peers) => peers.call(target, rpc),
         }
     }

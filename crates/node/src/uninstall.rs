@@ -28,7 +28,7 @@ pub struct Volumes {
 /// Records that the node was removed from its cluster.
 pub(crate) fn note_removal(data: &Path) {
     if let Err(error) = fs::write(data.join(REMOVED), "") {
-        tracing::warn!(%error, "it cannot be written down that the node was removed");
+        tracing::warn!(%error, "failed to record that the node was removed");
     }
 }
 
@@ -63,8 +63,8 @@ pub fn uninstall(config: &Config, volumes: bool, force: bool) -> anyhow::Result<
         let others = survey(config)?.members.iter().filter(|member| member.id != record.id).count();
         if others > 0 {
             bail!(
-                "the node `{0}` was a member of a cluster with {others} more; remove it there with `smrctl node rm \
-                 {0}` if that was not done, then use `--force`",
+                "node `{0}` was a member of a cluster with {others} other node(s); if it is still listed there, \
+                 remove it with `smrctl node rm {0}`, then use `--force`",
                 record.name
             );
         }
@@ -73,7 +73,7 @@ pub fn uninstall(config: &Config, volumes: bool, force: bool) -> anyhow::Result<
     let limit = config.docker.request_timeout;
     let engine = DockerEngine::new(&config.docker.host, owner(&record)).with_limits(limit, limit);
     let emptied = runtime.block_on(empty(&engine, volumes));
-    let outcome = emptied.context("the engine could not be emptied of what is the node's")?;
+    let outcome = emptied.context("failed to remove the node's resources from the engine")?;
     purge_network(config)?;
     remove_data(data)?;
     Ok(outcome)
@@ -82,7 +82,7 @@ pub fn uninstall(config: &Config, volumes: bool, force: bool) -> anyhow::Result<
 async fn empty(engine: &DockerEngine, volumes: bool) -> anyhow::Result<Volumes> {
     tokio::time::timeout(PATIENCE, removal::remove_all(engine))
         .await
-        .context("the containers did not end in time")??;
+        .context("timed out waiting for the containers to stop")??;
     for network in engine.list_networks().await? {
         // Fails with an explanation if unmanaged containers still use the network.
         engine.remove_network(&network.name).await?;

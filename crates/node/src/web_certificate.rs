@@ -53,13 +53,13 @@ impl CertificateFiles {
                 state.stamps = stamps;
                 match read(&self.files) {
                     Ok(certificate) => {
-                        tracing::info!(until = %certificate.not_after(), "the dashboard has a new certificate");
+                        tracing::info!(until = %certificate.not_after(), "reloaded the dashboard certificate");
                         state.certificate = Arc::new(certificate);
                     }
                     // Possibly only one of the two files has been updated so far.
                     Err(error) => tracing::warn!(
                         error = format!("{error:#}"),
-                        "the dashboard keeps its certificate: the files have changed and cannot be used"
+                        "the changed dashboard certificate files cannot be used; keeping the previous certificate"
                     ),
                 }
             }
@@ -88,7 +88,7 @@ fn read(files: &DashboardFiles) -> anyhow::Result<WebCertificate> {
     );
     read.with_context(|| {
         let path = files.certificate.display();
-        format!("browsers cannot be given the certificate `{path}` (`dashboard.certificate`)")
+        format!("cannot use the certificate `{path}` (`dashboard.certificate`)")
     })
 }
 
