@@ -126,8 +126,8 @@ async fn trace(request: Request, next: Next) -> Response {
         let answered = AssertUnwindSafe(next.run(request)).catch_unwind().await;
         let mut response = answered.unwrap_or_else(|_| {
             tracing::error!("request handler panicked");
-            Failure::new(Code::Internal, "the node failed to answer, which is a bug in it")
-                .hint("the node's log says more")
+            Failure::new(Code::Internal, "the node failed to handle the request; this is a bug")
+                .hint("see the node's log for details")
                 .into_response()
         });
         let took = begin.elapsed();
@@ -185,7 +185,7 @@ fn foreign_origin(request: &Request) -> Option<Failure> {
     if origin.strip_prefix("https://") == host {
         return None;
     }
-    Some(Failure::new(Code::Forbidden, format!("requests from pages of `{origin}` are refused")))
+    Some(Failure::new(Code::Forbidden, format!("cross-origin requests from `{origin}` are not allowed")))
 }
 
 /// Authorizes the caller for the route and its parameters, and applies the request timeout.
@@ -197,8 +197,8 @@ async fn guard(State(rules): State<Arc<Rules>>, request: Request, next: Next) ->
     match tokio::time::timeout(limit, next.run(request)).await {
         Ok(response) => response,
         Err(_) => {
-            Failure::new(Code::Timeout, format!("not done within {} seconds", limit.as_secs_f32()))
-                .hint("what was begun may still happen; look before you repeat it")
+            Failure::new(Code::Timeout, format!("the request timed out after {} seconds", limit.as_secs_f32()))
+                .hint("the operation may still complete; check its result before retrying")
                 .into_response()
         }
     }
@@ -207,7 +207,7 @@ async fn guard(State(rules): State<Arc<Rules>>, request: Request, next: Next) ->
 fn check(rules: &Rules, request: &Request) -> Result<(), Failure> {
     let caller = request.extensions().get::<Caller>().ok_or_else(unauthenticated)?;
     let forbidden = |what: &str, roles: &str| {
-        let message = format!("role `{}` of `{}` may not {what}", caller.role(), caller.name());
+        let message = format!("role `{}` of `{}` is not allowed to {what}", caller.role(), caller.name());
         Failure::new(Code::Forbidden, message).hint(format!("allowed for {roles}"))
     };
     if !rules.access.admits(caller.role()) {
@@ -216,7 +216,7 @@ fn check(rules: &Rules, request: &Request) -> Result<(), Failure> {
     }
     for (name, value) in parameters(request.uri().query().unwrap_or_default()) {
         if !rules.parameters.contains(&name) {
-            let message = format!("there is no parameter `{name}` here");
+            let message = format!("unknown parameter `{name}`");
             let failure = Failure::new(Code::BadRequest, message);
             let known = rules.parameters.join(", ");
             return Err(if known.is_empty() {
@@ -242,12 +242,12 @@ fn parameters(query: &str) -> Vec<(String, String)> {
 
 async fn no_route(request: Request) -> Failure {
     let path = request.uri().path();
-    Failure::new(Code::NotFound, format!("there is nothing at `{path}`"))
+    Failure::new(Code::NotFound, format!("path `{path}` not found"))
         .hint("the API description is at `/api/v1/openapi.json`")
 }
 
 async fn no_method(request: Request) -> Failure {
-    let message = format!("`{}` does not know {}", request.uri().path(), request.method());
+    let message = format!("`{}` does not support {}", request.uri().path(), request.method());
     Failure::new(Code::MethodNotAllowed, message)
         .hint("the API description is at `/api/v1/openapi.json`")
 }

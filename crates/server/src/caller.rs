@@ -56,12 +56,12 @@ impl Caller {
         if self.revoked.is_revoked(serial) {
             let message = format!("the certificate of `{name}` with serial `{serial}` is revoked");
             return Err(Failure::new(Code::Unauthenticated, message)
-                .hint("an administrator can give you a new one"));
+                .hint("ask an administrator for a new certificate"));
         }
         if self.identity.is_expired(Timestamp::now()) {
-            let message = format!("the certificate of `{name}` expired meanwhile");
+            let message = format!("the certificate of `{name}` has expired");
             return Err(Failure::new(Code::Unauthenticated, message)
-                .hint("import a fresh context and connect again"));
+                .hint("import a new context and reconnect"));
         }
         Ok(())
     }
@@ -88,7 +88,7 @@ impl FromRequestParts<Api> for Caller {
 }
 
 pub(crate) fn unauthenticated() -> Failure {
-    Failure::new(Code::Unauthenticated, "a client certificate of the cluster is required")
+    Failure::new(Code::Unauthenticated, "a client certificate issued by this cluster is required")
 }
 
 /// The conditions that end a stream early.

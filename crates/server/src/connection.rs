@@ -48,7 +48,7 @@ async fn answer(connection: Connection, http: Arc<Http>, router: Router) {
     let peer = connection.tls().is_some().then(|| identity(&connection));
     if let Some(Err(reason)) = &peer {
         tracing::warn!(peer.address = %connection.address, %reason,
-            "certificate of the cluster without use here");
+            "client certificate was issued by this cluster but has no usable identity");
     }
     http.serve(connection, service(peer, router)).await;
 }
@@ -71,7 +71,7 @@ pub(crate) fn service(
 
 fn identity(connection: &Connection) -> Peer {
     let certificate =
-        connection.certificate().ok_or("a client certificate of the cluster is required")?;
+        connection.certificate().ok_or("a client certificate issued by this cluster is required")?;
     let identity = Identity::from_der(certificate).map_err(|error| error.to_string())?;
     Ok(Arc::new(identity))
 }
@@ -80,6 +80,6 @@ fn identity(connection: &Connection) -> Peer {
 pub(crate) async fn shutdown(listener: &Listener, grace: Duration) {
     let open = listener.shutdown(grace).await;
     if open > 0 {
-        tracing::warn!(open, "requests were cut off by the shutdown");
+        tracing::warn!(open, "shutdown interrupted requests in progress");
     }
 }

@@ -90,7 +90,7 @@ impl<T: DeserializeOwned> FromRequest<Api> for Json<T> {
         let body = if body.trim().is_empty() { "{}" } else { &body };
         serde_json::from_str(body).map(Self).map_err(|error| {
             Failure::new(Code::BadRequest, format!("cannot read the body: {error}"))
-                .hint("the API description at `/api/v1/openapi.json` has its fields")
+                .hint("the API description at `/api/v1/openapi.json` lists the fields")
         })
     }
 }
@@ -121,7 +121,7 @@ async fn read(request: Request, limit: usize) -> Result<String, Failure> {
     let mut bytes = Vec::with_capacity(announced.unwrap_or_default().min(1 << 20));
     while let Some(frame) = body.frame().await {
         let Ok(frame) = frame else {
-            return Err(Failure::new(Code::BadRequest, "the body was not sent in full"));
+            return Err(Failure::new(Code::BadRequest, "the request body is incomplete"));
         };
         let Ok(data) = frame.into_data() else { continue };
         if bytes.len() + data.len() > limit {

@@ -27,9 +27,9 @@ pub(crate) fn text(table: &[Route]) -> String {
         "info": {
             "title": "simplecontainer control API",
             "version": "1",
-            "description": "The control API of a node, over HTTPS with a client certificate of \
-                the cluster. The role in the certificate decides what is allowed; each operation \
-                names the roles in `x-roles`.",
+            "description": "The control API of a node, served over HTTPS. It requires a client certificate issued by \
+                the cluster. The role in the certificate determines what is allowed; each operation lists its roles \
+                in `x-roles`.",
             "license": {"name": "Apache-2.0", "identifier": "Apache-2.0"},
         },
         "servers": [{"url": "https://localhost:1443"}],
@@ -38,7 +38,7 @@ pub(crate) fn text(table: &[Route]) -> String {
         "components": {
             "responses": {
                 "Error": {
-                    "description": "What went wrong; `code` says which status it comes with.",
+                    "description": "An error; `code` determines the HTTP status.",
                     "content": {"application/json": {"schema": error}},
                 },
             },

@@ -64,34 +64,34 @@ fn objects() -> Vec<Route> {
     use Method as M;
     vec![
         Route::new(Change, M::POST, routes::APPLY, "apply", || post(objects::apply))
-            .summary("Apply YAML or JSON documents; all are checked before the first is written")
+            .summary("Apply YAML or JSON documents; all are validated before any is written")
             .query::<ApplyQuery>()
             .body(DOCUMENTS)
             .json::<ApplyResponse>(),
         Route::new(Change, M::POST, routes::APPLY_PACKS, "apply_packs", || {
             post(objects::apply_packs)
         })
-        .summary("Apply packs as registries have them, if they are signed as the cluster asks")
+        .summary("Apply packs from registries, subject to the cluster's signature policy")
         .query::<ApplyQuery>()
         .takes::<PackApply>()
         .json::<ApplyResponse>(),
         Route::new(Change, M::POST, routes::REMOVE, "remove", || post(objects::remove))
-            .summary("Delete every object of YAML or JSON documents")
+            .summary("Delete the objects defined in YAML or JSON documents")
             .query::<DeleteQuery>()
             .body(DOCUMENTS)
             .json::<DeleteResponse>(),
         Route::new(Read, M::GET, routes::OBJECTS, "list_objects", || get(objects::list))
-            .summary("List objects; `reveal` is for administrators")
+            .summary("List objects; `reveal` requires the admin role")
             .query::<ObjectQuery>()
             .stored()
             .json::<ObjectList>(),
         Route::new(Read, M::GET, routes::OBJECT, "get_object", || get(objects::find))
-            .summary("Get an object; `reveal` is for administrators")
+            .summary("Get an object; `reveal` requires the admin role")
             .query::<ObjectQuery>()
             .stored()
             .json::<Object>(),
         Route::new(Change, M::PATCH, routes::OBJECT, "patch_object", || patch(objects::patch))
-            .summary("Change an object by a JSON merge patch (RFC 7396) of its definition")
+            .summary("Update an object's definition with a JSON merge patch (RFC 7396)")
             .query::<objects::PatchQuery>()
             .body(MERGE_PATCH)
             .json::<ApplyResponse>(),
@@ -111,38 +111,38 @@ fn replicas() -> Vec<Route> {
             .stored()
             .json::<ReplicaList>(),
         Route::new(Read, M::GET, routes::REPLICA, "get_replica", || get(replicas::find))
-            .summary("Get everything known about a replica, by its generated name")
+            .summary("Get the details of a replica by its generated name")
             .stored()
             .json::<ReplicaDetail>(),
         Route::new(Change, M::POST, routes::RESTART, "restart_replica", || post(replicas::restart))
             .summary(
-                "Restart a replica, or one after the other all replicas of the object of that name",
+                "Restart a replica, or all replicas of the named object one at a time",
             )
             .query::<RestartQuery>()
             .json::<RestartResponse>(),
         Route::new(Change, M::POST, routes::STOP, "stop_replica", || post(replicas::stop))
-            .summary("Stop a replica, or all replicas of the object of that name, until they are started")
+            .summary("Stop a replica, or all replicas of the named object, until started again")
             .json::<StopResponse>(),
         Route::new(Change, M::POST, routes::START, "start_replica", || post(replicas::start))
-            .summary("Start a stopped replica, or all replicas of the object of that name")
+            .summary("Start a stopped replica, or all replicas of the named object")
             .json::<StopResponse>(),
         Route::new(Read, M::GET, routes::LOGS, "read_logs", || get(replicas::logs))
             .summary("Read the log of a container, as a stream of frames")
             .query::<LogQuery>()
             .media(routes::MULTIPLEXED),
         Route::new(Read, M::GET, routes::DEBUG, "read_debug_log", || get(replicas::debug))
-            .summary("Read the reconciler's own log about a replica")
+            .summary("Read the reconciler's log for a replica")
             .query::<LogQuery>(),
         Route::new(Run, M::GET, routes::EXEC, "exec", || get(exec::exec))
             .summary("Run a command in a container, over a websocket (HTTP/1.1)")
             .query::<ExecQuery>()
             .media("application/octet-stream"),
         Route::new(Run, M::GET, routes::RUN, "run", || get(exec::one_off))
-            .summary("Run a command in a new container beside a replica, over a websocket (HTTP/1.1)")
+            .summary("Run a command in a new container alongside a replica, over a websocket (HTTP/1.1)")
             .query::<ExecQuery>()
             .media("application/octet-stream"),
         Route::new(Read, M::GET, routes::USAGE, "get_usage", || get(replicas::usage))
-            .summary("Tell the processors and the memory that nodes and replicas use")
+            .summary("Get the CPU and memory usage of nodes and replicas")
             .query::<UsageQuery>()
             .json::<UsageList>(),
         Route::new(Read, M::GET, routes::IMAGES, "list_images", || get(replicas::images))
@@ -173,11 +173,11 @@ fn images() -> Vec<Route> {
         Route::new(Change, M::POST, routes::IMAGES_PUSHED, "plan_image_push", || {
             post(images::plan)
         })
-        .summary("Tell what this node has of an image that is about to be pushed")
+        .summary("Check which parts of an image this node already has before a push")
         .takes::<ImagePush>()
         .json::<ImagePushPlan>(),
         Route::new(Change, M::PUT, routes::IMAGES_PUSHED, "push_image", || put(images::push))
-            .summary("Push an image to this node, as an archive; any node that needs it copies it")
+            .summary("Push an image archive to this node; other nodes copy it as needed")
             .query::<ImagePushQuery>()
             .body("application/x-tar")
             .json::<ImagePushed>()
@@ -185,7 +185,7 @@ fn images() -> Vec<Route> {
         Route::new(Change, M::DELETE, routes::IMAGES_PUSHED, "forget_image", || {
             delete(images::forget)
         })
-        .summary("Let a tag that was pushed mean again what it means at its registry")
+        .summary("Forget a pushed tag, so that it resolves to the registry's image again")
         .query::<ImageForget>()
         .json::<ImageForgotten>(),
     ]
@@ -195,15 +195,15 @@ fn cluster() -> Vec<Route> {
     use Method as M;
     vec![
         Route::new(Read, M::GET, routes::CLUSTER, "get_cluster", || get(cluster::status))
-            .summary("Tell who is in the cluster and who leads")
+            .summary("Get the cluster's members and leader")
             .stored()
             .json::<ClusterStatus>(),
         Route::new(Access::Join, M::POST, routes::CLUSTER_JOIN, "join", || post(cluster::join))
-            .summary("Become a member, as an administrator or with a join token")
+            .summary("Join the cluster, as an administrator or with a join token")
             .takes::<JoinRequest>()
             .json::<JoinResponse>(),
         Route::new(Lead, M::POST, routes::CLUSTER_TRANSFER, "transfer", || post(cluster::transfer))
-            .summary("Hand the lead to another voter")
+            .summary("Transfer leadership to another voter")
             .takes::<TransferRequest>()
             .json::<ClusterStatus>(),
         Route::new(Read, M::GET, routes::CLUSTER_SETTINGS, "get_settings", || {
@@ -231,20 +231,20 @@ fn cluster() -> Vec<Route> {
             .takes::<NodePatch>()
             .json::<NodeView>(),
         Route::new(Admin, M::DELETE, routes::NODE, "remove_node", || delete(cluster::remove_node))
-            .summary("Remove a node for good; the answer is what it was")
+            .summary("Remove a node permanently and return its last state")
             .query::<NodeRemoveQuery>()
             .json::<NodeRemoved>(),
         Route::new(Lead, M::GET, routes::NODE_PROGRAM, "get_program", || get(programs::get))
-            .summary("Get which program a node runs, and whether it can be given another one")
+            .summary("Get the binary a node runs, and whether it can be upgraded")
             .json::<ProgramInfo>(),
         Route::new(Lead, M::PUT, routes::NODE_PROGRAM, "put_program", || put(programs::put))
-            .summary("Give a node another program, on trial; containers go on running")
+            .summary("Upload a new binary to a node, pending confirmation; containers keep running")
             .query::<ProgramQuery>()
             .body("application/octet-stream")
             .json::<ProgramInfo>()
             .patient(),
         Route::new(Lead, M::POST, routes::NODE_PROGRAM_TRIAL, "end_trial", || post(programs::end))
-            .summary("Keep the program a node was given, or go back: `confirm` or `undo`")
+            .summary("Confirm or roll back a node's upgrade: `confirm` or `undo`")
             .json::<ProgramInfo>(),
     ]
 }
@@ -259,24 +259,24 @@ fn certificates() -> Vec<Route> {
         Route::new(Admin, M::POST, routes::USERS, "create_user", || {
             post(certificates::create_user)
         })
-        .summary("Make a certificate for a user; its key is in this answer and nowhere else")
+        .summary("Create a user certificate; the private key is returned only in this response")
         .takes::<UserCreate>()
         .json::<UserCreated>(),
         Route::new(Admin, M::POST, routes::TOKENS, "create_token", || {
             post(certificates::create_token)
         })
-        .summary("Make a join token; its text is in this answer and nowhere else")
+        .summary("Create a join token; the token is returned only in this response")
         .takes::<TokenCreate>()
         .json::<TokenCreated>(),
         Route::new(Admin, M::DELETE, routes::TOKEN, "delete_token", || {
             delete(certificates::delete_token)
         })
-        .summary("Delete a join token; nodes that joined with it stay")
+        .summary("Delete a join token; nodes that joined with it remain members")
         .json::<TokenInfo>(),
         Route::new(Read, M::POST, routes::DASHBOARD_LINKS, "create_dashboard_link", || {
             post(dashboard::create_link)
         })
-        .summary("Make a link that signs a browser in at the dashboard of a node, once")
+        .summary("Create a one-time sign-in link for a node's dashboard")
         .takes::<DashboardLinkCreate>()
         .json::<DashboardLink>(),
         Route::new(Admin, M::GET, routes::CERTIFICATES, "list_certificates", || {
@@ -288,25 +288,25 @@ fn certificates() -> Vec<Route> {
         Route::new(Access::Node, M::POST, routes::CERTIFICATES, "renew_certificate", || {
             post(certificates::renew)
         })
-        .summary("Have the key of the asking node signed anew")
+        .summary("Renew the certificate of the calling node")
         .takes::<CertificateRequest>()
         .json::<CertificateAnswer>(),
         Route::new(Admin, M::POST, routes::CERTIFICATE_REVOKE, "revoke_certificate", || {
             post(certificates::revoke)
         })
-        .summary("Refuse a certificate by its serial number, or all of a node or user by name")
+        .summary("Revoke a certificate by serial number, or all certificates of a node or user by name")
         .takes::<RevokeRequest>()
         .json::<RevokeResponse>(),
         Route::new(Admin, M::GET, routes::CLUSTER_AUTHORITIES, "get_authorities", || {
             get(certificates::authorities)
         })
-        .summary("Get the authorities of the cluster and who trusts them")
+        .summary("Get the cluster's certificate authorities and who trusts them")
         .stored()
         .json::<AuthoritiesInfo>(),
         Route::new(Admin, M::POST, routes::CLUSTER_AUTHORITIES, "rotate_authority", || {
             post(certificates::rotate)
         })
-        .summary("Take a step of replacing the authority")
+        .summary("Perform a step of a CA rotation")
         .takes::<RotateRequest>()
         .json::<AuthoritiesInfo>(),
     ]
@@ -316,7 +316,7 @@ fn placement() -> Vec<Route> {
     use Method as M;
     vec![
         Route::new(Read, M::GET, routes::ROLLOUT, "get_rollout", || get(placement::rollout))
-            .summary("Get how a change reaches the replicas, and former definitions")
+            .summary("Get the status of a rollout and the previous definitions")
             .stored()
             .json::<RolloutView>(),
         Route::new(Change, M::POST, routes::ROLLOUT_ACTION, "change_rollout", || {
@@ -326,27 +326,27 @@ fn placement() -> Vec<Route> {
         .query::<RolloutQuery>()
         .json::<RolloutResponse>(),
         Route::new(Read, M::GET, routes::EXPLAIN, "explain_placement", || get(placement::explain))
-            .summary("Explain why replicas are where they are, by object or replica")
+            .summary("Explain the placement of an object or replica")
             .stored()
             .json::<PlacementExplanation>(),
         Route::new(Change, M::POST, routes::PLAN, "plan_placement", || post(placement::plan))
-            .summary("Tell where the replicas of documents would go, without applying them")
+            .summary("Preview replica placement for documents without applying them")
             .query::<ApplyQuery>()
             .stored()
             .body(DOCUMENTS)
             .json::<PlacementPlan>(),
         Route::new(Read, M::GET, routes::VOLUMES, "list_volumes", || get(volumes::list))
-            .summary("List volumes with data of replicas, and the nodes that have them")
+            .summary("List the volumes that hold replica data, and their nodes")
             .stored()
             .json::<VolumeList>(),
         Route::new(Change, M::POST, routes::VOLUMES, "place_volume", || post(volumes::place))
-            .summary("Say which node has the data of a volume")
+            .summary("Set which node holds a volume's data")
             .takes::<VolumePlace>()
             .json::<VolumePlaced>(),
         Route::new(Change, M::DELETE, routes::VOLUMES_OF, "forget_volumes", || {
             delete(volumes::forget)
         })
-        .summary("Forget where the data of a replica are, so that it starts elsewhere without them")
+        .summary("Forget the location of a replica's data, so that it starts on another node without the data")
         .query::<VolumeForget>()
         .json::<VolumeForgotten>(),
     ]
@@ -356,17 +356,18 @@ fn repositories() -> Vec<Route> {
     use Method as M;
     vec![
         Route::new(Read, M::GET, routes::GITOPS, "list_gitops", || get(gitops::list))
-            .summary("List Git repositories and how the cluster compares with them")
+            .summary("List Git repositories and their sync status")
             .stored()
             .json::<GitopsList>(),
         Route::new(Read, M::GET, routes::GITOPS_ONE, "get_gitops", || get(gitops::find))
-            .summary("Get how the cluster compares with one repository, object by object")
+            .summary("Get the sync status of each object in a repository")
             .stored()
             .json::<GitopsView>(),
         Route::new(Change, M::POST, routes::GITOPS_ACTION, "request_gitops", || {
             post(gitops::request)
         })
-        .summary("Have a repository looked at or applied (`refresh`, `sync`), or remove its object and keep what it made (`release`)")
+        .summary("Fetch (`refresh`) or apply (`sync`) a repository, or remove its `gitops` object and keep the \
+            objects it created (`release`)")
         .json::<GitopsRequested>(),
         Route::new(Change, M::POST, routes::GITOPS_COMMIT, "commit_gitops", || {
             post(gitops::commit)
@@ -382,11 +383,11 @@ fn alerts() -> Vec<Route> {
     use Method as M;
     vec![
         Route::new(Read, M::GET, routes::ALERTS, "list_alerts", || get(alerts::list))
-            .summary("List what is wrong now, and who was told of it")
+            .summary("List active alerts and the receivers that were notified")
             .stored()
             .json::<AlertList>(),
         Route::new(Run, M::POST, routes::ALERTS_TEST, "test_alerts", || post(alerts::test))
-            .summary("Send a test message to every receiver of alerts")
+            .summary("Send a test message to every alert receiver")
             .json::<AlertTest>()
             .patient(),
     ]
@@ -396,39 +397,39 @@ fn node() -> Vec<Route> {
     use Method as M;
     vec![
         Route::new(Read, M::GET, routes::HEALTH, "get_health", || get(node::health))
-            .summary("Tell whether the node works; the status is 503 when it does not")
+            .summary("Check the node's health; returns 503 if it is unhealthy")
             .json::<Health>(),
         Route::new(Read, M::GET, routes::NETWORK, "get_network", || get(node::network))
-            .summary("Get the network between containers, as this node has it")
+            .summary("Get the status of the overlay network on this node")
             .json::<NetworkStatus>(),
         Route::new(Read, M::GET, routes::NETWORK_TRACE, "trace_network", || get(node::trace))
-            .summary("Tell the way of a packet from this node to a name, node or address")
+            .summary("Trace the path of a packet from this node to a name, node or address")
             .json::<NetworkTrace>(),
         Route::new(Read, M::GET, routes::NETWORK_FIT, "fit_network", || get(network::fit))
-            .summary("Tell what on this node is in the way of another range for the network")
+            .summary("Check this node for conflicts with a new overlay address range")
             .query::<NetworkRange>()
             .json::<NetworkFit>(),
         Route::new(Admin, M::POST, routes::NETWORK_CHANGE, "change_network", || {
             post(network::change)
         })
-        .summary("Give the network between containers another range")
+        .summary("Change the address range of the overlay network")
         .takes::<NetworkChange>()
         .json::<NetworkChanged>(),
         Route::new(Admin, M::POST, routes::NETWORK_KEYS, "rotate_keys", || {
             post(network::rotate_keys)
         })
-        .summary("Give nodes other WireGuard keys")
+        .summary("Rotate the WireGuard keys of nodes")
         .takes::<KeyRotationRequest>()
         .json::<KeyRotation>(),
         Route::new(Read, M::GET, routes::VERSION, "get_version", || get(node::version))
-            .summary("Tell versions")
+            .summary("Get version information")
             .json::<Version>(),
         Route::new(Admin, M::GET, routes::BACKUP, "create_backup", || get(node::backup))
-            .summary("Make a backup and read it")
+            .summary("Create and download a backup")
             .media("application/octet-stream")
             .patient(),
         Route::new(Read, M::GET, routes::OPENAPI, "get_openapi", || get(node::openapi))
-            .summary("Read this description")
+            .summary("Get this API description")
             .json::<serde_json::Value>(),
         Route::new(Read, M::GET, routes::CONNECT, "connect", || get(node::connect))
             .summary("Test a certificate"),

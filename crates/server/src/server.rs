@@ -38,7 +38,7 @@ impl Server {
         let ending = listener.ending().clone();
         let within = Within { router, http: connection::http(&config), ending };
         for address in listener.addresses() {
-            tracing::info!(%address, "control API is served");
+            tracing::info!(%address, "serving the control API");
         }
         Ok(Self { listener, within, stop, drain_timeout: config.drain_timeout })
     }

@@ -58,7 +58,7 @@ pub async fn start_telemetry(
     let config = ServerConfig { connections: 64, ..ServerConfig::new(vec![address]) };
     let listener = connection::serve(sockets, None, &config, router);
     let served = Telemetry::new(listener, address);
-    tracing::info!(address = %served.address, "metrics and health are served");
+    tracing::info!(address = %served.address, "serving metrics and health checks");
     Ok(served)
 }
 
@@ -94,7 +94,7 @@ async fn readyz(State(parts): State<Parts>) -> Response {
 }
 
 async fn no_route() -> Response {
-    Failure::new(Code::NotFound, "there is nothing here")
+    Failure::new(Code::NotFound, "path not found")
         .hint("use /metrics, /healthz or /readyz")
         .into_response()
 }

@@ -93,7 +93,7 @@ pub async fn start_webhook_within(
     let listener = Listener::start(sockets, None, limits, refused, move |connection| {
         answer(connection, time, callers.clone(), Arc::clone(&http), router.clone())
     });
-    tracing::info!(%address, "Git servers can tell of new commits");
+    tracing::info!(%address, "listening for Git webhooks");
     Ok(Telemetry::new(listener, address))
 }
 
@@ -107,14 +107,14 @@ async fn answer(
 ) {
     let address = connection.address;
     let Some(_share) = callers.enter(address.ip()) else {
-        tracing::debug!(peer.address = %address, "it has too many messages under way");
+        tracing::debug!(peer.address = %address, "too many concurrent webhook requests from this address");
         return;
     };
     let Ok(Some(_place)) = tokio::time::timeout(time, connection.admit()).await else { return };
     let Connection { stream, ending, .. } = connection;
     let served = http.serve_stream(stream, ending, connection::service(None, router));
     if tokio::time::timeout(time, served).await.is_err() {
-        tracing::debug!(peer.address = %address, "a message took too long");
+        tracing::debug!(peer.address = %address, "webhook request timed out");
     }
 }
 
@@ -162,10 +162,10 @@ async fn receive(
     let (mut begin, mut size) = (Begin::default(), 0_usize);
     let mut body = body.into_data_stream();
     while let Some(part) = body.next().await {
-        let part = part.map_err(|_| Failure::new(Code::BadRequest, "the message has no end"))?;
+        let part = part.map_err(|_| Failure::new(Code::BadRequest, "the request body is incomplete"))?;
         size += part.len();
         if size > LARGEST {
-            let message = format!("the message has more than {} MiB", LARGEST >> 20);
+            let message = format!("the payload is larger than {} MiB", LARGEST >> 20);
             return Err(Failure::new(Code::TooLarge, message));
         }
         proof.update(&part);
@@ -180,7 +180,7 @@ async fn receive(
         Some(message) => {
             let message: Value = serde_json::from_slice(&message).map_err(|_| {
                 let hint = "set the content type of the webhook to `application/json`";
-                Failure::new(Code::BadRequest, "the message is not JSON").hint(hint)
+                Failure::new(Code::BadRequest, "the payload is not JSON").hint(hint)
             })?;
             Some(addresses(&message))
         }
@@ -218,11 +218,11 @@ fn note_unmatched(parts: &Parts, address: &str) -> String {
 fn refusal(rejection: Rejection) -> Failure {
     let (message, hint) = match rejection {
         Rejection::Unsigned => (
-            "the message is not signed with the secret".to_owned(),
-            "give the server the secret that `gitops.webhook_secret_file` has",
+            "the request is not signed with the webhook secret".to_owned(),
+            "configure the Git server with the secret from `gitops.webhook_secret_file`",
         ),
         Rejection::Stale => (
-            format!("the timestamp of the message is off by more than {TOLERANCE} s"),
+            format!("the request's timestamp is off by more than {TOLERANCE} s"),
             "check the clocks of this node and of the Git server",
         ),
     };

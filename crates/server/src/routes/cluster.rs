@@ -53,7 +53,7 @@ pub(super) async fn transfer(
     let status = api.control.cluster_status().await?;
     if caller.role().is_node() && status.leader != Some(status.node) {
         // The request was already forwarded once; forwarding it again could loop.
-        let message = "this node does not lead any more";
+        let message = "this node is no longer the leader";
         return Err(Failure::new(Code::NoLeader, message).hint("try again"));
     }
     let to = match &request.to {

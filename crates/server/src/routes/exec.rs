@@ -69,7 +69,7 @@ async fn open(
 ) -> Result<Response, Failure> {
     let command: Result<Vec<String>, _> = serde_json::from_str(&query.command);
     if !command.is_ok_and(|command| !command.is_empty()) {
-        let message = "parameter `command` is not a JSON array of at least one text";
+        let message = "parameter `command` must be a JSON array of at least one string";
         return Err(Failure::new(Code::BadRequest, message).hint("use `[\"ls\", \"-l\"]`"));
     }
     let replica = api.control.find_replica(&path.group, &path.replica).await?.key;
@@ -125,7 +125,7 @@ async fn carry(
             Ok(Some(ExecOutput::Exit(code))) => return Some(ExecControl::Exit(code)),
             Ok(Some(ExecOutput::Error(error))) => return Some(ExecControl::Error(error)),
             Ok(None) => {
-                let error = ApiError::new(Code::Internal, "the command was lost");
+                let error = ApiError::new(Code::Internal, "the command's session ended without an exit code");
                 return Some(ExecControl::Error(error));
             }
         };

@@ -35,7 +35,7 @@ pub(super) async fn request(
     }
     let known = GitopsAction::ALL.into_iter().find(|known| known.as_str() == action);
     let Some(action) = known else {
-        let message = format!("`{action}` is nothing that can be done about a repository");
+        let message = format!("unknown repository action `{action}`");
         return Err(Failure::new(Code::NotFound, message).hint("use refresh, sync or release"));
     };
     let requested = api.control.request_gitops(&group, &name, action, &caller.actor()).await?;

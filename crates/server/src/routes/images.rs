@@ -39,7 +39,7 @@ pub(super) async fn push(
     let pieces = Body::into_data_stream(request.into_body());
     let pieces = pieces.take_until(shut_out).map(|piece| {
         piece.map_err(|error| {
-            ApiError::new(Code::BadRequest, format!("the image was not received: {error}"))
+            ApiError::new(Code::BadRequest, format!("failed to receive the image: {error}"))
         })
     });
     Ok(json(StatusCode::OK, &api.runtime.images.push(&query, &actor, pieces.boxed()).await?))

@@ -49,7 +49,7 @@ impl ObjectPath {
             // A slash could be used to address an object of another kind.
             let message =
                 format!("object `{}/{}/{}` does not exist", self.kind, self.group, self.name);
-            return Err(Failure::new(Code::NotFound, message).hint("names hold no `/`"));
+            return Err(Failure::new(Code::NotFound, message).hint("names cannot contain `/`"));
         }
         let prefix = prefix.filter(|prefix| !prefix.is_empty());
         let prefix = prefix.unwrap_or_else(|| DEFAULT_PREFIX.to_owned());
@@ -81,7 +81,7 @@ pub(super) async fn apply_packs(
 ) -> Result<Response, Failure> {
     let packs: PackApply = serde_json::from_str(&body).map_err(|error| {
         Failure::new(Code::BadRequest, format!("cannot read the body: {error}"))
-            .hint("the API description at `/api/v1/openapi.json` has its fields")
+            .hint("the API description at `/api/v1/openapi.json` lists the fields")
     })?;
     let applied = api.runtime.repositories.apply_packs(packs, &query, &caller.actor()).await?;
     Ok(settled(&api, &query, &applied).await)

@@ -28,14 +28,14 @@ pub(super) async fn change_rollout(
     let ActionPath { group, name, action } = path;
     let known = RolloutAction::ALL.into_iter().find(|known| known.as_str() == action);
     let Some(action) = known else {
-        let message = format!("`{action}` is nothing that can be done about a rollout");
+        let message = format!("unknown rollout action `{action}`");
         return Err(
             Failure::new(Code::NotFound, message).hint("use pause, resume, promote or undo")
         );
     };
     if query.to.is_some() && action != RolloutAction::Undo {
-        let message = format!("parameter `to` means nothing for {}", action.as_str());
-        return Err(Failure::new(Code::BadRequest, message).hint("it is for undo"));
+        let message = format!("parameter `to` does not apply to {}", action.as_str());
+        return Err(Failure::new(Code::BadRequest, message).hint("use it only with undo"));
     }
     let actor = caller.actor();
     let changed = api.control.change_rollout(&group, &name, action, query.to, &actor);

@@ -54,13 +54,13 @@ pub(super) async fn put(
 ) -> Result<Response, Failure> {
     let id = target(&api, &caller, &path.node)?;
     let actor = caller.actor();
-    tracing::info!(node = %path.node, by = %actor.name, sha256 = %query.sha256, "a program for a node");
+    tracing::info!(node = %path.node, by = %actor.name, sha256 = %query.sha256, "receiving a new binary for a node");
     // Truncate the upload if the caller loses access.
     let shut_out = Box::pin(async move { caller.refused().await });
     let pieces = Body::into_data_stream(request.into_body());
     let pieces = pieces.take_until(shut_out).map(|piece| {
         piece.map_err(|error| {
-            ApiError::new(Code::BadRequest, format!("the program was not received: {error}"))
+            ApiError::new(Code::BadRequest, format!("failed to receive the binary: {error}"))
         })
     });
     Ok(json(StatusCode::OK, &api.runtime.programs.put_program(id, &query, pieces.boxed()).await?))

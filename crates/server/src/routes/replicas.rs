@@ -90,7 +90,7 @@ pub(super) async fn logs(
         return Err(Failure::new(Code::BadRequest, message).hint("use `main` or `init`"));
     }
     if query.previous && query.container.as_deref() == Some("init") {
-        let message = "nothing is kept of former init containers";
+        let message = "logs of previous init containers are not kept";
         return Err(Failure::new(Code::BadRequest, message).hint("use `previous` without `init`"));
     }
     let replica = api.control.find_replica(&path.group, &path.replica).await?.key;
