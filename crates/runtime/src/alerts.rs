@@ -23,17 +23,17 @@ impl AlertReceivers for LeadersReceivers {
             Some(leader) if leader == control.node_id() => return Ok(self.own.test().await),
             Some(leader) => leader,
             None => {
-                return Err(ApiError::new(Code::NoLeader, "no node leads the cluster just now")
-                    .hint("`smrctl cluster status --stale` shows which voters answer"));
+                return Err(ApiError::new(Code::NoLeader, "the cluster currently has no leader")
+                    .hint("`smrctl cluster status --stale` shows which voters are reachable"));
             }
         };
         let (client, member) = self.others.client(leader)?;
         client.test_alerts().await.map_err(|error| match error {
             smr_client::Error::Api(error) => *error,
             error => {
-                let message = format!("the leader, `{}`, does not answer: {error}", member.name);
+                let message = format!("the leader, `{}`, is not responding: {error}", member.name);
                 ApiError::new(Code::Unavailable, message)
-                    .hint(format!("ask it at `{}`", member.api))
+                    .hint(format!("contact it directly at `{}`", member.api))
             }
         })
     }

@@ -51,7 +51,7 @@ impl OwnImages {
     /// Fails if the image is missing, the engine is unreachable or the node is stopping.
     pub async fn open(&self, request: &ImageRequest) -> Result<ImageStream, ServiceError> {
         let turn = Arc::clone(&self.turns).acquire_owned().await;
-        let turn = turn.map_err(|_| ServiceError("the node is being stopped".to_owned()))?;
+        let turn = turn.map_err(|_| ServiceError("the node is stopping".to_owned()))?;
         let without = usize::try_from(request.without).unwrap_or(0);
         let pieces = self.engine.save_image(&request.id, without).await.map_err(failed)?;
         Ok(pieces
@@ -87,7 +87,7 @@ impl PeerImages {
                 // A node of the previous release cannot serve images.
                 Err(PeerError::Refused { refusal: Refusal::Path, .. }) => Some(Vec::new()),
                 Err(error) => {
-                    tracing::debug!(node = %holder.name, error = error.report(), "does not tell its images");
+                    tracing::debug!(node = %holder.name, error = error.report(), "failed to list the node's images");
                     None
                 }
             };
@@ -117,7 +117,7 @@ fn lively(pieces: ImageStream) -> Archive<io::Error> {
         match tokio::time::timeout(SILENCE, pieces.next()).await {
             Ok(piece) => Some((piece?, Some(pieces))),
             Err(_) => {
-                let text = format!("nothing came for {} s", SILENCE.as_secs());
+                let text = format!("no data received for {} s", SILENCE.as_secs());
                 Some((Err(io::Error::new(io::ErrorKind::TimedOut, text)), None))
             }
         }
@@ -143,7 +143,7 @@ impl Images for NodeImages {
             tokio::join!(image_offers(&*self.engine, &question), self.others.ask(&question));
         let name = self.control.node_name().to_owned();
         let own =
-            own.map_err(|error| tracing::warn!(%error, "the engine does not tell its images"));
+            own.map_err(|error| tracing::warn!(%error, "failed to list the engine's images"));
         let nodes = std::iter::once((name, own.ok()));
         let nodes = nodes.chain(others.into_iter().map(|(node, offers)| (node.name, offers)));
         let pushed = self.control.pushed_images()?;
@@ -154,7 +154,7 @@ impl Images for NodeImages {
         check_name(&push.image)?;
         if push.size > LARGEST {
             let message = format!(
-                "`{}` has {} GB, and {} GB is the most that is taken",
+                "`{}` is {} GB, which exceeds the limit of {} GB",
                 push.image,
                 push.size / 1_000_000_000,
                 LARGEST / 1_000_000_000
@@ -189,7 +189,7 @@ impl Images for NodeImages {
             Some(id) => {
                 let found = self.engine.image_content(id).await.map_err(unavailable)?;
                 let gone = || {
-                    let message = format!("`{id}` is not on this node any more");
+                    let message = format!("`{id}` is no longer on this node");
                     ApiError::new(Code::Conflict, message).hint("push it again")
                 };
                 found.ok_or_else(gone)?.id
@@ -221,18 +221,18 @@ impl Images for NodeImages {
 
 fn unavailable(error: smr_engine::Error) -> ApiError {
     ApiError::new(Code::Unavailable, error.full_message())
-        .hint("`smrctl health` shows whether the container engine of the node answers")
+        .hint("`smrctl health` shows whether the node's container engine is responding")
 }
 
 fn refused(error: smr_engine::Error) -> ApiError {
-    ApiError::new(Code::Unavailable, format!("the image was not taken: {}", error.full_message()))
+    ApiError::new(Code::Unavailable, format!("failed to load the image: {}", error.full_message()))
 }
 
 /// Rejects anything but an image name with a tag, such as a digest or an ID.
 fn check_name(image: &str) -> Result<(), ApiError> {
     let hint = "write it as `smrctl ps` shows it: `web:dev` or `registry.example.com/web:dev`";
     if image.is_empty() || image.contains('@') || image.starts_with("sha256:") {
-        let message = format!("`{image}` is not a name with a tag");
+        let message = format!("`{image}` is not an image name with a tag");
         return Err(ApiError::new(Code::Invalid, message).hint(hint));
     }
     Ok(())
@@ -250,8 +250,8 @@ fn other_processor(image: &str, arch: &str, machine: &str) -> Option<String> {
     };
     (!arch.is_empty() && arch != own).then(|| {
         format!(
-            "`{image}` is made for {arch}, and the node is {own}: it may not run there; \
-             `docker build --platform linux/{own}` makes one that does"
+            "`{image}` is built for {arch}, but the node is {own}, so it may not run; rebuild it with `docker build \
+             --platform linux/{own}`"
         )
     })
 }

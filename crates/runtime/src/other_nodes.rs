@@ -32,9 +32,9 @@ impl OtherNodes {
         let member = self.control.member(node)?;
         let name = member.as_ref().map_or_else(|| node.to_string(), |member| member.name.clone());
         let Some(member) = member.filter(|member| !member.api.is_empty()) else {
-            let message = format!("the address of the control API of node `{name}` is not known");
+            let message = format!("the control API address of node `{name}` is unknown");
             return Err(ApiError::new(Code::Unavailable, message)
-                .hint("`smrctl node ls` shows how the nodes are"));
+                .hint("`smrctl node ls` shows the status of the nodes"));
         };
         let options = smr_client::Options::default();
         let credentials = (self.credentials)();
@@ -49,9 +49,9 @@ pub(crate) fn passed_on(error: ClientError) -> ApiError {
     match error {
         ClientError::Api(error) => *error,
         other => {
-            let message = format!("the node it concerns does not answer: {other}");
+            let message = format!("the target node is not responding: {other}");
             ApiError::new(Code::Unavailable, message)
-                .hint("`smrctl node ls` shows how the nodes are")
+                .hint("`smrctl node ls` shows the status of the nodes")
         }
     }
 }

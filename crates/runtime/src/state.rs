@@ -50,21 +50,21 @@ impl RunningNode {
         match handed {
             Ok(()) => {}
             Err(Error::Membership) => {
-                let message = format!("{} has no vote", named(to.unwrap_or_default()));
+                let message = format!("{} is not a voter", named(to.unwrap_or_default()));
                 return refused(Code::Conflict, message);
             }
             Err(Error::Unreachable { id }) => {
-                let message = format!("{} does not answer, or lags too far behind", named(id));
+                let message = format!("{} is unreachable or lags too far behind", named(id));
                 return refused(Code::Unavailable, message);
             }
             Err(Error::NotTransferred) => {
-                let message = "the other node did not take the lead in time".to_owned();
+                let message = "the leadership transfer timed out".to_owned();
                 return refused(Code::Unavailable, message);
             }
             Err(error) => return Err(smr_control::Error::from(error).into()),
         }
         if to.is_none() && store.status().leader == Some(self.control.node_id()) {
-            return refused(Code::Conflict, "no other voter could take the lead".to_owned());
+            return refused(Code::Conflict, "no other voter could take over leadership".to_owned());
         }
         Ok(())
     }
@@ -81,9 +81,9 @@ impl RunningNode {
             Ok(_) => Ok(()),
             Err(smr_client::Error::Api(error)) => Err(*error),
             Err(error) => {
-                let message = format!("the leader, `{}`, does not answer: {error}", member.name);
+                let message = format!("the leader, `{}`, is not responding: {error}", member.name);
                 Err(ApiError::new(Code::Unavailable, message)
-                    .hint(format!("ask it at `{}`", member.api)))
+                    .hint(format!("contact it directly at `{}`", member.api)))
             }
         }
     }
@@ -100,8 +100,8 @@ impl NodeState for RunningNode {
         match self.control.store().status().leader {
             Some(leader) if leader == self.control.node_id() => self.hand_over(to).await,
             Some(leader) => self.ask_to_hand_over(leader, to).await,
-            None => Err(ApiError::new(Code::NoLeader, "no node leads the cluster just now")
-                .hint("`smrctl cluster status --stale` shows which voters answer")),
+            None => Err(ApiError::new(Code::NoLeader, "the cluster currently has no leader")
+                .hint("`smrctl cluster status --stale` shows which voters are reachable")),
         }
     }
 
@@ -109,7 +109,7 @@ impl NodeState for RunningNode {
         let status = self.control.store().status();
         let engine = match self.engine_status.borrow().clone() {
             EngineStatus::Ready => (true, String::new()),
-            EngineStatus::Unknown => (false, "not asked yet".to_owned()),
+            EngineStatus::Unknown => (false, "not checked yet".to_owned()),
             EngineStatus::Down(why) => (false, why),
         };
         let store = match self.control.store().barrier().await {

@@ -123,7 +123,7 @@ impl Usages {
             Ok(it) => {
                 readings.push((MACHINE.to_owned(), reading(String::new(), it.cpu, it.memory)));
             }
-            Err(error) => tracing::debug!(%error, "the use of the machine is not known"),
+            Err(error) => tracing::debug!(%error, "cannot read the machine's resource usage"),
         }
         let looks: Vec<_> = self
             .replicas()
@@ -142,7 +142,7 @@ impl Usages {
                     readings.push((status.key.to_string(), reading));
                 }
                 Ok(None) => {}
-                Err(error) => tracing::debug!(%error, "the use of a container is not known"),
+                Err(error) => tracing::debug!(%error, "cannot read a container's resource usage"),
             }
         }
         readings
@@ -217,7 +217,7 @@ impl Usages {
         }
         let (client, _) = self.others.client(node.status.id)?;
         let query = UsageQuery { local: true, ..query.clone() };
-        let late = || ApiError::new(smr_wire::Code::Unavailable, "it does not answer");
+        let late = || ApiError::new(smr_wire::Code::Unavailable, "it is not responding");
         timeout(PATIENCE, client.usage(&query)).await.map_err(|_| late())?.map_err(passed_on)
     }
 }

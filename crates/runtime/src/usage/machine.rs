@@ -18,7 +18,7 @@ pub(super) struct Machine {
 pub(super) async fn read() -> io::Result<Machine> {
     let stat = tokio::fs::read_to_string("/proc/stat").await?;
     let memory = tokio::fs::read_to_string("/proc/meminfo").await?;
-    let unknown = || io::Error::new(io::ErrorKind::InvalidData, "/proc says something else");
+    let unknown = || io::Error::new(io::ErrorKind::InvalidData, "unexpected format in /proc");
     parse(&stat, &memory).ok_or_else(unknown)
 }
 

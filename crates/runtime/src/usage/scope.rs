@@ -26,7 +26,7 @@ impl Scope {
                 }
                 _ => {
                     Err(ApiError::new(Code::BadRequest, format!("parameter `of` cannot be `{of}`"))
-                        .hint("use `nodes`, or group and name of a workload: `shop/web`"))
+                        .hint("use `nodes`, or a workload's group and name, such as `shop/web`"))
                 }
             },
         }
