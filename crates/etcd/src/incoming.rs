@@ -67,10 +67,10 @@ pub(crate) fn by_user(
             let ends = (connection.stream.peer_addr(), connection.stream.local_addr());
             let (Ok(client), Ok(server)) = ends else { continue };
             let user = user(client, server)
-                .inspect_err(|error| tracing::warn!(%error, "cannot tell whose an etcd client is"))
+                .inspect_err(|error| tracing::warn!(%error, "cannot determine the user of an etcd client"))
                 .unwrap_or_default();
             let is_trusted = user.is_some_and(|user| user == 0 || user == own_user());
-            tracing::debug!(%client, ?user, is_trusted, "a client of the etcd API");
+            tracing::debug!(%client, ?user, is_trusted, "etcd client connected");
             let to = if is_trusted {
                 &trusted
             } else {
@@ -105,7 +105,7 @@ fn user(client: SocketAddr, server: SocketAddr) -> io::Result<Option<u32>> {
         return match socket(server, client)? {
             Some(_) => Ok(None),
             None => {
-                Err(io::Error::other("the kernel does not tell: it needs the module `tcp_diag`"))
+                Err(io::Error::other("the kernel did not report the socket's owner; the `tcp_diag` module is required"))
             }
         };
     };

@@ -52,7 +52,7 @@ pub enum Error {
     },
     /// Write access requires a loopback address, because clients present no credentials.
     #[error(
-        "`{address}` is not a loopback address; etcd clients that may write are served there only"
+        "`{address}` is not a loopback address; etcd clients with write access are served only on loopback"
     )]
     NotLoopback {
         /// The address.
@@ -152,6 +152,6 @@ async fn serve(shared: Shared, connections: impl Stream<Item = io::Result<Connec
         )
         .add_service(AuthServer::new(AuthService(shared)).max_decoding_message_size(SMALL_BYTES));
     if let Err(error) = router.serve_with_incoming_shutdown(connections, stopped).await {
-        tracing::error!(%error, "the server for etcd clients ended");
+        tracing::error!(%error, "the etcd API server failed");
     }
 }

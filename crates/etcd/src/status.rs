@@ -63,19 +63,19 @@ pub(crate) fn too_many_requests() -> Status {
 pub(crate) fn outside(key: &[u8]) -> Status {
     let network = crate::area::NETWORK;
     denied(&format!(
-        "`{}` is not under `{network}`, the only place to write to",
+        "`{}` is not under `{network}`, the only writable prefix",
         key.escape_ascii()
     ))
 }
 
 /// Returns the error for a write by an unprivileged local user.
 pub(crate) fn not_root() -> Status {
-    denied("only root may change the network here; other users may read")
+    denied("only root can change the network keys; other users have read-only access")
 }
 
 /// Returns the error for an operation that a views-only server does not allow.
 pub(crate) fn views_only() -> Status {
-    denied("containers read `custom` objects, nothing else")
+    denied("containers can only read `custom` objects")
 }
 
 /// Returns etcd's permission error. Clients match its exact text, so the reason is logged instead,
@@ -87,7 +87,7 @@ fn denied(why: &str) -> Status {
 
 /// Returns the error for a compare that is unsupported on views of objects.
 pub(crate) fn compare_of_view(what: &str) -> Status {
-    Status::unimplemented(format!("{what} is not supported; read it by a range request"))
+    Status::unimplemented(format!("{what} is not supported; use a range request instead"))
 }
 
 /// Converts a store error.

@@ -114,10 +114,10 @@ fn translate_compare(shared: &Shared, compare: &etcdserverpb::Compare) -> Result
     let target = CompareTarget::try_from(compare.target).map_err(invalid)?;
     let keys = shared.target(&compare.key, &compare.range_end);
     if keys.views.is_some() && target == CompareTarget::Value {
-        return Err(status::compare_of_view("a compare of the value of a `custom` object"));
+        return Err(status::compare_of_view("comparing the value of a `custom` object"));
     }
     let range = keys.exact().ok_or_else(|| {
-        status::compare_of_view("a compare of more than the `custom` objects of one prefix")
+        status::compare_of_view("comparing keys beyond the `custom` objects of one prefix")
     })?;
     let op = match result {
         CompareResult::Equal => CmpOp::Equal,
