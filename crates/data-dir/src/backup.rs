@@ -82,7 +82,7 @@ fn prove(
     if let Some(passphrase) = passphrase {
         match note.open(passphrase)? {
             Some(key) if complete.is_proved_by(&key) => return Ok(Some(key)),
-            Some(_) => bail!("it was changed after it was made; use another copy"),
+            Some(_) => bail!("the backup was modified after it was created; use another copy"),
             None => {}
         }
     }
@@ -102,8 +102,8 @@ fn prove(
     let own = read_damaged(data).map(|record| record.cluster);
     if own.is_some_and(|own| own == note.cluster) {
         bail!(
-            "it was changed after it was made, or `{}` is not the key of cluster `{}` any more; \
-             use another copy",
+            "the backup was modified after it was created, or `{}` is no longer the key of cluster `{}`; use another \
+             copy",
             path.display(),
             note.cluster
         );
@@ -115,7 +115,7 @@ fn prove(
 pub(crate) fn refuse_a_running_node(dir: &Path) -> anyhow::Result<()> {
     let Ok(lock) = File::open(dir.join("lock")) else { return Ok(()) };
     if flock(&lock, FlockOperation::NonBlockingLockExclusive).is_err() {
-        bail!("a node runs on `{}`; stop it first with `smr stop`", dir.display());
+        bail!("a node is running on `{}`; stop it first with `smr stop`", dir.display());
     }
     Ok(())
 }

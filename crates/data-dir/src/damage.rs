@@ -78,7 +78,7 @@ pub fn repair_advice(data: &Path) -> String {
     }
     let name = record.map_or_else(|| "NODE".to_owned(), |it| it.name);
     format!(
-        "the other members have everything: run `smrctl node rm {name}` at one of them, empty `{}`, and join \
+        "the other members have the full state: run `smrctl node rm {name}` on one of them, empty `{}`, and join \
          again with a new token",
         data.display()
     )

@@ -55,7 +55,7 @@ pub fn survey(config: &Config) -> anyhow::Result<LocalCopy> {
     let store = store_dir(config);
     let (Some(record), true) = (NodeRecord::load(data)?, store.exists()) else {
         bail!(
-            "`{}` holds no node that was a member of a cluster; if its data is elsewhere, name it with \
+            "`{}` does not contain the data of a cluster member; if the data is elsewhere, specify it with \
              `--data-dir` or `--config`",
             data.display()
         );
@@ -101,7 +101,7 @@ pub fn recover(config: &Config) -> anyhow::Result<PathBuf> {
         let _ = fs::remove_dir_all(&kept);
         return Err(error.into());
     }
-    let record = NodeRecord::load(data)?.context("the node's record has vanished")?;
+    let record = NodeRecord::load(data)?.context("the node record no longer exists")?;
     NodeRecord { alone: true, ..record }.save(data)?;
     Ok(kept)
 }

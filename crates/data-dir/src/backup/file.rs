@@ -87,9 +87,9 @@ pub(crate) fn finish(path: &Path, note: &Note, key: &DataKey) -> anyhow::Result<
     let mut hash = Hash::new(&SHA256);
     let length = file.metadata().with_context(failed)?.len();
     pass(&mut file, length, &mut hash, &mut io::sink()).with_context(failed)?;
-    let text = serde_json::to_vec(note).context("cannot write the note of a backup")?;
+    let text = serde_json::to_vec(note).context("cannot write the backup metadata")?;
     let size = u32::try_from(text.len()).ok().filter(|size| *size <= MAX_NOTE);
-    let size = size.context("the note of the backup is too long")?.to_be_bytes();
+    let size = size.context("the backup metadata is too large")?.to_be_bytes();
     hash.update(&text);
     hash.update(&size);
     let hash = hash.finish();
@@ -112,7 +112,7 @@ pub(crate) fn read(path: &Path, copy: &mut impl Write) -> anyhow::Result<Complet
     let mut file = open(path)?;
     let length = file.metadata().with_context(failed)?.len();
     let Some((note, body)) = ending(&mut file, length)? else {
-        ensure!(ends_with_the_store(path)?, "it is cut off or damaged; use another copy");
+        ensure!(ends_with_the_store(path)?, "the backup is truncated or corrupt; use another copy");
         file.seek(SeekFrom::Start(0)).with_context(failed)?;
         pass(&mut file, length, &mut Hash::new(&SHA256), copy).with_context(failed)?;
         copy.flush().with_context(failed)?;
@@ -126,7 +126,7 @@ pub(crate) fn read(path: &Path, copy: &mut impl Write) -> anyhow::Result<Complet
     copy.write_all(&tail).and_then(|()| copy.flush()).with_context(failed)?;
     let (told, rest) = tail.split_at(SHA256_OUTPUT_LEN);
     let hash = hash.finish().as_ref().to_vec();
-    ensure!(hash == told, "it is damaged: its checksum does not fit; use another copy");
+    ensure!(hash == told, "the backup is corrupt: checksum mismatch; use another copy");
     Ok(Complete { note: Some(note), hash, proof: rest[..PROOF_LEN].to_vec() })
 }
 
@@ -137,7 +137,7 @@ fn open(path: &Path) -> anyhow::Result<File> {
 /// Returns the note and the length of the hashed part, or `None` if the file has no trailer of this
 /// format.
 fn ending(file: &mut File, length: u64) -> anyhow::Result<Option<(Note, u64)>> {
-    let damaged = "it is damaged: it does not say whose it is; use another copy";
+    let damaged = "the backup is corrupt: its metadata is unreadable; use another copy";
     let mut magic = [0; MAGIC.len()];
     let Some(hashed) = length.checked_sub(TAIL).filter(|hashed| *hashed > 4) else {
         return Ok(None);

@@ -51,7 +51,7 @@ pub fn restore_backup(
         refuse_a_running_node(&store)?;
         if !how.replace {
             bail!(
-                "`{}` has state already; restore with `--force` to put it aside",
+                "`{}` already contains state; restore with `--force` to move it aside",
                 store.display()
             );
         }
@@ -107,8 +107,8 @@ fn refuse_what_nobody_vouches_for(
             return Ok(());
         }
         bail!(
-            "it is of the first format, which does not show whether somebody changed it; if you \
-             know where it was, restore it with `--unproved`"
+            "the backup uses format 1, which cannot be checked for tampering; if you trust the file, restore it with \
+             `--unproved`"
         );
     };
     if key.is_some() {
@@ -117,15 +117,15 @@ fn refuse_what_nobody_vouches_for(
     let here = data_key_path(config);
     if note.key.is_some() {
         bail!(
-            "the data key of cluster `{}` is sealed in it and not in `{}`; give the passphrase with \
+            "the data key of cluster `{}` is encrypted in the backup and is not in `{}`; provide the passphrase with \
              `--passphrase-file FILE`",
             note.cluster,
             here.display()
         );
     }
     bail!(
-        "it was made without a passphrase, so what is sealed in it opens only with the data key of \
-         cluster `{}`; put `pki/data.key` of one of its nodes at `{}`",
+        "the backup was created without a passphrase, so decrypting it requires the data key of cluster `{}`; copy \
+         `pki/data.key` from one of its nodes to `{}`",
         note.cluster,
         here.display()
     )
