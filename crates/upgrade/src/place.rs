@@ -37,14 +37,14 @@ pub(crate) fn refused(place: &Path) -> Option<String> {
     let shown = place.display();
     if place.starts_with("/nix/store") {
         return Some(format!(
-            "its program, `{shown}`, is in the Nix store, which nobody changes: set the version in \
-             the machine's configuration and switch to it"
+            "its binary, `{shown}`, is in the read-only Nix store; set the version in the machine's configuration and \
+             switch to it"
         ));
     }
     let dir = place.parent().unwrap_or(Path::new("/"));
     let why = access(dir, Access::WRITE_OK | Access::EXEC_OK).err()?;
     Some(format!(
-        "its program, `{shown}`, is where the node may not write: {}",
+        "its binary, `{shown}`, is in a directory that the node cannot write to: {}",
         io::Error::from(why)
     ))
 }
@@ -74,18 +74,18 @@ pub(crate) fn sha256_of(path: &Path) -> io::Result<String> {
 /// `own`.
 pub(crate) fn check_machine(head: &[u8; 20], own: &Path) -> Result<(), String> {
     if !head.starts_with(b"\x7fELF") {
-        return Err("it is no Linux program".to_owned());
+        return Err("it is not a Linux executable".to_owned());
     }
     let mut ours = [0; 20];
     File::open(own)
         .and_then(|mut file| file.read_exact(&mut ours))
-        .map_err(|error| format!("the running one cannot be compared: {error}"))?;
+        .map_err(|error| format!("cannot read the running binary for comparison: {error}"))?;
     // Class and byte order, then the machine.
     let kind = |head: &[u8; 20]| (head[4], head[5], [head[18], head[19]]);
     if kind(head) == kind(&ours) {
         return Ok(());
     }
-    Err(format!("it is for another kind of machine than this one, {}", std::env::consts::ARCH))
+    Err(format!("it is not built for this machine's architecture, {}", std::env::consts::ARCH))
 }
 
 /// Copies the permissions of `other` to `file`.
@@ -100,7 +100,7 @@ pub(crate) async fn version(program: &Path) -> Result<String, String> {
     let mut tries = 0;
     let output = loop {
         match tokio::time::timeout(PATIENCE, command.output()).await {
-            Err(_) => return Err("`version --client` does not end".to_owned()),
+            Err(_) => return Err("`version --client` timed out".to_owned()),
             // Another thread forked while the file was open for writing; retry.
             Ok(Err(error)) if error.kind() == io::ErrorKind::ExecutableFileBusy && tries < 20 => {
                 tries += 1;

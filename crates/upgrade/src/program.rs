@@ -60,11 +60,11 @@ impl Program {
             }
             (Some(mark), None) => {
                 if place::sha256_of(&mark.program).is_ok_and(|found| found == mark.sha256) {
-                    let why = "the node ended before it was confirmed".to_owned();
+                    let why = "the node exited before the upgrade was confirmed".to_owned();
                     let program = mark.take_back(data, why)?;
-                    tracing::warn!(program = %program.display(), "going back to the former program");
+                    tracing::warn!(program = %program.display(), "rolling back to the previous binary");
                     let error = trial::run_instead(&program, None);
-                    return Err(error).context("cannot run the former program");
+                    return Err(error).context("cannot run the previous binary");
                 }
                 Mark::remove(data)?;
                 None
@@ -76,7 +76,7 @@ impl Program {
             (None, None) => None,
         };
         Ok(Arc::new(Self {
-            place: place::own().context("cannot find the node's own program")?,
+            place: place::own().context("cannot find the node's own binary")?,
             data: data.to_owned(),
             sha256: OnceCell::new(),
             restart,
@@ -117,7 +117,7 @@ impl Program {
             let read = tokio::task::spawn_blocking(read).await;
             read.map_err(std::io::Error::other)
                 .and_then(|read| read)
-                .map_err(|error| internal("the running program cannot be read", error))
+                .map_err(|error| internal("cannot read the running binary", error))
         });
         let trial = Trial::current().filter(|trial| trial.is_running());
         let own = i32::try_from(std::process::id()).ok();
@@ -130,8 +130,7 @@ impl Program {
             sha256: sha256.await?.clone(),
             refused: place::refused(&self.place),
             note: is_contained.then(|| {
-                "the node runs in a container: another program lasts until the container is made \
-                 anew from its image"
+                "the node runs in a container: the upgrade lasts only until the container is recreated from its image"
                     .to_owned()
             }),
             former: trial.map(|trial| trial.former().to_owned()),
@@ -150,26 +149,26 @@ impl Program {
         let is_digest =
             query.sha256.len() == 64 && query.sha256.bytes().all(|byte| byte.is_ascii_hexdigit());
         if !is_digest {
-            let message = "parameter `sha256` is not the SHA-256 of a file";
-            return Err(refused(Code::BadRequest, message).hint("64 hexadecimal digits"));
+            let message = "parameter `sha256` is not a valid SHA-256 digest";
+            return Err(refused(Code::BadRequest, message).hint("expected 64 hexadecimal digits"));
         }
         let confirm = query.confirm.unwrap_or(CONFIRM);
         if !(10..=3600).contains(&confirm) {
             let message = format!("parameter `confirm` cannot be `{confirm}`");
-            return Err(refused(Code::BadRequest, message).hint("10 to 3600 seconds"));
+            return Err(refused(Code::BadRequest, message).hint("expected 10 to 3600 seconds"));
         }
         let Ok(_taking) = self.taking.try_lock() else {
-            return Err(refused(Code::Conflict, "the node is being given a program just now"));
+            return Err(refused(Code::Conflict, "the node is already receiving a new binary"));
         };
         let running = self.info(node).await?;
         if let Some(why) = running.refused {
             return Err(refused(Code::Conflict, why)
-                .hint("install the new version on that machine as the old one was installed"));
+                .hint("install the new version on that machine the same way as the current one"));
         }
         if running.former.is_some() || self.is_replaced() {
-            let message = "the node was given a program that is still on trial";
+            let message = "the node's previous upgrade is not confirmed yet";
             return Err(refused(Code::Conflict, message)
-                .hint("it is confirmed by who gave it, or the node goes back by itself"));
+                .hint("wait until the client that started it confirms it, or the node rolls back automatically"));
         }
         let new = place::beside(&self.place, ".new");
         let taken = self.take(&new, query, body).await;
@@ -181,7 +180,7 @@ impl Program {
             let _ = std::fs::remove_file(&new);
         }
         let version = exchanged?;
-        tracing::info!(%version, program = %self.place.display(), "another program, on trial");
+        tracing::info!(%version, program = %self.place.display(), "installed a new binary, pending confirmation");
         self.restart.send_replace(true);
         let former = Some(program_version().to_owned());
         let sha256 = query.sha256.to_ascii_lowercase();
@@ -195,7 +194,7 @@ impl Program {
         query: &ProgramQuery,
         mut body: BoxStream<'static, Result<Bytes, ApiError>>,
     ) -> Result<String, ApiError> {
-        let failed = |error| internal("the program cannot be written", error);
+        let failed = |error| internal("cannot write the binary", error);
         let _ = std::fs::remove_file(new);
         let mut file = tokio::fs::File::create(new).await.map_err(failed)?;
         let (mut digest, mut length) = (Digest::new(&SHA256), 0_u64);
@@ -203,7 +202,7 @@ impl Program {
             let piece = piece?;
             length += piece.len() as u64;
             if length > MOST_BYTES {
-                let message = format!("a program has at most {} MiB", MOST_BYTES >> 20);
+                let message = format!("the binary exceeds the limit of {} MiB", MOST_BYTES >> 20);
                 return Err(refused(Code::TooLarge, message));
             }
             digest.update(&piece);
@@ -214,7 +213,7 @@ impl Program {
         // Close the file: it cannot be executed while open for writing.
         drop(file.into_std().await);
         if !place::hex(digest.finish().as_ref()).eq_ignore_ascii_case(&query.sha256) {
-            let message = format!("what arrived, {length} bytes, has another SHA-256");
+            let message = format!("SHA-256 mismatch in the uploaded file ({length} bytes)");
             return Err(refused(Code::BadRequest, message).hint("send the file again"));
         }
         let mut head = [0; 20];
@@ -222,8 +221,8 @@ impl Program {
         let is_long = file.read_exact(&mut head).await.is_ok();
         drop(file);
         let not_ours = |why: String| {
-            refused(Code::Invalid, format!("the file is not a program for this node: {why}"))
-                .hint("download the file for this kind of machine again")
+            refused(Code::Invalid, format!("the file is not a valid binary for this node: {why}"))
+                .hint("download the binary for this machine's architecture again")
         };
         if !is_long {
             return Err(not_ours("it is too short".to_owned()));
@@ -241,7 +240,7 @@ impl Program {
         version: String,
         confirm: u64,
     ) -> Result<String, ApiError> {
-        let failed = |error: std::io::Error| internal("the program cannot be exchanged", error);
+        let failed = |error: std::io::Error| internal("cannot replace the binary", error);
         let former = place::beside(&self.place, ".before");
         let mark = Mark {
             program: self.place.clone(),
@@ -253,7 +252,7 @@ impl Program {
             undone: None,
         };
         mark.save(&self.data)
-            .map_err(|error| internal("the trial cannot be noted", format!("{error:#}")))?;
+            .map_err(|error| internal("cannot record the pending upgrade", format!("{error:#}")))?;
         place::exchange(new, &self.place, &former).map_err(|error| {
             let _ = Mark::remove(&self.data);
             failed(error)
@@ -264,15 +263,15 @@ impl Program {
     /// Ends the trial: confirms the new binary or rolls back to the previous one.
     pub async fn end(&self, node: &str, end: TrialEnd) -> Result<ProgramInfo, ApiError> {
         let Some(trial) = Trial::current().filter(|trial| trial.is_running()) else {
-            let message = "no program is on trial on this node";
+            let message = "no upgrade is awaiting confirmation on this node";
             return Err(refused(Code::Conflict, message)
-                .hint("it was confirmed, or the node has gone back already"));
+                .hint("it was already confirmed or rolled back"));
         };
         match end {
             TrialEnd::Confirm => trial.confirm(),
-            TrialEnd::Undo => trial.undo("who gave it took it back".to_owned()),
+            TrialEnd::Undo => trial.undo("the client requested a rollback".to_owned()),
         }
-        .map_err(|error| internal("the trial cannot be ended", format!("{error:#}")))?;
+        .map_err(|error| internal("cannot confirm or roll back the upgrade", format!("{error:#}")))?;
         let mut info = self.info(node).await?;
         if end == TrialEnd::Undo {
             info.former = Some(trial.former().to_owned());

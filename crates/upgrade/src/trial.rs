@@ -80,7 +80,7 @@ impl Mark {
 
     fn undo(&self, path: &Path, why: String) -> anyhow::Result<PathBuf> {
         place::take_back(&self.program, &self.former).with_context(|| {
-            format!("cannot put `{}` back as `{}`", self.former.display(), self.program.display())
+            format!("cannot restore `{}` as `{}`", self.former.display(), self.program.display())
         })?;
         let undone = Some(format!("v{}: {why}", self.to));
         Self { undone, ..self.clone() }.write(path)?;
@@ -137,7 +137,7 @@ impl Trial {
         });
         let watch = std::thread::Builder::new().name("trial".to_owned());
         if let Err(error) = watch.spawn(move || trial.watch(limit)) {
-            tracing::error!(%error, "nobody watches over the trial of this program");
+            tracing::error!(%error, "cannot start the rollback timer for this upgrade");
         }
         Some(trial)
     }
@@ -153,13 +153,13 @@ impl Trial {
         if was_told || !self.is_running() {
             return;
         }
-        let why = "it ended with an error; the node's log says more".to_owned();
+        let why = "the new binary exited with an error; see the node's log for details".to_owned();
         if let Err(error) = self.undo(why) {
-            tracing::error!(error = format!("{error:#}"), "the former program stays away");
+            tracing::error!(error = format!("{error:#}"), "failed to restore the previous binary");
             return;
         }
         let error = run_instead(&self.mark.program, None);
-        tracing::error!(%error, "cannot run the former program");
+        tracing::error!(%error, "cannot run the previous binary");
     }
 
     /// Returns the previous version.
@@ -179,7 +179,7 @@ impl Trial {
     /// Confirms the new binary.
     pub(crate) fn confirm(&self) -> anyhow::Result<()> {
         let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
-        anyhow::ensure!(*state == State::Running, "the node is going back already");
+        anyhow::ensure!(*state == State::Running, "the node is already rolling back");
         remove(&self.path)?;
         *state = State::Confirmed;
         self.changed.notify_all();
@@ -189,7 +189,7 @@ impl Trial {
     /// Restores the previous binary, which runs from the next restart on.
     pub(crate) fn undo(&self, why: String) -> anyhow::Result<()> {
         let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
-        anyhow::ensure!(*state == State::Running, "the trial is over");
+        anyhow::ensure!(*state == State::Running, "the upgrade was already confirmed or rolled back");
         self.mark.undo(&self.path, why)?;
         *state = State::Undone;
         self.changed.notify_all();
@@ -207,10 +207,10 @@ impl Trial {
             return;
         }
         if state == State::Running {
-            let why = format!("nobody confirmed it within {} s", limit.as_secs());
-            tracing::error!(why, "going back to the former program");
+            let why = format!("the upgrade was not confirmed within {} s", limit.as_secs());
+            tracing::error!(why, "rolling back to the previous binary");
             if let Err(error) = self.undo(why) {
-                tracing::error!(error = format!("{error:#}"), "the former program stays away");
+                tracing::error!(error = format!("{error:#}"), "failed to restore the previous binary");
                 return;
             }
         }
@@ -221,7 +221,7 @@ impl Trial {
             tracing::error!("the node did not stop in time");
         }
         let error = run_instead(&self.mark.program, None);
-        tracing::error!(%error, "cannot run the former program");
+        tracing::error!(%error, "cannot run the previous binary");
     }
 }
 
