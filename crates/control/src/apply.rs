@@ -123,13 +123,13 @@ impl Control {
         // leak its values.
         let kind = value.get("kind").and_then(Value::as_str);
         if kind.and_then(|kind| kind.parse().ok()) != Some(key.kind) {
-            let hint = "leave `kind` out of the patch";
+            let hint = "omit `kind` from the patch";
             return Err(Error::invalid(key, "kind", "a patch cannot change the kind", hint));
         }
         let Documents { mut definitions, warnings } = Documents::from_value(&value, "patch")?;
         let definition = definitions.remove(0);
         if definition.key() != *key {
-            let message = format!("a patch cannot make it `{}`", definition.key());
+            let message = format!("a patch cannot rename the object to `{}`", definition.key());
             let hint = "apply the new object and remove the old one";
             return Err(Error::invalid(key, "meta", message, hint));
         }

@@ -118,7 +118,7 @@ impl Control {
                 return self.info(&next, now);
             }
         }
-        Err(Error::Contended { key: "the authorities".to_owned() })
+        Err(Error::Contended { key: "cluster CA".to_owned() })
     }
 
     pub(crate) fn authority_set(&self) -> Result<(AuthoritySet, Revision), Error> {

@@ -185,7 +185,7 @@ impl Control {
                 return Ok(credentials);
             }
         }
-        Err(Error::Contended { key: "the authorities".to_owned() })
+        Err(Error::Contended { key: "cluster CA".to_owned() })
     }
 
     /// Like [`Control::issue_user`], with the control API's request and response types. `lifetime`
@@ -263,7 +263,7 @@ impl Control {
             }
             let actor = Actor { name: caller.name.clone(), role: caller.role };
             let event =
-                self.cluster_event("certificate_issued", "node", &member.name, "asked for", &actor);
+                self.cluster_event("certificate_issued", "node", &member.name, "requested", &actor);
             if self.change(txn, event).await?.is_some() {
                 let authorities = set.trust().to_pem();
                 return Ok(CertificateAnswer { certificate: issued.pem, authorities });
@@ -383,7 +383,7 @@ impl Control {
                 return Ok(RevokeResponse { revoked });
             }
         }
-        Err(Error::Contended { key: "the list of certificates".to_owned() })
+        Err(Error::Contended { key: "certificate list".to_owned() })
     }
 
     /// Returns the revoked serial numbers from the local copy, for TLS verification. Call again

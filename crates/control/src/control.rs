@@ -148,7 +148,7 @@ impl Control {
                     tracing::error!(
                         object.key = %kv.key,
                         error = &error as &dyn std::error::Error,
-                        "object cannot be read and is left alone"
+                        "failed to read object, skipping it"
                     );
                     loaded.unreadable.extend(keyspace::parse_object(&kv.key));
                 }

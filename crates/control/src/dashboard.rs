@@ -84,7 +84,7 @@ impl Control {
             &actor,
         );
         if self.change(txn, event).await?.is_none() {
-            return Err(Error::Contended { key: "a link to the dashboard".to_owned() });
+            return Err(Error::Contended { key: "dashboard link".to_owned() });
         }
         let LinkRecord { pass, expires, .. } = record;
         let role = pass.role.to_string();
@@ -126,7 +126,7 @@ impl Control {
                 return Ok(used.pass);
             }
         }
-        Err(Error::Contended { key: "a link to the dashboard".to_owned() })
+        Err(Error::Contended { key: "dashboard link".to_owned() })
     }
 
     /// Returns the key for dashboard passes and the revision at which it last changed.
@@ -222,7 +222,7 @@ fn place(at: &str, nodes: &[Served], own: &str) -> Result<String, Error> {
             })
         }
         None => {
-            let allowed = "a node, or where a browser reaches it: `HOST:PORT`".to_owned();
+            let allowed = "a node name, or the `HOST:PORT` at which a browser can reach the node".to_owned();
             Err(Error::Parameter { name: "at", value: at.to_owned(), allowed })
         }
     }

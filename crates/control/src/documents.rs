@@ -104,7 +104,7 @@ impl Documents {
                 }
             }
             if !seen.insert(key.clone()) {
-                let message = format!("`{key}` is in the request twice");
+                let message = format!("`{key}` appears twice in the request");
                 mistakes.push(ErrorDetail {
                     document: number(index + 1),
                     message,
@@ -127,8 +127,8 @@ fn check_decrypted(body: &str, source: &str) -> Result<(), Error> {
     let Some((index, _)) = body.lines().enumerate().find(|(_, line)| is_left(line)) else {
         return Ok(());
     };
-    let hint = "decrypt it with `sops decrypt` before it is applied, or have it read from a repository by a `gitops` \
-                object with `ageKeyRef`";
+    let hint = "decrypt it with `sops decrypt` before applying it, or sync it from a repository using a `gitops` \
+        object with `ageKeyRef`";
     let detail = ErrorDetail {
         file: source.to_owned(),
         document: 1,
@@ -149,7 +149,7 @@ fn shortened(mut details: Vec<ErrorDetail>) -> Vec<ErrorDetail> {
     if details.len() > MISTAKES {
         let more = details.len() - MISTAKES;
         details.truncate(MISTAKES);
-        let message = format!("{more} more mistakes are not listed; correct these first");
+        let message = format!("{more} more errors are not shown; fix these first");
         details.push(ErrorDetail { message, ..ErrorDetail::default() });
     }
     details

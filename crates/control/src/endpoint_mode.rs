@@ -130,16 +130,16 @@ impl Control {
         }
         let message = match self.older_node(SERVICE_ADDRESSES)? {
             Some(node) if is_written => format!(
-                "`{key}` gets its virtual address once node `{node}` has a newer version; until then its name leads \
-                 to the addresses of its replicas"
+                "`{key}` gets its virtual IP once node `{node}` is upgraded; until then its name resolves to the \
+                 addresses of its replicas"
             ),
             Some(node) if action == ApplyAction::Created => format!(
-                "`{key}` gets no virtual address while node `{node}` has an older version; with `deploy.endpoint_mode: vip` \
-                 it gets one after the upgrade"
+                "`{key}` gets no virtual IP because node `{node}` runs an older version; set `deploy.endpoint_mode: \
+                 vip` to get one after the upgrade"
             ),
             None if is_default && action == ApplyAction::Updated => format!(
-                "the address of `{key}` changes with its containers; `deploy.endpoint_mode: vip` gives it one that stays, \
-                 and `dnsrr` keeps it as it is"
+                "the address of `{key}` changes when its containers are recreated; set `deploy.endpoint_mode: vip` \
+                 for a stable virtual IP, or `dnsrr` to keep the current behavior"
             ),
             _ => return Ok(None),
         };

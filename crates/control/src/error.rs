@@ -19,7 +19,7 @@ pub enum Error {
         details: Vec<ErrorDetail>,
     },
     /// A body without a document.
-    #[error("the request holds no document")]
+    #[error("the request contains no documents")]
     NoDocuments,
     /// An invalid query parameter.
     #[error("parameter `{name}` cannot be `{value}`")]
@@ -67,7 +67,7 @@ pub enum Error {
         other: Box<ObjectKey>,
     },
     /// A member runs an older version that would ignore some fields.
-    #[error("`{key}` has {}, which node `{node}` does not know yet", fields.iter().map(|field| format!("`{field}`")).collect::<Vec<_>>().join(", "))]
+    #[error("`{key}` uses {}, which node `{node}` does not support yet", fields.iter().map(|field| format!("`{field}`")).collect::<Vec<_>>().join(", "))]
     OlderNode {
         /// The object.
         key: Box<ObjectKey>,
@@ -85,7 +85,7 @@ pub enum Error {
         node: String,
     },
     /// A `gitops` object cannot be released while an older node may lead, which would remove the application.
-    #[error("the application of `{key}` cannot be kept while `{node}` runs an older version")]
+    #[error("cannot keep the application of `{key}` while `{node}` runs an older version")]
     OlderLeader {
         /// The object.
         key: Box<ObjectKey>,
@@ -99,13 +99,13 @@ pub enum Error {
         used: Vec<(ObjectKey, Vec<ObjectKey>)>,
     },
     /// Every attempt conflicted with a concurrent change.
-    #[error("`{key}` is being changed by somebody else")]
+    #[error("`{key}` is being modified by another client")]
     Contended {
         /// The object.
         key: String,
     },
     /// The request exceeds the store's size limit.
-    #[error("`{key}` is too large: {bytes} bytes, at most {limit} fit")]
+    #[error("`{key}` is too large: {bytes} bytes, the limit is {limit}")]
     TooLarge {
         /// The object.
         key: String,
@@ -115,7 +115,7 @@ pub enum Error {
         limit: usize,
     },
     /// The revision has been compacted.
-    #[error("revision `{requested}` is not kept any more, the oldest kept is `{oldest}`")]
+    #[error("revision `{requested}` has been compacted; the oldest available is `{oldest}`")]
     Compacted {
         /// The requested revision.
         requested: u64,
@@ -123,7 +123,7 @@ pub enum Error {
         oldest: u64,
     },
     /// A stored record cannot be parsed.
-    #[error("stored record `{key}` cannot be read")]
+    #[error("stored record `{key}` is corrupt")]
     Damaged {
         /// Key in the keyspace.
         key: String,
@@ -131,7 +131,7 @@ pub enum Error {
         source: serde_json::Error,
     },
     /// A stored record cannot be decrypted with this node's data key.
-    #[error("stored record `{key}` cannot be opened")]
+    #[error("stored record `{key}` cannot be decrypted")]
     Sealed {
         /// Key in the keyspace.
         key: String,
@@ -139,31 +139,31 @@ pub enum Error {
         source: SealError,
     },
     /// The store is temporarily not accepting writes.
-    #[error("the store of this node cannot do it now")]
+    #[error("this node's store is temporarily unavailable")]
     Unavailable {
         /// The underlying error.
         source: smr_store::Error,
     },
     /// There is no quorum for a linearizable read.
-    #[error("a fresh read is not possible: too few nodes of the cluster answer")]
+    #[error("cannot serve an up-to-date read: the cluster has no quorum")]
     NoFreshRead {
         /// The underlying error.
         source: smr_store::Error,
     },
     /// There is no quorum for a write. Nothing was changed.
-    #[error("the change was not made: too few nodes of the cluster answer")]
+    #[error("the change was not applied: the cluster has no quorum")]
     NoQuorum {
         /// The underlying error.
         source: smr_store::Error,
     },
     /// There is no leader. Nothing was changed.
-    #[error("the change was not made: no node leads the cluster just now")]
+    #[error("the change was not applied: the cluster has no leader")]
     NoLeader {
         /// The underlying error.
         source: smr_store::Error,
     },
     /// The write timed out and may or may not have been committed.
-    #[error("it is not known whether the change was made: no answer came in time")]
+    #[error("the request timed out: the change may or may not have been applied")]
     OutcomeUnknown {
         /// The underlying error.
         source: smr_store::Error,
@@ -195,7 +195,7 @@ pub enum Error {
         kept: Vec<u64>,
     },
     /// The object already has the requested definition.
-    #[error("`{key}` is as it was at generation `{generation}`, nothing was changed")]
+    #[error("`{key}` already matches generation `{generation}`; nothing was changed")]
     SameDefinition {
         /// The object.
         key: ObjectKey,
@@ -206,7 +206,7 @@ pub enum Error {
     #[error(transparent)]
     Cluster(ClusterError),
     /// The store failed unexpectedly.
-    #[error("the store of this node failed")]
+    #[error("this node's store failed")]
     Store {
         /// The underlying error.
         source: smr_store::Error,
@@ -297,92 +297,92 @@ impl Error {
             }
             Self::Parameter { allowed, .. } => Some(format!("use {allowed}")),
             Self::NoObject { key } => {
-                Some(format!("`smrctl list {}` shows what there is", key.kind))
+                Some(format!("`smrctl list {}` lists the existing objects", key.kind))
             }
             Self::NoReplica { known, .. } if known.is_empty() => {
-                Some("`smrctl ps` shows the replicas there are".into())
+                Some("`smrctl ps` lists the replicas".into())
             }
             Self::NoReplica { group, known, .. } => {
                 Some(format!("group `{group}` has {}", known.join(", ")))
             }
             Self::Owned { owner, .. } => Some(format!(
-                "take it out of the repository of one of the two; {} had it first",
+                "remove it from one of the two repositories; {} claimed it first",
                 owner_text(owner)
             )),
             Self::NameTaken { key, .. } if key.kind == Kind::Network => {
-                Some("choose another name; `networks` may name one of another group".into())
+                Some("choose another name; `networks` can refer to a network in another group".into())
             }
             Self::NameTaken { .. } => Some("choose another group or name".into()),
             Self::OlderNode { .. } => Some(
-                "it runs an older version, and would start containers without them: upgrade all nodes \
-                 first (`smrctl upgrade`)"
+                "the node runs an older version and would ignore these fields when starting containers: upgrade all \
+                 nodes first (`smrctl upgrade`)"
                     .into(),
             ),
             Self::OlderNodeCannotStop { .. } => {
                 Some("upgrade all nodes first (`smrctl upgrade`), or scale it to 0".into())
             }
             Self::OlderLeader { .. } => Some(
-                "it could remove the application; upgrade all nodes first (`smrctl upgrade`); nothing was changed"
+                "that node could remove the application; upgrade all nodes first (`smrctl upgrade`); nothing was \
+                 changed"
                     .into(),
             ),
             Self::InUse { .. } => Some(
-                "remove those that use it in the same request, or before it; or take it out of \
-                 their definitions"
+                "remove the objects that use it first or in the same request, or remove it from their definitions"
                     .into(),
             ),
-            Self::Contended { .. } => Some("look at it again and repeat the request".into()),
+            Self::Contended { .. } => Some("check its current state and retry".into()),
             Self::TooLarge { .. } => Some("put large files into an image or a volume".into()),
-            Self::Compacted { .. } => Some("start again without `from`".into()),
+            Self::Compacted { .. } => Some("retry without `from`".into()),
             Self::Damaged { .. } => Some("restore a backup, or apply the object again".into()),
             Self::Sealed { .. } => {
                 Some("restore the data key of this node together with its data".into())
             }
             Self::Unavailable { source } => Some(match source {
-                smr_store::Error::DiskFull { .. } => "free space on the node's disk".into(),
+                smr_store::Error::DiskFull { .. } => "free up space on the node's disk".into(),
                 smr_store::Error::DiskStalled { after, .. } => format!(
-                    "the node's disk has not answered for {} s, the kernel's log may say why; use \
-                     another node, if there is one",
+                    "the node's disk has not responded for {} s; check the kernel log, and use another node if \
+                     possible",
                     after.as_secs()
                 ),
-                _ => "try again; `smr status` on the node says what it waits for".into(),
+                _ => "try again; `smr status` on the node shows what it is waiting for".into(),
             }),
             Self::NoFreshRead { .. } => Some(
-                "`?stale=true` (`smrctl --stale`) reads this node's copy, which may be behind; \
-                 `smrctl cluster status --stale` shows which nodes answer"
+                "`?stale=true` (`smrctl --stale`) reads this node's local copy, which may be out of date; `smrctl \
+                 cluster status --stale` shows which nodes are reachable"
                     .into(),
             ),
             Self::NoQuorum { .. } => Some(
-                "more than half of the voters must answer: `smrctl cluster status --stale` shows \
-                 which do; containers run on meanwhile"
+                "a majority of the voters must be reachable: `smrctl cluster status --stale` shows which are; \
+                 containers keep running in the meantime"
                     .into(),
             ),
             Self::NoLeader { source: smr_store::Error::NoLeader { voters, .. } } => Some(format!(
-                "more than half of the voters ({}) must run and reach each other; containers run on \
-                 meanwhile",
+                "a majority of the voters ({}) must be running and able to reach each other; containers keep running \
+                 in the meantime",
                 numbers(voters)
             )),
             Self::NoLeader { .. } => {
-                Some("try again in a few seconds; the voters elect a leader by themselves".into())
+                Some("try again in a few seconds; the voters elect a leader automatically".into())
             }
             Self::OutcomeUnknown { .. } => {
-                Some("look at what is stored before repeating the request".into())
+                Some("check the current state before retrying".into())
             }
-            Self::NoRollout { .. } => Some("apply a change of its definition first".into()),
+            Self::NoRollout { .. } => Some("apply a change to its definition first".into()),
             Self::RolloutState { state, .. } if state.is_over() => {
-                Some("nothing is under way; `undo` goes back to a former definition".into())
+                Some("no rollout is in progress; `undo` rolls back to a previous definition".into())
             }
             Self::RolloutState { key, .. } => {
-                Some(format!("`smrctl rollout status {key}` shows how far it is"))
+                Some(format!("`smrctl rollout status {key}` shows its progress"))
             }
             Self::NoGeneration { kept, .. } if kept.len() < 2 => {
-                Some("it was not changed since it was made, or nothing older is kept".into())
+                Some("it has not changed since it was created, or no older generation is retained".into())
             }
-            Self::NoGeneration { kept, .. } => Some(format!("kept are {}", numbers(kept))),
+            Self::NoGeneration { kept, .. } => Some(format!("available generations: {}", numbers(kept))),
             Self::SameDefinition { key, .. } => {
-                Some(format!("`smrctl rollout history {key}` shows what changed when"))
+                Some(format!("`smrctl rollout history {key}` lists its changes"))
             }
             Self::Cluster(error) => error.hint(),
-            Self::Store { .. } => Some("the node's log says more".into()),
+            Self::Store { .. } => Some("see the node's log for details".into()),
         }
     }
 }
@@ -460,7 +460,7 @@ fn invalid_message(details: &[ErrorDetail]) -> String {
     match mistakes.as_slice() {
         [] => "the request is invalid".to_owned(),
         [only] => one_line(only),
-        [first, ..] => format!("{} mistakes, the first: {}", mistakes.len(), one_line(first)),
+        [first, ..] => format!("{} errors; the first is: {}", mistakes.len(), one_line(first)),
     }
 }
 
@@ -483,9 +483,9 @@ fn one_line(detail: &ErrorDetail) -> String {
 fn taken_text(key: &ObjectKey, other: &ObjectKey) -> String {
     match key.kind {
         Kind::Network | Kind::Volume => {
-            format!("`{key}` would be the same {} of the engine as `{other}`", key.kind)
+            format!("`{key}` would map to the same Docker {} as `{other}`", key.kind)
         }
-        _ => format!("containers of `{key}` would have the names of the containers of `{other}`"),
+        _ => format!("the container names of `{key}` would conflict with those of `{other}`"),
     }
 }
 
@@ -499,8 +499,8 @@ fn in_use_text(used: &[(ObjectKey, Vec<ObjectKey>)]) -> String {
 
 fn not_kept(key: &ObjectKey, generation: u64) -> String {
     match generation {
-        0 => format!("`{key}` has no generation before the present one"),
-        generation => format!("generation `{generation}` of `{key}` is not kept"),
+        0 => format!("`{key}` has no previous generation"),
+        generation => format!("generation `{generation}` of `{key}` is not in the history"),
     }
 }
 

@@ -55,7 +55,7 @@ impl Control {
                 return Ok(member);
             }
         }
-        Err(Error::Contended { key: "the list of members".to_owned() })
+        Err(Error::Contended { key: "member list".to_owned() })
     }
 }
 

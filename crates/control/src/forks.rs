@@ -42,7 +42,7 @@ impl Control {
         let mut event =
             self.cluster_event("node_cleaned", "node", self.node_name(), "cleaned", &actor);
         event.message = format!(
-            "removed what this machine had from when it was node {former}; volumes stay: {names}"
+            "removed leftovers from when this machine was node {former}, except volumes: {names}"
         );
         self.change(Txn::new(), event).await.map(drop)
     }
@@ -53,8 +53,8 @@ impl Control {
         let actor = Actor::node(self.node_name());
         let mut event = self.cluster_event("node_forked", "node", &name, "noticed", &actor);
         event.message = format!(
-            "it went on as a cluster of its own, with a backup or as a survivor: stop it, `smrctl node rm \
-             {name}`, empty its data directory and join it again"
+            "the node now runs as a separate cluster after a backup restore or quorum recovery: stop it, run `smrctl \
+             node rm {name}`, empty its data directory and join it again"
         );
         let key = keyspace::forked(id);
         let txn = Txn::new()

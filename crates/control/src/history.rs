@@ -135,7 +135,7 @@ fn summary(before: &OpenObject, after: &OpenObject) -> String {
     }
     if after.mark.pins != before.mark.pins {
         let pins = objects(&after.mark.pins);
-        fields.extend(pins.iter().map(|key| format!("{key} as it was")));
+        fields.extend(pins.iter().map(|key| format!("previous version of {key}")));
     }
     fields.extend(
         images::changes(&before.mark.images, &after.mark.images).into_iter().map(|it| it.path),

@@ -141,7 +141,7 @@ impl Control {
                 None => self.registry_auth(&image).await,
             };
             let answer = tokio::time::timeout(PATIENCE, registries.digest(image.clone(), auth));
-            let silent = || Err(format!("no answer within {} s", PATIENCE.as_secs()));
+            let silent = || Err(format!("timed out after {} s", PATIENCE.as_secs()));
             (key, image, answer.await.unwrap_or_else(|_| silent()))
         };
         let mut warnings = Vec::new();
@@ -150,8 +150,7 @@ impl Control {
                 Ok(digest) => drop(found.entry(key).or_default().insert(image, digest)),
                 Err(why) => {
                     let message = format!(
-                        "{key}: nobody could tell what `{image}` is at its registry, so no newer \
-                         one is rolled out: {why}"
+                        "{key}: failed to resolve `{image}` in its registry, so no newer image is rolled out: {why}"
                     );
                     warnings.push(Warning { message });
                 }

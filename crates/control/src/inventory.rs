@@ -43,15 +43,15 @@ pub(crate) fn kept(results: &[ApplyResult]) -> Vec<Warning> {
         let key = &result.key;
         let why = match key.kind {
             Kind::Volume => {
-                "engines keep a volume as it was made, with its data: remove the object and apply it again, which \
-                 deletes the data, or give it another name"
+                "Docker cannot modify an existing volume: remove the object and apply it again, which deletes the \
+                 data, or use another name"
             }
             Kind::Network => {
-                "each node makes the network anew as soon as no container is on it; until then it stays as it was"
+                "each node recreates the network once no container is attached to it; until then it is unchanged"
             }
             _ => return None,
         };
-        let message = format!("`{key}`: {why} (`smrctl ps {}` shows it)", key.kind);
+        let message = format!("`{key}`: {why} (see `smrctl ps {}`)", key.kind);
         Some(Warning { message })
     };
     changed.filter_map(warning).collect()

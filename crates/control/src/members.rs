@@ -91,8 +91,8 @@ pub enum RegistrationRefused {
     },
     /// The data directory is a copy: the cluster has already seen this epoch or a later one.
     #[error(
-        "the data directory of node `{id}` is a copy: it was opened `{mine}` times, the cluster \
-         has seen `{seen}`; run the original, or empty this directory and join as a new node"
+        "the data directory of node `{id}` is a copy: it was opened `{mine}` times, but the cluster has recorded \
+         `{seen}`; run the original, or empty this directory and join as a new node"
     )]
     Copy {
         /// Its id.
@@ -104,8 +104,8 @@ pub enum RegistrationRefused {
     },
     /// The member record has a different key.
     #[error(
-        "node `{id}` (`{name}`) of the cluster is another machine: its key is not this one's; \
-         empty the data directory and join as a new node"
+        "node `{id}` (`{name}`) is registered to another machine with a different key; empty the data directory and \
+         join as a new node"
     )]
     OtherKey {
         /// Its id.
@@ -348,7 +348,7 @@ impl Control {
                 members: self.members()?,
             });
         }
-        Err(Error::Contended { key: "the list of members".to_owned() })
+        Err(Error::Contended { key: "member list".to_owned() })
     }
 
     /// Returns the caller's join token, if it authenticated with one.
@@ -453,11 +453,11 @@ fn check_request(request: &JoinRequest) -> Result<(), Error> {
         return refused(
             "name",
             &shortened(name),
-            "1 to 63 lower-case letters, digits and `-`, not only digits: that is an id",
+            "1 to 63 lower-case letters, digits and `-`; all-digit names are reserved for node IDs",
         );
     }
     if !is_address(&request.peer) {
-        let allowed = "`host:port`, where other nodes reach this one";
+        let allowed = "the `host:port` at which other nodes can reach this node";
         return refused("peer", &shortened(&request.peer), allowed);
     }
     if !request.api.is_empty() && !is_api(&request.api) {
@@ -509,8 +509,8 @@ fn check_reachable(peer: &str, members: &[Member]) -> Result<(), Error> {
             name: "peer",
             value: peer.to_owned(),
             allowed: format!(
-                "an address that other machines reach (`cluster.address` of the new node), as \
-                 `{}` has one",
+                "an address that other machines can reach (`cluster.address` of the new node), because `{}` has such \
+                 an address",
                 other.name
             ),
         }),

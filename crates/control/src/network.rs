@@ -53,10 +53,10 @@ pub enum LeaseError {
     #[error(transparent)]
     NoSubnet(#[from] NoSubnet),
     /// The node must lease a subnet of the cluster network first.
-    #[error("this node has no subnet of the overlay yet")]
+    #[error("this node has no overlay subnet yet")]
     NoPlace,
     /// The network is gone.
-    #[error("there is no network `{name}` with driver `overlay` any more")]
+    #[error("network `{name}` with driver `overlay` no longer exists")]
     NoNetwork {
         /// Its name.
         name: String,
@@ -65,7 +65,7 @@ pub enum LeaseError {
     #[error(transparent)]
     Control(#[from] Error),
     /// Every attempt conflicted with another node's lease.
-    #[error("other nodes took every subnet that was free a moment before; it is tried again")]
+    #[error("other nodes leased the free subnets first; retrying")]
     Contended,
 }
 

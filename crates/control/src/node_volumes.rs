@@ -95,8 +95,8 @@ impl Control {
                 if let (Some(_), Some(node)) = (listed, names.get(node)) {
                     let source = &volume.source;
                     let message = format!(
-                        "{node} has a volume `{source}` too; if the data are there, `smrctl volume place {source} {node}` \
-                         gives them back"
+                        "{node} also has a volume `{source}`; if it holds the data, run `smrctl volume place {source} \
+                         {node}` to use it"
                     );
                     warnings.push(Warning { message });
                 }

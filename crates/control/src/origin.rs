@@ -86,11 +86,11 @@ impl Origin {
             return Ok(());
         };
         let message = format!(
-            "`{path}` is a directory of this machine, and the object runs on {}",
+            "`{path}` is a directory on this machine, but the object runs on {}",
             name(nodes, node)
         );
-        let hint = "apply the project on that machine; `--here` moves the object to this one, without what is in \
-                    the directories there";
+        let hint = "apply the project on that machine, or use `--here` to move the object to this one without the \
+            contents of its directories";
         Err(Error::invalid(&definition.key(), format!("spec.volumes[{index}]"), message, hint))
     }
 }

@@ -24,7 +24,8 @@ pub(crate) fn check_owner(
 pub(crate) fn made_again(key: &ObjectKey, owner: &Owner) -> Warning {
     let owner = format!("{}/{}/{}", owner.kind, owner.group, owner.name);
     let message = format!(
-        "`{key}` belongs to `{owner}`, whose next sync makes it again; remove its definition from the repository"
+        "`{key}` is managed by `{owner}` and will be recreated by the next sync; remove its definition from the \
+         repository"
     );
     Warning { message }
 }
@@ -33,7 +34,7 @@ pub(crate) fn made_again(key: &ObjectKey, owner: &Owner) -> Warning {
 pub(crate) fn belongs(key: &ObjectKey, owner: &Owner) -> Warning {
     let owner = format!("{}/{}/{}", owner.kind, owner.group, owner.name);
     let message = format!(
-        "`{key}` belongs to `{owner}`, whose next sync undoes this; change it in the repository, for \
+        "`{key}` is managed by `{owner}`, so the next sync will revert this change; change it in the repository, for \
          example with `smrctl gitops commit {owner} {key} PATCH`"
     );
     Warning { message }

@@ -333,8 +333,8 @@ impl Control {
             let mut value = to_value(&wanted);
             let old = stored.as_ref().map(|stored| to_value(&stored.definition));
             if let Some(path) = unmask(&mut value, old.as_ref(), key.kind) {
-                let hint = "give the value itself; there is no stored one it could stand for";
-                return Err(Error::invalid(&key, path, "`******` is the mask, not a value", hint));
+                let hint = "provide the actual value; there is no stored value to keep";
+                return Err(Error::invalid(&key, path, "`******` is a placeholder for a masked value", hint));
             }
             wanted = serde_json::from_value(value)
                 .map_err(|source| Error::Damaged { key: path.clone(), source })?;

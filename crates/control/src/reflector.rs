@@ -92,7 +92,7 @@ impl Reflector {
             match news {
                 Some(Ok(batch)) => return Change::One(batch),
                 Some(Err(error)) => {
-                    tracing::warn!(%error, "a watch broke off, reading anew");
+                    tracing::warn!(%error, "watch interrupted, reloading");
                     self.watches.clear();
                 }
                 None => self.watches.clear(),
@@ -120,7 +120,7 @@ impl Reflector {
                 Change::One(batch) => cache.apply(batch.revision, &batch.events),
                 Change::Everything => {
                     if let Err(error) = read(&self.store, cache) {
-                        tracing::warn!(%error, "the keyspace cannot be read, trying again");
+                        tracing::warn!(%error, "failed to read the keyspace, retrying");
                         self.again();
                         change = self.next().await;
                         continue;
@@ -147,7 +147,7 @@ impl Reflector {
                 true
             }
             Err(error) => {
-                tracing::warn!(%error, "the keyspace cannot be followed, reading anew");
+                tracing::warn!(%error, "failed to watch the keyspace, reloading");
                 false
             }
         }

@@ -43,7 +43,7 @@ impl Control {
             Ok(OpenObject { generation, mark, ..stored.clone() })
         };
         let (revision, generation) =
-            self.next_generation(key, "restart", "restart asked for", actor, restart).await?;
+            self.next_generation(key, "restart", "restart requested", actor, restart).await?;
         let replicas = replicas.iter().map(ReplicaKey::generated_name).collect();
         let generation = Some(generation);
         Ok(RestartResponse { revision, replicas, generation, warnings: Vec::new() })

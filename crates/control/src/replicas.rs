@@ -114,7 +114,7 @@ impl Control {
             txn = txn.then(Op::put(keyspace::restart(&replica), token.clone()));
             let generated = replica.generated_name();
             let object = ObjectKey::new(Kind::Containers, group, &generated);
-            events.push(self.event("restart", object, "restart asked for", actor));
+            events.push(self.event("restart", object, "restart requested", actor));
             names.push(generated);
         }
         txn = txn.then(self.event_op(&events).await?);
@@ -311,7 +311,7 @@ impl Parts {
             status.state = ReplicaState::Stopped;
         } else if wanted.node.is_none() {
             status.state = ReplicaState::Pending;
-            status.reason.get_or_insert_with(|| Reason::new("NoNode", "no node is fit"));
+            status.reason.get_or_insert_with(|| Reason::new("NoNode", "no eligible node"));
         }
         view(nodes.correct(status, wanted.reason.as_ref()), false)
     }

@@ -43,7 +43,7 @@ impl Control {
                 return Ok(new);
             }
         }
-        Err(Error::Contended { key: "the settings of the cluster".to_owned() })
+        Err(Error::Contended { key: "cluster settings".to_owned() })
     }
 }
 
@@ -74,7 +74,7 @@ fn check(patch: &ClusterSettingsPatch) -> Result<(), Error> {
         ClusterSettingsPatch { down_after_millis: Some(n), .. }
             if *n != 0 && !(1000..=600_000).contains(n) =>
         {
-            let allowed = "1000 to 600000 (10 minutes), or 0 to take the override away";
+            let allowed = "1000 to 600000 (10 minutes), or 0 to remove the override";
             refused("downAfterMillis", n.to_string(), allowed)
         }
         _ => Ok(()),

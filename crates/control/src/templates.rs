@@ -18,11 +18,10 @@ pub(crate) struct Mistake {
 }
 
 /// Hint for files, which can be mounted unrendered.
-const RAW: &str = "text between `((` and `))` is a template; write `raw: true` where the file is \
-                   placed, unless it is meant to be one";
+const RAW: &str = "text between `((` and `))` is a template; if that is not intended, set `raw: true` where the file \
+    is mounted";
 /// Hint for all other fields.
-const LITERAL: &str = "text between `((` and `))` is a template; write `(( \"((\" ))` for `((`, unless \
-                       it is meant to be one";
+const LITERAL: &str = "text between `((` and `))` is a template; for a literal `((`, write `(( \"((\" ))`";
 
 /// Returns the templates in a definition that can never be rendered, and text that was probably not
 /// meant as a template.

@@ -170,8 +170,8 @@ impl Control {
         let others = self.members()?.into_iter().filter(|it| has(&it.id));
         let others: Vec<String> = others.map(|it| it.name).collect();
         let allowed = match others.as_slice() {
-            [] => format!("a node with a volume `{volume}`, and none has one"),
-            others => format!("a node with a volume `{volume}`: {}", others.join(", ")),
+            [] => format!("a node that has a volume `{volume}` (currently none)"),
+            others => format!("a node that has a volume `{volume}`: {}", others.join(", ")),
         };
         Err(Error::Parameter { name: "node", value: member.name.clone(), allowed })
     }
@@ -189,11 +189,11 @@ impl Control {
                 let replica = format!("containers/{}/{}", replica.group, replica.generated_name());
                 let node = names.get(&it.node).map_or("a removed node", String::as_str);
                 format!(
-                    "a volume that a replica waits for; {replica} has its data on {node}, and `smrctl volume forget \
-                     {replica}` lets it begin without them"
+                    "a volume that a replica is waiting for; {replica} has its data on {node}, and `smrctl volume \
+                     forget {replica}` lets it start without that data"
                 )
             }
-            None => "a volume that a replica waits for, by its name on the engine, as `smrctl ps` shows it".to_owned(),
+            None => "the Docker name of a volume that a replica is waiting for, as shown by `smrctl ps`".to_owned(),
         };
         Ok(Error::Parameter { name: "volume", value: volume.to_owned(), allowed })
     }

@@ -20,7 +20,7 @@ use crate::{
 #[derive(Debug, thiserror::Error)]
 pub enum ClaimError {
     /// Another node has data of the replica.
-    #[error("the data of `{}` are on {on}", volume.source)]
+    #[error("the data of `{}` is on {on}", volume.source)]
     Elsewhere {
         /// The volume on that node.
         volume: LocatedVolume,
@@ -75,7 +75,7 @@ impl Control {
                     let names = self.node_names()?;
                     let on = match names.get(&volume.node) {
                         Some(name) => format!("node `{name}`"),
-                        None => format!("node {}, which is not a member any more", volume.node),
+                        None => format!("node {}, which is no longer a member", volume.node),
                     };
                     return Err(ClaimError::Elsewhere { volume, on });
                 }
@@ -211,8 +211,8 @@ impl Control {
                 _ => ("replica", name),
             };
             let allowed = match known_names.as_slice() {
-                [] => format!("group `{group}` has no replica with data; see `smrctl volume ls`"),
-                known => format!("what `smrctl volume ls` shows, here of {}", known.join(", ")),
+                [] => format!("a replica that has data (group `{group}` has none); see `smrctl volume ls`"),
+                known => format!("a name shown by `smrctl volume ls`; replicas with data in this group: {}", known.join(", ")),
             };
             return Err(Error::Parameter { name, value: value.to_owned(), allowed });
         }
@@ -227,7 +227,7 @@ pub fn decode_location(kv: &KeyValue) -> Option<(ReplicaKey, ReplicaVolumes)> {
     let replica = keyspace::parse_location(&kv.key)?;
     let volumes = parse(kv).inspect_err(|error: &Error| {
         let error = error as &dyn std::error::Error;
-        tracing::error!(key = %kv.key, error, "where volumes are cannot be read");
+        tracing::error!(key = %kv.key, error, "failed to read volume locations");
     });
     Some((replica, volumes.ok()?))
 }

@@ -17,7 +17,7 @@ pub enum ClusterError {
         known: Vec<String>,
     },
     /// Another member has the name.
-    #[error("the name `{name}` belongs to node `{id}` of the cluster, reached at `{peer}`")]
+    #[error("the name `{name}` is already in use by node `{id}` at `{peer}`")]
     NodeNameTaken {
         /// The name.
         name: String,
@@ -27,7 +27,7 @@ pub enum ClusterError {
         peer: String,
     },
     /// The key belongs to a member that has already joined and started.
-    #[error("this machine's key is that of node `{id}` (`{name}`), which has joined and started")]
+    #[error("this machine's key belongs to node `{id}` (`{name}`), which has already joined and started")]
     AlreadyMember {
         /// Id of the member.
         id: u64,
@@ -35,7 +35,7 @@ pub enum ClusterError {
         name: String,
     },
     /// A member that other machines cannot reach.
-    #[error("node `{name}` is reached at `{peer}` only, which is no address for other machines")]
+    #[error("node `{name}` advertises only `{peer}`, which is unreachable from other machines")]
     NodeHidden {
         /// Its name.
         name: String,
@@ -43,7 +43,7 @@ pub enum ClusterError {
         peer: String,
     },
     /// The caller's role does not permit joining.
-    #[error("`{name}` has the role `{role}`, which cannot admit a node")]
+    #[error("`{name}` has the role `{role}`, which is not allowed to add nodes")]
     MayNotJoin {
         /// Name in the certificate.
         name: String,
@@ -65,13 +65,13 @@ pub enum ClusterError {
         id: String,
     },
     /// No member advertises a control API address.
-    #[error("no member says where other machines reach its control API")]
+    #[error("no member advertises a control API address that other machines can reach")]
     NoEndpoints,
     /// The token cannot be created with these parameters.
     #[error(transparent)]
     JoinToken(#[from] JoinTokenError),
     /// A certificate was requested by a non-member.
-    #[error("`{name}` is no member of the cluster, or its certificate is not good any more")]
+    #[error("`{name}` is not a member of the cluster, or its certificate is no longer valid")]
     NotAMember {
         /// Name in the certificate.
         name: String,
@@ -86,7 +86,7 @@ pub enum ClusterError {
     #[error("the cluster has no certificate authority yet")]
     NoAuthorities,
     /// The stored CAs cannot be loaded.
-    #[error("the cluster's certificate authorities cannot be opened")]
+    #[error("failed to load the cluster's certificate authorities")]
     Authorities {
         /// The underlying error.
         source: Box<AuthoritiesError>,
@@ -95,13 +95,13 @@ pub enum ClusterError {
     #[error(transparent)]
     Rotation(#[from] RotationError),
     /// Nodes that do not trust the new authority yet.
-    #[error("{} not trust the new authority yet", list(nodes, "does", "do"))]
+    #[error("{} not trust the new CA yet", list(nodes, "does", "do"))]
     NotReloaded {
         /// Their names.
         nodes: Vec<String>,
     },
     /// The node has no WireGuard key because it does not encrypt overlay traffic.
-    #[error("node `{name}` has no WireGuard key: its overlay is off, or does not encrypt")]
+    #[error("node `{name}` has no WireGuard key: its overlay is disabled or unencrypted")]
     NoKey {
         /// Its name.
         name: String,
@@ -110,7 +110,7 @@ pub enum ClusterError {
     #[error(transparent)]
     NetworkStays(#[from] smr_mesh::Refused),
     /// There is no overlay.
-    #[error("the cluster has no network yet: no node with `overlay.enabled` has started")]
+    #[error("the cluster has no overlay network yet: no node with `overlay.enabled` has started")]
     NoNetwork,
     /// Certificates that would stop working.
     #[error("{}", old_certificates(nodes, users))]
@@ -132,7 +132,7 @@ pub enum ClusterError {
         others: Vec<String>,
     },
     /// The requested role exceeds the caller's.
-    #[error("`{name}` has the role `{role}`, and cannot give a browser the role `{wanted}`")]
+    #[error("`{name}` has the role `{role}` and cannot grant the role `{wanted}` to a browser")]
     RoleTooHigh {
         /// Name in the certificate.
         name: String,
@@ -148,21 +148,20 @@ pub enum ClusterError {
         problem: LinkProblem,
     },
     /// The node to remove is still ready.
-    #[error("node `{name}` is ready: removing it takes it from the cluster while it works")]
+    #[error("cannot remove node `{name}`: it is still running and ready")]
     NodeReady {
         /// Its name.
         name: String,
     },
     /// The node is the last voter.
-    #[error("node `{name}` is the last one with a vote: without it there is no cluster")]
+    #[error("node `{name}` is the last voter: the cluster cannot run without it")]
     LastVoter {
         /// Its name.
         name: String,
     },
     /// Removing the voter would lose the quorum.
     #[error(
-        "node `{name}` has a vote that is needed: without it {left} of {voters} voters answer, too few \
-         to agree on anything"
+        "node `{name}` is needed for quorum: without it only {left} of {voters} voters are reachable"
     )]
     VoterNeeded {
         /// Its name.
@@ -179,7 +178,7 @@ pub enum ClusterError {
 #[non_exhaustive]
 pub enum TokenProblem {
     /// The cluster does not know it.
-    #[error("is not known to this cluster: it is of another cluster, or was deleted")]
+    #[error("is unknown to this cluster: it belongs to another cluster or was deleted")]
     Unknown,
     /// It has expired.
     #[error("expired at {at}")]
@@ -188,7 +187,7 @@ pub enum TokenProblem {
         at: Timestamp,
     },
     /// It has reached its usage limit.
-    #[error("was used {uses} times, which is as often as it may")]
+    #[error("has reached its usage limit ({uses})")]
     UsedUp {
         /// The usage limit.
         uses: u32,
@@ -206,10 +205,10 @@ pub enum LinkProblem {
     #[error("is not known to this cluster")]
     Unknown,
     /// Another browser already used it.
-    #[error("was used before, and is good only once")]
+    #[error("has already been used and is valid only once")]
     Used,
     /// It has expired.
-    #[error("is older than 5 minutes")]
+    #[error("has expired: it is older than 5 minutes")]
     Late,
 }
 
@@ -260,14 +259,14 @@ impl ClusterError {
             Self::NoNode { known, .. } if known.is_empty() => {
                 "`smrctl node ls` shows the nodes".into()
             }
-            Self::NoNode { known, .. } => format!("there are {}", known.join(", ")),
+            Self::NoNode { known, .. } => format!("available nodes: {}", known.join(", ")),
             Self::NodeNameTaken { name, .. } => format!(
-                "give another `node.name`, or none to be named by the cluster; if that node is \
-                 gone for good, `smrctl node rm {name}` frees its name"
+                "set a different `node.name`, or omit it to have the cluster assign one; if that node is permanently \
+                 gone, `smrctl node rm {name}` frees its name"
             ),
             Self::AlreadyMember { name, .. } => format!(
-                "start it with the data directory it had; if that is lost, `smrctl node rm {name}`, \
-                 empty the directory and join as a new node"
+                "start it with its original data directory; if that is lost, run `smrctl node rm {name}`, empty the \
+                 directory and join as a new node"
             ),
             Self::NodeHidden { name, .. } => format!(
                 "set `cluster.listen`, and `cluster.address` or `node.domains` or `node.ips`, in \
@@ -278,15 +277,15 @@ impl ClusterError {
                     .into()
             }
             Self::TokenRefused { problem: TokenProblem::Unknown, .. } => {
-                "check that the address is that of the cluster the token is of; `smrctl token \
-                 create` makes a new one there"
+                "check that the address belongs to the cluster that issued the token, or create a new token there \
+                 with `smrctl token create`"
                     .into()
             }
-            Self::TokenRefused { .. } => "`smrctl token create` makes a new one".into(),
-            Self::NoToken { .. } => "`smrctl token ls` shows the tokens there are".into(),
+            Self::TokenRefused { .. } => "create a new token with `smrctl token create`".into(),
+            Self::NoToken { .. } => "`smrctl token ls` lists the tokens".into(),
             Self::NoEndpoints => {
-                "give the address with the token (`--endpoint https://HOST:1443`), or let \
-                 `api.listen` and `node.domains` of the members be reachable from other machines"
+                "specify the address when creating the token (`--endpoint https://HOST:1443`), or set the members' \
+                 `api.listen` and `node.domains` to addresses that other machines can reach"
                     .into()
             }
             Self::NotAMember { .. } => {
@@ -296,51 +295,51 @@ impl ClusterError {
                 "`smrctl cert ls` shows the certificates that were issued".into()
             }
             Self::NoAuthorities => {
-                "the first node puts it there when it starts; try again in a moment".into()
+                "the first node creates it at startup; try again in a moment".into()
             }
             Self::Authorities { .. } => {
                 "restore the data key of the cluster (`data.key`) on this node".into()
             }
-            Self::Rotation(_) => "`smrctl cert rotate-ca status` shows how far it is".into(),
+            Self::Rotation(_) => "`smrctl cert rotate-ca status` shows the progress".into(),
             Self::NoKey { .. } => {
-                "`smrctl net status` shows the backend, `overlay.backend` says which it is".into()
+                "`smrctl net status` shows the backend, which is set by `overlay.backend`".into()
             }
             Self::NetworkStays(_) => {
-                "`smrctl net set --dry-run` shows what is in the way without a change".into()
+                "`smrctl net set --dry-run` shows the conflicts without changing anything".into()
             }
             Self::NoNetwork => "`smrctl net status` shows what is missing".into(),
             Self::NotReloaded { .. } => {
-                "wait until they do; nodes that are down for good are removed with `smrctl node \
-                 rm`, or left behind with `--force`"
+                "wait for all nodes to trust it; remove nodes that are permanently down with `smrctl node rm`, or \
+                 skip them with `--force`"
                     .into()
             }
             Self::OldCertificates { .. } => {
-                "nodes renew theirs by themselves; give users new contexts, or cut them off with \
-                 `--force`"
+                "nodes renew their certificates automatically; issue new contexts to users, or use `--force` to end \
+                 their access"
                     .into()
             }
             Self::NoDashboard { others, .. } if others.is_empty() => {
-                "set `dashboard.listen` in the `smr.toml` of a node and restart it; `smrctl \
-                 dashboard` without `--at` needs no such node"
+                "set `dashboard.listen` in a node's `smr.toml` and restart it, or run `smrctl dashboard` without \
+                 `--at`"
                     .into()
             }
             Self::NoDashboard { others, .. } => format!(
                 "set `dashboard.listen` in its `smr.toml` and restart it, or use {}",
                 others.join(" or ")
             ),
-            Self::RoleTooHigh { .. } => "ask for that role or a lesser one".into(),
+            Self::RoleTooHigh { .. } => "request your own role or a lower one".into(),
             Self::LinkRefused { .. } => {
-                "make another one with `smrctl dashboard --at` and open that".into()
+                "create a new link with `smrctl dashboard --at`".into()
             }
             Self::NodeReady { name } => {
-                format!("`smrctl node drain {name}` and stop it first, or use `--force`")
+                format!("run `smrctl node drain {name}` and stop the node first, or use `--force`")
             }
             Self::LastVoter { .. } => {
-                "let another node join as a voter, or promote one, first".into()
+                "join another node as a voter or promote one first".into()
             }
             Self::VoterNeeded { .. } => {
-                "bring a node that is down back first, or remove that one and wait until the voters \
-                 are others (`smrctl cluster status`)"
+                "restore a node that is down first, or remove that node and wait for the voters to change (`smrctl \
+                 cluster status`)"
                     .into()
             }
             Self::Pki(_) | Self::JoinToken(_) => return None,
@@ -358,8 +357,8 @@ fn list(names: &[String], one: &str, more: &str) -> String {
 
 fn no_pages(node: Option<&str>) -> String {
     match node {
-        Some(node) => format!("node `{node}` serves no dashboard"),
-        None => "no node of the cluster serves a dashboard".to_owned(),
+        Some(node) => format!("node `{node}` does not serve a dashboard"),
+        None => "no node in the cluster serves a dashboard".to_owned(),
     }
 }
 
@@ -372,5 +371,5 @@ fn old_certificates(nodes: &[String], users: &[String]) -> String {
         let users: Vec<String> = users.iter().map(|user| format!("`{user}`")).collect();
         parts.push(format!("users {} still have certificates", users.join(", ")));
     }
-    format!("{} of the old authority", parts.join("; "))
+    format!("{} from the old CA", parts.join("; "))
 }

@@ -83,7 +83,7 @@ impl Control {
         let Spec::Network(spec) = &wanted.spec else { return Ok(()) };
         if spec.is_overlay() && key.name == OF_ALL {
             let (message, hint) = (
-                "`cluster` is the network that all containers may join, not one of its own",
+                "the name `cluster` is reserved for the built-in network that all containers can join",
                 "choose another name",
             );
             return Err(Error::invalid(&key, "meta.name", message, hint));
@@ -91,8 +91,8 @@ impl Control {
         let Some(network) = OverlayNetwork::of(wanted) else { return Ok(()) };
         let prefix = ObjectKey::new(Kind::Network, "", "").prefix;
         if key.prefix != prefix {
-            let message = "networks with driver `overlay` are objects of this program's own prefix";
-            return Err(Error::invalid(&key, "prefix", message, format!("write `{prefix}`")));
+            let message = "networks with driver `overlay` must use the default prefix";
+            return Err(Error::invalid(&key, "prefix", message, format!("use `{prefix}`")));
         }
         let state = self.network()?;
         // Without an overlay there is nothing to check against. The replicas' status will report
@@ -104,7 +104,7 @@ impl Control {
         let others = self.address_pools()?;
         check_pool(&config, &state.leases, &others, &key.name, pool).map_err(|error| {
             let hint = format!(
-                "choose a part of `{}` that nobody uses (`smrctl net status` shows the leases), or leave it out",
+                "choose an unused range within `{}` (`smrctl net status` shows the leases), or omit the field",
                 config.network
             );
             Error::invalid(&key, "spec.ipv4AddressPool", error.to_string(), hint)

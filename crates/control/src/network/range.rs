@@ -88,7 +88,7 @@ impl Control {
             .when(untouched(keyspace::MEMBERS, *revision))
             .then(Op::put(CONFIG_KEY, wanted.to_json().into_bytes()));
         let what = format!(
-            "range changed from {} in /{} to {} in /{}",
+            "range changed from {} (/{} subnets) to {} (/{} subnets)",
             current.network,
             current.subnet_len(),
             wanted.network,

@@ -126,21 +126,21 @@ impl Survey {
             Err(Error::invalid(&key, "spec.ipv4AddressPool", message, hint))
         };
         if let Some(found) = occupied(wanted, &self.landmarks, &[]) {
-            let hint = "choose a range that no host uses, or leave it out";
+            let hint = "choose a range that no host uses, or omit the field";
             return refused(found.to_string(), hint);
         }
         if let Some(overlay) = self.overlay.filter(|overlay| overlaps(*overlay, wanted)) {
             let message = format!(
-                "`{wanted}` and `{overlay}`, which the network between the nodes has, are partly the same"
+                "`{wanted}` overlaps the overlay network's range `{overlay}`"
             );
             let hint =
-                "choose another range; a network with `driver: overlay` gets a part of that one";
+                "choose another range; only networks with `driver: overlay` can use part of the overlay range";
             return refused(message, hint);
         }
         let mut others = self.ranges.iter().filter(|(other, _)| **other != key);
         if let Some((other, range)) = others.find(|(_, range)| overlaps(**range, wanted)) {
-            let message = format!("`{wanted}` and `{range}` of `{other}` are partly the same");
-            return refused(message, "choose another range, or leave it out");
+            let message = format!("`{wanted}` overlaps `{range}` of `{other}`");
+            return refused(message, "choose another range, or omit the field");
         }
         Ok(())
     }
@@ -159,16 +159,16 @@ impl Survey {
             let Some((port, listening)) = self.taken(&binding, is_host) else { continue };
             let protocol = binding.protocol.as_str();
             let message = format!(
-                "port `{port}/{protocol}` of the host is the node's own (`{}`)",
+                "host port `{port}/{protocol}` is in use by the node itself (`{}`)",
                 listening.key
             );
             let hint = match listening.address {
                 // The node listens on one address only, so binding another address would work.
                 Some(_) => {
-                    format!("name the address of the host it is for, as in `192.0.2.7:{port}`")
+                    format!("specify the host address to bind to, such as `192.0.2.7:{port}`")
                 }
                 None => {
-                    "choose another port, or give the node another one in `smr.toml`".to_owned()
+                    "choose another port, or change the node's port in `smr.toml`".to_owned()
                 }
             };
             return Err(Error::invalid(key, "spec.ports", message, hint));
@@ -183,9 +183,9 @@ impl Survey {
             };
             if let Some((node, _)) = self.grounds.iter().find(|(_, ground)| holds(ground)) {
                 let message = format!(
-                    "`{host_path}` is where node `{node}` keeps the data and the keys of the cluster"
+                    "`{host_path}` is where node `{node}` stores the cluster's data and keys"
                 );
-                let hint = "mount another directory; `smrctl backup` makes copies of that one";
+                let hint = "mount another directory; use `smrctl backup` to back up the cluster's data";
                 return Err(Error::invalid(key, field, message, hint));
             }
         }

@@ -30,8 +30,7 @@ impl Scope {
                     name: "what",
                     value: words.to_owned(),
                     allowed:
-                        "`all`, or some of `objects`, `replicas`, `nodes` and `rollouts` with \
-                              commas between them"
+                        "`all`, or a comma-separated list of `objects`, `replicas`, `nodes` and `rollouts`"
                             .to_owned(),
                 })?;
                 (what, !matches!(words, "objects" | "replicas"))
