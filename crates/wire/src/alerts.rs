@@ -1,4 +1,4 @@
-//! Alerts: what is wrong, and who was told of it.
+//! Alerts and their notification state.
 
 use std::collections::BTreeMap;
 
@@ -6,101 +6,101 @@ use jiff::Timestamp;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// Something that is wrong, or was lately. The leader writes it; every node has it.
+/// An active or recently resolved alert. Written by the leader and replicated to all nodes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Alert {
-    /// What it is about: `containers/shop/shop-web-7`, `node/node-4`, `rollout/shop/web`, ...
+    /// The affected resource: `containers/shop/shop-web-7`, `node/node-4`, `rollout/shop/web`, ...
     pub object: String,
-    /// Name of the node it is on; empty where there is none.
+    /// Name of the affected node; empty if there is none.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub node: String,
-    /// What is wrong, in a word: `backoff`, `down`, `drifted`, ...
+    /// Short name of the problem: `backoff`, `down`, `drifted`, ...
     pub state: String,
-    /// Why.
+    /// Description of the cause.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub reason: String,
-    /// The command that helps.
+    /// A suggested command.
     pub help: String,
-    /// Since when it is wrong.
+    /// Time the problem began.
     #[schemars(with = "String")]
     pub since: Timestamp,
-    /// When it was well again.
+    /// Time the alert resolved.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Option<String>")]
     pub ended: Option<Timestamp>,
-    /// Whether it ended because its object was removed.
+    /// Whether it resolved because its object was removed.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub removed: bool,
-    /// When the leader took note of its begin, or of its end.
+    /// Time the leader recorded that it fired or resolved.
     #[schemars(with = "String")]
     pub noted: Timestamp,
-    /// How often it began lately.
+    /// Number of times it fired recently.
     pub times: u32,
-    /// What each receiver was told.
+    /// The last notification for each receiver.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub told: BTreeMap<String, Told>,
 }
 
-/// What a receiver was told of an alert, and when.
+/// The last notification of an alert to one receiver.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Told {
-    /// What.
+    /// State of the notification.
     pub state: ToldState,
-    /// When.
+    /// Time of the notification.
     #[schemars(with = "String")]
     pub time: Timestamp,
 }
 
-/// What a receiver knows of an alert.
+/// The notification state of an alert for one receiver.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum ToldState {
-    /// A message about it is on its way, or was and nobody knows whether it arrived.
+    /// A notification is in progress, or its delivery is unconfirmed.
     Sending,
-    /// That it began.
+    /// Notified that the alert fired.
     Begin,
-    /// That it ended.
+    /// Notified that the alert resolved.
     End,
 }
 
-/// How a receiver does.
+/// Status of an alert receiver.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct AlertReceiver {
     /// Its name in `smr.toml`.
     pub name: String,
-    /// Its type there: `webhook`, `slack`, `discord`, `ntfy`, `gotify` or `mail`.
+    /// Its type: `webhook`, `slack`, `discord`, `ntfy`, `gotify` or `mail`.
     #[serde(rename = "type")]
     pub kind: String,
-    /// Why it did not take the last message; it is tried again.
+    /// Error from the last delivery attempt, which will be retried.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,
 }
 
-/// What is wrong now.
+/// The active alerts.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct AlertList {
-    /// Revision of the keyspace this is of.
+    /// Keyspace revision of this response.
     pub revision: u64,
-    /// Whether it was answered from the node's own copy, which may be behind.
+    /// Whether this was read from the node's local copy, which may be behind.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub stale: bool,
     /// The alerts, by object.
     pub items: Vec<Alert>,
-    /// Who is told, as the leader is configured.
+    /// The receivers configured on the leader.
     pub receivers: Vec<AlertReceiver>,
 }
 
-/// What became of a test message.
+/// The result of sending a test message.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct AlertTest {
-    /// Name of the node that leads, which sent it.
+    /// Name of the leader, which sent it.
     pub node: String,
-    /// What each receiver answered.
+    /// The result for each receiver.
     pub answers: Vec<AlertAnswer>,
 }
 
-/// What one receiver answered.
+/// The result of a test message for one receiver.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct AlertAnswer {
     /// Name of the receiver.
@@ -108,8 +108,8 @@ pub struct AlertAnswer {
     /// Its type.
     #[serde(rename = "type")]
     pub kind: String,
-    /// Whether it took the message.
+    /// Whether it accepted the message.
     pub ok: bool,
-    /// Its answer, or why there is none.
+    /// Its response, or the error.
     pub message: String,
 }

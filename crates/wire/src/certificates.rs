@@ -1,4 +1,4 @@
-//! Issued certificates, revoking them, the cluster's authorities and their replacement.
+//! Issued certificates, revocation, and rotation of the cluster's certificate authorities (CAs).
 
 use std::net::IpAddr;
 
@@ -21,25 +21,25 @@ pub struct CertificateInfo {
     /// Id of the node it is for.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub node: Option<u64>,
-    /// Id of the node that made it for the administrators of its machine, and renews it.
+    /// For a local admin certificate: id of the node that issued it and renews it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub local: Option<u64>,
     /// When it was issued.
     #[schemars(with = "String")]
     pub issued: Timestamp,
-    /// When it ends.
+    /// Expiry time.
     #[schemars(with = "String")]
     pub not_after: Timestamp,
-    /// Whole days until then, negative after it.
+    /// Whole days until expiry; negative once expired.
     pub days_left: i64,
-    /// Whether the authority that signed it has ended: nobody accepts it any more.
+    /// Whether the issuing CA is no longer trusted, so that the certificate is rejected.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub authority_ended: bool,
     /// When it was revoked, if it was.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Option<String>")]
     pub revoked: Option<Timestamp>,
-    /// Why, and by whom.
+    /// Reason for the revocation, and the user who revoked it.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub reason: String,
 }
@@ -47,50 +47,50 @@ pub struct CertificateInfo {
 /// Issued certificates.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct CertificateList {
-    /// By name, then end.
+    /// The certificates, sorted by name and expiry.
     pub items: Vec<CertificateInfo>,
 }
 
-/// Why certificates are revoked.
+/// A request to revoke certificates.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct RevokeRequest {
-    /// For people.
+    /// Human-readable reason.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub reason: String,
 }
 
-/// What was revoked.
+/// The result of a revocation.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct RevokeResponse {
-    /// Certificates that were valid before; empty when they were revoked already.
+    /// The newly revoked certificates; empty if all were revoked already.
     pub revoked: Vec<CertificateInfo>,
 }
 
-/// A node asks for a certificate for its key, new or the same.
+/// A node's request for a certificate for its key.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct CertificateRequest {
     /// Signing request, PEM.
     pub request: String,
-    /// DNS names it is reached at.
+    /// The node's DNS names.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub domains: Vec<String>,
-    /// Addresses it is reached at.
+    /// The node's IP addresses.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub ips: Vec<IpAddr>,
 }
 
-/// The answer to [`CertificateRequest`].
+/// The response to a [`CertificateRequest`].
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct CertificateAnswer {
     /// The certificate, PEM.
     pub certificate: String,
-    /// The authorities to trust, PEM, the one that signed first.
+    /// The CAs to trust, PEM, with the issuer first.
     pub authorities: String,
 }
 
-/// A user to be given a key and a certificate.
+/// A request to issue a key and certificate for a user.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct UserCreate {
@@ -98,75 +98,76 @@ pub struct UserCreate {
     pub name: String,
     /// Role: `admin`, `operator` or `viewer`.
     pub role: String,
-    /// How long the certificate is valid, seconds; `certificates.user` of the configuration unless
-    /// given.
+    /// Lifetime of the certificate in seconds. Defaults to `certificates.user` in the
+    /// configuration.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ttl_seconds: Option<u64>,
 }
 
-/// A user's new key and certificate, the only time the key is shown.
+/// A user's new key and certificate. The key is returned only this once.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct UserCreated {
-    /// What is kept of the certificate.
+    /// Metadata of the certificate.
     #[serde(flatten)]
     pub certificate: CertificateInfo,
-    /// Key, certificate and trusted authorities, PEM: what a context is made of.
+    /// Key, certificate and trusted CAs, PEM, as needed for a context.
     pub bundle: Secret,
 }
 
-/// A step in the replacement of the authority.
+/// A step of a CA rotation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum RotateAction {
-    /// Make a new authority, which everybody trusts beside the old one.
+    /// Create a new CA, trusted alongside the old one.
     Begin,
-    /// Let the new one sign.
+    /// Start signing with the new CA.
     Switch,
-    /// Trust the old one no more.
+    /// Stop trusting the old CA.
     Finish,
-    /// Give up the new one, as long as it has not signed.
+    /// Discard the new CA. Possible only before the switch.
     Cancel,
 }
 
-/// See [`RotateAction`].
+/// A request to perform a [`RotateAction`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct RotateRequest {
     /// The step.
     pub action: RotateAction,
-    /// Also while nodes that are down trust the old authority alone, or hold certificates of it.
+    /// Proceed even if nodes that are down trust only the old CA, or if they or users still hold
+    /// its certificates.
     #[serde(default)]
     pub force: bool,
 }
 
-/// How far the replacement is.
+/// State of a CA rotation.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum RotationState {
-    /// There is one authority.
+    /// There is one CA.
     #[default]
     Stable,
-    /// The old one signs, both are trusted.
+    /// The old CA signs; both are trusted.
     Begun,
-    /// The new one signs, both are trusted.
+    /// The new CA signs; both are trusted.
     Switched,
 }
 
-/// An authority of the cluster.
+/// A certificate authority of the cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct AuthorityInfo {
     /// SHA-256 of its certificate, hex.
     pub fingerprint: String,
-    /// Whether it signs.
+    /// Whether it signs new certificates.
     pub signs: bool,
-    /// When it ends; of one that only verifies, nobody keeps it.
+    /// Expiry time. Not recorded for a CA that only verifies.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Option<String>")]
     pub not_after: Option<Timestamp>,
 }
 
-/// Which authorities a member trusts.
+/// A member's progress in a CA rotation.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct TrustInfo {
@@ -174,25 +175,25 @@ pub struct TrustInfo {
     pub node: u64,
     /// Its name.
     pub name: String,
-    /// Whether it answers.
+    /// Whether the member is ready.
     pub ready: bool,
-    /// Whether it trusts exactly the authorities in force.
+    /// Whether it trusts exactly the current CAs.
     pub current: bool,
-    /// Whether its certificate in use is from the authority that signs.
+    /// Whether the certificate it presents was issued by the signing CA.
     pub renewed: bool,
 }
 
-/// The authorities of the cluster and who trusts them.
+/// The cluster's CAs and the members that trust them.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct AuthoritiesInfo {
-    /// How far their replacement is.
+    /// State of the rotation.
     pub state: RotationState,
-    /// The authorities that are trusted.
+    /// The trusted CAs.
     pub authorities: Vec<AuthorityInfo>,
     /// Every member, in order of id.
     pub nodes: Vec<TrustInfo>,
-    /// Users whose certificates are of another authority than the one that signs.
+    /// Users with certificates that were not issued by the signing CA.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub old_users: Vec<String>,
 }

@@ -9,29 +9,29 @@ use smr_model::{Health, Member, NodeRole};
 
 use crate::{RaftRole, Secret};
 
-/// Who is in the cluster and who leads, as one node sees it.
+/// Membership and leadership, as seen by one node.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct ClusterStatus {
-    /// Id of the cluster; empty for a node that never made one.
+    /// Id of the cluster; empty if the node has never formed one.
     pub id: String,
-    /// The node that answers.
+    /// Id of the responding node.
     pub node: u64,
     /// Id of the leader; `None` while there is none, or this node does not know it.
     pub leader: Option<u64>,
     /// Raft term.
     pub term: u64,
-    /// Ids of members with a vote.
+    /// Ids of the voters.
     pub voters: Vec<u64>,
-    /// Ids of members with a copy and no vote.
+    /// Ids of the learners, which replicate the keyspace but do not vote.
     pub learners: Vec<u64>,
-    /// How many voters have to agree.
+    /// Number of voters needed for a quorum.
     pub quorum: usize,
-    /// Current revision of the answering node's copy.
+    /// Current revision of the responding node's copy.
     pub revision: u64,
     /// Every member, in order of id.
     pub members: Vec<MemberInfo>,
-    /// Settings in force.
+    /// The current cluster settings.
     pub settings: ClusterSettings,
 }
 
@@ -39,53 +39,54 @@ pub struct ClusterStatus {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct MemberInfo {
-    /// Its record.
+    /// The member record.
     #[serde(flatten)]
     pub member: Member,
-    /// What it has in consensus; `None` while it is not in it.
+    /// Its Raft role; `None` while it is not a Raft member.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub raft: Option<RaftRole>,
-    /// Whether it leads.
+    /// Whether it is the leader.
     #[serde(default)]
     pub leader: bool,
-    /// The leader's verdict; `None` until there is one.
+    /// Its health; `None` until the leader has determined it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub health: Option<Health>,
-    /// Log entries it lacks, as the leader counts them; `None` where nobody knows.
+    /// Number of log entries it is behind the leader; `None` if unknown.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lag: Option<u64>,
 }
 
-/// Whom the lead goes to.
+/// A request to transfer leadership.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct TransferRequest {
-    /// Id or name of a voter; the most up to date one unless given.
+    /// Id or name of a voter. Defaults to the most up-to-date one.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub to: Option<String>,
 }
 
-/// A node that wants to become a member.
+/// A node's request to join the cluster.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct JoinRequest {
-    /// Name it wants; `node-<id>` unless given.
+    /// Requested name. Defaults to `node-<id>`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub name: Option<String>,
-    /// Signing request for the key it made, PEM. The same key joining again is the same node.
+    /// Signing request for the node's key, PEM. A retry with the same key is treated as the same
+    /// node.
     pub request: String,
-    /// DNS names it is reached at.
+    /// The node's DNS names.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub domains: Vec<String>,
-    /// Addresses it is reached at.
+    /// The node's IP addresses.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub ips: Vec<IpAddr>,
-    /// Where other nodes reach it: `host:9212`.
+    /// Peer address, `host:9212`.
     pub peer: String,
-    /// Where its control API is reached: `https://host:1443`.
+    /// URL of its control API, `https://host:1443`.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub api: String,
-    /// What it wants to be; what its token is for, or a voter, unless given.
+    /// Requested role, `voter` by default. A join token's role overrides it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub role: Option<NodeRole>,
     /// Its version of smr.
@@ -93,7 +94,7 @@ pub struct JoinRequest {
     pub version: String,
 }
 
-/// What a new member needs. Holds the data key of the cluster.
+/// The identity and credentials of a new member, including the cluster's data key.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct JoinResponse {
@@ -105,7 +106,7 @@ pub struct JoinResponse {
     pub cluster: String,
     /// Its certificate, PEM.
     pub certificate: String,
-    /// The authorities it has to trust, PEM, the one that signed first.
+    /// The CAs to trust, PEM, with the issuer first.
     pub authorities: String,
     /// The data key of the cluster, base64.
     pub data_key: Secret,
@@ -113,27 +114,27 @@ pub struct JoinResponse {
     pub members: Vec<Member>,
 }
 
-/// A join token to be made.
+/// A request to create a join token.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default, deny_unknown_fields)]
 pub struct TokenCreate {
-    /// What nodes that join with it become.
+    /// Role of the nodes that join with it.
     pub role: NodeRole,
     /// How many nodes may join with it, 1 to 1000.
     pub uses: u32,
-    /// How long it is valid, seconds: a minute to 30 days.
+    /// Lifetime in seconds, from one minute to 30 days.
     pub ttl_seconds: u64,
-    /// What it is for, for people.
+    /// Human-readable description.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub description: String,
-    /// Where the joining node reaches the control API, `https://host:1443`; the API addresses of
-    /// ready members unless given.
+    /// Control API URLs for the joining node, `https://host:1443`. Defaults to those of the ready
+    /// members.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub endpoints: Vec<String>,
 }
 
 impl Default for TokenCreate {
-    /// One voter within an hour.
+    /// Returns a single-use voter token that is valid for one hour.
     fn default() -> Self {
         Self {
             role: NodeRole::Voter,
@@ -145,20 +146,20 @@ impl Default for TokenCreate {
     }
 }
 
-/// Whether a token lets a node in.
+/// State of a join token.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum TokenState {
-    /// It does.
+    /// It can be used.
     Valid,
-    /// Its time is over.
+    /// It has expired.
     Expired,
-    /// As many nodes joined with it as may.
+    /// It has reached its usage limit.
     UsedUp,
 }
 
 impl TokenState {
-    /// The text form.
+    /// Returns the name for display.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Valid => "valid",
@@ -174,24 +175,24 @@ impl TokenState {
 pub struct TokenInfo {
     /// Id, by which it is deleted.
     pub id: String,
-    /// Whether it lets a node in.
+    /// Current state.
     pub state: TokenState,
-    /// What nodes that join with it become.
+    /// Role of the nodes that join with it.
     pub role: NodeRole,
     /// How many nodes may join with it.
     pub uses: u32,
-    /// Ids of the nodes that did.
+    /// Ids of the nodes that joined with it.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub joined: Vec<u64>,
-    /// Who made it.
+    /// Name of the user who created it.
     pub created_by: String,
-    /// When.
+    /// Creation time.
     #[schemars(with = "String")]
     pub created: Timestamp,
-    /// When it ends.
+    /// Expiry time.
     #[schemars(with = "String")]
     pub expires: Timestamp,
-    /// What it is for.
+    /// Human-readable description.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub description: String,
 }
@@ -199,35 +200,35 @@ pub struct TokenInfo {
 /// Join tokens.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct TokenList {
-    /// Oldest first.
+    /// The tokens, oldest first.
     pub items: Vec<TokenInfo>,
 }
 
-/// A new join token, the only time its secret is shown.
+/// A new join token. Its secret is returned only this once.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct TokenCreated {
-    /// What is known of it later.
+    /// Metadata of the token.
     #[serde(flatten)]
     pub info: TokenInfo,
     /// The token: one line of text.
     pub token: Secret,
 }
 
-/// Whether replicas move when nodes come or get emptier.
+/// When replicas are moved to balance the load across nodes.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum Rebalance {
-    /// Replicas stay where they fit.
+    /// Never: replicas stay where they fit.
     #[default]
     Off,
     /// Once, when a node joins or comes back.
     OnJoin,
-    /// All the time.
+    /// Continuously.
     Continuous,
 }
 
 impl Rebalance {
-    /// The text form.
+    /// Returns the serialized name.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Off => "off",
@@ -241,14 +242,14 @@ impl Rebalance {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct ClusterSettings {
-    /// How many members get a vote, as far as there are so many: odd, 1 to 9.
+    /// Target number of voters, if there are enough members: odd, 1 to 9.
     pub voters: u32,
-    /// Whether replicas move when nodes come or get emptier.
+    /// When replicas are moved to balance the load across nodes.
     pub rebalance: Rebalance,
-    /// Most moves per minute for it, 1 to 1000.
+    /// Maximum rebalancing moves per minute, 1 to 1000.
     pub moves_per_minute: u32,
-    /// Silence after which a node is down, milliseconds, instead of the `cluster.down_after` of
-    /// the leader's configuration: 1000 to 600000.
+    /// Time without a response after which a node is down, in milliseconds: 1000 to 600000.
+    /// Overrides `cluster.down_after` in the leader's configuration.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub down_after_millis: Option<u64>,
 }
@@ -259,7 +260,7 @@ impl Default for ClusterSettings {
     }
 }
 
-/// A change to the settings; what is absent stays.
+/// A change to the settings. Absent fields are left unchanged.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default, deny_unknown_fields)]
 pub struct ClusterSettingsPatch {
@@ -272,7 +273,7 @@ pub struct ClusterSettingsPatch {
     /// See [`ClusterSettings::moves_per_minute`].
     #[serde(skip_serializing_if = "Option::is_none")]
     pub moves_per_minute: Option<u32>,
-    /// See [`ClusterSettings::down_after_millis`]; 0 takes the override away.
+    /// See [`ClusterSettings::down_after_millis`]; 0 removes the override.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub down_after_millis: Option<u64>,
 }

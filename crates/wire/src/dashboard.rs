@@ -1,4 +1,4 @@
-//! Links that sign browsers in at the dashboard of a node.
+//! Links that sign a browser in to a node's dashboard.
 
 use jiff::Timestamp;
 use schemars::JsonSchema;
@@ -6,21 +6,21 @@ use serde::{Deserialize, Serialize};
 
 use crate::Secret;
 
-/// A link to be made.
+/// A request to create a sign-in link.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default, deny_unknown_fields)]
 pub struct DashboardLinkCreate {
-    /// The node whose pages it leads to, by id or name; or where a browser reaches them, `host:port`.
+    /// The target dashboard: a node's id or name, or a `host:port` that the browser can reach.
     pub at: String,
-    /// What the browser may do: `viewer`, `operator` or `admin`, and no more than who asks.
+    /// Role of the session: `viewer`, `operator` or `admin`. Cannot exceed the caller's role.
     pub role: String,
-    /// How long the browser stays signed in, seconds: a minute to 30 days, and no longer than the
-    /// certificate of who asks.
+    /// Session lifetime in seconds, from one minute to 30 days. Capped at the expiry of the
+    /// caller's certificate.
     pub ttl_seconds: u64,
 }
 
 impl Default for DashboardLinkCreate {
-    /// Reading, for half a day.
+    /// Returns a request for a 12-hour viewer session.
     fn default() -> Self {
         Self { at: String::new(), role: "viewer".to_owned(), ttl_seconds: 12 * 3600 }
     }
@@ -30,16 +30,16 @@ impl Default for DashboardLinkCreate {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct DashboardLink {
-    /// Where the overview is: `https://host:port/NODE`; other pages are below it.
+    /// URL of the overview page, `https://host:port/NODE`. Other pages are below it.
     pub url: String,
-    /// The code that is good once. It belongs behind `#in=`, where it is in no request and no log.
+    /// The single-use code. Append it after `#in=`, which keeps it out of request URLs and logs.
     pub code: Secret,
-    /// Until when the code is good.
+    /// Expiry time of the code.
     #[schemars(with = "String")]
     pub expires: Timestamp,
-    /// What the browser may do.
+    /// Role of the session.
     pub role: String,
-    /// Until when the browser stays signed in.
+    /// Expiry time of the session.
     #[schemars(with = "String")]
     pub until: Timestamp,
 }

@@ -1,4 +1,4 @@
-//! One JSON shape for every failure: a code for programs, a message and a hint for people.
+//! The JSON format of all errors: a machine-readable code, and a human-readable message and hint.
 
 use std::fmt;
 
@@ -6,7 +6,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use smr_model::Severity;
 
-/// What went wrong, for programs. Codes are never reused for something else.
+/// Machine-readable error code. The meaning of a code never changes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Code {
@@ -20,32 +20,32 @@ pub enum Code {
     NotFound,
     /// The method does not exist on this path. 405.
     MethodNotAllowed,
-    /// Somebody else changed or owns it. 409.
+    /// The object was changed concurrently or has another owner. 409.
     Conflict,
-    /// The revision asked for is compacted away; list and start again. 410.
+    /// The requested revision has been compacted; list and start again. 410.
     Compacted,
     /// The body is larger than the node accepts. 413.
     TooLarge,
-    /// A definition is invalid; `details` lists every mistake. 422.
+    /// A definition is invalid; `details` lists all errors. 422.
     Invalid,
-    /// The node failed to do it; its log says more. 500.
+    /// An internal error; see the node's log. 500.
     Internal,
-    /// The store does not take writes. 503.
+    /// The store is not accepting writes. 503.
     Unavailable,
-    /// Too few nodes answer to agree on a change or a fresh read; nothing was changed. 503.
+    /// There is no quorum for a write or linearizable read; nothing was changed. 503.
     NoQuorum,
-    /// No node leads just now; nothing was changed. 503.
+    /// There is currently no leader; nothing was changed. 503.
     NoLeader,
-    /// The container engine does not answer. 503.
+    /// The container engine does not respond. 503.
     EngineUnavailable,
-    /// It took longer than the node allows. 504.
+    /// The request timed out. 504.
     Timeout,
-    /// The change may or may not have happened: nobody said so in time. 504.
+    /// The write timed out and may or may not have been committed. 504.
     OutcomeUnknown,
 }
 
 impl Code {
-    /// The HTTP status that goes with the code.
+    /// Returns the HTTP status for the code.
     pub fn status(self) -> u16 {
         match self {
             Self::BadRequest => 400,
@@ -64,27 +64,27 @@ impl Code {
     }
 }
 
-/// The body of every response that is not a success.
+/// The body of every error response.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ErrorBody {
-    /// The failure.
+    /// The error.
     pub error: ApiError,
 }
 
-/// A failure.
+/// An API error.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ApiError {
-    /// For programs.
+    /// Machine-readable code.
     pub code: Code,
-    /// What failed, on what. One sentence, lower case, no full stop.
+    /// Description of the error: one lower-case sentence without a full stop.
     pub message: String,
-    /// What to do next.
+    /// A suggested next step.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub hint: Option<String>,
-    /// Every single mistake, where there can be several.
+    /// The individual errors, if there can be several.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub details: Vec<ErrorDetail>,
-    /// The parameter that cannot be read, if it is about one.
+    /// The invalid parameter, if the error concerns one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub parameter: Option<Box<Parameter>>,
 }
@@ -94,11 +94,11 @@ pub struct ApiError {
 pub struct Parameter {
     /// Its name.
     pub name: String,
-    /// What was given.
+    /// The given value.
     pub value: String,
 }
 
-/// One mistake in a document.
+/// One error or warning in a document.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ErrorDetail {
     /// File the document came from, as the client named it.
@@ -116,22 +116,22 @@ pub struct ErrorDetail {
     /// Path of the field, for example `spec.ports[2].host`.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub path: String,
-    /// What is wrong with it. Of a warning it begins with `warning: `.
+    /// Description of the problem. Warnings start with `warning: `.
     pub message: String,
-    /// What is allowed.
+    /// Allowed values or a suggested fix.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub hint: Option<String>,
-    /// Whether it is a mistake, or a warning beside mistakes, which is often what explains them. Nodes of
-    /// older versions do not say.
+    /// Error or warning. Warnings are included because they often explain the errors. Older nodes
+    /// omit this field.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub severity: Option<Severity>,
 }
 
 impl ErrorDetail {
-    /// How the message of a warning begins.
+    /// Message prefix of warnings.
     pub const WARNING: &str = "warning: ";
 
-    /// Whether it is a mistake, and no warning.
+    /// Returns whether this is an error rather than a warning.
     pub fn is_mistake(&self) -> bool {
         match self.severity {
             Some(severity) => severity == Severity::Error,
@@ -140,7 +140,7 @@ impl ErrorDetail {
     }
 }
 
-/// `file:line:column: field: what is wrong; what is allowed`
+/// Formats as `file:line:column: field: message; hint`.
 impl fmt::Display for ErrorDetail {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.file)?;
@@ -167,19 +167,19 @@ impl fmt::Display for ErrorDetail {
 }
 
 impl ApiError {
-    /// An error without hint and details.
+    /// Creates an error without hint or details.
     pub fn new(code: Code, message: impl Into<String>) -> Self {
         Self { code, message: message.into(), hint: None, details: Vec::new(), parameter: None }
     }
 
-    /// Adds what to do next.
+    /// Adds a suggested next step.
     #[must_use]
     pub fn hint(mut self, hint: impl Into<String>) -> Self {
         self.hint = Some(hint.into());
         self
     }
 
-    /// Adds the single mistakes.
+    /// Adds the individual errors.
     #[must_use]
     pub fn details(mut self, details: Vec<ErrorDetail>) -> Self {
         self.details = details;

@@ -7,20 +7,21 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// What to run.
+/// Parameters of a command.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct ExecQuery {
     /// JSON array of the command and its arguments.
     pub command: String,
-    /// With a terminal.
+    /// Allocate a terminal.
     pub tty: bool,
-    /// With input.
+    /// Attach standard input.
     pub stdin: bool,
-    /// User unless empty.
+    /// User to run as; the container's when empty.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub user: String,
-    /// Only for `run`: replaces the entry point, which gets the command as its arguments; empty for none.
+    /// Only for `run`: overrides the entrypoint, which receives the command as arguments. An empty
+    /// string clears it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub entrypoint: Option<String>,
     /// Columns of the terminal.
@@ -40,14 +41,14 @@ pub struct Resize {
     pub height: u16,
 }
 
-/// A text message.
+/// A control message, sent as a text frame.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum ExecControl {
-    /// Client: the terminal has this size.
+    /// From the client: the terminal was resized.
     Resize(Resize),
-    /// Server: the command ended with this code.
+    /// From the server: the command exited with this code.
     Exit(i64),
-    /// Server: the command could not be run.
+    /// From the server: the command could not be run.
     Error(crate::ApiError),
 }

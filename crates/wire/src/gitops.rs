@@ -1,4 +1,4 @@
-//! GitOps: what a repository says, what the cluster has, and what was done about it.
+//! GitOps: repository status, drift and syncs.
 
 use jiff::Timestamp;
 use schemars::JsonSchema;
@@ -7,25 +7,25 @@ use smr_model::{ObjectKey, Reason};
 
 use crate::FieldChange;
 
-/// What is known of the repository of one `gitops` object. The leader writes it; every node has it.
+/// Status of a `gitops` object's repository. Written by the leader and replicated to all nodes.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct GitopsStatus {
-    /// Where it stands.
+    /// Current state.
     pub state: GitopsState,
-    /// Since when.
+    /// Time of the last state change.
     #[schemars(with = "String")]
     pub since: Timestamp,
-    /// Why it does not go on.
+    /// Why it cannot proceed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub reason: Option<Reason>,
-    /// Mistakes in the definitions: file, line, field.
+    /// Errors in the definitions, with file, line and field.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub mistakes: Vec<String>,
-    /// What is said of the files and changes nothing: fields without a meaning here, and the like. The first 20.
+    /// The first 20 informational notes about the files, such as fields that have no effect.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub notes: Vec<String>,
-    /// The branch that is followed; empty for a tag or a commit.
+    /// The tracked branch; empty for a tag or a commit.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub branch: String,
     /// The newest commit that was fetched.
@@ -34,30 +34,30 @@ pub struct GitopsStatus {
     /// The last sync.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub synced: Option<GitopsSync>,
-    /// Syncs before it, newest first.
+    /// Earlier syncs, newest first.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub history: Vec<GitopsSync>,
-    /// The objects of the repository beside those of the cluster.
+    /// The repository's objects, compared with those in the cluster.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub objects: Vec<GitopsObject>,
-    /// When the repository was asked last.
+    /// Time of the last poll.
     #[schemars(with = "Option<String>")]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub polled: Option<Timestamp>,
-    /// When it is asked again.
+    /// Time of the next poll.
     #[schemars(with = "Option<String>")]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub next_poll: Option<Timestamp>,
-    /// Generation of the definition that this is about.
+    /// Generation of the definition that this status describes.
     #[serde(skip_serializing_if = "is_none")]
     pub generation: u64,
-    /// Failures in a row.
+    /// Number of consecutive failures.
     #[serde(skip_serializing_if = "is_zero")]
     pub failures: u32,
-    /// The key that the SSH server has shown first.
+    /// The SSH host key seen on first use.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub host_key: String,
-    /// The address that is meant by `host_key`.
+    /// The repository URL that `host_key` belongs to.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub repository: String,
 }
@@ -70,18 +70,18 @@ fn is_none(generation: &u64) -> bool {
     *generation == 0
 }
 
-/// Where a `gitops` object stands.
+/// State of a `gitops` object.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum GitopsState {
-    /// Nothing was asked yet.
+    /// The repository has not been fetched yet.
     #[default]
     Created,
-    /// The repository is being asked.
+    /// The repository is being fetched.
     Cloning,
-    /// What it says is being applied.
+    /// Its definitions are being applied.
     Syncing,
-    /// The cluster has what the repository says.
+    /// The cluster matches the repository.
     #[serde(rename = "insync")]
     InSync,
     /// The cluster differs from the repository, or was never synced.
@@ -90,12 +90,12 @@ pub enum GitopsState {
     GitInvalid,
     /// Its definitions cannot be applied.
     DefinitionsInvalid,
-    /// What belongs to it is being removed.
+    /// Its objects are being removed.
     PendingDelete,
 }
 
 impl GitopsState {
-    /// The name that tables and events have.
+    /// Returns the name used in tables and events.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Created => "created",
@@ -109,12 +109,13 @@ impl GitopsState {
         }
     }
 
-    /// Whether something is wrong that somebody has to look at.
+    /// Returns whether the state indicates a problem that needs attention.
     pub fn is_trouble(self) -> bool {
         matches!(self, Self::GitInvalid | Self::DefinitionsInvalid)
     }
 
-    /// Whether this state with this reason usually ends by itself: the server is busy, slow or unreachable.
+    /// Returns whether the failure usually resolves by itself: the server is busy, slow or
+    /// unreachable.
     pub fn is_transient(self, reason: &Reason) -> bool {
         self == Self::GitInvalid && matches!(reason.code.as_str(), "Unreachable" | "TimedOut")
     }
@@ -126,9 +127,9 @@ impl GitopsState {
 pub struct GitCommit {
     /// Its id.
     pub id: String,
-    /// Who wrote it.
+    /// Its author.
     pub author: String,
-    /// When.
+    /// Time of the commit.
     #[schemars(with = "String")]
     pub time: Timestamp,
     /// The first line of its message.
@@ -136,31 +137,31 @@ pub struct GitCommit {
 }
 
 impl GitCommit {
-    /// The begin of its id, as people write it.
+    /// Returns the abbreviated commit id.
     pub fn short(&self) -> &str {
         self.id.get(..7).unwrap_or(&self.id)
     }
 }
 
-/// One time that a repository became what is stored.
+/// One sync of a repository to the cluster.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct GitopsSync {
-    /// What was applied.
+    /// The applied commit.
     pub commit: GitCommit,
-    /// When.
+    /// Time of the sync.
     #[schemars(with = "String")]
     pub time: Timestamp,
-    /// Who asked for it; empty when it happened by itself.
+    /// Name of the user who requested it; empty for an automatic sync.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub by: String,
-    /// Objects that were made.
+    /// Number of objects created.
     pub created: u32,
-    /// Objects that were changed.
+    /// Number of objects changed.
     pub changed: u32,
-    /// Objects that were removed.
+    /// Number of objects removed.
     pub removed: u32,
-    /// Generation of the `gitops` object that it was made by; 0 in what older versions wrote.
+    /// Generation of the `gitops` object at the time of the sync; 0 in records from older versions.
     #[serde(skip_serializing_if = "is_none")]
     pub generation: u64,
 }
@@ -170,15 +171,15 @@ pub struct GitopsSync {
 pub struct GitopsObject {
     /// The object.
     pub key: ObjectKey,
-    /// The file that defines it, from the top of the repository; empty when none does any more.
+    /// The defining file, relative to the repository root; empty if no file defines it any more.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub file: String,
     /// How the cluster's object compares.
     pub state: GitopsObjectState,
-    /// More about that.
+    /// Human-readable details.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub message: String,
-    /// What a sync would change.
+    /// The changes that a sync would make.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub changes: Vec<FieldChange>,
 }
@@ -187,22 +188,22 @@ pub struct GitopsObject {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum GitopsObjectState {
-    /// It is the same.
+    /// It matches the repository.
     Synced,
     /// The cluster does not have it.
     Missing,
     /// It differs.
     Drifted,
-    /// The repository does not have it any more; a sync removes it.
+    /// It is no longer in the repository; a sync removes it.
     Extra,
-    /// The repository does not have it any more, and it stays.
+    /// It is no longer in the repository, but is not pruned.
     Kept,
-    /// It belongs to something else.
+    /// It has another owner.
     NotOwner,
 }
 
 impl GitopsObjectState {
-    /// The name that tables have.
+    /// Returns the name used in tables.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Synced => "synced",
@@ -215,62 +216,63 @@ impl GitopsObjectState {
     }
 }
 
-/// A `gitops` object with everything that is known of it.
+/// A `gitops` object with its status.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct GitopsView {
     /// The object.
     pub key: ObjectKey,
-    /// Address of the repository.
+    /// URL of the repository.
     pub repository: String,
-    /// Branch, tag or commit, as the definition has it.
+    /// Branch, tag or commit, as given in the definition.
     pub revision: String,
     /// Directory in the repository.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub directory: String,
-    /// Whether changes are applied without being asked for.
+    /// Whether changes are applied automatically.
     pub automatic_sync: bool,
-    /// Replicas of its objects that are ready.
+    /// Number of ready replicas of its objects.
     pub ready: u32,
-    /// Replicas that its objects are to have.
+    /// Desired number of replicas of its objects.
     pub replicas: u32,
-    /// What was asked for and is not done yet.
+    /// Pending requests.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub requested: Vec<GitopsAction>,
     /// How the repository and the cluster compare.
     pub status: GitopsStatus,
 }
 
-/// Every `gitops` object.
+/// A list of `gitops` objects.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct GitopsList {
-    /// Revision of the keyspace this is of.
+    /// Keyspace revision of this response.
     pub revision: u64,
-    /// Whether it was answered from the node's own copy, which may be behind.
+    /// Whether this was read from the node's local copy, which may be behind.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub stale: bool,
-    /// In order of their keys.
+    /// The objects, in key order.
     pub items: Vec<GitopsView>,
 }
 
-/// Objects with this label and the value `false` stay when their repository, or its `gitops` object, is gone.
+/// Label that, when set to `false`, keeps an object after it leaves its repository or its `gitops`
+/// object is deleted.
 pub const PRUNE_LABEL: &str = "simplecontainer.io/prune";
 
-/// What can be asked of a `gitops` object.
+/// An action that can be requested on a `gitops` object.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum GitopsAction {
-    /// Look for a new commit now.
+    /// Fetch the repository now.
     Refresh,
-    /// Look for a new commit and apply it.
+    /// Fetch the repository and apply it.
     Sync,
 }
 
 impl GitopsAction {
-    /// All of them.
+    /// All actions.
     pub const ALL: [Self; 2] = [Self::Refresh, Self::Sync];
 
-    /// The word for it in addresses.
+    /// Returns the name used in URL paths.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Refresh => "refresh",
@@ -279,17 +281,18 @@ impl GitopsAction {
     }
 }
 
-/// An action that was asked for and is not done yet.
+/// A pending request for an action.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct GitopsRequest {
-    /// Who asks.
+    /// Name of the requesting user.
     pub by: String,
-    /// When.
+    /// Time of the request.
     #[schemars(with = "String")]
     pub time: Timestamp,
 }
 
-/// The answer to an action: it will be done once the keyspace is past this.
+/// The response to an action request, which the leader processes asynchronously after this
+/// revision.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct GitopsRequested {
     /// Revision of the request.
@@ -299,16 +302,16 @@ pub struct GitopsRequested {
 /// A change to be committed to the repository.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct GitopsCommit {
-    /// The object whose definition is to be changed.
+    /// The object whose definition to change.
     pub object: ObjectKey,
-    /// What to change: a merge patch (RFC 7396) of its definition.
+    /// A merge patch (RFC 7396) for its definition.
     pub patch: serde_json::Value,
     /// Message of the commit.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub message: String,
 }
 
-/// What was committed.
+/// The result of a commit.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct GitopsCommitted {
     /// The new commit.

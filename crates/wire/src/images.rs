@@ -4,44 +4,44 @@ use jiff::Timestamp;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// An image that somebody is about to push.
+/// Description of an image that is about to be pushed.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct ImagePush {
     /// Its name, `web:dev`.
     pub image: String,
-    /// Its id where it comes from, `sha256:...`.
+    /// Its id on the source engine, `sha256:...`.
     pub id: String,
-    /// Digests of its layers, unpacked, from the lowest on.
+    /// Digests of the uncompressed layers, base layer first.
     pub layers: Vec<String>,
     /// Size in bytes.
     pub size: u64,
-    /// Processor that it is for, in Docker's words: `amd64`.
+    /// CPU architecture as Docker names it, such as `amd64`.
     pub arch: String,
 }
 
-/// What a node has of it.
+/// The parts of an image that a node already has.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct ImagePushPlan {
     /// Name of the node.
     pub node: String,
-    /// It has the whole image: an empty archive will do.
+    /// Whether the node has the whole image, so that an empty archive suffices.
     pub present: bool,
-    /// The archive may lack so many of the lowest layers.
+    /// Number of base layers that the archive may omit.
     pub layers: u32,
-    /// What to know before it is sent.
+    /// A warning to show before the upload.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub warning: Option<String>,
 }
 
-/// An image that is pushed; the body is an archive, as `docker save` writes it.
+/// Parameters of an image push. The body is an archive in the format of `docker save`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct ImagePushQuery {
     /// Its name, `web:dev`.
     pub image: String,
-    /// Id of the image that the node has already; the body is empty then.
+    /// Id of the image if the node already has it; the body is then empty.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub present: Option<String>,
 }
@@ -52,7 +52,7 @@ pub struct ImagePushQuery {
 pub struct ImagePushed {
     /// Its name.
     pub image: String,
-    /// What tells it from others in the cluster: its id on that node.
+    /// Cluster-wide identity: the image's id on that node.
     pub digest: String,
     /// Name of the node that has it.
     pub node: String,
@@ -61,7 +61,7 @@ pub struct ImagePushed {
     pub outdated: Vec<String>,
 }
 
-/// A tag that is to mean again what it means at its registry.
+/// A request to forget a pushed tag, so that it resolves through its registry again.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct ImageForget {
@@ -69,27 +69,27 @@ pub struct ImageForget {
     pub image: String,
 }
 
-/// What became of that.
+/// The result of forgetting a pushed tag.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct ImageForgotten {
-    /// Whether it was pushed at all.
+    /// Whether the tag had been pushed.
     pub forgotten: bool,
 }
 
-/// An image on engines.
+/// An image stored on one or more nodes.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct StoredImage {
     /// Its name, `web:dev`.
     pub image: String,
-    /// What tells it from others, `sha256:...`.
+    /// Cluster-wide identity, `sha256:...`.
     pub digest: String,
     /// Size in bytes.
     pub size: u64,
     /// Names of the nodes that have it.
     pub nodes: Vec<String>,
-    /// When somebody pushed it to the cluster.
+    /// Time it was pushed to the cluster, if it was.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Option<String>")]
     pub pushed: Option<Timestamp>,
@@ -99,9 +99,9 @@ pub struct StoredImage {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct StoredImageList {
-    /// By name.
+    /// The images, sorted by name.
     pub items: Vec<StoredImage>,
-    /// Names of nodes that did not answer.
+    /// Names of nodes that did not respond.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub silent: Vec<String>,
 }

@@ -1,7 +1,7 @@
-//! The control API as data: what clients send, what servers answer, and the error envelope.
+//! The data types of the control API: requests, responses and the error envelope.
 //!
-//! Start reading at [`routes`], then [`ApplyResponse`] and [`ErrorBody`]. Nothing here knows HTTP
-//! libraries; `server` and `client` both speak these types.
+//! Start reading at [`routes`], then [`ApplyResponse`] and [`ErrorBody`]. This crate depends on no
+//! HTTP library; `server` and `client` both use its types.
 
 mod alerts;
 mod certificates;

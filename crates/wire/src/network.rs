@@ -4,7 +4,7 @@ use jiff::Timestamp;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// The network as one node has it.
+/// The container network as seen from one node.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct NetworkStatus {
@@ -14,7 +14,7 @@ pub struct NetworkStatus {
     pub enabled: bool,
     /// `wireguard`, `wireguard-kernel`, `vxlan` or `none`; only the first two encrypt.
     pub backend: String,
-    /// Range of the cluster.
+    /// Address range of the cluster network.
     pub cidr: String,
     /// Subnet of the node; empty while it has none.
     #[serde(default)]
@@ -22,37 +22,37 @@ pub struct NetworkStatus {
     /// Address of the node in it, as containers see it.
     #[serde(default)]
     pub gateway: String,
-    /// Where other nodes send packets.
+    /// Address to which other nodes send overlay packets.
     #[serde(default)]
     pub public_address: String,
-    /// UDP port for them; 0 where none is needed.
+    /// UDP port of the overlay; 0 if the backend needs none.
     pub port: u16,
     /// WireGuard key of the node.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub public_key: String,
-    /// When the node made that key.
+    /// Creation time of that key.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Option<String>")]
     pub key_made: Option<Timestamp>,
-    /// When it makes another one by itself.
+    /// Time of the next automatic key rotation.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Option<String>")]
     pub key_due: Option<Timestamp>,
-    /// How far the change of the key is; empty while it is not being changed.
+    /// Progress of a key rotation; empty if none is in progress.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub key_change: String,
     /// Interface towards other nodes.
     pub interface: String,
     /// Bridge of the containers.
     pub bridge: String,
-    /// Largest packet of containers, bytes; 0 while it is not known.
+    /// MTU of containers in bytes; 0 while unknown.
     pub mtu: u16,
-    /// Whether there is a device that carries packets to other nodes.
+    /// Whether a tunnel device forwards packets to other nodes.
     pub carries: bool,
-    /// Packets the device did not carry, by reason.
+    /// Packets dropped by the device, by reason.
     #[serde(default, skip_serializing_if = "std::collections::BTreeMap::is_empty")]
     pub drops: std::collections::BTreeMap<String, u64>,
-    /// Who has which subnet.
+    /// All subnet leases.
     pub leases: Vec<NetworkLease>,
     /// Networks with driver `overlay`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -65,10 +65,10 @@ pub struct NetworkStatus {
     /// The resolver; `None` when there is none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub dns: Option<NetworkDns>,
-    /// Where the view for etcd clients is.
+    /// Endpoints of the read-only view for etcd clients.
     #[serde(default)]
     pub etcd: Vec<String>,
-    /// What is missing or wrong, each a sentence.
+    /// Problems found, one sentence each.
     #[serde(default)]
     pub problems: Vec<String>,
 }
@@ -85,16 +85,16 @@ pub struct NetworkLease {
     /// Name of the node.
     #[serde(default)]
     pub name: String,
-    /// Where it is.
+    /// Public address of the lease holder.
     pub public_address: String,
-    /// How it is reached; `smr-services` for virtual addresses.
+    /// Backend type; `smr-services` for virtual addresses.
     pub backend: String,
-    /// Name of the isolated network that it is for; empty for the network of all.
+    /// Name of the isolated network it belongs to; empty for the cluster network.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub network: String,
 }
 
-/// A network with driver `overlay`, as one node has it.
+/// A network with driver `overlay`, as seen from one node.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct NetworkSubnet {
@@ -103,19 +103,19 @@ pub struct NetworkSubnet {
     /// Its object; empty when that was removed.
     #[serde(default)]
     pub object: String,
-    /// Subnet of the node; empty as long as no replica here has needed one.
+    /// Subnet of the node; empty until a replica on it needs one.
     #[serde(default)]
     pub subnet: String,
     /// Bridge of the containers.
     #[serde(default)]
     pub bridge: String,
-    /// Largest packet of containers, bytes; 0 without a subnet.
+    /// MTU of containers in bytes; 0 without a subnet.
     #[serde(default)]
     pub mtu: u16,
     /// How many nodes have a subnet of it.
     #[serde(default)]
     pub nodes: usize,
-    /// No way out of it.
+    /// Whether traffic is blocked from leaving the network.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub internal: bool,
     /// Why the node has no subnet although it needs one.
@@ -133,7 +133,8 @@ pub struct NetworkService {
     pub network: String,
     /// The address.
     pub address: String,
-    /// Whether the node leads connections to it to replicas. While it does not, the name leads to the replicas themselves.
+    /// Whether the node routes connections on this address to replicas. If not, the name resolves
+    /// to the replicas' own addresses.
     pub active: bool,
 }
 
@@ -149,24 +150,24 @@ pub struct NetworkPeer {
     pub name: String,
     /// Its WireGuard key; empty for a backend that does not encrypt.
     pub public_key: String,
-    /// Where its last packet came from, or where it is said to be.
+    /// Source address of its last packet, or else its advertised endpoint.
     #[serde(default)]
     pub endpoint: String,
-    /// Networks that are sent to it: its own, and those it relays.
+    /// Networks routed to it: its own, and those it relays.
     #[serde(default)]
     pub allowed_ips: Vec<String>,
-    /// When keys were last agreed on.
+    /// Time of the last handshake.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Option<String>")]
     pub latest_handshake: Option<Timestamp>,
-    /// Whether it answers; `None` as long as it was not tried.
+    /// Whether it responds; `None` until it has been contacted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub alive: Option<bool>,
     /// Bytes received.
     pub rx_bytes: u64,
     /// Bytes sent.
     pub tx_bytes: u64,
-    /// Share of its packets that did not arrive, estimated.
+    /// Estimated packet loss in percent.
     #[serde(default)]
     pub loss_percent: f64,
     /// How long the last handshake took.
@@ -178,59 +179,59 @@ pub struct NetworkPeer {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct NetworkDns {
-    /// Where it answers.
+    /// Listen addresses.
     pub listening: Vec<String>,
-    /// Whom it asks for other names.
+    /// Upstream servers for external names.
     pub upstreams: Vec<String>,
-    /// Revision of the keyspace its names are of.
+    /// Keyspace revision that its zone reflects.
     pub revision: u64,
-    /// Answers of others that are kept.
+    /// Number of cached upstream answers.
     pub cache_entries: u64,
 }
 
-/// The way of a packet from a node.
+/// The route of a packet from a node.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct NetworkTrace {
-    /// What was asked for.
+    /// The requested destination.
     pub host: String,
     /// Its addresses.
     pub addresses: Vec<String>,
-    /// Step by step.
+    /// The steps of the route, in order.
     pub steps: Vec<TraceStep>,
 }
 
-/// One step of a packet's way.
+/// One step of a packet's route.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct TraceStep {
-    /// `name`, `node`, `subnet`, `path`, `relay`, `peer`, ...
+    /// Kind of step: `name`, `node`, `subnet`, `path`, `relay`, `peer`, ...
     pub what: String,
-    /// What is known of it.
+    /// Human-readable details.
     pub detail: String,
     /// Whether the packet gets past it.
     pub ok: bool,
 }
 
-/// Nodes that shall have another WireGuard key.
+/// A request to rotate the WireGuard keys of nodes.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct KeyRotationRequest {
-    /// Names or ids; the asked node when there are none.
+    /// Names or ids; the responding node when empty.
     #[serde(default)]
     pub nodes: Vec<String>,
-    /// Every node that has a key.
+    /// Rotate on every node that has a key.
     #[serde(default)]
     pub all: bool,
 }
 
-/// Nodes that were asked for another WireGuard key.
+/// The nodes on which a key rotation was requested.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct KeyRotation {
-    /// Names of those that make one now.
+    /// Names of the nodes that rotate now.
     pub nodes: Vec<String>,
-    /// Names of those that make one when they are back.
+    /// Names of the nodes that are down and rotate when they return.
     #[serde(default)]
     pub down: Vec<String>,
 }
@@ -241,48 +242,48 @@ pub struct KeyRotation {
 pub struct NetworkRange {
     /// The range, `10.20.0.0/16`.
     pub cidr: String,
-    /// Prefix length of the subnets of nodes; as before when there is none.
+    /// Prefix length of node subnets; unchanged when absent.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub subnet_len: Option<u8>,
 }
 
-/// A change of the range of the network.
+/// A request to change the network's range.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct NetworkChange {
-    /// What it is to be.
+    /// The new range.
     pub to: NetworkRange,
-    /// Only says what would happen.
+    /// Only report what would happen.
     #[serde(default)]
     pub dry_run: bool,
 }
 
-/// What a change of the range of the network brings, or brought.
+/// The actual or predicted result of a range change.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct NetworkChanged {
-    /// What it was.
+    /// The previous range.
     pub from: NetworkRange,
-    /// What it is to be.
+    /// The new range.
     pub to: NetworkRange,
     /// Nodes that get another subnet.
     pub moves: Vec<String>,
-    /// What is in the way, each with what to do about it.
+    /// Conflicts that block the change, each with a suggested fix.
     pub refusals: Vec<String>,
-    /// What can be lived with.
+    /// Problems that do not block the change.
     pub warnings: Vec<String>,
     /// Whether it was changed.
     pub done: bool,
 }
 
-/// What a node has against a range for the network.
+/// A node's conflicts with a proposed network range.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct NetworkFit {
     /// Name of the node.
     pub node: String,
-    /// What is in the way on it.
+    /// Conflicts that block the change.
     pub refusals: Vec<String>,
-    /// What can be lived with.
+    /// Problems that do not block the change.
     pub warnings: Vec<String>,
 }

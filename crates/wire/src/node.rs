@@ -11,24 +11,24 @@ use crate::CertificateInfo;
 /// Known nodes.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct NodeList {
-    /// In order of id.
+    /// The nodes, in id order.
     pub items: Vec<NodeView>,
 }
 
-/// What a node has in consensus.
+/// A node's role in Raft.
 #[derive(
     Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema,
 )]
 #[serde(rename_all = "lowercase")]
 pub enum RaftRole {
-    /// It has a vote.
+    /// It votes.
     Voter,
-    /// It has a full copy and no vote.
+    /// It has a full copy of the keyspace but does not vote.
     Learner,
 }
 
 impl RaftRole {
-    /// The text form.
+    /// Returns the serialized name.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Voter => "voter",
@@ -37,56 +37,55 @@ impl RaftRole {
     }
 }
 
-/// Everything known of a node: what it says of itself, what the cluster says of it, what is placed
-/// on it.
+/// A node's self-reported status, its state in the cluster, and its load.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct NodeView {
-    /// What it says of itself. A member that has not started yet has said nothing: its version is
-    /// empty.
+    /// The status that the node reports. The version is empty for a member that has not started
+    /// yet.
     #[serde(flatten)]
     pub status: NodeStatus,
-    /// Its membership; `None` for a node alone that never made a cluster.
+    /// Its member record; `None` for a standalone node that never formed a cluster.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub member: Option<Member>,
-    /// The leader's verdict; `None` until there is one.
+    /// Its health; `None` until the leader has determined it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub health: Option<NodeHealth>,
-    /// What may be placed on it.
+    /// Scheduling availability.
     #[serde(default)]
     pub availability: Availability,
-    /// What it has in consensus; `None` while it is not in it.
+    /// Its Raft role; `None` while it is not a Raft member.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub raft: Option<RaftRole>,
-    /// Whether it leads.
+    /// Whether it is the leader.
     #[serde(default)]
     pub leader: bool,
-    /// Log entries it lacks, as the leader counts them; `None` where nobody knows.
+    /// Number of log entries it is behind the leader; `None` if unknown.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lag: Option<u64>,
-    /// Labels of its configuration (`labels`) with those of administrators, which win.
+    /// Labels from its configuration (`labels`), overridden by those set by administrators.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub effective_labels: BTreeMap<String, String>,
-    /// Replicas assigned to it, and those on it that were moved away and are not gone yet.
+    /// Number of replicas assigned to it, plus those that were reassigned but still exist on it.
     #[serde(default)]
     pub replicas: u64,
-    /// Replicas that keep running on it although it is drained, because no other node can run them. Not part of `replicas`:
-    /// a drained node is empty without them.
+    /// Number of replicas that keep running on it during a drain because no other node can run
+    /// them. They are not counted in `replicas` and do not block the drain.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub staying: u64,
-    /// Processors these ask for, in thousandths.
+    /// CPU reserved by its replicas, in millicores.
     #[serde(default)]
     pub requested_cpu_millis: u64,
-    /// Bytes of memory these ask for.
+    /// Memory reserved by its replicas, in bytes.
     #[serde(default)]
     pub requested_memory: u64,
-    /// What became of networks and volumes there; `None` for a node that does not say.
+    /// Status of its networks and volumes; `None` if the node does not report it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub inventory: Option<Inventory>,
 }
 
 impl NodeView {
-    /// What is known of a node that nobody says more about than itself.
+    /// Creates a view from a node's own status alone.
     pub fn new(status: NodeStatus) -> Self {
         let effective_labels = status.labels.clone();
         Self {
@@ -107,24 +106,24 @@ impl NodeView {
     }
 }
 
-/// A change to a node; what is absent stays.
+/// A change to a node. Absent fields are left unchanged.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default, deny_unknown_fields)]
 pub struct NodePatch {
-    /// What may be placed on it.
+    /// Scheduling availability.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub availability: Option<Availability>,
-    /// With `drain`: also stops what no other node can run, before the machine is powered off. It starts again when the node is
-    /// `active`.
+    /// With `drain`: also stops replicas that no other node can run, in preparation for powering
+    /// off. They restart when the node is `active` again.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub stop: bool,
     /// Labels to add or replace.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub labels: BTreeMap<String, String>,
-    /// Labels of administrators to take away; those of the node's configuration come back.
+    /// Administrator-set labels to remove. Any values from the node's configuration apply again.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub remove_labels: Vec<String>,
-    /// Whether it may be given a vote.
+    /// Whether the node is eligible to vote.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub role: Option<NodeRole>,
 }
@@ -133,54 +132,54 @@ fn is_zero(number: &u64) -> bool {
     *number == 0
 }
 
-/// How a node is removed.
+/// Options for removing a node.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct NodeRemoveQuery {
-    /// Also a node that is ready.
+    /// Remove the node even if it is ready.
     pub force: bool,
 }
 
-/// A node that was removed, as it was, and what became of the certificates of its machine's administrators.
+/// The last state of a removed node, and the outcome for its local admin certificates.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct NodeRemoved {
     /// The node.
     #[serde(flatten)]
     pub node: NodeView,
-    /// Certificates that were made for the administrators of its machine, and are revoked now. Contexts that were
-    /// exported there have the same ones.
+    /// The node's local admin certificates, which are now revoked. Contexts exported on that
+    /// machine use the same certificates.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub revoked: Vec<CertificateInfo>,
-    /// The one among them that the request came with. It still works.
+    /// The local admin certificate used for this request, which remains valid.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub kept: Option<CertificateInfo>,
 }
 
-/// One part of the node and whether it works.
+/// Health of one component of the node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct HealthCheck {
-    /// `store`, `engine`, `certificates`, ...
+    /// Name of the component: `store`, `engine`, `certificates`, ...
     pub name: String,
-    /// Whether it works.
+    /// Whether it is healthy.
     pub ok: bool,
-    /// What is wrong, or a fact.
+    /// Description of the problem, or other details.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub message: String,
 }
 
-/// Whether the node works.
+/// Health of the node.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Health {
-    /// Whether every part works.
+    /// Whether all components are healthy.
     pub ok: bool,
-    /// The parts.
+    /// Health of each component.
     pub checks: Vec<HealthCheck>,
     /// The store.
     pub store: StoreInfo,
 }
 
-/// Facts about the replicated store.
+/// Status of the replicated store.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct StoreInfo {
@@ -208,7 +207,7 @@ pub struct Version {
     pub engine: String,
 }
 
-/// What a backup file holds.
+/// Metadata of a backup file.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct BackupInfo {
     /// Revision of the keyspace.
@@ -217,19 +216,19 @@ pub struct BackupInfo {
     pub keys: u64,
     /// Size of the file in bytes.
     pub bytes: u64,
-    /// When it was made, in seconds since 1970.
+    /// Creation time, as Unix time in seconds.
     #[serde(default)]
     pub created: u64,
-    /// Id of the cluster; empty for a file that does not say.
+    /// Id of the cluster; empty if the file does not record it.
     #[serde(default)]
     pub cluster: String,
-    /// Name of the node it was made on; empty for a file that does not say.
+    /// Name of the node it was taken on; empty if the file does not record it.
     #[serde(default)]
     pub node: String,
-    /// Whether the key to what is sealed is in the file, under a passphrase.
+    /// Whether the file contains the data key, protected by a passphrase.
     #[serde(default)]
     pub has_key: bool,
-    /// Whether it was proved that nothing was changed since it was made.
+    /// Whether the file was verified to be unmodified.
     #[serde(default)]
     pub authentic: bool,
 }

@@ -20,13 +20,13 @@ pub struct Object {
     pub generation: u64,
     /// Keyspace revision of the last change.
     pub revision: u64,
-    /// When it was made.
+    /// Creation time.
     #[schemars(with = "String")]
     pub created: Timestamp,
     /// When it was last changed.
     #[schemars(with = "String")]
     pub updated: Timestamp,
-    /// Virtual addresses of a `containers` object, network name to IP address. Lists leave them out.
+    /// Virtual addresses of a `containers` object, by network name. Omitted in lists.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub service_addresses: BTreeMap<String, String>,
 }
@@ -34,21 +34,21 @@ pub struct Object {
 /// Objects at one revision.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct ObjectList {
-    /// Revision of the keyspace the list is of; watch from `revision + 1`.
+    /// Keyspace revision of the list; watch from `revision + 1`.
     pub revision: u64,
-    /// Whether it was answered from the node's own copy, which may be behind.
+    /// Whether this was read from the node's local copy, which may be behind.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub stale: bool,
     /// The objects, in key order.
     pub items: Vec<Object>,
 }
 
-/// How every read may be answered, beside the parameters it has of its own.
+/// Query parameters common to all reads.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct ReadQuery {
-    /// Answer from the node's own copy, which may be behind, without asking the other nodes. It is
-    /// the only way to read without quorum.
+    /// Read the node's local copy, which may be behind, without contacting other nodes. This is the
+    /// only way to read without a quorum.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub stale: bool,
 }
@@ -72,12 +72,12 @@ pub struct ObjectQuery {
     /// Show confidential values; administrators only.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub reveal: bool,
-    /// Leave the definitions out (`definition` is null): for names only.
+    /// Omit the definitions (`definition` is null), to list only names.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub names: bool,
 }
 
-/// How to apply.
+/// Options of an apply.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct ApplyQuery {
@@ -87,18 +87,20 @@ pub struct ApplyQuery {
     /// Validate and compare only; nothing is changed.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub dry_run: bool,
-    /// Answer when the node has taken the change in: statuses read from then on are those of the
-    /// new definitions. Bounded by some seconds; the change is made either way.
+    /// Wait until the node has processed the change, so that later status reads reflect the new
+    /// definitions. The wait is limited to a few seconds; the change is made either way.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub settle: bool,
-    /// Move objects that say nothing about nodes to the node that answers. Otherwise they stay where they were applied.
+    /// Move objects without placement rules to the responding node. Otherwise they stay where they
+    /// were applied.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub here: bool,
-    /// The definitions mount directories of the machine of the node that answers; refused for objects that stay on
-    /// another one.
+    /// The definitions mount directories of the responding node's machine. Rejected for objects
+    /// that stay on another node.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub mounts_here: bool,
-    /// The definitions are all that a Compose project has: what it had before is named in the answer.
+    /// The definitions are a complete Compose project. The response lists objects that are no
+    /// longer part of it.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub project: bool,
     /// Without `project`: the `containers` objects that are services of Compose files, as `GROUP/NAME` separated by commas.
@@ -107,15 +109,15 @@ pub struct ApplyQuery {
     pub compose_services: String,
 }
 
-/// What was done to one object.
+/// The action taken for one object.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum ApplyAction {
-    /// It did not exist.
+    /// It was created.
     Created,
     /// It was changed.
     Updated,
-    /// It was the same already; nothing was written.
+    /// It already matched; nothing was written.
     Unchanged,
 }
 
@@ -126,10 +128,10 @@ pub struct FieldChange {
     pub op: String,
     /// Path of the field, for example `spec.tag`.
     pub path: String,
-    /// Value before, masked if confidential.
+    /// Previous value, masked if confidential.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub old: Option<Value>,
-    /// Value after, masked if confidential.
+    /// New value, masked if confidential.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub new: Option<Value>,
 }
@@ -139,58 +141,58 @@ pub struct FieldChange {
 pub struct ApplyResult {
     /// The object.
     pub key: ObjectKey,
-    /// What was done, or would be done.
+    /// The action taken, or that a dry run would take.
     pub action: ApplyAction,
-    /// Generation after it.
+    /// The resulting generation.
     pub generation: u64,
     /// Changed fields of an update.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub changes: Vec<FieldChange>,
 }
 
-/// Something suspicious that did not stop the request.
+/// A problem that did not fail the request.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Warning {
-    /// Where and what, in one line.
+    /// Location and description, in one line.
     pub message: String,
 }
 
-/// What an apply did. Documents come in the order of the body.
+/// The result of an apply. Results are in the order of the documents.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct ApplyResponse {
-    /// Revision after it.
+    /// The resulting revision.
     pub revision: u64,
     /// One result per document.
     pub results: Vec<ApplyResult>,
-    /// Other `containers` objects, which look up what was changed: their replicas get it as they get
-    /// any change.
+    /// Other `containers` objects that look up a changed object. Their replicas are updated by a
+    /// normal rollout.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub followers: Vec<ApplyResult>,
-    /// Suspicious things.
+    /// Warnings.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<Warning>,
-    /// Objects that the Compose project had when it was applied before, and has no more. They were not touched. Volumes
-    /// are not among them.
+    /// Objects from a previous apply of the Compose project that are no longer part of it. They
+    /// were left unchanged. Volumes are not listed.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub left: Vec<ObjectKey>,
 }
 
-/// Packs to be applied, which the node checks and renders itself.
+/// Packs to apply. The node verifies and renders them.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct PackApply {
-    /// Each as it is in its registry: `reference`, `manifest` and `files` (both in base64), and `signatures`, a list of
-    /// what is attached to it.
+    /// The packs as stored in their registries: `reference`, `manifest` and `files` (both in
+    /// base64), and `signatures`, a list of the attached signatures.
     pub packs: Vec<serde_json::Value>,
     /// Their variables: `KEY=VALUE`.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub set: Vec<String>,
-    /// Other YAML or JSON documents that are applied with them, all or none.
+    /// Other YAML or JSON documents, applied atomically with the packs.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub documents: String,
 }
 
-/// How to delete.
+/// Options of a delete.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct DeleteQuery {
@@ -202,17 +204,17 @@ pub struct DeleteQuery {
     pub source: Option<String>,
 }
 
-/// What a delete did.
+/// The result of a delete.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct DeleteResponse {
-    /// Revision after it.
+    /// The resulting revision.
     pub revision: u64,
     /// Objects that were deleted.
     pub deleted: Vec<ObjectKey>,
     /// Objects of the request that did not exist.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub missing: Vec<ObjectKey>,
-    /// What a person should know, such as that something makes an object again.
+    /// Warnings, for example that an owner will recreate an object.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<Warning>,
 }

@@ -10,21 +10,21 @@ use crate::Warning;
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct PlacementExplanation {
-    /// Revision of the keyspace this is of.
+    /// Keyspace revision of this response.
     pub revision: u64,
-    /// Whether it was answered from the node's own copy, which may be behind.
+    /// Whether this was read from the node's local copy, which may be behind.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub stale: bool,
     /// The object.
     pub key: ObjectKey,
-    /// Where its replicas are; only the one that was asked for, if one was.
+    /// Placement of its replicas, or of just the requested replica.
     pub replicas: Vec<PlacedReplica>,
-    /// Generated name of the replica the rest is about: the one that was asked for, or the first one
-    /// in trouble, or the first one.
+    /// Generated name of the replica that the remaining fields describe: the requested one, else
+    /// the first with a problem, else the first.
     pub about: String,
-    /// What decides, in words: `strategy binpack`.
+    /// Description of the deciding rule, such as `strategy binpack`.
     pub rule: String,
-    /// Every node, the best first, then those that refuse it.
+    /// All nodes: eligible ones by rank, then the rejected ones.
     pub nodes: Vec<NodeVerdict>,
 }
 
@@ -34,7 +34,7 @@ pub struct PlacementExplanation {
 pub struct PlacedReplica {
     /// Generated name.
     pub name: String,
-    /// Id of its node; absent when none is fit.
+    /// Id of its node; absent if no node is eligible.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub node_id: Option<u64>,
     /// Name of its node.
@@ -45,7 +45,7 @@ pub struct PlacedReplica {
     pub reason: Option<Reason>,
 }
 
-/// Whether a replica of an object may be on a node.
+/// The scheduler's evaluation of one node for a replica.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct NodeVerdict {
@@ -53,46 +53,46 @@ pub struct NodeVerdict {
     pub id: u64,
     /// Name of the node.
     pub name: String,
-    /// Whether the replica is on it or goes to it.
+    /// Whether the replica is on this node or will be placed there.
     pub chosen: bool,
-    /// Whether no filter refuses it.
+    /// Whether the node passes all filters.
     pub fits: bool,
-    /// Replicas of the object that are there now.
+    /// Number of the object's replicas currently on the node.
     pub replicas: u32,
-    /// Every filter that refuses, with the numbers.
+    /// The filters that reject the node, with details.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub refusals: Vec<FilterRefusal>,
-    /// What it is ranked by when it fits.
+    /// The node's ranking score, if it is eligible.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub score: String,
 }
 
-/// A filter that refuses a node.
+/// A filter that rejects a node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct FilterRefusal {
     /// Name of the filter: `constraint`, `memory`, `port`, ...
     pub filter: String,
-    /// What is asked for and what there is.
+    /// The requirement and the node's actual value.
     pub message: String,
 }
 
-/// What would happen to one replica.
+/// The planned action for one replica.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum PlanAction {
-    /// It would be made.
+    /// It would be created.
     Create,
     /// It would stay where it is.
     Keep,
-    /// It would stay where it is and be changed.
+    /// It would be updated in place.
     Change,
-    /// It would go to another node.
+    /// It would move to another node.
     Move,
-    /// It would go.
+    /// It would be removed.
     Remove,
 }
 
-/// What would happen to one replica, and where.
+/// The planned action and node for one replica.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct PlannedReplica {
@@ -100,9 +100,9 @@ pub struct PlannedReplica {
     pub key: ObjectKey,
     /// Generated name.
     pub name: String,
-    /// What would happen to it.
+    /// The planned action.
     pub action: PlanAction,
-    /// Id of the node it would be on; absent when none is fit.
+    /// Id of the node it would be on; absent if no node is eligible.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub node_id: Option<u64>,
     /// Name of the node it would be on.
@@ -120,14 +120,14 @@ pub struct PlannedReplica {
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct PlacementPlan {
-    /// Revision of the keyspace it was made on.
+    /// Keyspace revision that the plan is based on.
     pub revision: u64,
-    /// Whether that was the node's own copy, which may be behind.
+    /// Whether the plan used the node's local copy, which may be behind.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub stale: bool,
     /// The replicas of the definitions, and all others that would move.
     pub replicas: Vec<PlannedReplica>,
-    /// Suspicious things in the documents.
+    /// Warnings about the documents.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<Warning>,
 }

@@ -24,19 +24,19 @@ pub struct ReplicaQuery {
 /// Replica statuses at one revision.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct ReplicaList {
-    /// Revision of the keyspace the list is of.
+    /// Keyspace revision of the list.
     pub revision: u64,
-    /// Whether it was answered from the node's own copy, which may be behind.
+    /// Whether this was read from the node's local copy, which may be behind.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub stale: bool,
     /// Statuses in natural order.
     pub items: Vec<ReplicaStatus>,
-    /// Virtual addresses of the objects they are of, by group and name (`shop/web`): network name to IP address.
+    /// Virtual addresses of the replicas' objects, by object (`shop/web`) and network name.
     #[serde(default, rename = "serviceAddresses", skip_serializing_if = "BTreeMap::is_empty")]
     pub service_addresses: BTreeMap<String, BTreeMap<String, String>>,
 }
 
-/// Everything known about one replica.
+/// Details of one replica.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct ReplicaDetail {
@@ -51,33 +51,34 @@ pub struct ReplicaDetail {
     pub service_addresses: BTreeMap<String, String>,
 }
 
-/// Which part of a log.
+/// Parameters of a log request.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct LogQuery {
     /// `main` (default) or `init`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub container: Option<String>,
-    /// Of the container that was there before the present one, or has died and waits to be replaced.
+    /// Show the log of the previous container, or of one that has exited and is waiting to be
+    /// replaced.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub previous: bool,
-    /// Go on with what is written from now on.
+    /// Keep streaming new output.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub follow: bool,
-    /// Only the last lines.
+    /// Only this many lines from the end.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub tail: Option<u64>,
-    /// Only what was written after this time: seconds since 1970.
+    /// Only output after this time, as Unix time in seconds.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub since: Option<i64>,
-    /// Only what was written up to this time: seconds since 1970.
+    /// Only output up to this time, as Unix time in seconds.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub until: Option<i64>,
-    /// Only lines in which this regular expression is found, of those that the other parameters choose;
-    /// `(?i)` before it ignores case.
+    /// Only lines that match this regular expression, among those selected by the other parameters.
+    /// A leading `(?i)` ignores case.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub find: Option<String>,
-    /// A time stamp before each line.
+    /// Prefix each line with a timestamp.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub timestamps: bool,
 }
@@ -89,11 +90,11 @@ pub struct RestartResponse {
     pub revision: u64,
     /// Generated names.
     pub replicas: Vec<String>,
-    /// Generation that restarts them one after the other, as `update` of the definition says; absent
-    /// when all restart at once.
+    /// The generation that performs a rolling restart, following the definition's `update` policy;
+    /// absent if all restart at once.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub generation: Option<u64>,
-    /// Registries that did not answer.
+    /// Warnings about registries that did not respond.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<Warning>,
 }
@@ -103,22 +104,22 @@ pub struct RestartResponse {
 pub struct StopResponse {
     /// Revision after the request was stored.
     pub revision: u64,
-    /// The replicas that the name means.
+    /// The selected replicas.
     pub replicas: Vec<ReplicaKey>,
-    /// `false` when that had been requested already.
+    /// `false` if the same request had already been made.
     pub changed: bool,
 }
 
-/// How to restart.
+/// Options of a restart.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct RestartQuery {
-    /// Only if a tag of the object's images means something else at the registry by now, with that.
+    /// Resolve the object's image tags again, and restart with the new images only if any changed.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub pull: bool,
 }
 
-/// An image some replica uses.
+/// An image used by a replica.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Image {
     /// `containers/<group>/<generated name>`.
@@ -132,10 +133,10 @@ pub struct Image {
 /// Images of replicas.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct ImageList {
-    /// Revision of the keyspace the list is of.
+    /// Keyspace revision of the list.
     #[serde(default)]
     pub revision: u64,
-    /// Whether it was answered from the node's own copy, which may be behind.
+    /// Whether this was read from the node's local copy, which may be behind.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub stale: bool,
     /// One entry per replica.

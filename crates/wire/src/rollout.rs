@@ -1,24 +1,24 @@
-//! Rollouts: how far a change of a definition is, and which definitions there were.
+//! Rollout status and definition history.
 
 use jiff::Timestamp;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use smr_model::{ObjectKey, ReplicaState, Rollout};
 
-/// How a change reaches the replicas of one object.
+/// Rollout status and history of one object.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct RolloutView {
-    /// Revision of the keyspace this is of.
+    /// Keyspace revision of this response.
     pub revision: u64,
-    /// Whether it was answered from the node's own copy, which may be behind.
+    /// Whether this was read from the node's local copy, which may be behind.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub stale: bool,
     /// The object.
     pub key: ObjectKey,
     /// Generation of the stored definition.
     pub generation: u64,
-    /// The rollout under way, or the last one; absent when there was none yet.
+    /// The current or most recent rollout; absent if there has been none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rollout: Option<Rollout>,
     /// The replicas, in order of their index.
@@ -35,12 +35,12 @@ pub struct RolloutReplica {
     pub name: String,
     /// Index of the replica, from 1.
     pub index: u32,
-    /// Name of the node it is assigned to; empty when none is fit.
+    /// Name of its assigned node; empty if no node is eligible.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub node: String,
-    /// Generation it is to run.
+    /// Generation it should run.
     pub wanted: u64,
-    /// Generation its node says it runs; 0 before the node said anything.
+    /// Generation that its node reports; 0 before the first report.
     pub generation: u64,
     /// Its lifecycle state.
     pub state: ReplicaState,
@@ -52,41 +52,41 @@ pub struct RolloutReplica {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct HistoryEntry {
-    /// Its generation: what `undo --to` takes.
+    /// Its generation, as accepted by `undo --to`.
     pub generation: u64,
     /// When it was applied.
     #[schemars(with = "String")]
     pub time: Timestamp,
-    /// Who applied it; empty when that is not known.
+    /// Name of the user who applied it; empty if unknown.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub by: String,
-    /// What it changed: paths of fields; empty for the oldest that is kept.
+    /// Paths of the changed fields; empty for the oldest entry.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub message: String,
-    /// Whether it is the definition the object has now.
+    /// Whether this is the current definition.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub current: bool,
 }
 
-/// What to do about a rollout.
+/// An action on a rollout.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum RolloutAction {
-    /// Change no further replica.
+    /// Stop updating further replicas.
     Pause,
-    /// Go on.
+    /// Continue a paused rollout.
     Resume,
-    /// The canary replicas are good: change all.
+    /// Accept the canary and update all replicas.
     Promote,
-    /// Go back to a former definition.
+    /// Roll back to a previous definition.
     Undo,
 }
 
 impl RolloutAction {
-    /// Every action.
+    /// All actions.
     pub const ALL: [Self; 4] = [Self::Pause, Self::Resume, Self::Promote, Self::Undo];
 
-    /// The text form, as paths have it.
+    /// Returns the name used in URL paths.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Pause => "pause",
@@ -97,24 +97,25 @@ impl RolloutAction {
     }
 }
 
-/// Where to go back to.
+/// Parameters of a rollout action.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct RolloutQuery {
-    /// Generation to go back to (`undo`); the one before the present one when absent.
+    /// Target generation for `undo`; the previous one when absent.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub to: Option<u64>,
 }
 
-/// What an action on a rollout did.
+/// The result of a rollout action.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct RolloutResponse {
-    /// Revision after it.
+    /// The resulting revision.
     pub revision: u64,
-    /// Generation of the stored definition after it; `undo` makes a new one.
+    /// The resulting generation of the definition; `undo` creates a new one.
     pub generation: u64,
-    /// The rollout after it; after `undo`, which begins a new one, only one that somebody has paused: the new one waits, too.
+    /// The resulting rollout. After `undo`, which starts a new rollout, it is present only if a
+    /// user had paused the previous one; the new one is then paused too.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rollout: Option<Rollout>,
 }

@@ -1,6 +1,6 @@
-//! The paths of the control API. `{kind}/{group}/{name}` are those of an object; an object under
-//! another prefix than the default one is named by the query parameter `prefix`. Every `GET` of
-//! stored things takes `stale=true` ([`crate::ReadQuery`]).
+//! The paths of the control API. `{kind}/{group}/{name}` identify an object; the query parameter
+//! `prefix` selects a non-default prefix. Every `GET` of stored data accepts `stale=true`
+//! ([`crate::ReadQuery`]).
 
 /// `POST`: apply YAML or JSON documents ([`crate::ApplyQuery`] → [`crate::ApplyResponse`]).
 pub const APPLY: &str = "/api/v1/apply";
@@ -21,12 +21,12 @@ pub const REPLICA: &str = "/api/v1/replicas/{group}/{replica}";
 pub const RESTART: &str = "/api/v1/replicas/{group}/{replica}/restart";
 /// `POST`: stop a replica, or all replicas of an object, until they are started ([`crate::StopResponse`]).
 pub const STOP: &str = "/api/v1/replicas/{group}/{replica}/stop";
-/// `POST`: start what was stopped ([`crate::StopResponse`]).
+/// `POST`: start stopped replicas ([`crate::StopResponse`]).
 pub const START: &str = "/api/v1/replicas/{group}/{replica}/start";
 /// `GET`: container log as a stream of frames ([`crate::LogQuery`]).
 pub const LOGS: &str = "/api/v1/replicas/{group}/{replica}/logs";
-/// Header of the answer to [`LOGS`]: the parameters that choose lines and that this node heeds, with commas
-/// between them. Older nodes pass over `until` and `find`, and do not send it.
+/// Response header of [`LOGS`]: a comma-separated list of the filter parameters that this node
+/// supports. Older nodes ignore `until` and `find` and do not send the header.
 pub const LOGS_HEEDED: &str = "smr-log-parameters";
 /// `GET`: the reconciler's own log about a replica, text lines ([`crate::LogQuery`]).
 pub const DEBUG: &str = "/api/v1/replicas/{group}/{replica}/debug";
@@ -44,67 +44,66 @@ pub const NODES: &str = "/api/v1/nodes";
 /// A node by id or name. `GET` ([`crate::NodeView`]), `PATCH` ([`crate::NodePatch`] →
 /// [`crate::NodeView`]), `DELETE` ([`crate::NodeRemoveQuery`] to [`crate::NodeRemoved`]).
 pub const NODE: &str = "/api/v1/nodes/{node}";
-/// The program of a node. `GET` ([`crate::ProgramInfo`]), `PUT`: another one, as one file
+/// A node's binary. `GET` ([`crate::ProgramInfo`]), `PUT`: upload a new one
 /// ([`crate::ProgramQuery`] → [`crate::ProgramInfo`]); the node restarts with it.
 pub const NODE_PROGRAM: &str = "/api/v1/nodes/{node}/program";
-/// `POST`: `confirm` or `undo` the program a node was given ([`crate::TrialEnd`] →
-/// [`crate::ProgramInfo`]).
+/// `POST`: `confirm` or `undo` a node's new binary ([`crate::TrialEnd`] → [`crate::ProgramInfo`]).
 pub const NODE_PROGRAM_TRIAL: &str = "/api/v1/nodes/{node}/program/{end}";
-/// `GET`: who is in the cluster and who leads ([`crate::ClusterStatus`]).
+/// `GET`: members and leader ([`crate::ClusterStatus`]).
 pub const CLUSTER: &str = "/api/v1/cluster";
 /// `POST`: become a member, as an administrator or with a join token ([`crate::JoinRequest`] →
 /// [`crate::JoinResponse`]).
 pub const CLUSTER_JOIN: &str = "/api/v1/cluster/join";
-/// `POST`: hand the lead to another voter ([`crate::TransferRequest`] →
+/// `POST`: transfer leadership to another voter ([`crate::TransferRequest`] →
 /// [`crate::ClusterStatus`]).
 pub const CLUSTER_TRANSFER: &str = "/api/v1/cluster/transfer";
 /// `GET` and `PATCH` the settings of the cluster ([`crate::ClusterSettingsPatch`] →
 /// [`crate::ClusterSettings`]).
 pub const CLUSTER_SETTINGS: &str = "/api/v1/cluster/settings";
-/// The cluster's authorities. `GET` ([`crate::AuthoritiesInfo`]), `POST`: a step of their
-/// replacement ([`crate::RotateRequest`] → [`crate::AuthoritiesInfo`]).
+/// The cluster's CAs. `GET` ([`crate::AuthoritiesInfo`]), `POST`: perform a rotation step
+/// ([`crate::RotateRequest`] → [`crate::AuthoritiesInfo`]).
 pub const CLUSTER_AUTHORITIES: &str = "/api/v1/cluster/authorities";
 /// Join tokens. `GET` ([`crate::TokenList`]), `POST` ([`crate::TokenCreate`] →
 /// [`crate::TokenCreated`]).
 pub const TOKENS: &str = "/api/v1/tokens";
-/// `DELETE`: a join token by id; it lets nobody in any more ([`crate::TokenInfo`]).
+/// `DELETE`: delete and invalidate a join token by id ([`crate::TokenInfo`]).
 pub const TOKEN: &str = "/api/v1/tokens/{id}";
-/// `GET`: issued certificates ([`crate::CertificateList`]). `POST` by a node: sign its key anew
+/// `GET`: issued certificates ([`crate::CertificateList`]). `POST` by a node: renew its certificate
 /// ([`crate::CertificateRequest`] → [`crate::CertificateAnswer`]).
 pub const CERTIFICATES: &str = "/api/v1/certificates";
-/// `POST`: a key and a certificate for a user ([`crate::UserCreate`] → [`crate::UserCreated`]).
+/// `POST`: issue a key and certificate for a user ([`crate::UserCreate`] → [`crate::UserCreated`]).
 pub const USERS: &str = "/api/v1/users";
-/// `POST`: refuse a certificate, by serial, or all of a node or user, by name
+/// `POST`: revoke a certificate by serial, or all certificates of a node or user by name
 /// ([`crate::RevokeRequest`] → [`crate::RevokeResponse`]).
 pub const CERTIFICATE_REVOKE: &str = "/api/v1/certificates/{serial}/revoke";
-/// `GET`: processors and memory that nodes and replicas use ([`crate::UsageQuery`] → [`crate::UsageList`]).
+/// `GET`: CPU and memory usage of nodes and replicas ([`crate::UsageQuery`] →
+/// [`crate::UsageList`]).
 pub const USAGE: &str = "/api/v1/usage";
 /// `GET`: images used by replicas ([`crate::ImageList`]).
 pub const IMAGES: &str = "/api/v1/images";
 /// `GET`: the images on the engines of all nodes ([`crate::StoredImageList`]).
 pub const IMAGES_STORED: &str = "/api/v1/images/stored";
-/// `POST`: what this node has of an image that is about to be pushed ([`crate::ImagePush`] →
-/// [`crate::ImagePushPlan`]). `PUT`: push an archive, as `docker save` writes it
-/// ([`crate::ImagePushQuery`] → [`crate::ImagePushed`]). `DELETE`: forget what a tag means that was pushed
-/// ([`crate::ImageForget`] → [`crate::ImageForgotten`]).
+/// `POST`: check which parts of an image this node already has ([`crate::ImagePush`] →
+/// [`crate::ImagePushPlan`]). `PUT`: push a `docker save` archive ([`crate::ImagePushQuery`] →
+/// [`crate::ImagePushed`]). `DELETE`: forget a pushed tag ([`crate::ImageForget`] →
+/// [`crate::ImageForgotten`]).
 pub const IMAGES_PUSHED: &str = "/api/v1/images/pushed";
-/// `GET`: how a change reaches the replicas of an object, and its former definitions
-/// ([`crate::RolloutView`]).
+/// `GET`: rollout status and history of an object ([`crate::RolloutView`]).
 pub const ROLLOUT: &str = "/api/v1/rollouts/{group}/{name}";
 /// `POST`: `pause`, `resume`, `promote` or `undo` ([`crate::RolloutAction`], [`crate::RolloutQuery`]
 /// → [`crate::RolloutResponse`]).
 pub const ROLLOUT_ACTION: &str = "/api/v1/rollouts/{group}/{name}/{action}";
 /// `GET`: repositories and how the cluster compares with them ([`crate::GitopsList`]).
 pub const GITOPS: &str = "/api/v1/gitops";
-/// `GET`: one of them, with its objects ([`crate::GitopsView`]).
+/// `GET`: one repository with its objects ([`crate::GitopsView`]).
 pub const GITOPS_ONE: &str = "/api/v1/gitops/{group}/{name}";
 /// `POST`: `refresh` or `sync` ([`crate::GitopsAction`] → [`crate::GitopsRequested`]).
 pub const GITOPS_ACTION: &str = "/api/v1/gitops/{group}/{name}/{action}";
-/// The action that removes a `gitops` object and leaves what came from its repository.
+/// The action that deletes a `gitops` object but keeps the objects it created.
 pub const GITOPS_RELEASE: &str = "release";
 /// `POST`: change a definition in the repository ([`crate::GitopsCommit`] → [`crate::GitopsCommitted`]).
 pub const GITOPS_COMMIT: &str = "/api/v1/gitops/{group}/{name}/commits";
-/// `GET`: what is wrong now, and who was told of it ([`crate::AlertList`]).
+/// `GET`: active alerts and their notification state ([`crate::AlertList`]).
 pub const ALERTS: &str = "/api/v1/alerts";
 /// `POST`: send a test message to every receiver of alerts ([`crate::AlertTest`]).
 pub const ALERTS_TEST: &str = "/api/v1/alerts/test";
@@ -114,40 +113,40 @@ pub const EXPLAIN: &str = "/api/v1/explain/{group}/{name}";
 /// `POST`: where the documents in the body would go, without applying them
 /// ([`crate::ApplyQuery`] → [`crate::PlacementPlan`]).
 pub const PLAN: &str = "/api/v1/plan";
-/// `GET`: volumes with data of replicas, and the nodes that have them ([`crate::VolumeList`]). `POST`: say which node has the
-/// data of a volume ([`crate::VolumePlace`] → [`crate::VolumePlaced`]).
+/// `GET`: volumes with replica data, and their nodes ([`crate::VolumeList`]). `POST`: record which
+/// node has a volume's data ([`crate::VolumePlace`] → [`crate::VolumePlaced`]).
 pub const VOLUMES: &str = "/api/v1/volumes";
-/// `DELETE`: forget where the data of a replica, or of all replicas of an object, are; the volumes stay
-/// ([`crate::VolumeForget`] → [`crate::VolumeForgotten`]).
+/// `DELETE`: forget the data location of a replica, or of all replicas of an object, without
+/// deleting the volumes ([`crate::VolumeForget`] → [`crate::VolumeForgotten`]).
 pub const VOLUMES_OF: &str = "/api/v1/volumes/{group}/{replica}";
-/// `GET`: the network between containers as this node has it ([`crate::NetworkStatus`]).
+/// `GET`: the container network as seen from this node ([`crate::NetworkStatus`]).
 pub const NETWORK: &str = "/api/v1/network";
-/// `GET`: the way of a packet from this node to a name, node or address
+/// `GET`: the route of a packet from this node to a name, node or address
 /// ([`crate::NetworkTrace`]).
 pub const NETWORK_TRACE: &str = "/api/v1/network/trace/{host}";
-/// `GET`: what is in the way of another range for the network on this node
-/// ([`crate::NetworkRange`] → [`crate::NetworkFit`]).
+/// `GET`: this node's conflicts with a new network range ([`crate::NetworkRange`] →
+/// [`crate::NetworkFit`]).
 pub const NETWORK_FIT: &str = "/api/v1/network/fit";
-/// `POST`: give the network another range ([`crate::NetworkChange`] → [`crate::NetworkChanged`]).
+/// `POST`: change the network's range ([`crate::NetworkChange`] → [`crate::NetworkChanged`]).
 pub const NETWORK_CHANGE: &str = "/api/v1/network/change";
-/// `POST`: give nodes other WireGuard keys ([`crate::KeyRotationRequest`] →
+/// `POST`: rotate the WireGuard keys of nodes ([`crate::KeyRotationRequest`] →
 /// [`crate::KeyRotation`]).
 pub const NETWORK_KEYS: &str = "/api/v1/network/rotate-keys";
-/// `POST`: make a link that signs a browser in at the dashboard of a node
-/// ([`crate::DashboardLinkCreate`] → [`crate::DashboardLink`]).
+/// `POST`: create a sign-in link for a node's dashboard ([`crate::DashboardLinkCreate`] →
+/// [`crate::DashboardLink`]).
 pub const DASHBOARD_LINKS: &str = "/api/v1/dashboard/links";
-/// `GET`: whether the node and its parts work ([`crate::Health`]).
+/// `GET`: health of the node and its components ([`crate::Health`]).
 pub const HEALTH: &str = "/api/v1/health";
 /// `GET`: versions ([`crate::Version`]).
 pub const VERSION: &str = "/api/v1/version";
 /// `GET`: an online backup, as one file.
 pub const BACKUP: &str = "/api/v1/backup";
-/// Header of [`BACKUP`]: a lock, made of a passphrase by the caller, under which the data key is put into
-/// the file.
+/// Request header of [`BACKUP`]: a lock that the caller derives from a passphrase. The data key is
+/// stored in the backup under this lock.
 pub const BACKUP_LOCK: &str = "smr-backup-lock";
-/// `GET`: the OpenAPI description of all this.
+/// `GET`: the OpenAPI description of this API.
 pub const OPENAPI: &str = "/api/v1/openapi.json";
-/// `GET`: 200 for whoever has a valid certificate; used to test a context.
+/// `GET`: returns 200 to any client with a valid certificate; used to test a context.
 pub const CONNECT: &str = "/connect";
 
 /// Media type of newline-delimited JSON streams.

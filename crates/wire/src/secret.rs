@@ -1,4 +1,4 @@
-//! Text that is sent and never shown.
+//! A string type for secrets in API messages.
 
 use std::{borrow::Cow, fmt};
 
@@ -6,18 +6,18 @@ use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::{Deserialize, Serialize};
 use zeroize::Zeroize as _;
 
-/// Text that does not print, and is wiped when it is dropped. On the wire it is plain text.
+/// A string that is redacted in `Debug` output and zeroed on drop. It serializes as a plain string.
 #[derive(Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Secret(String);
 
 impl Secret {
-    /// Takes the text in.
+    /// Wraps a string.
     pub fn new(text: impl Into<String>) -> Self {
         Self(text.into())
     }
 
-    /// The text, for the one place that needs it.
+    /// Returns the secret value.
     pub fn expose(&self) -> &str {
         &self.0
     }

@@ -6,23 +6,23 @@ use smr_model::{Event, ObjectKey, ReplicaStatus, Rollout};
 
 use crate::{ApiError, NodeView, Object};
 
-/// Which events.
+/// Parameters of an event query.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct EventQuery {
     /// Only events at or after this revision; without it, all that are kept.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub from: Option<u64>,
-    /// Go on with what happens from now on.
+    /// Keep streaming new events.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub follow: bool,
-    /// Leave out the past: only what happens from now on (with `follow`).
+    /// Skip past events (with `follow`).
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub new: bool,
-    /// Only of this object or replica: `kind/group/name`.
+    /// Only events of this object or replica: `kind/group/name`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub resource: Option<String>,
-    /// Only the last so many of the past.
+    /// Only this many of the most recent past events.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub limit: Option<usize>,
 }
@@ -30,36 +30,36 @@ pub struct EventQuery {
 /// Past events.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct EventList {
-    /// Revision of the keyspace the list is of; follow from `revision + 1`.
+    /// Keyspace revision of the list; follow from `revision + 1`.
     pub revision: u64,
-    /// Oldest first.
+    /// The events, oldest first.
     pub items: Vec<Event>,
 }
 
-/// What to watch.
+/// Parameters of a watch.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct WatchQuery {
-    /// First revision wanted; without it, the present state comes first.
+    /// First revision to send. When absent, the stream starts with the current state.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub from: Option<u64>,
-    /// `all` (default) stands for objects and replicas. Otherwise some of `objects`, `replicas`, `nodes` and
-    /// `rollouts`, with commas between them; each line then says in `what` which of them it is about. Older
-    /// nodes refuse `nodes`, `rollouts` and commas with `bad_request`.
+    /// Resource types to watch. `all` (default) means objects and replicas. Otherwise a
+    /// comma-separated list of `objects`, `replicas`, `nodes` and `rollouts`; each event then names
+    /// its type in `what`. Older nodes reject `nodes`, `rollouts` and lists with `bad_request`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub what: Option<String>,
     /// Only this kind of object.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub kind: Option<String>,
-    /// Only this group; nodes belong to none and are there in any case.
+    /// Only this group. Nodes have no group and are not filtered.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub group: Option<String>,
-    /// Leave the definitions of objects out (`definition` is null).
+    /// Omit the definitions of objects (`definition` is null).
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub names: bool,
 }
 
-/// What a line of a watch is about.
+/// The resource type of a watch event.
 #[derive(
     Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, JsonSchema,
 )]
@@ -71,15 +71,15 @@ pub enum Watched {
     Replicas,
     /// A node.
     Nodes,
-    /// How a change reaches the replicas of an object.
+    /// The rollout of an object.
     Rollouts,
 }
 
 impl Watched {
-    /// All of them.
+    /// All resource types.
     pub const ALL: [Self; 4] = [Self::Objects, Self::Replicas, Self::Nodes, Self::Rollouts];
 
-    /// The word for it in [`WatchQuery::what`].
+    /// Returns the name used in [`WatchQuery::what`].
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Objects => "objects",
@@ -90,33 +90,33 @@ impl Watched {
     }
 }
 
-/// Whether something is there or gone.
+/// The kind of a watch event.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum WatchKind {
-    /// It is there, in this form.
+    /// The resource was created or updated.
     Put,
-    /// It is gone.
+    /// The resource was deleted.
     Delete,
-    /// Everything that was there when the stream began has been sent.
+    /// The initial state has been sent completely.
     Synced,
 }
 
 /// One change.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct WatchEvent {
-    /// What happened.
+    /// The kind of change.
     pub kind: WatchKind,
-    /// Revision at which it happened; for a node, one up to which everything has been told.
+    /// Revision of the change. For a node, a revision up to which all events have been sent.
     pub revision: u64,
-    /// What it is about, where [`WatchQuery::what`] names `nodes`, `rollouts` or several.
+    /// The resource type. Set if [`WatchQuery::what`] names `nodes`, `rollouts` or several types.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub what: Option<Watched>,
-    /// The object; for a replica, the object of its generated name; for a rollout, the object that is
-    /// changed. Nodes have none.
+    /// Key of the object. For a replica it has the generated name; for a rollout it is the object
+    /// being updated. Absent for nodes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub key: Option<ObjectKey>,
-    /// The object's new form.
+    /// The updated object.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub object: Option<Object>,
     /// The replica's new status.
@@ -125,19 +125,19 @@ pub struct WatchEvent {
     /// The rollout's new state.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rollout: Option<Rollout>,
-    /// Id of the node it is about.
+    /// Id of the node, for node events.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub id: Option<u64>,
-    /// The node as `GET` of nodes tells it. Changes of its record, its health and what administrators say of it
-    /// come at once. Its replicas and what they ask for, and what is not stored but known to the asked node
-    /// (`leader`, `raft`, and at the leader `lag`), are compared every second and come when they differ. A
-    /// watch that is resumed tells all nodes first.
+    /// The node, as returned by `GET` of nodes. Changes to its record, health and settings are sent
+    /// immediately. Replica counts, reservations and the responding node's Raft state (`leader`,
+    /// `raft`, and on the leader `lag`) are polled every second and sent on change. A resumed watch
+    /// first sends all nodes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub node: Option<Box<NodeView>>,
 }
 
 impl WatchEvent {
-    /// One about nothing yet.
+    /// Creates an event without a payload.
     pub fn new(kind: WatchKind, revision: u64) -> Self {
         Self {
             kind,
@@ -157,12 +157,12 @@ impl WatchEvent {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum StreamItem {
-    /// Something happened (event streams).
+    /// An event (event streams).
     Event(Event),
-    /// Something changed (watch streams).
+    /// A change (watch streams).
     Watch(Box<WatchEvent>),
-    /// Nothing happened for a while; the stream is alive. Carries the current revision.
+    /// A heartbeat on an idle stream, with the current revision.
     Progress(u64),
-    /// The stream ends here, because of this.
+    /// An error that ends the stream.
     Error(ApiError),
 }

@@ -1,4 +1,4 @@
-//! Programs: which version a node runs, and giving it another one.
+//! Binary versions and upgrades of nodes.
 
 use std::sync::OnceLock;
 
@@ -7,18 +7,17 @@ use serde::{Deserialize, Serialize};
 
 static VERSION: OnceLock<&'static str> = OnceLock::new();
 
-/// Says which version this program is; the first one to say so is heard. To be called before
-/// anything else.
+/// Sets the version of this binary. Call it first at startup; later calls have no effect.
 pub fn set_program_version(version: &'static str) {
     let _ = VERSION.set(version);
 }
 
-/// The version of this program, for example `0.1.0`; the same for the node and its command line.
+/// Returns the version of this binary, such as `0.1.0`. The node and its CLI share it.
 pub fn program_version() -> &'static str {
     VERSION.get().copied().unwrap_or(env!("CARGO_PKG_VERSION"))
 }
 
-/// The program a node runs.
+/// The binary that a node runs.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct ProgramInfo {
@@ -26,52 +25,51 @@ pub struct ProgramInfo {
     pub node: String,
     /// Version of smr it runs.
     pub version: String,
-    /// The kind of machine it is for, for example `x86_64`.
+    /// CPU architecture of the binary, for example `x86_64`.
     pub machine: String,
-    /// Where the program is on the node.
+    /// Path of the binary on the node.
     pub path: String,
-    /// SHA-256 of the running program, 64 hexadecimal digits.
+    /// SHA-256 of the running binary, 64 hexadecimal digits.
     pub sha256: String,
-    /// Why this node cannot be given another program; `None` when it can.
+    /// Why this node cannot be upgraded; `None` if it can.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub refused: Option<String>,
-    /// A fact to know before it is given one.
+    /// A note to read before upgrading.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub note: Option<String>,
-    /// The version it goes back to unless the present one is confirmed in time; `None` when no
-    /// program is on trial.
+    /// The version that the node rolls back to unless the current one is confirmed in time; `None`
+    /// if no binary is on trial.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub former: Option<String>,
-    /// What came of the last other program, when the node went back from it and has not been given
-    /// another one since.
+    /// Outcome of the last upgrade, if it was rolled back and there has been none since.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub undone: Option<String>,
 }
 
-/// A program for a node; the body is the file.
+/// Parameters of a binary upload; the body is the file.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct ProgramQuery {
     /// SHA-256 of the file, 64 hexadecimal digits.
     pub sha256: String,
-    /// Seconds until the node goes back to its former program by itself, unless the new one is
-    /// confirmed; 10 to 3600, 120 when absent.
+    /// Seconds until the node rolls back to its previous binary unless the new one is confirmed; 10
+    /// to 3600, 120 when absent.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub confirm: Option<u64>,
 }
 
-/// How the trial of a program ends.
+/// How the trial of a new binary ends.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum TrialEnd {
-    /// The node keeps it.
+    /// The node keeps the new binary.
     Confirm,
-    /// The node goes back to the former one.
+    /// The node rolls back to the previous binary.
     Undo,
 }
 
 impl TrialEnd {
-    /// The text form.
+    /// Returns the serialized name.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Confirm => "confirm",

@@ -1,54 +1,55 @@
-//! What nodes and replicas use of processors and memory.
+//! CPU and memory usage of nodes and replicas.
 
 use jiff::Timestamp;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// Whose use is asked for, and of which time.
+/// Parameters of a usage query.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct UsageQuery {
-    /// Only of the node that is asked.
+    /// Only the responding node.
     pub local: bool,
-    /// Not only the newest values, but those of the last minutes, as long as somebody has been asking.
+    /// Include samples from the last few minutes. Samples are collected only while clients keep
+    /// querying.
     pub history: bool,
-    /// `nodes` for nodes alone, or `GROUP/NAME` for the replicas of that workload alone.
+    /// `nodes` for nodes only, or `GROUP/NAME` for the replicas of one workload.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub of: Option<String>,
 }
 
-/// What was used at one time.
+/// One usage sample.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct UsageSample {
-    /// When.
+    /// Time of the sample.
     #[schemars(with = "String")]
     pub time: Timestamp,
-    /// Processors, in thousandths, on average since the value before.
+    /// Average CPU usage since the previous sample, in millicores.
     pub cpu_millis: u64,
-    /// Bytes of memory, without what is only cached.
+    /// Memory usage in bytes, excluding cache.
     pub memory: u64,
 }
 
-/// What a node uses, its containers and everything else on the machine.
+/// Usage of a node's whole machine, including its containers.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct NodeUsage {
     /// Its name.
     pub node: String,
-    /// Processors it has, in thousandths.
+    /// CPU capacity in millicores.
     pub cpu_millis: u64,
-    /// Bytes of memory it has.
+    /// Memory capacity in bytes.
     pub memory: u64,
-    /// Processors its replicas are promised, in thousandths.
+    /// CPU reserved by its replicas, in millicores.
     pub reserved_cpu_millis: u64,
-    /// Bytes of memory its replicas are promised.
+    /// Memory reserved by its replicas, in bytes.
     pub reserved_memory: u64,
-    /// What is used, oldest first.
+    /// Samples, oldest first.
     pub samples: Vec<UsageSample>,
 }
 
-/// What a replica uses.
+/// Usage of a replica.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct ReplicaUsage {
@@ -56,39 +57,39 @@ pub struct ReplicaUsage {
     pub replica: String,
     /// Name of its node.
     pub node: String,
-    /// Processors it is promised, in thousandths.
+    /// CPU reservation in millicores.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reserved_cpu_millis: Option<u64>,
-    /// Bytes of memory it is promised.
+    /// Memory reservation in bytes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reserved_memory: Option<u64>,
-    /// Processors it may use at most, in thousandths.
+    /// CPU limit in millicores.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub limit_cpu_millis: Option<u64>,
-    /// Bytes of memory it may use at most.
+    /// Memory limit in bytes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub limit_memory: Option<u64>,
-    /// What is used, oldest first.
+    /// Samples, oldest first.
     pub samples: Vec<UsageSample>,
 }
 
-/// What is used.
+/// Usage of nodes and replicas.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct UsageList {
-    /// By name.
+    /// Nodes, sorted by name.
     pub nodes: Vec<NodeUsage>,
-    /// Those that run, by node and name.
+    /// Running replicas, sorted by node and name.
     pub replicas: Vec<ReplicaUsage>,
-    /// Nodes that did not answer, each with why.
+    /// Nodes that did not respond, each with the error.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub silent: Vec<SilentNode>,
 }
 
-/// A node that did not answer.
+/// A node that did not respond.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct SilentNode {
     /// Its name.
     pub node: String,
-    /// Why.
+    /// The error.
     pub message: String,
 }

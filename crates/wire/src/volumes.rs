@@ -1,4 +1,4 @@
-//! Volumes with data of replicas, and the nodes that have them.
+//! Volumes with replica data, and their nodes.
 
 use jiff::Timestamp;
 use schemars::JsonSchema;
@@ -6,20 +6,20 @@ use serde::{Deserialize, Serialize};
 
 use crate::Warning;
 
-/// Answer of `GET` [`crate::routes::VOLUMES`].
+/// Response of `GET` [`crate::routes::VOLUMES`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct VolumeList {
-    /// Revision of the keyspace this is of.
+    /// Keyspace revision of this response.
     pub revision: u64,
-    /// Whether it was answered from the node's own copy, which may be behind.
+    /// Whether this was read from the node's local copy, which may be behind.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub stale: bool,
-    /// In the order of replicas.
+    /// The volumes, sorted by replica.
     pub items: Vec<VolumeView>,
 }
 
-/// A volume a replica writes to. It keeps the replica on its node.
+/// A volume that a replica writes to. It pins the replica to its node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct VolumeView {
@@ -30,9 +30,9 @@ pub struct VolumeView {
     /// `volume`, `bind` (a directory of the host) or `image` (declared by the image only).
     #[serde(rename = "type")]
     pub origin: String,
-    /// Name on the engine, or path of the host.
+    /// Volume name in the engine, or host path.
     pub source: String,
-    /// Where it is in the container.
+    /// Path in the container.
     pub mount_point: String,
     /// Id of the node that has it.
     pub node_id: u64,
@@ -53,13 +53,13 @@ pub struct VolumePlace {
     pub node: String,
 }
 
-/// Answer of `POST` [`crate::routes::VOLUMES`].
+/// Response of `POST` [`crate::routes::VOLUMES`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct VolumePlaced {
     /// Revision of the keyspace afterwards.
     pub revision: u64,
-    /// Replicas that run where the volume is now.
+    /// The updated volume records, one per affected replica.
     pub items: Vec<VolumeView>,
 }
 
@@ -72,15 +72,15 @@ pub struct VolumeForget {
     pub volume: Option<String>,
 }
 
-/// Answer of `DELETE` [`crate::routes::VOLUMES_OF`].
+/// Response of `DELETE` [`crate::routes::VOLUMES_OF`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct VolumeForgotten {
     /// Revision of the keyspace afterwards.
     pub revision: u64,
-    /// What does not keep its replica any more. The volumes themselves are still there.
+    /// The volumes that no longer pin their replicas. They still exist on their nodes.
     pub items: Vec<VolumeView>,
-    /// What may be a better way.
+    /// Warnings that suggest alternatives.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<Warning>,
 }
