@@ -1,4 +1,4 @@
-//! A leader that cannot write makes way for one that can.
+//! Transfers leadership away from a leader whose disk is full.
 
 use std::time::Duration;
 
@@ -6,11 +6,11 @@ use smr_store::{Error, MemberStatus};
 
 use crate::term::Term;
 
-/// Who has not answered for so long is not asked to lead.
+/// A voter must have responded within this time to be a candidate.
 const FRESH: Duration = Duration::from_secs(2);
 
-/// Hands the lead over when the disk of this node is full and another voter has room. Nobody leads better
-/// where nobody has: then reads go on, and writes are refused with the reason.
+/// Transfers leadership if this node's disk is full and another voter has space. If none has, this
+/// node stays leader: reads continue, and writes are rejected with the reason.
 pub(crate) async fn hand_over_if_full(term: &Term) {
     let store = term.store();
     if !matches!(store.check_room().await, Err(Error::DiskFull { .. })) {

@@ -1,4 +1,5 @@
-//! Says once that a drained node is empty: nothing runs there any more but what no other node can run, and nothing comes.
+//! Emits one event when a drain completes, that is, when the node has only replicas left that no
+//! other node can run.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -10,9 +11,9 @@ use smr_wire::EventQuery;
 
 use crate::{placement::Failure, term::Term};
 
-/// How often to look, while a node is being drained, whether it is empty.
+/// Polling interval while a node is draining.
 const CHECK_EVERY: Duration = Duration::from_millis(250);
-/// Most replicas that the event names.
+/// Maximum number of replicas named in the event.
 const NAMED: usize = 10;
 /// The type of the event.
 const DRAINED: &str = "drain_success";
@@ -20,7 +21,7 @@ const DRAINED: &str = "drain_success";
 /// Runs until the term is over.
 pub(crate) async fn run(term: Term) -> Result<(), Failure> {
     let Some(mut nodes) = term.first_nodes().await else { return Ok(()) };
-    // Nodes of which it is recorded, while they stay drained.
+    // Nodes whose event was emitted, for as long as they stay drained.
     let mut recorded: BTreeSet<u64> = BTreeSet::new();
     loop {
         let known = nodes.borrow_and_update().clone();
@@ -53,8 +54,8 @@ fn message(staying: &BTreeSet<ReplicaKey>) -> String {
     format!("only what no other node can run is left: {}{more}", names.join(", "))
 }
 
-/// The replicas that stay on the node because no other one can run them; `None` while anything else is assigned to it, or is
-/// left there, but for the records of what ran to its end.
+/// Returns the replicas that stay on the node because they cannot move, or `None` while any other
+/// replica is still assigned to it or present on it. Finished replicas are ignored.
 fn evacuated(
     term: &Term,
     id: u64,
@@ -84,7 +85,8 @@ fn evacuated(
     Ok(assigned.is_empty().then_some(staying))
 }
 
-/// Whether it was recorded since the settings of the node changed last; by an earlier leader.
+/// Returns whether a previous leader already emitted the event since the node's settings last
+/// changed.
 async fn was_recorded(term: &Term, id: u64, name: &str) -> Result<bool, Failure> {
     let settings = term.store().get(&keyspace::node_settings(id))?;
     let since: Revision = settings.map_or(0, |kv| kv.mod_revision);

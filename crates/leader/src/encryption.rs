@@ -1,11 +1,12 @@
-//! Encrypts variables of containers that older versions stored readable.
+//! Encrypts container variables that older versions stored in plain text.
 //!
-//! This waits until every member has a version that encrypts them itself. Older members can read encrypted records, but
-//! they write readable ones with each change, and their agents take a record that was written again for a new
-//! generation: a replica that a paused rollout left behind would keep others waiting.
+//! The migration waits until every member encrypts variables itself. Older members can read
+//! encrypted records but write plain text with each change. Their agents also mistake a rewritten
+//! record for a new generation, so a replica left behind by a paused rollout would block others.
 //!
-//! Nothing says that it is done. Each term looks through all records once and writes none if there is nothing to
-//! encrypt; a stored mark would be wrong after a node had gone back to its former version for a while.
+//! Completion is not recorded, because a marker would be wrong after a temporary downgrade of a
+//! node. Instead, each term scans all records once and writes nothing if there is nothing to
+//! encrypt.
 
 use std::time::Duration;
 
@@ -13,7 +14,7 @@ use smr_control::Error;
 
 use crate::{placement::Failure, term::Term};
 
-/// How long to wait after a record could not be written.
+/// Delay after a failed write.
 const RETRY: Duration = Duration::from_secs(1);
 
 /// Runs until the term is over.

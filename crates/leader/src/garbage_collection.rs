@@ -1,4 +1,4 @@
-//! Removes what nobody needs any more.
+//! Garbage collection of the keyspace.
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use tokio::time::MissedTickBehavior;
 
 use crate::{placement::Failure, term::Term};
 
-/// How long removals are gathered before what they left is searched for.
+/// Delay after a deletion before collecting, so that several deletions are handled together.
 const GATHER: Duration = Duration::from_secs(1);
 
 /// Runs until the term is over.
@@ -31,7 +31,7 @@ pub(crate) async fn run(term: Term) -> Result<(), Failure> {
     }
 }
 
-/// Removes everything that may go; returns how much that was.
+/// Deletes all garbage and returns the number of deletions.
 async fn clean(term: &Term, nodes: &Nodes) -> Result<usize, Error> {
     let control = term.control();
     let read = |query: &_| term.store().range(query);

@@ -1,4 +1,4 @@
-//! Drives the failure detector: asks, writes verdicts, hands the lead over.
+//! Drives the failure detector: sends pings, writes node health and transfers leadership.
 
 use std::time::Duration;
 
@@ -14,10 +14,10 @@ use tokio::{
 
 use crate::{PeerProbe, PingStatus, placement::Failure, term::Term};
 
-/// How often verdicts are evaluated between pings.
+/// How often node health is evaluated between pings.
 const EVALUATE_EVERY: Duration = Duration::from_millis(100);
 
-/// What came of something that takes time.
+/// The result of a background task.
 enum Outcome {
     Answered { request: u64, answer: Answer },
     HandedOver(bool),
@@ -130,7 +130,8 @@ impl HealthLoop {
         });
     }
 
-    /// Writes a verdict, that the node is ready or why it is `down`, unless the record or the member changed meanwhile.
+    /// Writes a node's health: ready, or `down` with its cause. Does nothing if the health record
+    /// changed or the member was removed in the meantime.
     async fn write(
         &mut self,
         nodes: &Nodes,
@@ -145,7 +146,7 @@ impl HealthLoop {
         let txn = nodes.verdict(node, &health).map_err(Failure::Encode)?;
         let outcome = match self.term.write(txn).await {
             Ok(outcome) => outcome,
-            // Whether it was written comes with the watch.
+            // The watch will show whether the write was committed.
             Err(Error::Unknown { .. } | Error::NoQuorum) => return Ok(()),
             Err(error) => return Err(error.into()),
         };
@@ -196,7 +197,7 @@ async fn ask(term: &Term, question: Question) -> Answer {
     }
 }
 
-/// Whether the node leads now.
+/// Transfers leadership to `to` and returns whether it succeeded.
 async fn hand_over(term: &Term, to: u64) -> bool {
     let name = term.name_of(to);
     tracing::warn!(to = %name, "another node reaches more nodes than this one: leadership is handed over");

@@ -1,4 +1,4 @@
-//! Runs the controllers while this node leads, and only then.
+//! Runs the controllers while this node is the leader.
 
 use std::{
     sync::{Arc, Mutex, PoisonError},
@@ -12,40 +12,41 @@ use tokio_util::sync::CancellationToken;
 
 use crate::{PeerProbe, Settings, term::Term};
 
-/// Pause before controllers that stopped are started again.
+/// Delay before restarting stopped controllers.
 const RETRY: Duration = Duration::from_millis(500);
 
-/// What a leader works with.
+/// Dependencies and settings of the leader's controllers.
 #[derive(Clone)]
 pub struct Options {
     /// The object API of this node, over its store.
     pub control: Control,
-    /// How other nodes are reached.
+    /// Client for pinging other nodes.
     pub pings: Arc<dyn PeerProbe>,
-    /// How often things are looked at.
+    /// Intervals and timeouts.
     pub settings: Settings,
-    /// What else runs while this node leads, each with its name; it is given the term.
+    /// Additional named controllers to run while this node is the leader. Each receives the term
+    /// number.
     pub controllers: Vec<(&'static str, Controller)>,
 }
 
-/// A controller of another crate: it runs until it is dropped, at the end of the term.
+/// A controller from another crate. It runs until it is dropped at the end of the term.
 pub type Controller = Arc<dyn Fn(u64) -> BoxFuture<'static, ()> + Send + Sync>;
 
-/// The controllers of the cluster, which run while this node leads.
+/// The cluster's controllers, which run while this node is the leader.
 pub struct Leader {
     stop: CancellationToken,
     task: Mutex<Option<JoinHandle<()>>>,
 }
 
 impl Leader {
-    /// Begins to follow who leads. Has to be called within a tokio runtime.
+    /// Starts watching leadership. Must be called within a tokio runtime.
     pub fn start(options: Options) -> Self {
         let stop = CancellationToken::new();
         let task = tokio::spawn(follow(options, stop.clone()));
         Self { stop, task: Mutex::new(Some(task)) }
     }
 
-    /// Stops all controllers and waits for them. A write under way may or may not happen.
+    /// Stops all controllers and waits for them. An in-flight write may or may not be committed.
     pub async fn shutdown(&self) {
         self.stop.cancel();
         let task = self.task.lock().unwrap_or_else(PoisonError::into_inner).take();
@@ -63,7 +64,7 @@ impl Drop for Leader {
     }
 }
 
-/// Starts a term whenever this node leads and is ready, and ends it as soon as it does not.
+/// Runs a [`Term`] whenever this node is the leader and ready, and ends it as soon as that changes.
 async fn follow(options: Options, stop: CancellationToken) {
     let mut leadership = options.control.store().leadership();
     loop {

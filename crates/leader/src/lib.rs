@@ -1,16 +1,15 @@
-//! What the node that leads does for the cluster: who is down, who votes, where replicas go, how
-//! changes reach them, and cleaning up.
+//! The leader's controllers: node health, voters, placement, rollouts and garbage collection.
 //!
-//! Start reading at [`Leader`], then `term.rs` (what runs while this node leads) and `placement.rs` (the
-//! controller with the most to do). Decisions are made by `smr-membership`, `smr-scheduler` and
-//! `smr-reconcile`; this crate feeds them and writes what they say.
+//! Start reading at [`Leader`], then `term.rs` (the tasks of one term) and `placement.rs` (the
+//! busiest controller). `smr-membership`, `smr-scheduler` and `smr-reconcile` make the decisions;
+//! this crate supplies their inputs and writes their results.
 //!
-//! Not here: how nodes reach each other ([`PeerProbe`] is filled in by the node), elections (`smr-store`),
-//! containers (`smr-agent`).
+//! Not here: communication between nodes (the node implements [`PeerProbe`]), elections
+//! (`smr-store`), containers (`smr-agent`).
 //!
-//! Invariants: nothing runs unless this node leads and has applied everything earlier leaders wrote; every
-//! write is compared with what it was decided on and ends with the term; everything is decided from full
-//! state, so a new leader goes on where the old one stopped.
+//! Invariants: controllers run only while this node is the leader and has applied all writes of
+//! previous leaders; every write compares the state it was based on and is valid only within the
+//! term; decisions use the full state, so a new leader continues where the previous one stopped.
 
 mod disk_space;
 mod drained;

@@ -1,4 +1,4 @@
-//! Makes the members of consensus follow the member records.
+//! Reconciles Raft membership with the member records.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -10,15 +10,15 @@ use tokio::time::MissedTickBehavior;
 
 use crate::{disk_space, placement::Failure, term::Term};
 
-/// Entries of the log a member may lack and still be given a vote.
+/// Maximum log lag, in entries, for a learner to be promoted.
 const CLOSE: u64 = 1000;
-/// Longest pause after a change that did not work.
+/// Maximum back-off after a failed change.
 const LONGEST_PAUSE: Duration = Duration::from_secs(30);
 
-/// What is to be done.
+/// The next change to make.
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Task {
-    /// The address of a member is another one.
+    /// Update a member's peer address.
     Address(Member),
     Change(Change),
 }
@@ -29,7 +29,8 @@ pub(crate) async fn run(term: Term) -> Result<(), Failure> {
     let every = term.options.settings.voters_every;
     let mut tick = tokio::time::interval(every);
     tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    // An earlier leader may have left a change half done; naming the voters again completes it.
+    // A previous leader may have left a membership change half done; setting the same voters again
+    // completes it.
     let status = term.store().status();
     if status.voters.len() > 1 {
         let known = term.store().set_voters(status.voters.into_iter().collect());
@@ -55,7 +56,7 @@ pub(crate) async fn run(term: Term) -> Result<(), Failure> {
                 Err(Error::Stopped) => return Ok(()),
                 Err(error) => {
                     tracing::warn!(?task, %error, "the members of consensus could not be changed");
-                    // A change of the records is a reason to look again at once.
+                    // Retry immediately if the records change.
                     let _ = tokio::time::timeout(pause, nodes.changed()).await;
                     pause = (pause * 2).min(LONGEST_PAUSE);
                 }

@@ -1,8 +1,9 @@
-//! Where replicas go and how changes reach them: follows the keyspace, decides, writes.
+//! The placement loop: watches the keyspace, decides on assignments and rollouts, and writes them.
 //!
-//! One task owns everything: it is told what changed, gathers for a few milliseconds, asks the rollout
-//! planner and the scheduler about the objects that are concerned, and writes what differs from what is
-//! stored. It goes on only after its own writes came back, so it never decides on what it replaced.
+//! A single task owns all state. It debounces changes for a few milliseconds, runs the rollout
+//! planner and the scheduler on the affected objects, and writes the differences. It then waits for
+//! its own writes to arrive through the watch, so that it never decides on state it has already
+//! replaced.
 
 mod failure;
 
@@ -19,14 +20,14 @@ pub(crate) use failure::Failure;
 
 use crate::term::Term;
 
-/// Pause before the keyspace is read again after something went wrong.
+/// Delay before reloading the keyspace after an error.
 const RETRY: Duration = Duration::from_millis(500);
-/// How long own writes may take to come back.
+/// Timeout for the loop's own writes to arrive through the watch.
 const ECHO: Duration = Duration::from_secs(2);
-/// Longest sleep: the time by which a clock that jumped is noticed.
+/// Maximum sleep, which bounds how long a clock jump goes unnoticed.
 const LONGEST_SLEEP: Duration = Duration::from_secs(30);
 
-/// Runs until it is dropped, when the term is over.
+/// Runs until it is dropped at the end of the term.
 pub(crate) async fn run(term: Term) -> Result<(), Failure> {
     loop {
         let error = match PlacementLoop::load(term.clone()) {
@@ -51,9 +52,9 @@ struct PlacementLoop {
     term: Term,
     controller: Controller,
     changes: Reflector,
-    /// When what was gathered is looked at.
+    /// End of the current debounce period.
     due: Option<Instant>,
-    /// When replicas may be moved for balance again.
+    /// Earliest time of the next rebalancing move.
     next_move: Instant,
 }
 
@@ -84,7 +85,7 @@ impl PlacementLoop {
         }
     }
 
-    /// When to look again.
+    /// Returns the next wake-up time.
     fn wake(&self) -> Instant {
         let now = Instant::now();
         let mut wake = now + LONGEST_SLEEP;
@@ -93,7 +94,7 @@ impl PlacementLoop {
         }
         if let Some(at) = self.controller.wake_at() {
             let wait = at.duration_since(Timestamp::now()).max(SignedDuration::ZERO);
-            // Moments are stored with less precision than timers have.
+            // Add a millisecond, because stored timestamps are less precise than timers.
             wake = wake.min(now + wait.unsigned_abs() + Duration::from_millis(1));
         }
         if self.wants_balance() {
@@ -129,10 +130,10 @@ impl PlacementLoop {
         }
     }
 
-    /// Decides about everything that is concerned and writes it.
+    /// Decides on all dirty objects and writes the result.
     async fn reconcile(&mut self) -> Result<(), Failure> {
         self.due = None;
-        // Before the first member has registered nothing is known of any node.
+        // No nodes are known until the first member has registered.
         if self.controller.nodes().members.is_empty() {
             return Ok(());
         }
@@ -145,7 +146,7 @@ impl PlacementLoop {
         Ok(())
     }
 
-    /// Looks up former definitions that matter and are not known yet.
+    /// Loads the previous definitions that the controller is missing.
     async fn remember(&mut self) {
         for (key, generation) in self.controller.missing() {
             let found =
@@ -169,7 +170,7 @@ impl PlacementLoop {
         if self.controller.is_dirty() {
             self.due = Some(Instant::now() + self.term.options.settings.debounce);
         }
-        // Own writes come back before the next decision.
+        // Wait for these writes to arrive through the watch before deciding again.
         while self.controller.revision() < written.revision {
             match timeout(ECHO, self.changes.next()).await {
                 Ok(change) => self.handle(change)?,
@@ -197,7 +198,7 @@ impl PlacementLoop {
     }
 }
 
-/// Reads objects; one that cannot be read is logged.
+/// Returns an object decoder that logs unreadable objects.
 fn decode(control: Control) -> Decode {
     Box::new(move |kv| {
         let read = control.decode(kv).inspect_err(|error| {

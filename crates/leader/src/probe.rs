@@ -1,37 +1,39 @@
-//! How the leader finds out who answers.
+//! The interface through which the leader pings other nodes.
 
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 
-/// A node could not be asked.
+/// A node did not respond.
 #[derive(Debug, thiserror::Error)]
 #[error("node `{node}` does not answer")]
 pub struct ProbeError {
-    /// The node that was asked.
+    /// Id of the node.
     pub node: u64,
-    /// What the network said.
+    /// The transport error.
     pub source: Box<dyn std::error::Error + Send + Sync>,
 }
 
-/// What a node that answers says of itself.
+/// A node's response to a ping.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct PingStatus {
-    /// Its disk has no room for what a leader would have to write.
+    /// Whether its disk is too full for it to act as leader.
     pub disk_full: bool,
-    /// For how long its disk has not answered; zero when it does.
+    /// How long its disk has been stalled; zero if it is not.
     pub disk_stalled: Duration,
 }
 
-/// Reaches other nodes. Filled in by the node; time limits are the caller's.
+/// Pings other nodes. Implemented by the node; the caller applies timeouts.
 pub trait PeerProbe: Send + Sync + 'static {
-    /// Asks a node whether it is there, and how it is.
+    /// Pings a node and returns its status.
     fn ping(&self, node: u64) -> BoxFuture<'static, Result<PingStatus, ProbeError>>;
 
-    /// Asks the node `via` whether it reaches `node`; an error says that `via` does not answer.
+    /// Indirect ping: asks `via` whether it can reach `node`. An error means that `via` did not
+    /// respond.
     fn probe(&self, via: u64, node: u64) -> BoxFuture<'static, Result<bool, ProbeError>>;
 
-    /// Whether this node reaches `node`, found out in the way in which `via` does for [`probe`](Self::probe): a
-    /// node that answers that may have no answer to a ping, which asks for more.
+    /// Returns whether this node can reach `node`, using the same check that `via` uses for
+    /// [`probe`](Self::probe). A ping demands more, so a node can pass this check and still fail
+    /// pings.
     fn reach(&self, node: u64) -> BoxFuture<'static, bool>;
 }

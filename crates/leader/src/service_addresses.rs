@@ -1,6 +1,7 @@
-//! Gives objects their virtual addresses.
+//! Allocates virtual addresses to objects.
 //!
-//! The leader alone does that, so two objects that are applied at two nodes at once never get the same one.
+//! Only the leader allocates, so two objects applied at different nodes at the same time never get
+//! the same address.
 
 use std::{convert::Infallible, time::Duration};
 
@@ -12,14 +13,15 @@ use tokio::time::{MissedTickBehavior, sleep, timeout};
 
 use crate::{placement::Failure, term::Term};
 
-/// How often to look for addresses that were left long ago.
+/// Interval for expiring released addresses.
 const FORGET_EVERY: Duration = Duration::from_secs(600);
-/// Pause before the keyspace is read again after something went wrong.
+/// Delay before reloading the keyspace after an error.
 const RETRY: Duration = Duration::from_millis(500);
-/// How long own writes may take to come back.
+/// Timeout for the loop's own writes to arrive through the watch.
 const ECHO: Duration = Duration::from_secs(2);
 
-/// Runs until it is dropped, when the term is over. What fails here must not disturb the other controllers.
+/// Runs until it is dropped at the end of the term. Errors are retried here so that they do not
+/// restart the other controllers.
 pub(crate) async fn run(term: Term) -> Result<(), Failure> {
     loop {
         let error = match follow(&term).await {
@@ -41,16 +43,16 @@ async fn follow(term: &Term) -> Result<Infallible, Failure> {
     let mut services = Services::default();
     let mut tick = tokio::time::interval(FORGET_EVERY);
     tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    // Before everything was read, no object has addresses and all look free.
+    // Load everything first; an empty cache would make all addresses look free.
     changes.update(&mut services).await;
     let mut is_due = false;
     loop {
-        // What changes while own writes come back is decided on at once, too.
+        // Also handle changes that arrived while waiting for this loop's own writes.
         while services.take_changed() || std::mem::take(&mut is_due) {
-            // An apply of many objects takes several transactions.
+            // Debounce, because a large apply takes several transactions.
             sleep(term.options.settings.debounce).await;
             let written = give(term, &services).await?;
-            // What was given is not free any more: nothing is decided before it is known here.
+            // Wait until the cache has the new allocations, so that they are not handed out twice.
             let returned = async {
                 while services.revision() < written {
                     changes.update(&mut services).await;
@@ -65,7 +67,7 @@ async fn follow(term: &Term) -> Result<Infallible, Failure> {
     }
 }
 
-/// Writes what is decided; returns the revision of that.
+/// Writes the allocations and returns the resulting revision.
 async fn give(term: &Term, services: &Services) -> Result<Revision, Failure> {
     let (network, pools) = (term.control().network()?, term.control().address_pools()?);
     let range =
@@ -75,7 +77,7 @@ async fn give(term: &Term, services: &Services) -> Result<Revision, Failure> {
     for txn in changes.txns {
         let outcome = term.write(txn).await?;
         if !outcome.succeeded {
-            // Something has changed meanwhile, which is a reason to decide again.
+            // A concurrent change caused a conflict and will trigger another pass.
             break;
         }
         written = outcome.revision;

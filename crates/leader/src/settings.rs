@@ -1,33 +1,33 @@
-//! How often things are looked at.
+//! Intervals and timeouts of the leader's controllers.
 
 use std::time::Duration;
 
 use smr_placement::Nodes;
 
-/// How often things are looked at, and how long is waited. What the settings of the cluster say
-/// (number of voters, silence before a verdict) wins over [`Settings::membership`].
+/// Intervals and timeouts. The cluster settings (number of voters, failure timeout) override
+/// [`Settings::membership`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Settings {
-    /// What verdicts and votes rest on.
+    /// Parameters of failure detection and voter selection.
     pub membership: smr_membership::Settings,
     /// Time between two pings of a node.
     pub ping_every: Duration,
-    /// How long a ping may take.
+    /// Timeout of a ping.
     pub ping_timeout: Duration,
-    /// How long a second node may take to say whether it reaches a silent one.
+    /// Timeout of an indirect ping.
     pub probe_timeout: Duration,
-    /// How long changes are gathered before replicas are placed.
+    /// How long changes are batched before replicas are placed.
     pub debounce: Duration,
-    /// Time between two looks at the voters.
+    /// Interval between checks of the voters.
     pub voters_every: Duration,
-    /// Time between two searches for what nobody needs any more.
+    /// Interval between garbage collections.
     pub clean_every: Duration,
-    /// How long after its change a replica may take to become ready, on top of its readiness checks.
+    /// Time an updated replica has to become ready, in addition to its readiness timeouts.
     pub ready_within: Duration,
 }
 
 impl Settings {
-    /// What verdicts and votes rest on: the settings of the cluster over these.
+    /// Returns the membership settings with the cluster's overrides applied.
     pub(crate) fn membership_of(&self, nodes: &Nodes) -> smr_membership::Settings {
         let mut membership = self.membership.clone();
         membership.voters = nodes.cluster.voters as usize;

@@ -1,4 +1,4 @@
-//! What runs while this node leads in one term.
+//! The tasks that run during one leadership term.
 
 use std::{
     collections::BTreeSet,
@@ -20,17 +20,17 @@ use crate::{
     service_addresses,
 };
 
-/// One term of this node as leader; what the controllers share.
+/// State shared by the controllers during one leadership term.
 #[derive(Clone)]
 pub(crate) struct Term {
     pub(crate) options: leader::Options,
-    /// Number of the term; writes end with it.
+    /// The Raft term. Writes fail once it has ended.
     pub(crate) number: u64,
-    /// What is known of nodes.
+    /// The current view of the nodes.
     pub(crate) nodes: watch::Sender<Arc<Nodes>>,
-    /// Something may be there that nobody needs any more.
+    /// Triggers garbage collection.
     pub(crate) clean: Arc<Notify>,
-    /// Nodes that said with their last sign of life that their disk is full, or does not answer.
+    /// Nodes whose last ping response reported a full or stalled disk.
     unable: Arc<Mutex<BTreeSet<u64>>>,
 }
 
@@ -40,7 +40,7 @@ impl Term {
         Self { options, number, nodes, clean: Arc::new(Notify::new()), unable: Arc::default() }
     }
 
-    /// Remembers whether a node could write what a leader has to.
+    /// Records whether a node's disk would allow it to act as leader.
     pub(crate) fn set_can_write(&self, node: u64, can_write: bool) {
         let mut unable = self.unable.lock().unwrap_or_else(PoisonError::into_inner);
         if can_write {
@@ -50,7 +50,7 @@ impl Term {
         }
     }
 
-    /// Whether a node could write when it was asked last.
+    /// Returns whether a node could write at its last ping.
     pub(crate) fn can_write(&self, node: u64) -> bool {
         !self.unable.lock().unwrap_or_else(PoisonError::into_inner).contains(&node)
     }
@@ -63,7 +63,7 @@ impl Term {
         self.options.control.store()
     }
 
-    /// Runs all controllers until one cannot go on. Dropping it ends them all.
+    /// Runs all controllers until one of them stops. Dropping the future cancels them all.
     pub(crate) async fn run(self) {
         let mut controllers: JoinSet<(&str, Result<(), Failure>)> = JoinSet::new();
         let term = self.clone();
@@ -103,7 +103,7 @@ impl Term {
         self.store().txn_local(self.number, txn).await
     }
 
-    /// Records what happened to a node.
+    /// Emits an event about a node.
     pub(crate) async fn record_event(&self, kind: &str, node: &str, message: String) {
         let mut object = ObjectKey::new(Kind::Custom, "node", node);
         "cluster/v1".clone_into(&mut object.prefix);
@@ -118,7 +118,7 @@ impl Term {
         }
     }
 
-    /// An event of this node.
+    /// Creates an event from this node.
     pub(crate) fn event(&self, kind: &str, object: ObjectKey, message: String) -> Event {
         Event {
             revision: 0,
@@ -130,13 +130,13 @@ impl Term {
         }
     }
 
-    /// The name of a node for messages: its name and id.
+    /// Returns a node's name for messages, or its id if it is not a member.
     pub(crate) fn name_of(&self, id: u64) -> String {
         let nodes = self.nodes.borrow();
         nodes.members.get(&id).map_or_else(|| format!("node {id}"), |member| member.name.clone())
     }
 
-    /// Waits until the first view of the nodes is there; errors when the term is over.
+    /// Waits until the nodes have been loaded. Returns `None` if the term ends first.
     pub(crate) async fn first_nodes(&self) -> Option<watch::Receiver<Arc<Nodes>>> {
         let mut nodes = self.nodes.subscribe();
         nodes.wait_for(|nodes| nodes.is_loaded).await.ok()?;

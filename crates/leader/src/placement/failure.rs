@@ -1,19 +1,19 @@
-//! Why a controller cannot go on.
+//! The error type of the leader's controllers.
 
-/// Why a controller cannot go on for the moment.
+/// An error that makes a controller start over.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Failure {
     /// The keyspace could not be read or written.
     #[error("the keyspace cannot be used")]
     Store {
-        /// What the store said.
+        /// The underlying error.
         #[from]
         source: smr_store::Error,
     },
-    /// The object API refused.
+    /// The object API returned an error.
     #[error("what was decided cannot be written")]
     Control {
-        /// What it said.
+        /// The underlying error.
         #[from]
         source: smr_control::Error,
     },

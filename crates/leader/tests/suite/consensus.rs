@@ -17,7 +17,7 @@ use crate::support::{
     FakeNet, UNIFORM, admit, apply, assignments, containers, control, lead, until,
 };
 
-/// Stores that reach each other, unless they are cut off.
+/// An in-memory network of stores that can be partitioned.
 #[derive(Clone, Default)]
 struct Wires(Arc<Mutex<Inner>>);
 
@@ -39,7 +39,7 @@ impl Wires {
     }
 }
 
-/// What one store reaches the others by.
+/// One store's transport on that network.
 struct Wire {
     from: u64,
     wires: Wires,
@@ -91,7 +91,7 @@ async fn node_with(
     Node { control, leader, _dir: dir }
 }
 
-/// Three nodes that all vote; the first one leads.
+/// Starts three voters, with the first as leader.
 async fn three(wires: &Wires, net: &FakeNet) -> [Node; 3] {
     let one = node(1, wires, net).await;
     admit(&one.control, 1).await;
@@ -126,7 +126,7 @@ async fn members_become_voters_and_only_the_leader_writes() {
     apply(&two.control, &containers("api", "1", 2, UNIFORM)).await;
     until(&two.control, "the next leader places", || placed(&two, "api") == 2).await;
 
-    // Without the one that leads nobody places: the others do not write.
+    // With the leader's controllers stopped, nothing is placed: followers do not write.
     two.leader.shutdown().await;
     assert!(two.control.store().is_leader());
     apply(&two.control, &containers("db", "1", 1, UNIFORM)).await;
@@ -138,7 +138,7 @@ async fn members_become_voters_and_only_the_leader_writes() {
     }
     assert_eq!(placed(&two, "db"), 0);
 
-    // A removed member loses its vote, and the leader does not have to be asked twice.
+    // A removed member loses its vote without further action.
     two.control.store().transfer(3).await.unwrap();
     until(&three.control, "the third one places", || placed(&three, "db") == 1).await;
     three.control.store().put(keyspace::removed(2), "{}").await.unwrap();
@@ -184,8 +184,8 @@ async fn a_leader_whose_disk_is_full_makes_way_for_one_that_has_room() {
     let (wires, net) = (Wires::default(), FakeNet::default());
     let one = node(1, &wires, &net).await;
     admit(&one.control, 1).await;
-    // No disk has as much space as these two want to leave free. The third one also says so, but may be handed the
-    // lead before it is asked: then it hands it on.
+    // These two require more free space than any disk has. The third also reports a full disk, but
+    // may become leader before it is pinged; it then transfers leadership again.
     let full = |options: &mut smr_store::Options| options.min_free_bytes = u64::MAX / 2;
     let two = node_with(2, &wires, &net, full).await;
     let three = node_with(3, &wires, &net, full).await;
@@ -232,7 +232,7 @@ async fn a_node_that_answers_no_ping_does_not_make_the_lead_go_round() {
     net.mute(3);
     let mut leadership = one.control.store().leadership();
     let is_over = leadership.wait_for(|it| !it.is_me);
-    // Many times as long as a leader without a link leads.
+    // Wait far longer than a leader with a broken link would keep leadership.
     let over = tokio::time::timeout(Duration::from_secs(4), is_over).await;
     assert!(over.is_err(), "everybody reaches the third one, and nobody hears it");
     stop([one, two, three]).await;

@@ -1,4 +1,4 @@
-//! Variables that an older version stored readable.
+//! Encryption of variables that an older version stored in plain text.
 
 use serde_json::Value;
 use smr_control::{Control, keyspace};
@@ -10,7 +10,7 @@ use crate::support::{
     FakeNet, UNIFORM, admit, agents, apply, assignments, containers, control, key, lead, put, until,
 };
 
-/// Whether a password is readable in the stored object.
+/// Returns whether the stored object contains the password in plain text.
 fn is_readable(control: &Control) -> bool {
     let kv = control.store().get(&keyspace::object(&key("web"))).unwrap().unwrap();
     String::from_utf8_lossy(&kv.value).contains("hunter2")
@@ -49,7 +49,7 @@ async fn variables_are_encrypted_when_the_last_older_member_is_gone_and_nothing_
 
     put(&control, keyspace::node(2), &second).await;
     until(&control, "it is encrypted", || !is_readable(&control)).await;
-    // A further object is placed after whatever the leader made of the change.
+    // Place another object to be sure that the leader has processed the change.
     apply(&control, &containers("next", "1", 1, UNIFORM)).await;
     until(&control, "the next one is placed", || assignments(&control, "next").len() == 1).await;
     assert_eq!(assignments(&control, "web"), placed);

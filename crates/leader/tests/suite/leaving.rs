@@ -1,4 +1,4 @@
-//! Nodes that are removed.
+//! Node removal.
 
 use smr_control::keyspace;
 use smr_model::{NodeSettings, ReplicaKey, ReplicaState};

@@ -1,4 +1,4 @@
-//! The controllers on real stores, with nodes that only pretend.
+//! The controllers on real stores, with fake nodes.
 
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 

@@ -1,4 +1,4 @@
-//! Nodes that fall silent.
+//! Node failures and drains.
 
 use std::time::Duration;
 
@@ -69,7 +69,7 @@ async fn a_node_without_its_engine_counts_as_lost_and_comes_back_with_it() {
         nodes.len() == 3 && !nodes.contains(&3) && !nodes.contains(&0)
     })
     .await;
-    // It dies altogether, and is back: that is told, too.
+    // The node fails completely and returns; the health message follows both changes.
     it.net.kill(3);
     it.until("it is silent", || it.health(3).unwrap().message.contains("cannot reach it")).await;
     it.net.revive(3);
@@ -80,7 +80,8 @@ async fn a_node_without_its_engine_counts_as_lost_and_comes_back_with_it() {
     tell_engine(&it.control, 3, true).await;
     it.until("node 3 is ready", || is(3, Health::Ready)).await;
 
-    // The leader's own engine is no exception, and nobody is called down who is as good as all others.
+    // The leader's own engine is judged too, but a node is not marked down if no other has a
+    // working engine.
     tell_engine(&it.control, 1, false).await;
     it.until("the leader is down", || is(1, Health::Down)).await;
     tell_engine(&it.control, 2, false).await;
@@ -122,7 +123,7 @@ async fn a_node_that_is_drained_is_told_of_once_when_it_is_empty() {
     assert!(it.events("drain_success").await.is_empty(), "its container is still there");
     it.control.store().delete(&keyspace::status(&replica, 3)).await.unwrap();
     until_told(&it, 1).await;
-    // Again only when it is drained again.
+    // The event is emitted again only for a new drain.
     it.set(3, &NodeSettings::default()).await;
     it.apply(&containers("api", "1", 3, UNIFORM)).await;
     it.until("it takes replicas again", || it.nodes("api").contains(&3)).await;
@@ -131,7 +132,7 @@ async fn a_node_that_is_drained_is_told_of_once_when_it_is_empty() {
     assert_eq!(it.events("drain_success").await.len(), 2);
 }
 
-/// Until the end of draining was told so many times.
+/// Waits until the drain event has been emitted `times` times.
 async fn until_told(it: &Fixture, times: usize) {
     let mut watch = it.control.store().watch(KeyRange::prefix(keyspace::EVENTS), None).unwrap();
     let told = async {

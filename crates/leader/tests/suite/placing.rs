@@ -165,7 +165,7 @@ async fn statuses_alone_make_the_leader_write_nothing() {
             report(&it.control, &replica, u64::from(index), 1, state).await;
         }
     }
-    // What is applied after them is decided after them.
+    // Place another object to be sure that the earlier ones have been processed.
     it.apply(&containers("last", "1", 1, "")).await;
     it.until("it is placed", || it.nodes("last") == [1]).await;
     assert_eq!(it.revisions("web"), before);

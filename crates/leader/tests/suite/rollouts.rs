@@ -32,7 +32,7 @@ async fn a_change_goes_through_replica_by_replica() {
     assert_eq!(it.events("rollout_started").await, ["from generation 1 to 2"]);
     assert_eq!(it.events("rollout_completed").await.len(), 1);
 
-    // One after the other, and never two in one revision.
+    // Replicas are updated one at a time, never two in one revision.
     let range = KeyRange::prefix(keyspace::ASSIGNMENTS);
     let mut watch = it.control.store().watch(range, Some(from)).unwrap();
     let mut seen: BTreeMap<u32, u64> = BTreeMap::new();
@@ -88,7 +88,7 @@ async fn a_bad_change_is_taken_back_if_that_is_wanted() {
     .await;
     assert_eq!(it.generations("web"), [1, 1]);
     assert_eq!(it.events("rollout_rolling_back").await.len(), 1);
-    // A replica that comes now gets what the others run.
+    // A new replica gets the generation that the others run.
     it.apply(&containers("web", "2", 3, &quick(", onFailure: rollback"))).await;
     it.until("it has three", || it.generations("web").len() == 3).await;
     assert_eq!(it.generations("web"), [1, 1, 1]);

@@ -1,4 +1,4 @@
-//! Objects get virtual addresses when they ask for them, and lose them when they are gone.
+//! Virtual addresses are allocated on request and released when the object is deleted.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -15,7 +15,7 @@ use crate::support::{admit, apply, cluster, containers, key, put};
 
 const VIP: &str = "  endpoint: vip\n";
 
-/// The addresses that an object has; nothing without a record.
+/// Returns an object's virtual addresses, or `None` if it has no record.
 fn addresses(control: &Control, name: &str) -> Option<BTreeMap<String, Ipv4Addr>> {
     let kv = control.store().get(&keyspace::service_addresses("g", name)).unwrap()?;
     Some(serde_json::from_slice::<ServiceAddresses>(&kv.value).unwrap().addresses)
@@ -37,7 +37,7 @@ async fn an_object_that_asks_has_one_address_until_it_is_removed() {
     it.apply(&containers("web", "1", 1, VIP)).await;
     it.until("it has an address", || on_bridge(&it.control, "web").is_some()).await;
     let first = on_bridge(&it.control, "web");
-    // Nothing but the line itself is to be seen, and it goes without a trace.
+    // Removing the `endpoint` line keeps the address; an object that never had it gets none.
     it.apply(&containers("web", "2", 1, "")).await;
     assert_eq!(on_bridge(&it.control, "web"), first);
     it.apply(&containers("plain", "1", 1, "")).await;

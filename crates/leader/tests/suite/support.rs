@@ -1,4 +1,4 @@
-//! A leader over a real store in a directory of its own, and nodes that only pretend.
+//! Fixtures: a leader over a real store in a temporary directory, and fake nodes.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -20,24 +20,24 @@ use smr_store::{KeyRange, Store};
 use tempfile::TempDir;
 use tokio::{task::JoinHandle, time::timeout};
 
-/// How long anything may take.
+/// Timeout for all waits.
 const PATIENCE: Duration = Duration::from_secs(20);
 
-/// A network in which some nodes are silent.
+/// A fake network in which nodes can fail.
 #[derive(Clone, Default)]
 pub(crate) struct FakeNet {
-    /// Whose eyes this is.
+    /// The node that this handle belongs to.
     me: u64,
     dead: Arc<Mutex<BTreeSet<u64>>>,
-    /// Nodes the leader does not reach, and others do.
+    /// Nodes that only the leader cannot reach.
     cut: Arc<Mutex<BTreeSet<u64>>>,
     /// Links that are cut, the lower id first.
     links: Arc<Mutex<BTreeSet<(u64, u64)>>>,
-    /// Nodes that are there and answer no ping.
+    /// Nodes that are reachable but do not answer pings.
     mute: Arc<Mutex<BTreeSet<u64>>>,
-    /// Nodes whose disk is full, as they say.
+    /// Nodes that report a full disk.
     full: Arc<Mutex<BTreeSet<u64>>>,
-    /// Nodes whose disk does not answer, as they say.
+    /// Nodes that report a stalled disk.
     stalled: Arc<Mutex<BTreeSet<u64>>>,
 }
 
@@ -113,7 +113,7 @@ impl PeerProbe for FakeNet {
     }
 }
 
-/// Times that make tests short.
+/// Returns settings with short intervals.
 pub(crate) fn settings() -> Settings {
     let mut settings = Settings {
         ping_every: Duration::from_millis(50),
@@ -135,7 +135,7 @@ pub(crate) struct Fixture {
     _dir: TempDir,
 }
 
-/// A leader, node 1, of so many nodes.
+/// Creates a cluster of `nodes` nodes, with node 1 as leader.
 pub(crate) async fn cluster(nodes: u64) -> Fixture {
     let dir = TempDir::new().unwrap();
     let store = Store::open(smr_store::Options::new(dir.path())).await.unwrap();
@@ -179,7 +179,7 @@ pub(crate) async fn admit(control: &Control, id: u64) {
     tell_engine(control, id, true).await;
 }
 
-/// A node says whether its engine answers.
+/// Reports whether a node's engine is ready.
 pub(crate) async fn tell_engine(control: &Control, id: u64, engine_ready: bool) {
     let status = NodeStatus {
         id,
@@ -227,7 +227,7 @@ impl Fixture {
         assignments(&self.control, name)
     }
 
-    /// Node of each replica; 0 where there is none.
+    /// Returns the node of each replica; 0 if it has none.
     pub(crate) fn nodes(&self, name: &str) -> Vec<u64> {
         self.assignments(name).values().map(|it| it.node.unwrap_or(0)).collect()
     }
@@ -236,7 +236,7 @@ impl Fixture {
         self.assignments(name).values().map(|it| it.generation).collect()
     }
 
-    /// Whether every assigned replica is ready on its node.
+    /// Returns whether every assigned replica is ready on its node.
     pub(crate) fn is_ready(&self, name: &str) -> bool {
         let ready = |index: u32, node: u64| {
             let key = keyspace::status(&ReplicaKey::new("g", name, index), node);
@@ -247,7 +247,7 @@ impl Fixture {
         self.assignments(name).iter().all(|(index, it)| it.node.is_some_and(|id| ready(*index, id)))
     }
 
-    /// Revisions at which the assignments were written.
+    /// Returns the revisions at which the assignments were written.
     pub(crate) fn revisions(&self, name: &str) -> Vec<u64> {
         let prefix = format!("{}g/{name}/", keyspace::ASSIGNMENTS);
         let found = self.control.store().list(&prefix).unwrap();
@@ -272,7 +272,7 @@ impl Fixture {
         until(&self.control, what, condition).await;
     }
 
-    /// Kinds of events that were recorded, with their messages.
+    /// Returns the messages of all events of this kind.
     pub(crate) async fn events(&self, kind: &str) -> Vec<String> {
         let events = self.control.events(&smr_wire::EventQuery::default()).await.unwrap().items;
         events.into_iter().filter(|it| it.kind == kind).map(|it| it.message).collect()
@@ -316,7 +316,7 @@ pub(crate) async fn until(control: &Control, what: &str, mut condition: impl FnM
     }
 }
 
-/// An object with `spread: uniform`, or with other lines of the definition.
+/// Returns a `containers` definition with the extra lines `more`.
 pub(crate) fn containers(name: &str, tag: &str, replicas: u32, more: &str) -> String {
     format!(
         "kind: containers\nmeta: {{group: g, name: {name}}}\n\
@@ -326,7 +326,7 @@ pub(crate) fn containers(name: &str, tag: &str, replicas: u32, more: &str) -> St
 
 pub(crate) const UNIFORM: &str = "  spread: {spread: uniform}\n";
 
-/// Agents of all nodes: every replica runs and is ready, unless its generation is bad.
+/// Spawns fake agents that report every replica as ready, unless its generation is in `bad`.
 pub(crate) fn agents(control: &Control, bad: &[u64]) -> JoinHandle<()> {
     let control = control.clone();
     let bad = bad.to_vec();
