@@ -1,4 +1,4 @@
-//! The failure detector of a leader: what it asks whom, and what follows from the answers.
+//! The leader's failure detector: decides which pings to send and acts on the responses.
 
 #[cfg(test)]
 mod tests;
@@ -16,83 +16,83 @@ use crate::{
     heard, rivals,
 };
 
-/// What the keyspace says about a member.
+/// A member's stored state.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Standing {
-    /// The verdict that stands; `None` when there never was one.
+    /// Its recorded health; `None` if it has never been judged.
     pub verdict: Option<Health>,
-    /// Whether that verdict is that its engine is away.
+    /// Whether it is recorded as down because of its engine.
     pub down_by_engine: bool,
-    /// Whether the node says that its engine does not answer.
+    /// Whether the node reports that its engine does not respond.
     pub engine_away: bool,
 }
 
-/// Something a leader asks other nodes.
+/// A check that the leader runs against other nodes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Question {
-    /// Whether this node is there, and how it is.
+    /// A direct ping, which also returns the node's status.
     Ping(u64),
-    /// Whether the node `via` reaches `target`.
+    /// An indirect ping: whether `via` can reach `target`.
     Probe {
-        /// Who is asked.
+        /// The node that is asked to ping.
         via: u64,
-        /// About whom.
+        /// The node to ping.
         target: u64,
     },
-    /// Whether the leader reaches this node, found out in the way in which others do for a probe.
+    /// Whether the leader can reach this node, using the same check as an indirect ping.
     Reach(u64),
 }
 
-/// A question, and the number that its answer comes with.
+/// A check with the id that identifies its response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Request {
-    /// The number.
+    /// The request id.
     pub id: u64,
-    /// The question.
+    /// The check to run.
     pub question: Question,
 }
 
-/// What came of a question. Time limits are the driver's.
+/// The result of a check. The driver applies timeouts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Answer {
-    /// To a ping.
+    /// The response to a direct ping.
     Pong {
-        /// For how long the disk of the node has not answered; zero when it does.
+        /// How long the node's disk has been stalled; zero if it is not.
         disk_stalled: Duration,
     },
-    /// To any other question.
+    /// The result of any other check.
     Probed(ProbeResult),
-    /// Nobody answered in time.
+    /// No response in time.
     None,
 }
 
-/// What is to be done.
+/// An action for the driver to perform.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Step {
-    /// Ask, and give the answer to [`FailureDetector::answered`].
+    /// Send the request and pass the result to [`FailureDetector::answered`].
     Ask(Request),
-    /// Write that the node is down, and tell [`FailureDetector::written`].
+    /// Record the node as down, then call [`FailureDetector::written`].
     Down {
         /// The node.
         node: u64,
-        /// What the verdict rests on.
+        /// Machine-readable cause.
         cause: DownCause,
-        /// The same in words.
+        /// Human-readable cause.
         message: String,
     },
-    /// Write that the node is ready, and tell [`FailureDetector::written`].
+    /// Record the node as ready, then call [`FailureDetector::written`].
     Ready {
         /// The node.
         node: u64,
     },
-    /// Let this node lead, and tell [`FailureDetector::handed_over`].
+    /// Transfer leadership, then call [`FailureDetector::handed_over`].
     HandOver {
-        /// The node, which reaches more than the leader.
+        /// The target, which reaches more nodes than the leader.
         to: u64,
     },
 }
 
-/// What an open question is for.
+/// The purpose of a pending request.
 #[derive(Debug, Clone, Copy)]
 enum Purpose {
     Ping(u64),
@@ -100,7 +100,7 @@ enum Purpose {
     Handoff(handoff::Purpose),
 }
 
-/// Questions that wait for their answers.
+/// Pending requests.
 #[derive(Debug, Default)]
 pub(crate) struct Requests {
     last: u64,
@@ -118,32 +118,32 @@ impl Requests {
         Step::Ask(self.ask(question, Purpose::Handoff(it)))
     }
 
-    /// Nobody waits for the answers about a handoff any more.
+    /// Drops all pending handoff requests, so that their responses are ignored.
     pub(crate) fn forget_handoff(&mut self) {
         self.open.retain(|_, purpose| !matches!(purpose, Purpose::Handoff(_)));
     }
 }
 
-/// Finds out who is down, and who may lead better, for one term of a leader.
+/// Detects failed nodes, and better-connected leader candidates, during one term.
 ///
-/// The driver calls [`ping`](Self::ping) and [`evaluate`](Self::evaluate) again and again, does what they say, and reports what
-/// came of it. Moments are durations on a clock that never jumps.
+/// The driver calls [`ping`](Self::ping) and [`evaluate`](Self::evaluate) periodically, performs
+/// the returned actions and reports their results. Times are durations on a monotonic clock.
 #[derive(Debug)]
 pub struct FailureDetector {
     seen: Observations,
     requests: Requests,
-    /// Nodes with a ping under way.
+    /// Nodes with a ping in flight.
     pinging: BTreeSet<u64>,
-    /// When verdicts were looked at last.
+    /// Time of the last evaluation.
     evaluated: Duration,
-    /// The search for a better leader that is under way.
+    /// The search for a better leader, if one is in progress.
     handoff: Option<Handoff>,
-    /// When the last one ended.
+    /// Time the last search ended.
     compared: Option<Duration>,
 }
 
 impl FailureDetector {
-    /// Begins a term of the node `me`.
+    /// Creates the detector for a new term of node `me`.
     #[must_use]
     pub fn new(me: u64, now: Duration) -> Self {
         Self {
@@ -156,7 +156,7 @@ impl FailureDetector {
         }
     }
 
-    /// Sets who is a member, the leader included, and what the keyspace says about each.
+    /// Sets the members, including the leader, and their stored state.
     pub fn set_members(&mut self, now: Duration, members: &BTreeMap<u64, Standing>) {
         self.seen.nodes.retain(|id, _| members.contains_key(id));
         for (id, standing) in members {
@@ -168,7 +168,7 @@ impl FailureDetector {
         }
     }
 
-    /// A ping for everybody who has none under way.
+    /// Returns a ping for every node that has none in flight.
     pub fn ping(&mut self) -> Vec<Request> {
         let mut requests = Vec::new();
         for node in self.seen.nodes.keys().copied() {
@@ -179,7 +179,7 @@ impl FailureDetector {
         requests
     }
 
-    /// Applies the answer to a request; returns what is to be done at once because of it.
+    /// Applies the response to a request and returns the immediate follow-up actions.
     pub fn answered(&mut self, now: Duration, request: u64, answer: Answer) -> Vec<Step> {
         let mut steps = Vec::new();
         match self.requests.open.remove(&request) {
@@ -205,21 +205,22 @@ impl FailureDetector {
                     handoff.answered(purpose, is_reached, &mut self.requests, &mut steps);
                 }
             }
-            // An answer to a question that is forgotten is out of date.
+            // The request was dropped, so this response is stale.
             None => {}
         }
         steps
     }
 
-    /// What is to be done now. `could_lead` says who votes and could write.
+    /// Returns the actions to perform now. `could_lead` tells whether a node is a voter that can
+    /// write.
     pub fn evaluate(
         &mut self,
         now: Duration,
         settings: &Settings,
         could_lead: impl Fn(u64) -> bool,
     ) -> Vec<Step> {
-        // After a time in which nobody could be heard, because a write or the whole machine stood
-        // still, silence says nothing.
+        // If the detector itself was stalled, by a blocked write or a frozen machine, missing
+        // responses prove nothing. Restart the grace period.
         if now.saturating_sub(self.evaluated) > settings.down_after / 2 {
             self.seen.leading_since = now;
         }
@@ -242,7 +243,8 @@ impl FailureDetector {
         steps
     }
 
-    /// Looks for a better leader where a link of this one is cut, but not all the time.
+    /// Searches for a better leader if one of this leader's links is broken. Searches are
+    /// rate-limited.
     fn compare(
         &mut self,
         now: Duration,
@@ -267,7 +269,8 @@ impl FailureDetector {
         }
     }
 
-    /// A verdict was stored. The keyspace brings it too; until then it must not be given again.
+    /// Records that a node's health was stored, so that the action is not repeated before the watch
+    /// delivers the write.
     pub fn written(&mut self, node: u64, verdict: Health, cause: Option<DownCause>) {
         if let Some(observation) = self.seen.nodes.get_mut(&node) {
             observation.verdict = Some(verdict);
@@ -275,7 +278,7 @@ impl FailureDetector {
         }
     }
 
-    /// Another node was told to lead, and does or does not.
+    /// Records the outcome of a leadership transfer.
     pub fn handed_over(&mut self, now: Duration, succeeded: bool) {
         if succeeded {
             self.handoff = None;

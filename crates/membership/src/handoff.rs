@@ -1,38 +1,40 @@
-//! A leader that has no link with somebody makes way for a node that reaches everybody.
+//! Transfers leadership to a better-connected node after a partial partition.
 //!
-//! Whoever has no link with the leader gets no changes and cannot write, although it lives and others reach it. Nobody
-//! passes messages of consensus on, so the remedy is another leader.
+//! A node without a link to the leader receives no changes and cannot write, even though it is
+//! alive and other nodes reach it. Raft messages are not relayed, so the only remedy is a different
+//! leader.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::failure_detector::{Question, Requests, Step};
 
-/// So often in a row another node has to reach whom this one does not.
+/// Number of consecutive times a candidate must reach a node that the leader cannot.
 const STEADY: u32 = 3;
 
-/// What a question is for.
+/// The purpose of a handoff request.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Purpose {
-    /// Whether the rival reaches somebody whom the leader hears.
+    /// Checks that the candidate reaches a node that the leader reaches.
     Same,
-    /// Whether it reaches this node, whom the leader does not hear.
+    /// Checks that the candidate reaches this node, which the leader does not.
     More(u64),
-    /// Whether the leader does not reach this node either when it asks in the same way.
+    /// Checks that the leader cannot reach this node with the same kind of check either.
     Own(u64),
 }
 
-/// Nodes that may lead better, tried one after the other: the first that could lead, reaches everybody whom the leader
-/// hears, and one besides, is to lead. Each leader reaches more than the one before, so that comes to an end.
+/// A search for a better leader. Candidates are tried in turn, and the first eligible one that
+/// reaches all of the leader's nodes plus at least one more wins. Each new leader reaches more
+/// nodes than the previous one, so the transfers terminate.
 #[derive(Debug)]
 pub(crate) struct Handoff {
-    /// Those that were not tried yet, each with whom it reached and the leader does not hear.
+    /// Untried candidates, each with the nodes that it reached and the leader does not.
     rivals: BTreeMap<u64, BTreeSet<u64>>,
-    /// Whom the leader hears, and itself.
+    /// The nodes that the leader reaches, including itself.
     others: BTreeSet<u64>,
     trial: Option<Trial>,
 }
 
-/// One of them.
+/// The candidate being tested.
 #[derive(Debug)]
 struct Trial {
     rival: u64,
@@ -41,23 +43,24 @@ struct Trial {
 
 #[derive(Debug)]
 enum Stage {
-    /// It has to reach the others; so many answers are missing. Then it is asked about those the leader does not hear.
+    /// The candidate must reach all of the leader's nodes; `missing` responses are outstanding. The
+    /// `unheard` nodes are checked next.
     Same { missing: usize, unheard: BTreeSet<u64> },
-    /// It has to reach one besides time after time, whom the leader does not reach.
+    /// The candidate must repeatedly reach a node that the leader cannot.
     More(BTreeMap<u64, Comparison>),
-    /// It is to lead.
+    /// The candidate should become leader.
     Lead,
-    /// It is not the better leader.
+    /// The candidate is not better connected.
     Failed,
 }
 
-/// A node that the leader does not hear.
+/// Results for a node that does not answer the leader's pings.
 #[derive(Debug, Default)]
 struct Comparison {
-    /// The leader does not reach it in the other way either. A node that is slow, or answers all but pings, is none to
-    /// hand over for: the next leader would not hear it.
+    /// Whether the leader's reachability check failed too. A node that is merely slow, or fails
+    /// only pings, does not justify a transfer: the next leader would not hear it either.
     is_unreached: bool,
-    /// How often the rival reached it in a row.
+    /// Number of consecutive times the candidate reached it.
     times: u32,
 }
 
@@ -66,7 +69,8 @@ impl Handoff {
         Self { rivals, others, trial: None }
     }
 
-    /// Tries the next rival if none is tried; `false` when nobody is left and the leader leads on.
+    /// Starts testing the next candidate unless a test is in progress. Returns `false` if no
+    /// candidates are left.
     pub(crate) fn advance(
         &mut self,
         could_lead: impl Fn(u64) -> bool,
@@ -90,7 +94,7 @@ impl Handoff {
         true
     }
 
-    /// Applies an answer, and what follows from it.
+    /// Applies a response and adds the resulting actions to `steps`.
     pub(crate) fn answered(
         &mut self,
         purpose: Purpose,
@@ -105,7 +109,7 @@ impl Handoff {
         }
     }
 
-    /// Gives up the rival that is tried.
+    /// Abandons the current candidate.
     pub(crate) fn try_next(&mut self, requests: &mut Requests) {
         self.trial = None;
         requests.forget_handoff();
@@ -141,7 +145,7 @@ impl Trial {
                 let is_own = matches!(purpose, Purpose::Own(_));
                 let Some(comparison) = nodes.get_mut(&node) else { return };
                 if is_own == is_reached {
-                    // The leader reaches it, too, or the rival does not.
+                    // The leader reaches this node after all, or the candidate does not.
                     nodes.remove(&node);
                     if nodes.is_empty() {
                         self.stage = Stage::Failed;

@@ -1,4 +1,4 @@
-//! Verdicts on nodes: from pings, and from what other nodes say about a silent one.
+//! Decides node health from direct and indirect pings.
 
 #[cfg(test)]
 mod tests;
@@ -12,34 +12,34 @@ use smr_model::{DownCause, Health, NodeHealth};
 
 use crate::Settings;
 
-/// What a leader has seen since it leads. Moments are durations on a clock that never jumps.
+/// The leader's observations during its term. Times are durations on a monotonic clock.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Observations {
-    /// Id of the leader; it counts as heard.
+    /// Id of the leader, which always counts as responding.
     pub me: u64,
-    /// When it began to lead.
+    /// Time it became leader.
     pub leading_since: Duration,
     /// Every member, the leader included.
     pub nodes: BTreeMap<u64, Observation>,
 }
 
-/// What a leader has seen of one node.
+/// The leader's observations of one node.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Observation {
-    /// The verdict that stands; `None` when there never was one.
+    /// Its recorded health; `None` if it has never been judged.
     pub verdict: Option<Health>,
-    /// When a ping was answered last.
+    /// Time of the last successful ping.
     pub heard: Option<Duration>,
-    /// How many pings in a row were answered up to now.
+    /// Current number of consecutive successful pings.
     pub in_a_row: u32,
-    /// Since when its container engine does not answer, as the node says; `None` when it does, or when
-    /// the node has not said anything yet.
+    /// Since when the node has reported its engine as unresponsive; `None` if the engine works or
+    /// the node has not reported yet.
     pub engine_away: Option<Duration>,
-    /// Whether the verdict that stands is that its engine is away.
+    /// Whether it is recorded as down because of its engine.
     pub down_by_engine: bool,
-    /// For how long its disk has not answered, as it said last; zero when it does.
+    /// How long its disk has been stalled, as last reported; zero if it is not.
     pub disk_stalled: Duration,
-    /// What others said about it, by the id of who was asked.
+    /// Indirect pings of this node, by the id of the intermediary.
     pub probes: BTreeMap<u64, IndirectPing>,
 }
 
@@ -55,79 +55,80 @@ impl Observation {
         }
     }
 
-    /// Notes that `via` is asked about it.
+    /// Records that an indirect ping through `via` was sent.
     pub fn record_question(&mut self, now: Duration, via: u64) {
         self.probes.insert(via, IndirectPing { at: now, result: None });
     }
 
-    /// Records what `via` answered.
+    /// Records the result of an indirect ping through `via`.
     pub fn record_result(&mut self, now: Duration, via: u64, result: ProbeResult) {
-        // An answer to a question that is forgotten is out of date.
+        // Ignore stale responses to requests that were dropped.
         if let Some(probe) = self.probes.get_mut(&via) {
             *probe = IndirectPing { at: now, result: Some(result) };
         }
     }
 }
 
-/// A question to a second node, and its answer.
+/// An indirect ping and its result.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct IndirectPing {
-    /// When it was asked, or answered.
+    /// Time of the request, or of the response once there is one.
     pub at: Duration,
-    /// The answer; `None` while it is under way.
+    /// The result; `None` while in flight.
     pub result: Option<ProbeResult>,
 }
 
-/// What a second node says about a silent one.
+/// The result of an indirect ping.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ProbeResult {
-    /// It reached the node.
+    /// The intermediary reached the node.
     Reached,
-    /// It did not reach the node either.
+    /// The intermediary could not reach the node either.
     Unreachable,
-    /// The second node itself did not answer: that says nothing.
+    /// The intermediary itself did not respond, which is inconclusive.
     NoAnswer,
 }
 
-/// What to do about a node.
+/// An action concerning a node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Action {
-    /// Ask a second node whether it reaches the target.
+    /// Send an indirect ping.
     ProbeVia {
-        /// The silent node.
+        /// The unresponsive node.
         target: u64,
-        /// Who is asked.
+        /// The intermediary.
         via: u64,
     },
-    /// Call the node down.
+    /// Mark the node as down.
     Down {
         /// The node.
         node: u64,
-        /// What the verdict rests on.
+        /// Machine-readable cause.
         cause: DownCause,
-        /// The same in words.
+        /// Human-readable cause.
         message: String,
     },
-    /// Call the node ready.
+    /// Mark the node as ready.
     Ready {
         /// The node.
         node: u64,
     },
 }
 
-/// What to do about every node, the leader first, then in order of ids.
+/// Returns the actions for all nodes: the leader first, then in id order.
 ///
-/// A leader knows of itself that it is there. It gives no verdict on others before it has led for
-/// four fifths of `down_after` (set `leading_since` anew after a time without pings), and none when it hears nobody: then
-/// it is the one that is cut off. Only where there is exactly one other node, so that nobody can be
-/// asked, silence of twice the time is enough. A node is called down when it was silent for
-/// `down_after` and a second node did not reach it either; it is called ready again after
-/// `ready_pings` answers in a row.
+/// A node is marked down when it has not responded for `down_after` and an indirect ping failed
+/// too. It is marked ready again after `ready_pings` consecutive responses.
 ///
-/// A node that answers, the leader included, is called down too when its container engine has been away
-/// for `engine_down_after`, as long as another node is there with one that works; and is called ready
-/// again once the engine is back. So is one whose disk has not answered for `down_after`: it learns of nothing that
-/// is to change on it.
+/// The leader always counts as responding. It judges no other node until it has led for four fifths
+/// of `down_after` (reset `leading_since` after a period without pings). It also marks no node down
+/// for silence while it hears from none, since it is then the partitioned one. The exception is a
+/// two-node cluster, where no indirect ping is possible and twice `down_after` suffices.
+///
+/// A responding node, including the leader, is also marked down once its engine has been
+/// unresponsive for `engine_down_after`, provided that another node has a working engine. A node
+/// whose disk has been stalled for `down_after` is marked down because it cannot receive updates.
+/// Both are marked ready again when they recover.
 #[must_use]
 pub fn decide(now: Duration, settings: &Settings, seen: &Observations) -> Vec<Action> {
     let mut actions = Vec::new();
@@ -155,7 +156,7 @@ pub fn decide(now: Duration, settings: &Settings, seen: &Observations) -> Vec<Ac
             }
             Some(Health::Down) if observation.in_a_row >= settings.ready_pings.max(1) => {
                 match view.engine_away(node, observation) {
-                    // It comes back without an engine that works.
+                    // The node is back, but its engine does not work.
                     Some(message) if !observation.down_by_engine => {
                         actions.push(Action::Down { node, cause: DownCause::Engine, message });
                     }
@@ -163,7 +164,7 @@ pub fn decide(now: Duration, settings: &Settings, seen: &Observations) -> Vec<Ac
                     _ => actions.push(Action::Ready { node }),
                 }
             }
-            // It says nothing at all any more; that counts for more than its engine.
+            // If the node itself stops responding, that cause takes precedence over its engine.
             Some(Health::Down) if observation.down_by_engine => {
                 view.suspect(node, observation, &mut actions);
             }
@@ -180,10 +181,13 @@ pub fn decide(now: Duration, settings: &Settings, seen: &Observations) -> Vec<Ac
     actions
 }
 
-/// Nodes that reached somebody whom this leader has not heard for `down_after`, each with whom: the link between
-/// the leader and those may be cut, and not the node down. It gets nothing of the keyspace from a leader it has no
-/// link with, so that another one should lead that also reaches everybody this one does. Both are to be
-/// asked: who is only slow, or does not answer pings, is heard by no leader.
+/// Returns leader candidates: nodes that reached a node which the leader has not heard from for
+/// `down_after`, each with the nodes it reached.
+///
+/// In that case the link may be broken rather than the node down. Such a node receives no updates,
+/// so leadership should move to a candidate that also reaches all of this leader's nodes. The
+/// caller must verify this from both the candidate and the leader, because a node that is slow or
+/// fails only pings would be unheard by any leader.
 #[must_use]
 pub fn rivals(
     now: Duration,
@@ -208,7 +212,7 @@ pub fn rivals(
     rivals
 }
 
-/// Nodes whom a leader hears: those another one must reach as well to be a better leader.
+/// Returns the nodes that respond to the leader. A better leader must reach all of them.
 #[must_use]
 pub fn heard(now: Duration, settings: &Settings, seen: &Observations) -> BTreeSet<u64> {
     let view = View { now, settings, seen };
@@ -220,8 +224,8 @@ pub fn heard(now: Duration, settings: &Settings, seen: &Observations) -> BTreeSe
         .collect()
 }
 
-/// Silence that counts before a leader has led at all: it was elected because somebody was silent for
-/// longer than that.
+/// Returns the silence credited at the start of a term. The election itself implies that a node was
+/// unresponsive for longer than this.
 fn head_start(settings: &Settings) -> Duration {
     settings.down_after / 5
 }
@@ -233,8 +237,8 @@ struct View<'a> {
 }
 
 impl View<'_> {
-    /// What a verdict says that rests on the engine of a node; `None` when it was not away for long
-    /// enough, or when nobody else could do better.
+    /// Returns the message for marking a node down because of its engine, or `None` if the outage
+    /// is too short or no other node has a working engine.
     fn engine_away(&self, node: u64, observation: &Observation) -> Option<String> {
         let away = self.now.saturating_sub(observation.engine_away?);
         let works = |(other, it): (&u64, &Observation)| {
@@ -249,10 +253,10 @@ impl View<'_> {
             .then(|| format!("{} {} s", NodeHealth::ENGINE_AWAY, away.as_secs()))
     }
 
-    /// What to do about a node that counts as ready.
+    /// Sends indirect pings for an unresponsive node, or marks it down.
     fn suspect(&self, node: u64, observation: &Observation, actions: &mut Vec<Action>) {
         let silence = self.silence(observation);
-        // Asking starts early, so that the answers are there when the time is up.
+        // Start indirect pings early, so that their results are in by the deadline.
         if silence < self.settings.down_after / 2 {
             return;
         }
@@ -274,7 +278,7 @@ impl View<'_> {
                 continue;
             }
             match probe.result {
-                // It lives; that counts like an answer of its own until it is out of date.
+                // The node is alive. This counts like a direct response until it becomes stale.
                 Some(ProbeResult::Reached) => return,
                 Some(ProbeResult::Unreachable) => {
                     against = Some(via);
@@ -302,7 +306,8 @@ impl View<'_> {
         }
     }
 
-    /// How long nothing was heard of a node, or since when that counts.
+    /// Returns how long a node has been unresponsive, counted from the start of the term if it has
+    /// not responded since.
     fn silence(&self, observation: &Observation) -> Duration {
         match observation.heard.filter(|heard| *heard >= self.seen.leading_since) {
             Some(heard) => self.now.saturating_sub(heard),
@@ -310,8 +315,8 @@ impl View<'_> {
         }
     }
 
-    /// Nodes that answer and can be asked about `target`, the next ones by id first, so that not one
-    /// node is asked about all.
+    /// Returns the responsive nodes that can ping `target`. The list starts after `target`'s id to
+    /// spread the load.
     fn others(&self, target: u64) -> Vec<u64> {
         let answers = |(&node, observation): (&u64, &Observation)| {
             let known = node != target && node != self.seen.me;
@@ -323,7 +328,8 @@ impl View<'_> {
         after.chain(before).filter_map(answers).collect()
     }
 
-    /// Whether a question to `via` is neither under way nor answered.
+    /// Returns whether a new indirect ping through `via` is due, because the previous one is
+    /// absent, stale or was inconclusive.
     fn may_ask(&self, observation: &Observation, via: u64) -> bool {
         observation.probes.get(&via).is_none_or(|probe| {
             let age = self.now.saturating_sub(probe.at);

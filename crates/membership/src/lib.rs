@@ -1,27 +1,41 @@
-//! Decides who is down and who votes: pure functions of what the leader has seen, and now.
+//! Decides which nodes are down and which vote, as pure functions of the leader's observations and
+//! the time.
 //!
-//! Start reading at [`FailureDetector`], which a leader is driven by, [`decide`] (which nodes are down or ready again) and
-//! [`voters`] (the next change of the voters). There is no clock, no network and no randomness here: time is an argument, and asking
-//! again without a change in the world gives the same answer.
+//! Start reading at [`FailureDetector`] (the state machine that the leader drives), [`decide`]
+//! (which nodes are down or ready again) and [`voters`] (the next membership change). There is no
+//! clock, network or randomness here: time is an argument, and the same inputs give the same
+//! result.
 //!
-//! Not here: pings themselves and the writing of verdicts (`smr-leader`, and `smr-sim` on simulated time).
+//! Not here: sending pings and writing health records (`smr-leader`, and `smr-sim` on simulated
+//! time).
 //!
 //! # How it works
 //!
-//! **Membership.** A node that joins becomes a learner; [`voters`] decides one change at a time: at most `voters` (5), always an odd number
-//! of those that are there, a voter that is down for 5 min is replaced if somebody is fit, never a change that leaves no ready majority. Ids are 1, 2, 3,
-//! … and never used again. At every start a node raises its *epoch* and writes it into its member record; an epoch the cluster has seen means that the
-//! directory is a copy, and the node ends. Every message between nodes carries epoch and run, so that any member refuses a copy, whoever leads. A node
-//! that starts calls all members it knows (`smr-node`, `peer_registration.rs`): before a majority took it for the original it gives no vote, and when the leader
-//! looks for it at an old address, a member registers the new one for it. Peers answer a removed id with 410, and the node removes its containers
-//! and ends (`removal.rs`).
+//! **Membership.** A joining node becomes a learner. [`voters`] makes one change at a time. There
+//! are at most `voters` (5) voters, always an odd number. A voter that has been down for 5 min is
+//! replaced if another node is eligible, and no change may leave the voters without a ready
+//! majority. Ids count up from 1 and are never reused. Peers answer a removed id with 410, and that
+//! node then removes its containers and exits (`removal.rs`).
 //!
-//! **Health.** The leader pings every member each second. Silence of half of `down_after` (5 s) makes it ask two others; `Down` needs the whole time and
-//! a second node that cannot reach it either (with two nodes: twice the time). Three answers in a row make it ready again. A new leader judges nobody
-//! before four fifths of `down_after`, and one that hears nobody never does. A node that answers but whose engine is away for 30 s is `Down` too, while
-//! another one works; it keeps its vote. A leader whose disk is full hands over to a voter that has room, as the answers to pings say (`smr-leader`, `disk_space.rs`). One
-//! that does not reach a node that others reach hands over to a voter that reaches one more than it does, and all that it does (`handoff.rs`). A leader
-//! whose disk neither writes nor fails falls silent (`smr-store`, `stall.rs`); any node with such a disk says so when it is pinged, and is `Down`.
+//! **Copied data directories.** At every start a node increments its *epoch* and writes it to its
+//! member record. An epoch that the cluster has already seen means that the directory is a copy,
+//! and the node exits. Every peer message carries the epoch and process instance, so any member can
+//! reject a copy, regardless of the leader. A starting node contacts all members it knows
+//! (`smr-node`, `peer_registration.rs`) and does not vote until a majority has accepted it as the
+//! original. If the leader has an outdated address for it, another member registers the new one.
+//!
+//! **Health.** The leader pings every member once a second. After half of `down_after` (5 s)
+//! without a response, it asks two other nodes to ping indirectly. `Down` requires the full time
+//! and a failed indirect ping (with two nodes: twice the time). Three consecutive responses make a
+//! node ready again. A new leader judges no other node for four fifths of `down_after`, and never
+//! while it hears from none. A responding node whose engine has been unavailable for 30 s is also
+//! `Down` if another engine works, but it keeps its vote.
+//!
+//! **Leadership transfers.** A leader whose disk is full transfers to a voter whose ping responses
+//! report free space (`smr-leader`, `disk_space.rs`). A leader that cannot reach a node which
+//! others can transfers to a voter that reaches strictly more nodes (`handoff.rs`). A leader whose
+//! disk hangs goes silent (`smr-store`, `stall.rs`); any node with a hung disk reports that in its
+//! ping responses and is `Down`.
 
 mod failure_detector;
 mod handoff;

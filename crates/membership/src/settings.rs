@@ -1,20 +1,20 @@
-//! The numbers verdicts and votes rest on.
+//! Parameters of failure detection and voter selection.
 
 use std::time::Duration;
 
-/// The numbers verdicts and votes rest on.
+/// Parameters of failure detection and voter selection.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Settings {
-    /// Silence after which a node may be called down.
+    /// Time without a response after which a node may be marked down.
     pub down_after: Duration,
-    /// Pings in a row that must succeed before a node that is down is called ready again.
+    /// Consecutive successful pings needed to mark a down node ready again.
     pub ready_pings: u32,
-    /// How long the container engine of a node may be away before the node counts as down although it
-    /// answers: it can neither run replicas nor say what became of those it has.
+    /// How long a responding node's engine may be unavailable before the node counts as down.
+    /// Without an engine it can neither run replicas nor report on them.
     pub engine_down_after: Duration,
-    /// How many other nodes are asked whether they reach a silent node.
+    /// Number of nodes asked to ping an unresponsive node indirectly.
     pub probes: usize,
-    /// Most voters; an even number counts as the odd one below it.
+    /// Maximum number of voters. An even number is rounded down.
     pub voters: usize,
     /// How long a voter must be down before another node gets its vote.
     pub replace_dead_voter_after: Duration,

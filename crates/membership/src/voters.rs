@@ -1,4 +1,4 @@
-//! Who votes: learners are added, promoted and exchanged one change at a time.
+//! Voter selection: learners are added, promoted and swapped in, one change at a time.
 
 #[cfg(test)]
 mod tests;
@@ -10,7 +10,7 @@ use smr_model::{Health, Member, NodeHealth, NodeRole};
 
 use crate::Settings;
 
-/// Members of the cluster and of consensus, as the leader sees them.
+/// Cluster and Raft membership, as the leader sees them.
 #[derive(Debug, Clone, Default)]
 pub struct Electorate {
     /// Id of the leader.
@@ -19,35 +19,36 @@ pub struct Electorate {
     pub members: BTreeMap<u64, Member>,
     /// Ids of members that were removed.
     pub removed: BTreeSet<u64>,
-    /// Verdicts on members; a member without one counts as ready.
+    /// Health records. A member without one counts as ready.
     pub health: BTreeMap<u64, NodeHealth>,
-    /// Who votes.
+    /// The current voters.
     pub voters: BTreeSet<u64>,
-    /// Who has a copy and no vote.
+    /// The current learners.
     pub learners: BTreeSet<u64>,
-    /// Members whose copy is close to the leader's.
+    /// Members whose log is close to the leader's.
     pub caught_up: BTreeSet<u64>,
 }
 
-/// A change of the members of consensus.
+/// A Raft membership change.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Change {
-    /// Give this member a copy.
+    /// Add this member as a learner.
     AddLearner(u64),
     /// Make exactly these the voters.
     SetVoters(BTreeSet<u64>),
-    /// Send nothing to this member any more; it has no vote.
+    /// Remove this learner.
     Remove(u64),
-    /// Let this voter lead: the leader itself is to lose its vote.
+    /// Transfer leadership to this voter, because the leader is about to lose its vote.
     Transfer(u64),
 }
 
-/// The next change, if any. One at a time: ask again once it is done.
+/// Returns the next membership change, if any. Call again once it is complete.
 ///
-/// Removed members go, new member records become learners, and members that are ready, caught up and
-/// of role voter become voters up to the odd number that is wanted or possible. Voters keep their vote
-/// unless they are removed, become workers, are too many, or are down for long while somebody else is
-/// fit. No change leaves the voters without a majority that is ready, if there was one before.
+/// Removed members are dropped and new members become learners. Ready, caught-up members with role
+/// voter are promoted, up to the largest odd number that is configured and possible. Voters keep
+/// their vote unless they are removed, become workers, exceed that number, or stay down for long
+/// while another member is eligible. No change leaves the voters without a ready majority if they
+/// had one before.
 #[must_use]
 pub fn voters(now: Timestamp, settings: &Settings, it: &Electorate) -> Option<Change> {
     let known = |id: &u64| it.is_member(*id);
@@ -67,7 +68,7 @@ pub fn voters(now: Timestamp, settings: &Settings, it: &Electorate) -> Option<Ch
     if wanted.contains(&it.leader) {
         return it.is_safe(&wanted).then_some(Change::SetVoters(wanted));
     }
-    // The leader goes last, and only after somebody else can lead.
+    // The leader is demoted last, and only once another voter can take over.
     let heir = wanted.iter().copied().find(|id| it.voters.contains(id) && !it.is_down(*id));
     if let Some(heir) = heir {
         return Some(Change::Transfer(heir));
@@ -94,13 +95,13 @@ impl Electorate {
             })
     }
 
-    /// Whether a majority of these is ready.
+    /// Returns whether a majority of `voters` is ready.
     fn is_safe(&self, voters: &BTreeSet<u64>) -> bool {
         let ready = voters.iter().filter(|id| !self.is_down(**id)).count();
         ready * 2 > voters.len()
     }
 
-    /// The voters there should be.
+    /// Returns the desired set of voters.
     fn wanted(&self, now: Timestamp, settings: &Settings) -> BTreeSet<u64> {
         let may_vote = |id: &u64| {
             self.is_member(*id) && self.members.get(id).is_some_and(|it| it.role == NodeRole::Voter)
@@ -134,7 +135,7 @@ impl Electorate {
     }
 }
 
-/// The number itself when odd, else the one below.
+/// Rounds down to an odd number; 0 stays 0.
 fn odd(count: usize) -> usize {
     if count == 0 { 0 } else { count - (count + 1) % 2 }
 }

@@ -1,4 +1,4 @@
-//! A leader among nodes that lose their links.
+//! The failure detector with broken links between nodes.
 
 use proptest::prelude::*;
 
@@ -7,7 +7,7 @@ use super::*;
 const LEADER: u64 = 1;
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 
-/// The nodes around a leader.
+/// A simulated cluster around a leader.
 struct World {
     detector: FailureDetector,
     nodes: BTreeMap<u64, Standing>,
@@ -18,7 +18,7 @@ struct World {
     dead: BTreeSet<u64>,
     /// Nodes that answer everything but pings.
     mute: BTreeSet<u64>,
-    /// Who was to lead, as often as that was said.
+    /// Targets of all leadership transfers, in order.
     heirs: Vec<u64>,
 }
 
@@ -39,7 +39,7 @@ impl World {
         lives(from) && lives(to) && !self.cut.contains(&(from.min(to), from.max(to)))
     }
 
-    /// Whom a node reaches, itself included.
+    /// Returns the nodes that `from` reaches, including itself.
     fn reached_by(&self, from: u64) -> BTreeSet<u64> {
         self.nodes.keys().copied().filter(|to| self.reaches(from, *to)).collect()
     }
@@ -115,7 +115,7 @@ fn a_leader_without_a_link_makes_way_for_a_node_that_has_it() {
     it.cut.insert((1, 3));
     it.seconds(7);
     assert_eq!((&*it.heirs, &*it.down()), (&[2][..], &[][..]));
-    // It was not elected, and nobody else could be: that is tried again, but not all the time.
+    // The transfer failed and there is no other candidate, so it is retried after a delay.
     it.seconds(5);
     assert_eq!(it.heirs, [2]);
     it.seconds(10);
@@ -166,7 +166,8 @@ fn silence_while_nobody_could_be_heard_does_not_count() {
 }
 
 proptest! {
-    /// However links are cut, whoever is to lead reaches all that the leader does, and more.
+    /// For any set of broken links, the transfer target reaches strictly more nodes than the
+    /// leader.
     #[test]
     fn the_next_leader_reaches_more(
         nodes in 3_u64..7,

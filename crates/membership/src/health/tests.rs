@@ -1,4 +1,4 @@
-//! Verdicts, told second by second.
+//! Health decisions, simulated second by second.
 
 use proptest::prelude::*;
 
@@ -6,16 +6,16 @@ use super::*;
 
 const SECOND: Duration = Duration::from_secs(1);
 
-/// A leader (node 1) of some nodes, and what the others do.
+/// A simulated cluster with node 1 as leader.
 struct Story {
     seen: Observations,
     now: Duration,
     settings: Settings,
     /// Nodes that do not answer the leader.
     silent: Vec<u64>,
-    /// Nodes that answer nobody.
+    /// Nodes that answer no other node.
     dead: Vec<u64>,
-    /// Nodes that say that their engine does not answer.
+    /// Nodes that report an unresponsive engine.
     away: Vec<u64>,
 }
 
@@ -37,7 +37,7 @@ impl Story {
         }
     }
 
-    /// A second passes: pings, verdicts, answers to questions. Returns the verdicts.
+    /// Simulates one second of pings, decisions and indirect pings. Returns the health changes.
     fn second(&mut self) -> Vec<Action> {
         self.now += SECOND;
         for (id, it) in &mut self.seen.nodes {
@@ -226,7 +226,8 @@ fn nothing_is_asked_twice_while_it_is_under_way() {
 }
 
 proptest! {
-    /// Whoever is silent: who answers is never called down, and who is dead is, if anybody can tell.
+    /// A responding node is never marked down, and a dead one is whenever another node can confirm
+    /// it.
     #[test]
     fn verdicts_are_right_in_the_end(
         nodes in 3u64..8,
@@ -246,7 +247,7 @@ proptest! {
         prop_assert!(it.seen.nodes.values().all(|it| it.verdict == Some(Health::Ready)), "{:?}", back);
     }
 
-    /// Losing single pings changes no verdict.
+    /// Isolated ping losses do not change a node's health.
     #[test]
     fn single_losses_do_not_matter(lost in proptest::collection::vec(2u64..6, 100)) {
         let mut it = Story::new(5);
@@ -272,7 +273,7 @@ fn who_lost_the_engine_for_long_is_down_while_others_have_theirs() {
     assert_eq!(it.seconds(60), []);
     it.away = vec![3];
     assert_eq!(it.second(), [Action::Ready { node: 1 }]);
-    // Silence is told instead, and the engine again.
+    // The cause changes to silence, then back to the engine.
     it.dead = vec![3];
     assert_eq!(down(&it.seconds(10)), [3]);
     assert!(!it.seen.nodes[&3].down_by_engine);

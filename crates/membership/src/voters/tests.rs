@@ -1,4 +1,4 @@
-//! Changes of the voters, one by one and from random starts.
+//! Voter changes, both individually and from random starting states.
 
 use proptest::prelude::*;
 
@@ -26,7 +26,7 @@ fn health(state: Health, minutes: i64) -> NodeHealth {
     NodeHealth { state, since, cause: None, message: String::new() }
 }
 
-/// Members 1 to `count`, of which some vote already and the others are learners that caught up.
+/// Creates members 1 to `count`. Those not in `voters` are caught-up learners.
 fn electorate(count: u64, voters: &[u64]) -> Electorate {
     let voters: BTreeSet<u64> = voters.iter().copied().collect();
     let learners: BTreeSet<u64> = (1..=count).filter(|id| !voters.contains(id)).collect();
@@ -40,7 +40,7 @@ fn electorate(count: u64, voters: &[u64]) -> Electorate {
     }
 }
 
-/// Makes the change happen.
+/// Applies a change.
 fn carry_out(it: &mut Electorate, change: &Change) {
     match change {
         Change::AddLearner(id) => {
@@ -174,7 +174,7 @@ fn world() -> impl Strategy<Value = Electorate> {
                 it.removed.insert(id);
             }
         }
-        // Who leads, answers and is no copy.
+        // The leader is always a responsive voter.
         it.learners.remove(&1);
         it.removed.remove(&1);
         it.health.remove(&1);
