@@ -1,29 +1,29 @@
-//! What the controller decided, as transactions that fit.
+//! Packs the controller's decisions into transactions within the size limits.
 
 use std::collections::BTreeMap;
 
 use smr_model::{Assignment, Event, ObjectKey, ReplicaKey, ReplicaVolumes, Rollout, keyspace};
 use smr_state::{CmpOp, Compare, MAX_TXN_BYTES, Op, Revision, Txn};
 
-/// Operations, and compares, of one transaction.
+/// Maximum operations, and compares, per transaction.
 const OPS: usize = 1000;
-/// Bytes of one transaction; room is left for its events.
+/// Maximum bytes per transaction, leaving space for its events.
 const BYTES: usize = MAX_TXN_BYTES - 512 * 1024;
-/// Events of one transaction, so that they fit into that room.
+/// Maximum events per transaction, so that they fit in that space.
 const EVENTS: usize = 1000;
 
-/// Writes the leader decided on, each with what it was decided on. What belongs to one object is
-/// written together as far as it fits into a transaction, and not at all if anything of it was
-/// changed meanwhile.
+/// The leader's pending writes, each guarded by compares on its inputs. The writes for one object
+/// are committed together as far as they fit in a transaction, and skipped if any of its inputs
+/// changed.
 #[derive(Debug, Clone, Default)]
 pub struct AssignmentBatch {
     parts: BTreeMap<(String, String), Part>,
 }
 
-/// The writes about one object.
+/// The writes for one object.
 #[derive(Debug, Clone, Default)]
 struct Part {
-    /// What must hold for each of its transactions.
+    /// Compares that guard each of its transactions.
     conditions: Vec<Compare>,
     writes: Vec<Write>,
     events: Vec<Event>,
@@ -36,19 +36,19 @@ struct Write {
     bytes: usize,
 }
 
-/// A transaction to be, about one object.
+/// A pending transaction for one object.
 #[derive(Debug, Clone, Default)]
 pub struct Pack {
     /// Group and name of the object.
     pub object: (String, String),
-    /// The writes, with what they were decided on.
+    /// The writes and their compares.
     pub txn: Txn,
-    /// What happens with them.
+    /// Events to commit with them.
     pub events: Vec<Event>,
     bytes: usize,
 }
 
-/// What counts against the limits of a transaction.
+/// Usage of the transaction limits.
 #[derive(Debug, Clone, Copy, Default)]
 struct Size {
     ops: usize,
@@ -58,17 +58,17 @@ struct Size {
 }
 
 impl AssignmentBatch {
-    /// A batch without writes.
+    /// Creates an empty batch.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Whether there is nothing to write.
+    /// Returns whether there is nothing to write.
     pub fn is_empty(&self) -> bool {
         self.parts.values().all(|part| part.writes.is_empty() && part.events.is_empty())
     }
 
-    /// Number of writes.
+    /// Returns the number of writes.
     pub fn len(&self) -> usize {
         self.parts.values().map(|part| part.writes.len()).sum()
     }
@@ -86,7 +86,7 @@ impl AssignmentBatch {
         self.part(&replica.group, &replica.name).delete(key, Some(seen));
     }
 
-    /// Writes where the volumes of a replica are, instead of what was written at revision `seen`.
+    /// Writes a replica's volume locations, replacing the record at revision `seen`.
     pub fn put_location(&mut self, replica: &ReplicaKey, volumes: &ReplicaVolumes, seen: Revision) {
         let key = keyspace::location(replica);
         let part = self.part(&replica.group, &replica.name);
@@ -121,18 +121,18 @@ impl AssignmentBatch {
         self.part(&replica.group, &replica.name).delete(key, None);
     }
 
-    /// Makes the writes about an object depend on its revision; 0 when it must not exist.
+    /// Makes an object's writes conditional on its revision; 0 means that it must not exist.
     pub fn require(&mut self, object: &ObjectKey, seen: Revision) {
         let compare = Compare::mod_revision(keyspace::object(object), CmpOp::Equal, seen);
         self.part(&object.group, &object.name).require(compare);
     }
 
-    /// Makes the writes about an object depend on the revision of any other key.
+    /// Makes an object's writes conditional on the revision of another key.
     pub fn require_key(&mut self, group: &str, name: &str, key: String, seen: Revision) {
         self.part(group, name).require(Compare::mod_revision(key, CmpOp::Equal, seen));
     }
 
-    /// Records what happened with the writes about an object.
+    /// Adds an event to commit with an object's writes.
     pub fn event(&mut self, group: &str, name: &str, event: Event) {
         self.part(group, name).events.push(event);
     }
@@ -141,7 +141,7 @@ impl AssignmentBatch {
         self.parts.entry((group.to_owned(), name.to_owned())).or_default()
     }
 
-    /// What is to be written together, in order: as few transactions as fit.
+    /// Groups the packs, in order, into as few transactions as possible.
     pub fn bins(self) -> Vec<Vec<Pack>> {
         let mut bins: Vec<Vec<Pack>> = Vec::new();
         let mut size = Size::default();
@@ -183,7 +183,7 @@ impl Part {
         }
     }
 
-    /// As few transactions as fit, in order.
+    /// Splits the writes, in order, into as few packs as possible.
     fn packs(self, object: &(String, String)) -> Vec<Pack> {
         let Self { conditions, writes, events } = self;
         let start = || Pack {
@@ -240,7 +240,7 @@ impl Pack {
         }
     }
 
-    /// Both in one transaction.
+    /// Merges two packs into one transaction.
     #[must_use]
     pub fn with(mut self, other: Self) -> Self {
         self.txn.compares.extend(other.txn.compares);

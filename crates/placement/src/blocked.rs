@@ -1,8 +1,7 @@
-//! On which nodes an object cannot have its ports of the host, because something that is not of the
-//! cluster keeps them.
+//! Tracks nodes on which a program outside the cluster holds an object's host ports.
 //!
-//! The nodes say so in statuses, which are gone when the replica has moved; so it is remembered here for
-//! a while. Another leader begins with what statuses say now.
+//! Nodes report this in replica statuses, which disappear once the replica moves, so it is cached
+//! here for a while. A new leader starts from the current statuses.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,15 +11,15 @@ use smr_reconcile::HOST_PORT_TAKEN;
 
 use crate::GroupName;
 
-/// After this long nobody knows whether the port is still taken: it is tried again.
+/// How long a port conflict is remembered before the node is tried again.
 const REMEMBERED: SignedDuration = SignedDuration::from_mins(10);
 
-/// By object and node, until when that is believed.
+/// Expiry time of each conflict, by object and node.
 #[derive(Debug, Default)]
 pub(super) struct Blocked(BTreeMap<(GroupName, u64), Timestamp>);
 
 impl Blocked {
-    /// Applies what a node says of a replica of an object; whether that is news.
+    /// Applies a replica status and returns whether the object's blocked nodes changed.
     pub(super) fn observe(
         &mut self,
         object: &GroupName,
@@ -36,19 +35,19 @@ impl Blocked {
         is_taken && self.0.insert(key, now + REMEMBERED).is_none()
     }
 
-    /// The nodes an object has to avoid.
+    /// Returns the nodes that an object must avoid.
     pub(super) fn nodes(&self, object: &GroupName) -> BTreeSet<u64> {
         let all = self.0.range((object.clone(), 0)..=(object.clone(), u64::MAX));
         all.map(|((_, node), _)| *node).collect()
     }
 
-    /// Forgets what is too old; the objects that may be placed there again.
+    /// Drops expired conflicts and returns the affected objects.
     pub(super) fn expire(&mut self, now: Timestamp) -> BTreeSet<GroupName> {
         let old = self.0.extract_if(.., |_, until| *until <= now);
         old.map(|((object, _), _)| object).collect()
     }
 
-    /// When something gets too old.
+    /// Returns the time of the next expiry.
     pub(super) fn wake_at(&self) -> Option<Timestamp> {
         self.0.values().min().copied()
     }

@@ -66,13 +66,14 @@ pub fn check_claims<E>(
     Ok(ClaimCheck::Allowed(txn))
 }
 
-/// One record of the volume for each member that has it, unless an administrator said to forget it there.
+/// Returns one record of the volume for each member that has it, skipping forgotten ones.
 fn recorded_locations<E>(
     source: &str,
     read: &impl Fn(&RangeQuery) -> Result<RangeOutcome, E>,
 ) -> Result<Vec<LocatedVolume>, E> {
     let records = read(&RangeQuery::prefix(keyspace::LOCATIONS))?.kvs;
-    // Names of volumes need no escapes in JSON, so most records are not parsed.
+    // Volume names need no JSON escaping, so a substring search can skip most records without
+    // parsing.
     let mentions = |kv: &&KeyValue| str::from_utf8(&kv.value).is_ok_and(|it| it.contains(source));
     let records = records.iter().filter(mentions).filter_map(parse::<ReplicaVolumes>);
     let by_node: BTreeMap<u64, LocatedVolume> = records

@@ -1,4 +1,4 @@
-//! Everything placement is decided on, kept up to date by one watch.
+//! The controller's cache of all placement inputs, kept current by one watch.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -21,62 +21,63 @@ use crate::{
     object::{Current, Former, Object, Seen, Wanted},
 };
 
-/// Reads the record of an object; `None` when it cannot be read.
+/// Decodes an object's record; returns `None` if it is unreadable.
 pub type Decode = Box<dyn Fn(&KeyValue) -> Option<Applied> + Send + Sync>;
 
-/// How much has to be decided again about an object.
+/// The decisions to redo for a dirty object.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Scope {
     /// Its rollout.
     Rollout,
-    /// Its rollout, and where its replicas are.
+    /// Its rollout and its placement.
     Placement,
 }
 
 /// Decides where replicas go and which generation they get.
 pub struct Controller {
-    /// The node that decides, for events.
+    /// Name of this node, for events.
     pub(crate) name: String,
-    /// How long after its change a replica may take to become ready, on top of its readiness checks.
+    /// Time an updated replica has to become ready, in addition to its readiness timeouts.
     pub(crate) ready_within: Duration,
     decode: Decode,
     pub(crate) nodes: Arc<Nodes>,
     pub(crate) objects: BTreeMap<GroupName, Object>,
     pub(crate) scheduler: Scheduler,
-    /// Replicas that somebody asked to restart.
+    /// Replicas with a restart token.
     pub(crate) restarts: BTreeSet<ReplicaKey>,
-    /// Objects to look at.
+    /// Objects that need a new decision.
     pub(crate) dirty: BTreeMap<GroupName, Scope>,
-    /// Objects whose former generations may be others than those that were looked up.
+    /// Objects that may need more previous generations loaded.
     unremembered: BTreeSet<GroupName>,
-    /// Nodes changed, so the scheduler may have something to say.
+    /// Whether nodes have changed since the scheduler last ran.
     pub(crate) unsettled: bool,
-    /// When time alone changes something about a rollout.
+    /// Next timer deadline of each rollout.
     pub(crate) wakes: BTreeMap<GroupName, Timestamp>,
-    /// Where ports of the host are taken by other programs.
+    /// Host port conflicts with other programs.
     pub(crate) blocked: Blocked,
     /// The nodes of all known volumes.
     pub(crate) volumes: VolumeDirectory,
-    /// Objects with a replica whose volumes are being searched, and when time alone changes something about that.
+    /// Objects with a volume search in progress, and its next deadline.
     pub(crate) searching: BTreeMap<GroupName, Option<Timestamp>>,
-    /// Objects with a replica that is about to create a volume, unless another one does so before.
+    /// Objects with a replica that is about to create a volume, unless another replica creates it
+    /// first.
     pub(crate) creating: BTreeSet<GroupName>,
     /// Nodes that accept replicas.
     accepting: BTreeSet<u64>,
     /// Nodes that began to accept replicas in this term.
     pub(crate) fresh: BTreeSet<u64>,
-    /// Revision up to which everything is known.
+    /// Revision up to which the cache is current.
     revision: Revision,
-    /// When the keyspace was read: the whole cluster may have been off until then.
+    /// Time of the initial load. The whole cluster may have been off until then.
     pub(crate) loaded_at: Timestamp,
-    /// Something was removed.
+    /// Whether a deletion may have left garbage.
     removed: bool,
-    /// Everything is being read: what comes was there already.
+    /// Whether the initial load is in progress, so that records are not new changes.
     is_loading: bool,
 }
 
 impl Controller {
-    /// One that knows nothing yet. `name` is the node that decides.
+    /// Creates an empty controller. `name` is the name of this node.
     pub fn new(name: impl Into<String>, ready_within: Duration, decode: Decode) -> Self {
         Self {
             name: name.into(),
@@ -103,7 +104,7 @@ impl Controller {
         }
     }
 
-    /// Prefixes of the keys that it has to be told of, first of all those there are.
+    /// Returns the key prefixes that the controller must load and watch.
     pub fn prefixes() -> Vec<String> {
         let objects = [Kind::Containers, Kind::Volume]
             .map(|kind| keyspace::objects_prefix(Some(DEFAULT_PREFIX), Some(kind), None));
@@ -119,7 +120,7 @@ impl Controller {
         all.chain(objects).collect()
     }
 
-    /// Knows everything from `kvs`, as it was at `revision`; for one that knows nothing yet.
+    /// Loads a snapshot of the keyspace at `revision` into an empty controller.
     pub fn load<'a>(
         &mut self,
         revision: Revision,
@@ -134,13 +135,13 @@ impl Controller {
         self.loaded_at = now;
         self.revision = revision;
         Arc::make_mut(&mut self.nodes).is_loaded = true;
-        // Nodes that are there already are no news.
+        // Existing nodes do not count as newly joined.
         self.fresh.clear();
         self.dirty = self.objects.keys().map(|it| (it.clone(), Scope::Placement)).collect();
         tracing::debug!(objects = self.objects.len(), %now, "the keyspace was read");
     }
 
-    /// Applies a key that was written, or removed when there is no `kv`. Returns whether it was about nodes.
+    /// Applies a put, or a delete if `kv` is `None`. Returns whether the key concerns nodes.
     pub fn apply(&mut self, key: &str, kv: Option<&KeyValue>, now: Timestamp) -> bool {
         if let Some(kv) = kv {
             self.revision = self.revision.max(kv.mod_revision);
@@ -157,7 +158,7 @@ impl Controller {
             self.apply_object(key, kv);
         } else if let Some(node) = keyspace::parse_id(keyspace::VOLUMES, key) {
             match kv.map(parse::<NodeVolumes>) {
-                // What cannot be read stays as it was last known.
+                // Keep the last known value if the record is unreadable.
                 Some(None) => {}
                 list => self.volumes.set_list(node, list.flatten()),
             }
@@ -173,28 +174,28 @@ impl Controller {
         false
     }
 
-    /// Everything up to a revision is known.
+    /// Marks the cache as current up to `revision`.
     pub fn advance_to(&mut self, revision: Revision) {
         self.revision = self.revision.max(revision);
     }
 
-    /// Revision up to which everything is known.
+    /// Returns the revision up to which the cache is current.
     pub fn revision(&self) -> Revision {
         self.revision
     }
 
-    /// What is known of nodes.
+    /// Returns the current view of the nodes.
     pub fn nodes(&self) -> &Arc<Nodes> {
         &self.nodes
     }
 
-    /// Whether nodes that came in this term have not been given their share yet.
+    /// Returns whether any node that became available in this term still awaits rebalancing.
     pub fn has_fresh_nodes(&self) -> bool {
         !self.fresh.is_empty()
     }
 
-    /// Former definitions that matter and were not looked up yet: each is to be [remembered](Self::remember)
-    /// before anything is decided.
+    /// Returns the previous generations that are needed but not loaded. Pass each to
+    /// [`remember`](Self::remember) before deciding.
     pub fn missing(&mut self) -> Vec<(ObjectKey, u64)> {
         let mut missing = Vec::new();
         for name in std::mem::take(&mut self.unremembered) {
@@ -207,7 +208,7 @@ impl Controller {
         missing
     }
 
-    /// Sets a former definition; `None` when it is not kept, or cannot be read.
+    /// Stores a previous definition; `None` if it is no longer kept or is unreadable.
     pub fn remember(&mut self, key: &ObjectKey, generation: u64, found: Option<Applied>) {
         let Some(object) = self.objects.get_mut(&(key.group.clone(), key.name.clone())) else {
             return;
@@ -218,29 +219,29 @@ impl Controller {
         object.former.insert(generation, former);
     }
 
-    /// Marks an object to be looked at.
+    /// Marks an object as needing a new decision.
     pub fn mark_dirty(&mut self, object: GroupName) {
         self.mark(object, Scope::Placement);
     }
 
-    /// Whether there is something to look at.
+    /// Returns whether any decision is pending.
     pub fn is_dirty(&self) -> bool {
         self.unsettled || !self.dirty.is_empty()
     }
 
-    /// When time alone may change something.
+    /// Returns the next timer deadline.
     pub fn wake_at(&self) -> Option<Timestamp> {
         let others = self.scheduler.recheck().into_iter().chain(self.blocked.wake_at());
         let others = others.chain(self.searching.values().copied().flatten());
         self.wakes.values().copied().chain(others).min()
     }
 
-    /// Whether something was removed since the last call.
+    /// Returns whether something was removed since the last call.
     pub fn has_garbage(&mut self) -> bool {
         std::mem::take(&mut self.removed)
     }
 
-    /// Something changed that says where volumes are.
+    /// Marks all objects with a volume search as dirty, after a change that may affect the result.
     fn search_again(&mut self) {
         for object in self.searching.keys().cloned().collect::<Vec<_>>() {
             self.mark(object, Scope::Placement);
@@ -279,9 +280,9 @@ impl Controller {
                 let growing =
                     self.objects.iter().filter(|(_, it)| it.may_add_replica_with_volumes());
                 self.dirty.extend(growing.map(|(object, _)| (object.clone(), Scope::Placement)));
-                // Only whether replicas can be heard of matters to rollouts.
+                // Rollouts depend only on whether nodes are reachable, not on their statuses.
                 if !key.starts_with(keyspace::NODES) {
-                    // What only an image declares binds a replica no longer once the node is removed.
+                    // An image-declared volume stops pinning its replica once the node is removed.
                     let bound = self.objects.iter().filter(|(_, it)| it.has_image_volume_on(id));
                     for object in bound.map(|(object, _)| object.clone()).collect::<Vec<_>>() {
                         self.mark(object, Scope::Placement);
@@ -320,7 +321,8 @@ impl Controller {
         self.mark(name, Scope::Placement);
     }
 
-    /// What a mount of this name means on the engines may be another volume now.
+    /// Applies a change to a `volume` object, which may make mounts of that name refer to another
+    /// engine volume.
     fn apply_volume(&mut self, key: ObjectKey, kv: Option<&KeyValue>) {
         let first = (key.group.clone(), String::new());
         let of_group =
@@ -381,7 +383,7 @@ impl Controller {
         let object = self.objects.entry(name.clone()).or_default();
         let before = object.located.get(&replica.index);
         match kv {
-            // What cannot be read keeps the replica where it was last known to be kept.
+            // If the record is unreadable, keep the replica pinned to its last known location.
             Some(kv) => {
                 if let Some(volumes) = parse::<ReplicaVolumes>(kv) {
                     self.volumes.set_record(&replica, before, Some(&volumes));
@@ -400,7 +402,7 @@ impl Controller {
         } else {
             self.mark(name, Scope::Placement);
         }
-        // It may be the volume that others would have created.
+        // This may be a volume that other replicas were about to create.
         for object in std::mem::take(&mut self.creating) {
             self.mark(object, Scope::Placement);
         }

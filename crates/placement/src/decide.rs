@@ -1,4 +1,4 @@
-//! From what changed to what is written.
+//! Turns changes into assignment and rollout writes.
 
 use std::{
     borrow::Cow,
@@ -22,21 +22,21 @@ use crate::{
     object::{Former, Object, Wanted},
 };
 
-/// Generations that replicas of an object get now, and what replicas without one get.
+/// The generations to assign to an object's replicas, and the default for new replicas.
 #[derive(Debug, Default)]
 struct Generations {
     assign: BTreeMap<u32, u64>,
     new: u64,
 }
 
-/// What was found out about the volumes of an object's replicas.
+/// The results of locating the volumes of an object's replicas.
 #[derive(Debug, Default)]
 struct Found {
     searches: BTreeMap<u32, VolumeSearch>,
     unused: BTreeMap<u32, Vec<String>>,
-    /// Why replicas run on by their former definition meanwhile.
+    /// Why replicas stay on their previous definition for now.
     holds: BTreeMap<u32, Reason>,
-    /// What was found for replicas that get other volumes now.
+    /// Results for replicas that are getting new volumes.
     taken_on: BTreeMap<u32, TakenOn>,
     wake_at: Option<Timestamp>,
 }
@@ -45,7 +45,7 @@ struct Found {
 #[derive(Debug)]
 struct TakenOn {
     verdict: VolumeVerdict,
-    /// The node that has them, or where another replica is about to create them.
+    /// The node that has them, or on which another replica is about to create them.
     node: Option<u64>,
 }
 
@@ -59,7 +59,8 @@ impl Found {
 }
 
 impl Controller {
-    /// Decides about everything that is concerned; what differs from what is stored is in the batch.
+    /// Decides on all dirty objects and returns the writes for anything that differs from the
+    /// stored state.
     pub fn decide(&mut self, now: Timestamp) -> AssignmentBatch {
         let mut batch = AssignmentBatch::new();
         for (object, wake) in &self.wakes {
@@ -107,7 +108,7 @@ impl Controller {
         batch
     }
 
-    /// One move that evens out the load.
+    /// Returns the writes for one rebalancing move.
     pub fn balance(&mut self, now: Timestamp) -> AssignmentBatch {
         let mut batch = AssignmentBatch::new();
         let onto = match self.nodes.cluster.rebalance {
@@ -126,7 +127,7 @@ impl Controller {
         batch
     }
 
-    /// Removes what is left of an object that does not exist.
+    /// Removes the assignments and rollout of a deleted object.
     fn remove(&mut self, name: &GroupName, batch: &mut AssignmentBatch) {
         self.scheduler.remove_workload(&name.0, &name.1);
         self.searching.remove(name);
@@ -152,7 +153,7 @@ impl Controller {
         }
     }
 
-    /// Takes the next step of an object's rollout, and tells the scheduler of what changed.
+    /// Advances an object's rollout and passes any changes to the scheduler.
     fn step(
         &mut self,
         name: &GroupName,
@@ -201,7 +202,7 @@ impl Controller {
         Generations { assign: step.assign, new }
     }
 
-    /// Tells the scheduler how an object is.
+    /// Updates the scheduler's workload for an object.
     fn place(
         &mut self,
         name: &GroupName,
@@ -222,7 +223,8 @@ impl Controller {
             let is_current = generation == current.generation;
             let held = (!is_current).then(|| object.request(generation).unwrap_or_default());
             let taken_on = found.taken_on.remove(index);
-            // It must not create them a second time where it runs now.
+            // If the new volumes are on another node, the replica must move rather than create
+            // duplicates.
             let volumes_on = taken_on.as_ref().and_then(|it| it.node);
             let is_elsewhere = volumes_on.is_some_and(|node| Some(node) != assignment.node);
             let volumes = match taken_on {
@@ -244,11 +246,12 @@ impl Controller {
                 done: assignment.node.is_some_and(|it| object.is_done(*index, it, generation)),
             });
         }
-        // Those without an assignment are new, but their data may be there from before.
+        // Replicas without an assignment are new, but may have existing data.
         let is_assigned =
             |index| object.assignments.get(&index).is_some_and(|(it, _)| it.uid == current.uid);
         let mut others: BTreeSet<u32> = object.located.keys().copied().collect();
-        // While a canary is tried, new replicas get the former generation, and with it other volumes than the current one has.
+        // During a canary, new replicas get the previous generation, whose volumes may differ from
+        // the current one's.
         let has_volumes = |generation| object.definition(generation).is_some_and(has_named_volumes);
         if has_volumes(new) || has_volumes(current.generation) {
             others.extend(current.indexes(&self.nodes));
@@ -287,8 +290,8 @@ impl Controller {
         }
     }
 
-    /// Looks where the volumes are that replicas get with their next generation, and did not have before. As long as that is
-    /// not clear, the generation waits, and they run on as they are.
+    /// Locates the volumes that replicas gain with their next generation. Until the location is
+    /// known, the generation is withheld and they keep running unchanged.
     fn take_on_volumes(
         &self,
         name: &GroupName,
@@ -297,15 +300,17 @@ impl Controller {
     ) -> Found {
         let mut found = Found::default();
         let Some(object) = self.objects.get(name) else { return found };
-        // Several may get a new volume at once that they share: it is created where the first of them runs. That one may move
-        // in the same decision, so the others are not bound to the node: the scheduler takes them to wherever it goes.
+        // Several replicas may gain the same shared volume at once. It is created where the first
+        // of them runs. That replica may move in this same decision, so the others are not pinned
+        // to the node; the scheduler places them wherever it goes.
         let mut making: BTreeMap<String, u64> = BTreeMap::new();
         for (index, generation) in assign.clone() {
             let Some((before, _)) = object.assignments.get(&index) else { continue };
             let definitions =
                 object.definition(before.generation).zip(object.definition(generation));
             let key = ReplicaKey::new(&name.0, &name.1, index);
-            // One that was assigned a node and never started there may go to another one with the change.
+            // A replica that was assigned but never started may move to another node with this
+            // change.
             let has_started = object.data_on(&self.nodes, index, generation).is_some();
             let is_new = definitions.is_some_and(|(before, after)| {
                 has_named_volumes(after)
@@ -335,8 +340,8 @@ impl Controller {
         found
     }
 
-    /// Where the data of a replica are, and what is to be done before it gets a node. `is_new` is for one that has a node and
-    /// gets volumes that it did not have.
+    /// Locates a replica's data and determines what must happen before it gets a node. `is_new`
+    /// marks an assigned replica that is gaining new volumes.
     fn find_volumes(
         &self,
         name: &GroupName,
@@ -375,13 +380,13 @@ impl Controller {
         VolumeVerdict { unused: if was_searched { unrecorded } else { unused }, ..verdict }
     }
 
-    /// The generations of an object about which only the scheduler had something to say.
+    /// Returns the generations for an object that was changed only by the scheduler.
     fn generations(&self, name: &GroupName) -> Generations {
         let Some(object) = self.objects.get(name) else { return Generations::default() };
         Generations { assign: BTreeMap::new(), new: object.generation_of_new() }
     }
 
-    /// Asks the planner of rollouts.
+    /// Runs the rollout planner. Also returns the generation for new replicas.
     fn roll(&self, name: &GroupName, now: Timestamp) -> (RolloutStep, u64) {
         let Some(object) = self.objects.get(name) else { return Default::default() };
         let Some(current) = object.current() else { return Default::default() };
@@ -424,7 +429,7 @@ impl Controller {
         (step, new)
     }
 
-    /// Writes where the replicas of an object are to be, as far as it is stored differently.
+    /// Writes the object's assignments that differ from the stored ones.
     fn assign(
         &mut self,
         name: &GroupName,
@@ -520,7 +525,8 @@ impl Controller {
 }
 
 impl Object {
-    /// Generations that are the same as the current one but for the count, and those that are kept.
+    /// Returns the generations that differ from the current one only in replica count, and all kept
+    /// generations.
     fn kept(&self) -> (BTreeSet<u64>, BTreeSet<u64>) {
         let kept = self.former.iter().filter_map(|(id, it)| Some((*id, it.as_ref()?)));
         let same = kept.clone().filter(|(_, it)| it.is_same).map(|(id, _)| id).collect();
@@ -528,7 +534,8 @@ impl Object {
         (same, kept.map(|(id, _)| id).chain(current).collect())
     }
 
-    /// Whether a former generation has the current definition: another secret moves no replica.
+    /// Returns whether a previous generation has the current definition. A changed secret alone
+    /// never moves a replica.
     fn has_equal_definition(&self, generation: u64) -> bool {
         self.former.get(&generation).and_then(Option::as_ref).is_some_and(|it| it.is_equal)
     }
@@ -549,7 +556,7 @@ fn is_same_as_current(former: &BTreeMap<u64, Option<Former>>, generation: u64) -
     former.get(&generation).and_then(Option::as_ref).is_some_and(|it| it.is_same)
 }
 
-/// Why a replica leaves a node.
+/// Describes why a replica is leaving a node.
 fn reason(nodes: &Nodes, from: u64, changed: bool, why: &str) -> String {
     let node = nodes.node(from);
     match node {
@@ -564,7 +571,7 @@ fn reason(nodes: &Nodes, from: u64, changed: bool, why: &str) -> String {
     }
 }
 
-/// What a replica begins without, whose node was removed.
+/// Describes the image-declared volumes that a replica loses because its node was removed.
 fn left_behind(known: &ReplicaVolumes, kept: &ReplicaVolumes, nodes: &Nodes, to: u64) -> String {
     let left: Vec<_> = known.volumes.iter().filter(|it| !kept.volumes.contains(it)).collect();
     let paths: Vec<String> = left.iter().map(|it| format!("`{}`", it.mount_point)).collect();
@@ -576,7 +583,7 @@ fn left_behind(known: &ReplicaVolumes, kept: &ReplicaVolumes, nodes: &Nodes, to:
     )
 }
 
-/// The event that tells of a state the leader brought about.
+/// Returns the event type for a rollout state entered by the leader.
 fn event_of(state: RolloutState) -> Option<&'static str> {
     match state {
         RolloutState::Updating => None,

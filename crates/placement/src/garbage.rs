@@ -1,4 +1,5 @@
-//! What nobody needs any more in the keyspace: traces of removed nodes and deleted objects, old tokens.
+//! Finds garbage in the keyspace: leftovers of removed nodes and deleted objects, and expired
+//! tokens.
 
 use std::collections::BTreeSet;
 
@@ -9,37 +10,38 @@ use smr_state::{CmpOp, Compare, KeyRange, Op, RangeOutcome, RangeQuery, Revision
 
 use crate::Nodes;
 
-/// How long an expired join token is still shown.
+/// How long an expired join token remains listed.
 const KEPT: SignedDuration = SignedDuration::from_hours(24);
-/// Operations of one transaction.
+/// Maximum operations per transaction.
 const OPS: usize = 500;
 
-/// Something to remove, if what it was decided on still holds.
+/// A deletion, guarded by a compare on the state that justified it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Removal {
     compare: Compare,
     op: Op,
 }
 
-/// What is looked at in a stored join token.
+/// The field of a stored join token that is needed here.
 #[derive(Deserialize)]
 struct Token {
     expires: Timestamp,
 }
 
 impl Removal {
-    /// A key that a removed node has left.
+    /// Deletes a key left behind by a removed node.
     pub fn of_node(id: u64, key: String) -> Self {
         Self { compare: Compare::exists(keyspace::removed(id)), op: Op::delete(key) }
     }
 
-    /// A key that nobody has changed since it was looked at.
+    /// Deletes a key if it is unchanged since revision `seen`.
     fn unchanged(key: String, seen: Revision) -> Self {
         let compare = Compare::mod_revision(key.clone(), CmpOp::Equal, seen);
         Self { compare, op: Op::delete(key) }
     }
 
-    /// The transactions that remove all of them. What changed meanwhile makes one fail, and is looked at again next time.
+    /// Groups removals into transactions. A concurrent change fails its transaction, which the next
+    /// collection retries.
     pub fn transactions(removals: Vec<Self>) -> Vec<Txn> {
         let txn = |removals: &[Self]| {
             removals
@@ -51,12 +53,13 @@ impl Removal {
     }
 }
 
-/// Everything that may go, as `read` finds it. `has_ended` says whether a replica has run to its end on a node and is still
-/// assigned to it: that is the only record of it, and the reason not to run it again.
+/// Returns all garbage visible through `read`. `has_ended` tells whether a replica has finished on
+/// a node and is still assigned to it. Such a status is kept, because it is the only record that
+/// prevents a rerun.
 ///
 /// # Errors
 ///
-/// When `read` fails.
+/// Fails if `read` fails.
 pub fn garbage<E>(
     nodes: &Nodes,
     now: Timestamp,
@@ -105,7 +108,7 @@ pub fn garbage<E>(
         compare: Compare::absent(keyspace::object(&object)),
         op: Op::delete_range(KeyRange::prefix(keyspace::history_of(&object))),
     }));
-    // A request to restart a replica that is not wanted any more.
+    // Restart tokens of replicas that no longer exist.
     for (key, seen) in keys(keyspace::RESTARTS)? {
         let Some(replica) = keyspace::parse_restart(&key) else { continue };
         if !exists(keyspace::object(&replica.object()))? && !exists(keyspace::assignment(&replica))?
@@ -140,7 +143,7 @@ pub(crate) mod tests {
         }
     }
 
-    /// What is left of the keyspace after everything that may go has gone.
+    /// Returns the keys that remain after garbage collection.
     fn left(keys: &[(String, &str)], removed: &[u64]) -> Vec<String> {
         let mut view = MemoryView::new();
         let put = |txn: Txn, (key, value): &(String, &str)| txn.then(Op::put(key, *value));

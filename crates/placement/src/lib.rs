@@ -1,13 +1,14 @@
-//! Where replicas go and how changes reach them: the controller that the leader runs, without store and clock.
+//! The leader's placement and rollout controller, free of storage and clock access.
 //!
-//! Start reading at [`Controller`]. It is told of every change of the keyspace, asks the rollout planner
-//! (`smr-reconcile`) and the scheduler (`smr-scheduler`) about the objects that are concerned, and gives what is to be
-//! written as an [`AssignmentBatch`]. The leader's loop (`smr-leader`, `placement.rs`) and the simulator drive the same one.
+//! Start reading at [`Controller`]. It receives every keyspace change, runs the rollout planner
+//! (`smr-reconcile`) and the scheduler (`smr-scheduler`) on the affected objects, and returns the
+//! writes as an [`AssignmentBatch`]. The leader's loop (`smr-leader`, `placement.rs`) and the
+//! simulator drive the same controller.
 //!
-//! Not here: reading and writing (`smr-leader`, `smr-control`), what fits where (`smr-scheduler`).
+//! Not here: reading and writing (`smr-leader`, `smr-control`), node selection (`smr-scheduler`).
 //!
-//! Invariants: everything is decided from full state, so a new leader goes on where the old one stopped; every write is
-//! compared with what it was decided on.
+//! Invariants: decisions use the full state, so a new leader continues where the previous one
+//! stopped; every write compares the state it was based on.
 
 mod batch;
 mod blocked;

@@ -1,4 +1,4 @@
-//! What the keyspace says about nodes, as verdicts and votes are decided on.
+//! Converts node records to the inputs of failure detection and voter selection.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,19 +8,19 @@ use smr_state::{CmpOp, Compare, Op, Txn};
 
 use crate::Nodes;
 
-/// Who has a copy of the keyspace.
+/// The Raft members, which hold a copy of the keyspace.
 #[derive(Debug, Clone, Default)]
 pub struct Copies {
-    /// Who votes.
+    /// The voters.
     pub voters: BTreeSet<u64>,
-    /// Who has a copy and no vote.
+    /// The learners.
     pub learners: BTreeSet<u64>,
-    /// Those whose copy is close to the leader's.
+    /// Members whose log is close to the leader's.
     pub caught_up: BTreeSet<u64>,
 }
 
 impl Nodes {
-    /// The members to be judged. Who was admitted and never started yet is none.
+    /// Returns the members whose health is monitored. Excludes those that joined but never started.
     pub fn standings(&self) -> BTreeMap<u64, Standing> {
         let is_judged =
             |(id, member): &(&u64, &Member)| member.epoch > 0 && !self.removed.contains(id);
@@ -32,11 +32,12 @@ impl Nodes {
         self.members.iter().filter(is_judged).map(|(id, _)| (*id, standing(*id))).collect()
     }
 
-    /// Stores a verdict, unless the one before or the member changed meanwhile.
+    /// Builds the transaction that stores a node's health. It fails if the health record changed or
+    /// the member was removed in the meantime.
     ///
     /// # Errors
     ///
-    /// When it cannot be written as JSON.
+    /// Fails if the record cannot be serialized.
     pub fn verdict(&self, node: u64, health: &NodeHealth) -> Result<Txn, serde_json::Error> {
         let seen = self.health.get(&node).map_or(0, |(_, seen)| *seen);
         Ok(Txn::new()
@@ -46,12 +47,13 @@ impl Nodes {
             .then(Op::put(keyspace::health(node), serde_json::to_vec(health)?)))
     }
 
-    /// Whom votes are given to; `None` before the leader itself has registered: then nothing is known of anybody.
+    /// Returns the input for voter selection, or `None` until the leader itself has registered and
+    /// the member records can be trusted.
     pub fn electorate(&self, leader: u64, copies: Copies) -> Option<Electorate> {
         if !self.members.contains_key(&leader) && !self.removed.contains(&leader) {
             return None;
         }
-        // Whose engine is away decides with the others all the same.
+        // A node whose engine is down still takes part in consensus.
         let health = self.health.iter().filter(|(id, _)| !self.is_down_by_engine(**id));
         Some(Electorate {
             leader,

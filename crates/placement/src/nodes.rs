@@ -1,4 +1,4 @@
-//! What the keyspace says about nodes, kept up to date by the watch of the placement controller.
+//! A cache of node records, kept current by the placement controller's watch.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,7 +11,7 @@ use smr_wire::ClusterSettings;
 
 use crate::VolumeNode;
 
-/// Where records about nodes lie.
+/// Key prefixes of node records.
 pub const NODE_PREFIXES: [&str; 6] = [
     keyspace::MEMBERS,
     keyspace::REMOVED,
@@ -21,16 +21,16 @@ pub const NODE_PREFIXES: [&str; 6] = [
     keyspace::CLUSTER_SETTINGS,
 ];
 
-/// Everything about nodes, by id.
+/// All node records, by id.
 #[derive(Debug, Clone, Default)]
 pub struct Nodes {
-    /// Whether the keyspace was read.
+    /// Whether the initial load is complete.
     pub is_loaded: bool,
     /// Members.
     pub members: BTreeMap<u64, Member>,
     /// Members that were removed.
     pub removed: BTreeSet<u64>,
-    /// Verdicts, with the revision of the record.
+    /// Health records with their revisions.
     pub health: BTreeMap<u64, (NodeHealth, Revision)>,
     settings: BTreeMap<u64, NodeSettings>,
     statuses: BTreeMap<u64, NodeStatus>,
@@ -38,7 +38,7 @@ pub struct Nodes {
     pub cluster: ClusterSettings,
 }
 
-/// What a record was about.
+/// The subject of a changed record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Touched {
     /// This node.
@@ -48,8 +48,8 @@ pub enum Touched {
 }
 
 impl Nodes {
-    /// Applies a record that was written, or removed when `value` is `None`; `None` when it is not
-    /// about nodes.
+    /// Applies a put, or a delete if `kv` is `None`. Returns `None` if the key does not concern
+    /// nodes.
     pub fn apply(&mut self, key: &str, kv: Option<&KeyValue>) -> Option<Touched> {
         if key == keyspace::CLUSTER_SETTINGS {
             self.cluster = kv.and_then(parse).unwrap_or_default();
@@ -84,44 +84,45 @@ impl Nodes {
         Some(Touched::Node(id))
     }
 
-    /// The node for the scheduler; `None` when it is no member.
+    /// Returns the scheduler's view of a node, or `None` if it is not a member.
     pub fn node(&self, id: u64) -> Option<Node> {
         let member = self.members.get(&id).filter(|_| !self.removed.contains(&id))?;
         let health = self.health.get(&id).map(|(health, _)| health);
         Some(Node::from_records(member, self.statuses.get(&id), self.settings.get(&id), health))
     }
 
-    /// Whether the verdict on a node is that it is down.
+    /// Returns whether a node is marked down.
     pub fn is_down(&self, id: u64) -> bool {
         self.health.get(&id).is_some_and(|(health, _)| health.state == Health::Down)
     }
 
-    /// When the verdict on a node changed last.
+    /// Returns when a node's health last changed.
     pub(crate) fn available_since(&self, id: u64) -> Timestamp {
         self.health.get(&id).map(|(health, _)| health.since).unwrap_or_default()
     }
 
-    /// Whether a node was removed with everything on it. One that is down may only be restarting, and its volumes come back with it.
+    /// Returns whether a node was permanently removed. A node that is merely down may be
+    /// restarting, and its volumes return with it.
     pub fn is_removed(&self, id: u64) -> bool {
         !self.members.contains_key(&id) || self.removed.contains(&id)
     }
 
-    /// Whether that verdict is about its engine: it answers, and votes like any other.
+    /// Returns whether a node is down only because of its engine. It still responds and votes.
     pub fn is_down_by_engine(&self, id: u64) -> bool {
         self.health.get(&id).is_some_and(|(health, _)| health.is_down_by_engine())
     }
 
-    /// Whether the node says that its engine does not answer.
+    /// Returns whether the node reports an unresponsive engine.
     pub fn is_engine_away(&self, id: u64) -> bool {
         self.statuses.get(&id).is_some_and(|status| !status.engine_ready)
     }
 
-    /// What administrators say about a node.
+    /// Returns a node's settings.
     pub fn settings(&self, id: u64) -> NodeSettings {
         self.settings.get(&id).cloned().unwrap_or_default()
     }
 
-    /// Members that everything is to be moved away from.
+    /// Returns the drained members with their names.
     pub fn drained(&self) -> BTreeMap<u64, String> {
         let drains = |id: &u64| {
             self.settings.get(id).is_some_and(|it| it.availability == Availability::Drain)
@@ -131,12 +132,13 @@ impl Nodes {
         members.map(|(id, member)| (*id, member.name.clone())).collect()
     }
 
-    /// Whether a replica on this node can be heard of.
+    /// Returns whether the node is a member that is up, so that its replicas' statuses are current.
     pub fn is_reachable(&self, id: u64) -> bool {
         self.members.contains_key(&id) && !self.removed.contains(&id) && !self.is_down(id)
     }
 
-    /// The members that may have volumes. Who was admitted and never started has said nothing, and is not waited for.
+    /// Returns the members that may have volumes. Those that joined but never started are not
+    /// waited for.
     pub fn volume_nodes(&self) -> Vec<VolumeNode> {
         let members = self.members.iter();
         let members = members.filter(|(id, member)| member.epoch > 0 && !self.removed.contains(id));
@@ -152,17 +154,17 @@ impl Nodes {
         members.map(node).collect()
     }
 
-    /// Whether the versions of all members list their volumes, and record each one before they use it.
+    /// Returns whether all members run versions that list their volumes and record each before use.
     pub(crate) fn all_list_volumes(&self) -> bool {
         self.members.keys().filter_map(|id| self.statuses.get(id)).all(|it| it.lists_volumes)
     }
 
-    /// The name of a node for messages, or its number.
+    /// Returns a node's name for messages, or its id if it is not a member.
     pub fn name_of(&self, id: u64) -> String {
         self.members.get(&id).map_or_else(|| format!("node {id}"), |member| member.name.clone())
     }
 
-    /// The member for which objects of old count as applied.
+    /// Returns the first member, which is the home of objects stored without one.
     pub fn first(&self) -> u64 {
         self.members.keys().next().copied().unwrap_or(1)
     }
@@ -171,13 +173,13 @@ impl Nodes {
 fn put<T: DeserializeOwned>(map: &mut BTreeMap<u64, T>, id: u64, kv: Option<&KeyValue>) {
     match kv.map(|kv| parse(kv)) {
         Some(Some(value)) => drop(map.insert(id, value)),
-        // What cannot be read stays as it was last known.
+        // Keep the last known value if the record is unreadable.
         Some(None) => {}
         None => drop(map.remove(&id)),
     }
 }
 
-/// Reads a record; one that cannot be read is logged.
+/// Parses a record, logging it if it is unreadable.
 pub fn parse<T: DeserializeOwned>(kv: &KeyValue) -> Option<T> {
     serde_json::from_slice(&kv.value)
         .inspect_err(|error| tracing::error!(key = %kv.key, %error, "record cannot be read"))

@@ -1,4 +1,4 @@
-//! What is known of one `containers` object and its replicas.
+//! The cached state of one `containers` object and its replicas.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -16,30 +16,30 @@ use smr_state::Revision;
 
 use crate::Nodes;
 
-/// An object as it is applied, as far as it matters here.
+/// The parts of a stored object that placement needs.
 #[derive(Debug, Clone)]
 pub struct Applied {
-    /// What the user wrote.
+    /// The applied definition.
     pub definition: Definition,
-    /// Tells objects apart that had the same key one after the other.
+    /// Unique id that distinguishes objects which had the same key at different times.
     pub uid: String,
-    /// Counts changes.
+    /// Generation of the definition.
     pub generation: u64,
     /// Revision of its record.
     pub revision: Revision,
     /// Node that it was applied at; 0 stands for the first member.
     pub home: u64,
-    /// Generation at which something beside the definition changed last.
+    /// The last generation at which an input other than the definition changed.
     pub turn: u64,
 }
 
-/// How long a readiness check is tried, if the definition does not say.
+/// Default timeout of a readiness check.
 const READINESS: Duration = Duration::from_secs(30);
 
-/// One object, also when only traces of it are left.
+/// The state of one object, or of its leftovers after deletion.
 #[derive(Debug, Default)]
 pub(crate) struct Object {
-    /// What is wanted.
+    /// The desired state.
     pub(crate) wanted: Wanted,
     /// Assignments by index, with their revisions.
     pub(crate) assignments: BTreeMap<u32, (Assignment, Revision)>,
@@ -47,42 +47,42 @@ pub(crate) struct Object {
     pub(crate) rollout: Option<(Rollout, Revision)>,
     /// Statuses by index and node.
     pub(crate) statuses: BTreeMap<u32, BTreeMap<u64, Seen>>,
-    /// Where the data of replicas are, by index.
+    /// Volume locations by index.
     pub(crate) located: BTreeMap<u32, ReplicaVolumes>,
     /// Revisions of these records.
     pub(crate) located_at: BTreeMap<u32, Revision>,
-    /// Volumes that are searched for replicas without a node, by index.
+    /// Volume searches for unassigned replicas, by index.
     pub(crate) searches: BTreeMap<u32, VolumeSearch>,
     /// Volumes that replicas have not used yet, by index.
     pub(crate) unused_volumes: BTreeMap<u32, Vec<String>>,
     /// Why replicas do not get their next generation yet, by index.
     pub(crate) holds: BTreeMap<u32, Reason>,
-    /// Former generations that were looked up; `None` for those that are not kept.
+    /// Loaded previous generations; `None` for those no longer kept.
     pub(crate) former: BTreeMap<u64, Option<Former>>,
-    /// What was written last, so that it is known when it comes back.
+    /// The controller's last writes, to recognize them when the watch delivers them.
     pub(crate) written: BTreeMap<u32, Option<Assignment>>,
     pub(crate) written_rollout: Option<Rollout>,
-    /// Whether statuses matter to it, because a change is on its way.
+    /// Whether a rollout is in progress, so that status changes matter.
     pub(crate) is_rolling: bool,
 }
 
-/// What is wanted of an object.
+/// The desired state of an object.
 #[derive(Debug, Default)]
 pub(crate) enum Wanted {
     /// It does not exist.
     #[default]
     Nothing,
-    /// It exists and cannot be read: everything stays as it is.
+    /// It exists but is unreadable, so nothing is changed.
     Unreadable,
-    /// This.
+    /// It exists with this definition.
     Is(Box<Current>),
 }
 
-/// The current definition, as far as it matters here.
+/// The parts of the current definition that placement needs.
 #[derive(Debug)]
 pub(crate) struct Current {
     pub(crate) definition: Definition,
-    /// Generation at which something beside the definition changed last.
+    /// The last generation at which an input other than the definition changed.
     pub(crate) turn: u64,
     pub(crate) uid: String,
     pub(crate) generation: u64,
@@ -91,26 +91,27 @@ pub(crate) struct Current {
     pub(crate) policy: UpdatePolicy,
     /// How long its readiness checks may take.
     pub(crate) readiness: Duration,
-    /// Highest index; `None` where indexes are ids of nodes.
+    /// Highest index; `None` if indexes are node ids.
     replicas: Option<u32>,
-    /// Whether data of a replica keep it where they are.
+    /// Whether replicas are pinned to the node that has their data.
     pub(crate) is_pinned: bool,
-    /// Whether it has named volumes that are looked for before a replica uses them for the first time.
+    /// Whether it has named volumes, which are searched for before their first use.
     pub(crate) has_named_volumes: bool,
 }
 
-/// What matters of a former definition.
+/// The parts of a previous definition that placement needs.
 #[derive(Debug, Clone)]
 pub(crate) struct Former {
     pub(crate) definition: Definition,
     pub(crate) request: Request,
     /// Whether it differs from the current one in the number of replicas at most.
     pub(crate) is_same: bool,
-    /// Whether the definition is the current one, applied at the same node, and only something beside it differs.
+    /// Whether its definition and home node equal the current ones, so that only other inputs
+    /// differ.
     pub(crate) is_equal: bool,
 }
 
-/// What matters of a status.
+/// The parts of a replica status that placement needs.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Seen {
     pub(crate) rollout: RolloutSeen,
@@ -120,7 +121,7 @@ pub(crate) struct Seen {
 }
 
 impl Object {
-    /// Whether nothing is left of it.
+    /// Returns whether nothing is left of the object.
     pub(crate) fn is_gone(&self) -> bool {
         matches!(self.wanted, Wanted::Nothing)
             && self.assignments.is_empty()
@@ -129,7 +130,7 @@ impl Object {
             && self.located.is_empty()
     }
 
-    /// The current definition.
+    /// Returns the current definition.
     pub(crate) fn current(&self) -> Option<&Current> {
         match &self.wanted {
             Wanted::Is(current) => Some(current),
@@ -137,7 +138,7 @@ impl Object {
         }
     }
 
-    /// Generations that are assigned, or that the rollout is about, other than the current one.
+    /// Returns the non-current generations that are assigned or referenced by the rollout.
     pub(crate) fn former_generations(&self) -> Vec<u64> {
         let Some(current) = self.current() else { return Vec::new() };
         let assigned = self.assignments.values().map(|(it, _)| it);
@@ -150,39 +151,41 @@ impl Object {
         all
     }
 
-    /// The node that has the data of a replica, if they keep it there by the definition of a generation: one
-    /// that a rollout has not changed may have other volumes than the current one.
+    /// Returns the node that a replica's data pins it to under the given generation. A replica that
+    /// the rollout has not reached may have other volumes than the current definition.
     pub(crate) fn data_on(&self, nodes: &Nodes, index: u32, generation: u64) -> Option<u64> {
         let definition = self.definition(generation)?;
         let known = self.located.get(&index);
         let known = known.map(|it| binding_volumes(it, |node| nodes.is_removed(node)));
-        // A container stands in for the record that older versions did not write. If the replica is known not to have used its
-        // volumes, the container is one of a previous definition, or was never started.
+        // Older versions wrote no location record, so fall back to the container's node. Skip this
+        // if the replica is known not to have used its volumes: the container is then from a
+        // previous definition or never started.
         let is_unused = !self.assigned_unused_volumes(nodes, index).is_empty();
         let container_on = || self.container_on(index, definition).filter(|_| !is_unused);
         data_on(known.as_deref(), definition, container_on)
     }
 
-    /// The volumes that a replica has not used, by its assignment. An older member may have used them without a record.
+    /// Returns the volumes that a replica has not used, according to its assignment. Empty while
+    /// any member is too old to record volumes, since it may have used them.
     pub(crate) fn assigned_unused_volumes(&self, nodes: &Nodes, index: u32) -> &[String] {
         let unused = self.assignments.get(&index).map(|(it, _)| it.unused_volumes.as_slice());
         unused.filter(|it| !it.is_empty() && nodes.all_list_volumes()).unwrap_or_default()
     }
 
-    /// Whether the scheduler may add a replica by itself that gets the volumes of a previous definition, as for a node that
-    /// returns while the change to `global` is paused.
+    /// Returns whether the scheduler may add a replica on its own that gets a previous definition's
+    /// volumes. This happens when a node returns while a change to `global` is paused.
     pub(crate) fn may_add_replica_with_volumes(&self) -> bool {
         self.current().is_some_and(|current| current.replicas.is_none())
             && self.former.values().flatten().any(|it| !it.is_same)
     }
 
-    /// Whether a replica has a volume on this node that only its image declares.
+    /// Returns whether a replica has an image-declared volume on this node.
     pub(crate) fn has_image_volume_on(&self, node: u64) -> bool {
         let mut volumes = self.located.values().flat_map(|it| &it.volumes);
         volumes.any(|it| it.kind == VolumeOrigin::Image && it.node == node)
     }
 
-    /// The definition of a generation; the current one if that is not kept.
+    /// Returns the definition of a generation, or the current one if that generation is not kept.
     pub(crate) fn definition(&self, generation: u64) -> Option<&Definition> {
         let former = self.former.get(&generation).and_then(Option::as_ref);
         let current = self.current()?;
@@ -192,7 +195,8 @@ impl Object {
         })
     }
 
-    /// The node that has a container of a replica with some of the volumes of a definition, the one it is assigned to first.
+    /// Returns a node that has a container of the replica with some of the definition's volumes,
+    /// preferring the assigned node.
     fn container_on(&self, index: u32, definition: &Definition) -> Option<u64> {
         let statuses = self.statuses.get(&index)?;
         let assigned = self.assignments.get(&index).and_then(|(it, _)| it.node);
@@ -211,7 +215,7 @@ impl Object {
         assigned.filter(has).or_else(|| statuses.keys().copied().find(has))
     }
 
-    /// Whether a replica ran to its end on a node, by the definition of this generation.
+    /// Returns whether a replica has finished on a node at this generation.
     pub(crate) fn is_done(&self, index: u32, node: u64, generation: u64) -> bool {
         let seen = self.statuses.get(&index).and_then(|statuses| statuses.get(&node));
         seen.is_some_and(|seen| seen.is_done() && seen.rollout.generation == generation)
@@ -219,7 +223,7 @@ impl Object {
 }
 
 impl Former {
-    /// What matters of a former definition beside the current one.
+    /// Summarizes a previous definition relative to the current one.
     pub(crate) fn new(former: Applied, current: &Current) -> Option<Self> {
         let Spec::Containers(spec, _) = &former.definition.spec else { return None };
         let request = Request::of(spec);
@@ -250,12 +254,12 @@ impl Current {
         })
     }
 
-    /// Whether a replica of this index is wanted, as far as the count says.
+    /// Returns whether this index is within the replica count.
     pub(crate) fn wants(&self, index: u32) -> bool {
         self.replicas.is_none_or(|replicas| index <= replicas)
     }
 
-    /// Indexes of replicas there may be.
+    /// Returns all possible replica indexes.
     pub(crate) fn indexes(&self, nodes: &Nodes) -> Vec<u32> {
         match self.replicas {
             Some(replicas) => (1..=replicas).collect(),
@@ -263,7 +267,7 @@ impl Current {
         }
     }
 
-    /// The object for the scheduler, without replicas.
+    /// Returns the scheduler's workload, without replicas.
     pub(crate) fn workload(&self, first: u64) -> Option<Workload> {
         let Spec::Containers(spec, _) = &self.definition.spec else { return None };
         let home = if self.home == 0 { first } else { self.home };
@@ -277,8 +281,8 @@ impl Current {
 }
 
 impl Seen {
-    /// What matters of a status that came `now`, by the leader's clock: clocks of nodes differ. One that `was_there`
-    /// already counts from what it says itself, but not from the future.
+    /// Summarizes a status received at `now`. Uses the leader's clock, because node clocks differ.
+    /// A status from the initial load (`was_there`) uses its own timestamp, capped at `now`.
     pub(crate) fn new(
         status: &ReplicaStatus,
         before: Option<&Self>,
@@ -290,7 +294,8 @@ impl Seen {
             let it = &it.rollout;
             it.state == state && it.ready == status.ready && it.generation == status.generation
         });
-        // What a replica died of before it was changed is not the work of the change.
+        // Keep the timestamp if only the generation changed: a failure from before the update must
+        // not count against it.
         let like_before = like_before.or_else(|| {
             let is_same =
                 |it: &&Self| it.rollout.state == state && it.rollout.ready == status.ready;
@@ -308,17 +313,17 @@ impl Seen {
         Self { rollout, entered: status.since, has_container: status.engine_state.is_some() }
     }
 
-    /// Whether it ended for good.
+    /// Returns whether the replica has completed or failed for good.
     pub(crate) fn is_done(&self) -> bool {
         matches!(self.rollout.state, ReplicaState::Completed | ReplicaState::Failed)
     }
 }
 
-/// The state as a rollout judges it.
+/// Returns the replica's state for the purposes of a rollout.
 fn rollout_state(status: &ReplicaStatus) -> ReplicaState {
     match status.state {
         ReplicaState::ReadinessReady => ReplicaState::Running,
-        // An exit with the host or the engine says nothing about the definition.
+        // An exit caused by a host or engine shutdown says nothing about the definition.
         ReplicaState::Dead if status.interrupted => ReplicaState::Restarting,
         other => other,
     }

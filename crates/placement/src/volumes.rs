@@ -1,18 +1,22 @@
-//! Where a replica goes that has used none of its volumes yet: to the node that has them already.
+//! Places a replica that has not used its volumes yet on the node that already has them.
 //!
-//! A database must not begin anew because it has another name, or because another tool ran it before. So before a replica
-//! without a record of its data gets a node, its volumes are looked for by the names that engines know:
+//! A database must not start empty just because it was renamed or was previously run by another
+//! tool. Before a replica without a location record gets a node, its volumes are therefore searched
+//! for by engine name:
 //!
-//! 1. in the records of other replicas (an object that was renamed, or that shares the volume);
-//! 2. on the engines. The leader writes a [`VolumeSearch`] into the assignment, which has no node yet. Each node that sees it
-//!    looks at its engine and answers in its list ([`NodeVolumes`]). Only then a node is chosen.
+//! 1. In the records of other replicas (a renamed object, or one that shares the volume).
+//! 2. On the engines. The leader writes a [`VolumeSearch`] into the assignment, which has no node
+//!    yet. Each node that sees it checks its engine and answers in its list ([`NodeVolumes`]). Only
+//!    then is a node chosen.
 //!
-//! **Why in this order.** The assignment with the search is committed after the object, and a node answers with the revision
-//! it knew before it looked. An answer from a later revision therefore counts everything that was on that engine when the
-//! object was applied; a list that was merely the last one may be older than `docker volume create`. Nodes that are away
-//! are answered for by their last list. When nobody has the volume, it is made on one node only: the scheduler takes
-//! all that would make it to the same node (`Replica::makes`), also within one decision. If that node fails before the
-//! first start, the claims decide (`claim.rs`).
+//! **Why a search is needed.** A node's last list may predate a recent `docker volume create`. The
+//! search is committed after the object, and a node answers with the revision it had seen before
+//! checking. An answer with a later revision therefore covers everything that was on that engine
+//! when the object was applied. For unavailable nodes the last list is used.
+//!
+//! If no node has the volume, it is created on one node only: the scheduler sends all replicas that
+//! would create it to the same node (`Replica::makes`), even within one decision. If that node
+//! fails before the first start, the claims decide (`claim.rs`).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -26,26 +30,27 @@ use smr_state::Revision;
 
 use crate::GroupName;
 
-/// Code of the reason of a replica whose volumes are being searched.
+/// Reason code of a replica whose volumes are being searched for.
 pub const VOLUME_SEARCH: &str = "VolumeSearch";
-/// Code of the reason of a replica that waits for `smrctl volume place`.
+/// Reason code of a replica that waits for `smrctl volume place`.
 pub const VOLUME_UNCLEAR: &str = "VolumeUnclear";
 
-/// So long a node that is up may take to answer; then its last list counts.
+/// Time a live node has to answer a search before its last list is used.
 const ANSWER: SignedDuration = SignedDuration::from_secs(10);
-/// So long a node that has never given a list is merely waited for; then the user is told what to do.
+/// Time to wait for a node's first list before the reason tells the user how to intervene.
 const FIRST_LIST: SignedDuration = SignedDuration::from_secs(30);
 
-/// A member, as far as volumes are concerned.
+/// A member's state for volume searches.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct VolumeNode {
     /// Its id.
     pub id: u64,
     /// Its name, for messages.
     pub name: String,
-    /// Whether node and engine answer.
+    /// Whether both the node and its engine respond.
     pub is_up: bool,
-    /// Whether its version says which volumes it has. Older ones are not asked, so that a cluster goes on with them.
+    /// Whether its version reports volumes. Older nodes are not waited for, so that a mixed cluster
+    /// keeps working.
     pub lists: bool,
 }
 
@@ -54,13 +59,13 @@ pub struct VolumeNode {
 pub struct VolumeDirectory {
     /// The `volume` objects.
     objects: BTreeMap<ObjectKey, Definition>,
-    /// What nodes say that their engines have.
+    /// The volume list of each node.
     lists: BTreeMap<u64, NodeVolumes>,
-    /// Nodes of volumes that replicas have written to: by the name on the engine, object and index.
+    /// Nodes of the volumes that replicas have written to, by engine name, object and index.
     recorded: BTreeMap<String, BTreeMap<GroupName, BTreeMap<u32, u64>>>,
 }
 
-/// A replica without a record of some of its volumes.
+/// A replica that has no location record for some of its volumes.
 #[derive(Debug, Clone, Copy)]
 pub struct Newcomer<'a> {
     /// The replica.
@@ -69,44 +74,45 @@ pub struct Newcomer<'a> {
     pub definition: &'a Definition,
     /// The node that the object was applied at.
     pub home: u64,
-    /// The search that was begun for it.
+    /// Its search in progress, if any.
     pub search: Option<&'a VolumeSearch>,
-    /// The node that it has already, if it stays there.
+    /// Its current node, if it stays there.
     pub node: Option<u64>,
-    /// The node that has other data of it.
+    /// The node that has its other data.
     pub bound: Option<u64>,
 }
 
-/// What follows for its placement.
+/// The placement constraints that follow from a replica's volumes.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct VolumeVerdict {
     /// The node that has its data.
     pub data_on: Option<u64>,
     /// Why it cannot be placed yet.
     pub hold: Option<Reason>,
-    /// Volumes that nobody has, and that others may be about to make too.
+    /// Volumes that exist nowhere, and that other replicas may be about to create too.
     pub makes: Vec<String>,
     /// For [`Assignment::unused_volumes`](smr_model::Assignment::unused_volumes).
     pub unused: Vec<String>,
-    /// What nodes are to look for.
+    /// The search that nodes must answer.
     pub search: Option<VolumeSearch>,
-    /// When time alone changes the answer.
+    /// Time at which a timeout may change the result.
     pub wake_at: Option<Timestamp>,
 }
 
-/// Where one volume is.
+/// The location of one volume.
 enum Found {
-    /// Nobody has it.
+    /// No node has it.
     Nowhere,
-    /// Replicas on several nodes have one each: it binds nobody else.
+    /// Replicas on several nodes have their own copy, so it pins no other replica.
     Anywhere,
-    /// There.
+    /// It is on this node.
     On(u64),
-    /// On these nodes, and only a user knows which of them is meant.
+    /// It is on these nodes, and a user must choose one.
     Several(Vec<u64>),
-    /// It has to exist, and does not.
+    /// It must already exist, but does not.
     Missing,
-    /// These nodes have not answered yet; whether one of them never gave a list, and when this is looked at again.
+    /// `nodes` have not answered yet. `never` is one that has never reported a list, once the
+    /// deadline `until` has passed.
     Waiting { nodes: Vec<u64>, never: Option<u64>, until: Timestamp },
 }
 
@@ -117,7 +123,8 @@ impl Objects for VolumeDirectory {
 }
 
 impl VolumeDirectory {
-    /// Knows a `volume` object as it is now; one that cannot be read stays what it was.
+    /// Sets or removes a `volume` object. For an unreadable object, callers keep the previous
+    /// value.
     pub fn set_object(&mut self, key: ObjectKey, definition: Option<Definition>) {
         match definition {
             Some(definition) => drop(self.objects.insert(key, definition)),
@@ -125,7 +132,7 @@ impl VolumeDirectory {
         }
     }
 
-    /// Knows what a node says that its engine has.
+    /// Sets or removes a node's volume list.
     pub fn set_list(&mut self, node: u64, list: Option<NodeVolumes>) {
         match list {
             Some(list) => drop(self.lists.insert(node, list)),
@@ -133,7 +140,7 @@ impl VolumeDirectory {
         }
     }
 
-    /// Knows where the data of a replica are, instead of what was known `before`.
+    /// Replaces a replica's location record `before` with `after`.
     pub fn set_record(
         &mut self,
         replica: &ReplicaKey,
@@ -163,7 +170,7 @@ impl VolumeDirectory {
         }
     }
 
-    /// Whether a definition gives a replica named volumes that the one before it did not.
+    /// Returns whether `after` gives a replica named volumes that `before` did not.
     pub fn has_others(&self, key: &ReplicaKey, before: &Definition, after: &Definition) -> bool {
         let before = named_volumes(key, before, self);
         let is_known =
@@ -171,13 +178,14 @@ impl VolumeDirectory {
         !named_volumes(key, after, self).iter().all(is_known)
     }
 
-    /// Whether a definition gives a replica named volumes that it has no record of.
+    /// Returns whether a definition gives a replica named volumes that it has no record of.
     pub fn has_unused(&self, key: &ReplicaKey, definition: &Definition) -> bool {
         let named = named_volumes(key, definition, self);
         named.iter().any(|volume| !self.has_record(key, volume))
     }
 
-    /// The volumes of a definition that must exist on one node only, and that the replica has no record of.
+    /// Returns the definition's volumes that must exist on one node only and that the replica has
+    /// no record of.
     pub(crate) fn unrecorded(&self, key: &ReplicaKey, definition: &Definition) -> Vec<String> {
         let Spec::Containers(spec, _) = &definition.spec else { return Vec::new() };
         let mut named = named_volumes(key, definition, self);
@@ -186,7 +194,7 @@ impl VolumeDirectory {
         named.into_iter().map(|volume| volume.source).collect()
     }
 
-    /// The node on which other replicas have claimed one of these volumes.
+    /// Returns the node on which other replicas have claimed one of these volumes.
     pub(crate) fn claimed_on(
         &self,
         key: &ReplicaKey,
@@ -199,12 +207,13 @@ impl VolumeDirectory {
         })
     }
 
-    /// What a node says of a volume.
+    /// Returns a node's list entry for a volume.
     pub fn listed(&self, node: u64, volume: &str) -> Option<&ListedVolume> {
         self.lists.get(&node)?.volumes.get(volume)
     }
 
-    /// Where a replica goes that has no record of its data. `revision` is the one up to which the keyspace is known.
+    /// Determines where a replica without a location record must run. `revision` is the revision up
+    /// to which the caller's cache is current.
     pub fn place(
         &self,
         it: Newcomer<'_>,
@@ -219,13 +228,15 @@ impl VolumeDirectory {
         }
         let named = named_volumes(it.key, it.definition, self);
         if let Some(node) = it.node {
-            // It is about to use those that it has no record of: others that would create them follow it. That it has a
-            // container there already does not count, for that may be the one of its former definition.
+            // The replica is about to use its unrecorded volumes here, so other replicas that would
+            // create them must follow it. An existing container proves nothing, since it may be
+            // from the previous definition.
             for volume in named {
                 if is_apart(spec, &volume) || self.has_record(it.key, &volume) {
                     continue;
                 }
-                // It came for the sake of what is in it, and must not create it a second time if it moves before it starts.
+                // The replica was placed here for this volume's data. Pin it, so that a move before
+                // its first start does not create a duplicate.
                 if verdict.data_on.is_none() && self.is_there(it.key, &volume.source, node, nodes) {
                     verdict.data_on = Some(node);
                 }
@@ -234,7 +245,7 @@ impl VolumeDirectory {
             return verdict;
         }
         let names: Vec<String> = named.iter().map(|volume| volume.source.clone()).collect();
-        // Another search than the one that was answered begins anew.
+        // A different set of volumes starts a new search.
         let search = match it.search.filter(|search| search.volumes == names) {
             Some(search) => search.clone(),
             None => VolumeSearch { since: now, revision, volumes: names },
@@ -247,7 +258,7 @@ impl VolumeDirectory {
             let source = volume.source.as_str();
             let found = match self.recorded_on(it.key, source, is_apart(volume), nodes) {
                 Found::Nowhere if is_apart(volume) && !volume.is_external => Found::Anywhere,
-                // As a directory that is mounted by its path: where the definition was applied.
+                // Treat it like a bind mount: it is on the node where the definition was applied.
                 Found::Nowhere if volume.is_directory => {
                     let is_member = nodes.iter().any(|node| node.id == it.home);
                     if is_member { Found::On(it.home) } else { Found::Anywhere }
@@ -298,7 +309,8 @@ impl VolumeDirectory {
         verdict
     }
 
-    /// Whether a node has a volume with data, by the records of replicas or by what its engine has.
+    /// Returns whether a node has the volume with data, according to replica records or its own
+    /// list.
     fn is_there(&self, key: &ReplicaKey, volume: &str, node: u64, nodes: &[VolumeNode]) -> bool {
         match self.recorded_on(key, volume, false, nodes) {
             Found::On(there) => there == node,
@@ -308,14 +320,14 @@ impl VolumeDirectory {
         }
     }
 
-    /// Whether it is known where a replica has this volume.
+    /// Returns whether the replica has a location record for this volume.
     fn has_record(&self, key: &ReplicaKey, volume: &NamedVolume) -> bool {
         let objects = self.recorded.get(&volume.source);
         let replicas = objects.and_then(|it| it.get(&(key.group.clone(), key.name.clone())));
         replicas.is_some_and(|it| it.contains_key(&key.index))
     }
 
-    /// The node of a volume by the records of replicas: of the same object first, then of others.
+    /// Locates a volume from replica records: those of the same object first, then others.
     fn recorded_on(
         &self,
         key: &ReplicaKey,
@@ -330,14 +342,14 @@ impl VolumeDirectory {
             !is_forgotten && nodes.iter().any(|it| it.id == *node)
         };
         if let Some(replicas) = objects.get(&own) {
-            // It waits for its own data, wherever they are.
+            // A replica waits for its own data, wherever that is.
             if let Some(node) = replicas.get(&key.index) {
                 return Found::On(*node);
             }
             if is_apart {
                 return Found::Anywhere;
             }
-            // All go where the first one is; those that already run elsewhere stay.
+            // New replicas follow the first one; those already running elsewhere stay.
             if let Some(first) = replicas.values().find(|node| counts(node)) {
                 return Found::On(*first);
             }
@@ -346,8 +358,8 @@ impl VolumeDirectory {
         for replicas in objects.values() {
             let of_object: BTreeSet<u64> = replicas.values().copied().filter(&counts).collect();
             if is_apart || of_object.len() > 1 {
-                // Volumes of one name on several nodes, one for each replica: who takes over the object takes over the
-                // volume of the same index.
+                // Each replica has its own volume of this name on a different node. A successor
+                // object inherits the volume with the same index.
                 let same = replicas.get(&key.index).filter(|node| is_apart && counts(node));
                 if let Some(node) = same {
                     return Found::On(*node);
@@ -362,7 +374,7 @@ impl VolumeDirectory {
         several(all.into_iter().collect())
     }
 
-    /// The node of a volume that no replica has used, by what engines have.
+    /// Locates a volume that no replica has used, from the nodes' lists.
     fn engine_of(
         &self,
         volume: &NamedVolume,
@@ -371,7 +383,7 @@ impl VolumeDirectory {
         is_begun: bool,
         now: Timestamp,
     ) -> Found {
-        // There is no choice.
+        // With a single node there is nothing to choose.
         if nodes.len() < 2 && !volume.is_external {
             return Found::Nowhere;
         }
@@ -390,7 +402,7 @@ impl VolumeDirectory {
                 waiting.push(node.id);
             }
             match listed.filter(|it| !it.is_forgotten) {
-                // No answer may be a volume full of data.
+                // If the node did not check, assume that the volume has data.
                 Some(it) if it.has_data.unwrap_or(true) => full.push(node.id),
                 Some(_) => empty.push(node.id),
                 None => {}
@@ -412,12 +424,13 @@ impl VolumeDirectory {
     }
 }
 
-/// Whether each replica has volumes of its own, whatever other nodes have.
+/// Returns whether each replica has its own volumes, regardless of what other nodes have.
 fn keeps_one_each(spec: &ContainersSpec) -> bool {
     spec.is_global() || (spec.spread.is_some() && spec.replica_count() > 1)
 }
 
-/// Whether replicas on different nodes have a volume of this name each, as strategies place them.
+/// Returns whether replicas that a strategy places on different nodes each get their own volume of
+/// this name.
 fn is_apart(spec: &ContainersSpec, volume: &NamedVolume) -> bool {
     let is_spread = spec.placement.is_some() && spec.replica_count() > 1;
     is_spread && !volume.is_shared && !volume.is_own
@@ -436,7 +449,7 @@ fn name(nodes: &[VolumeNode], id: u64) -> String {
     node.map_or_else(|| format!("node {id}"), |node| node.name.clone())
 }
 
-/// Why a replica cannot be placed, and what ends that.
+/// Explains why a replica cannot be placed and how to resolve that.
 fn explain(volume: &str, found: &Found, nodes: &[VolumeNode]) -> Reason {
     let names = |ids: &[u64]| {
         let names: Vec<String> = ids.iter().take(5).map(|id| name(nodes, *id)).collect();

@@ -1,4 +1,4 @@
-//! What the controller writes, on a keyspace in memory.
+//! The controller's writes, on an in-memory keyspace.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -72,7 +72,7 @@ impl Cluster {
         self.put(keyspace::object(&key), &(generation, definition));
     }
 
-    /// A node says what a replica does there.
+    /// Reports a replica's state from a node.
     fn report(&mut self, index: u32, node: u64, generation: u64, state: ReplicaState) {
         let key = web(index);
         let mut status = ReplicaStatus::new(key.clone(), format!("n{node}"), node, self.now);
@@ -82,7 +82,7 @@ impl Cluster {
         self.put(keyspace::status(&key, node), &status);
     }
 
-    /// Every node says that it has looked for volumes, and has these.
+    /// Reports these volumes from every node, answering any search.
     fn list(&mut self, nodes: u64, volumes: &[&str]) {
         let listed = |name: &&str| ((*name).to_owned(), ListedVolume::default());
         for node in 1..=nodes {
@@ -92,7 +92,7 @@ impl Cluster {
         }
     }
 
-    /// Lets the controller decide and write until it has nothing to add.
+    /// Runs the controller until it has nothing more to write.
     fn settle(&mut self) {
         for _ in 0..20 {
             for (key, generation) in self.controller.missing() {
@@ -127,7 +127,7 @@ impl Cluster {
         panic!("the controller does not come to an end");
     }
 
-    /// Node and generation of a replica of `shop/web`.
+    /// Returns the node and generation of a replica of `shop/web`.
     fn place(&self, index: u32) -> (Option<u64>, u64) {
         let assignment = self.assignment(&web(index));
         (assignment.node, assignment.generation)
@@ -138,7 +138,7 @@ impl Cluster {
         &object.assignments[&key.index].0
     }
 
-    /// What an administrator says about a node.
+    /// Sets a node's availability.
     fn set(&mut self, node: u64, availability: Availability) {
         let settings = NodeSettings { availability, ..NodeSettings::default() };
         self.put(keyspace::node_settings(node), &settings);
@@ -154,7 +154,7 @@ fn applied(generation: u64, definition: Definition, revision: u64) -> Applied {
     Applied { definition, uid, generation, revision, home: 1, turn: 0 }
 }
 
-/// The record of a named volume that a replica has written to.
+/// Returns the record of a named volume that a replica has written to.
 fn record(volume: &str, node: u64) -> ReplicaVolumes {
     let volume = LocatedVolume {
         kind: VolumeOrigin::Volume,
@@ -184,7 +184,8 @@ fn a_new_volume_that_running_replicas_share_is_created_on_one_node() {
     cluster.list(3, &[]);
     cluster.settle();
     assert_eq!([cluster.place(1), cluster.place(2)], [(Some(1), 1), (Some(2), 2)]);
-    // The second one still has its former container, which does not have the volume, and has not recorded the new one.
+    // The second replica still has its previous container, without the volume, and has not recorded
+    // the new one.
     cluster.report(2, 2, 2, ReplicaState::Prepare);
     cluster.report(1, 1, 1, ReplicaState::Dead);
     cluster.settle();
@@ -206,7 +207,8 @@ fn a_new_replica_finds_the_volume_of_the_former_definition_that_it_gets() {
         cluster.put(keyspace::location(&web(index)), &record("common", node));
         cluster.report(index, node, 1, ReplicaState::Running);
     }
-    // Without the volume, for one of four replicas at first: the two new ones get the former definition meanwhile.
+    // Drop the volume with a canary of one in four; the two new replicas get the previous
+    // definition for now.
     cluster.define(
         "web",
         2,
@@ -227,7 +229,7 @@ fn who_waits_for_the_node_that_creates_a_volume_finds_it_there_once_it_exists() 
     cluster.list(2, &[]);
     cluster.settle();
     assert_eq!(cluster.place(1), (Some(1), 1));
-    // Nobody else may go to the node, so the other one waits.
+    // The paused node accepts no new replicas, so the other one waits.
     cluster.set(1, Availability::Pause);
     cluster.define("a", 1, volume);
     cluster.settle();
@@ -235,7 +237,7 @@ fn who_waits_for_the_node_that_creates_a_volume_finds_it_there_once_it_exists() 
     cluster.settle();
     let other = ReplicaKey::new("shop", "a", 1);
     assert_eq!(cluster.assignment(&other).node, None);
-    // The volume exists from now on, and the node is open again.
+    // The volume now exists, and the node is active again.
     cluster.put(keyspace::location(&web(1)), &record("common", 1));
     cluster.set(1, Availability::Active);
     cluster.settle();
@@ -253,7 +255,7 @@ fn a_replica_that_never_started_does_not_leave_the_volume_that_it_shares() {
     cluster.list(2, &[]);
     cluster.settle();
     assert_eq!([cluster.place(1), cluster.place(2)], [(Some(1), 1), (Some(1), 1)]);
-    // Only the first one has used the volume when both are to go elsewhere.
+    // Only the first replica has used the volume when both are told to move.
     cluster.put(keyspace::location(&web(1)), &record("common", 1));
     cluster.report(1, 1, 1, ReplicaState::Running);
     cluster.define("web", 2, &on("n2"));

@@ -1,4 +1,4 @@
-//! Where replicas go whose volumes exist already, or are made by several at once.
+//! Placement of replicas whose volumes already exist, or are created by several replicas at once.
 
 use smr_model::{LocatedVolume, SourceName, parse};
 
@@ -45,7 +45,7 @@ fn record(directory: &mut VolumeDirectory, object: &str, index: u32, source: &st
     directory.set_record(&key, None, Some(&ReplicaVolumes { volumes: vec![volume] }));
 }
 
-/// Asks for replica `index`, with the search that goes on.
+/// Queries the directory for replica `index`, with an optional search in progress.
 fn ask(
     directory: &VolumeDirectory,
     definition: &Definition,
@@ -59,7 +59,7 @@ fn ask(
     directory.place(it, nodes, 10, at(now))
 }
 
-/// The answer when every node has looked after it was asked.
+/// Returns the result after every node has answered the search.
 fn answered(directory: &VolumeDirectory, definition: &Definition, index: u32) -> VolumeVerdict {
     let asked = ask(directory, definition, index, None, &nodes(3), 0);
     ask(directory, definition, index, asked.search.as_ref(), &nodes(3), 1)
@@ -80,7 +80,7 @@ fn a_volume_that_a_node_has_is_found_once_all_have_looked() {
     let search = asked.search.clone().unwrap();
     assert_eq!((search.revision, search.volumes.as_slice()), (10, &["data".to_owned()][..]));
     assert_eq!(said(&asked), "looks for the volume `data` on n1, n2, n3");
-    // The volume was made after the last list, and before the search.
+    // The volume was created after the last list and before the search.
     directory.set_list(1, list(11, &[]));
     directory.set_list(2, list(12, &[("data", Some(false))]));
     let open = ask(&directory, &data, 1, Some(&search), &nodes(3), 1);
@@ -129,7 +129,7 @@ fn who_is_away_is_answered_for_by_its_last_list_and_who_never_gave_one_is_waited
     let late = ask(&directory, &data, 1, search.as_ref(), &nodes, 30);
     assert!(said(&late).starts_with("n3 has never said whether it has the volume `data`"));
     assert_eq!(late.wake_at, None);
-    // One that is up, has given lists, and does not answer this time.
+    // A live node that has reported before but does not answer this search.
     directory.set_list(3, list(4, &[]));
     assert_eq!(ask(&directory, &data, 1, search.as_ref(), &nodes, 9).data_on, None);
     assert_eq!(ask(&directory, &data, 1, search.as_ref(), &nodes, 10).data_on, Some(2));
@@ -142,7 +142,7 @@ fn records_of_others_count_before_engines() {
     record(&mut directory, "former", 1, "data", 3);
     let found = ask(&directory, &definition(DATA), 1, None, &nodes(3), 0);
     assert_eq!((found.data_on, found.search), (Some(3), None), "nobody is asked");
-    // Somebody said that a replica begins without them.
+    // A user chose to start the replica without this data.
     let mut forgotten = list(11, &[("data", Some(true))]).unwrap();
     forgotten.volumes.get_mut("data").unwrap().is_forgotten = true;
     directory.set_list(3, Some(forgotten));
@@ -163,7 +163,7 @@ fn replicas_that_are_apart_take_over_the_volume_of_their_index() {
     let apart = definition(&format!("  replicas: 3\n{DATA}"));
     let on = |index| ask(&directory, &apart, index, None, &nodes(3), 0).data_on;
     assert_eq!([on(1), on(2), on(3)], [Some(2), Some(3), None]);
-    // One that shares such a volume goes anywhere, as its other rules say.
+    // A replica that shares such a volume is placed by its other rules alone.
     assert_eq!(ask(&directory, &definition(DATA), 1, None, &nodes(3), 0), VolumeVerdict::default());
     let global = DATA.replace("spread}", "global}");
     assert_eq!(
