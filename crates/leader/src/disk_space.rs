@@ -26,15 +26,15 @@ pub(crate) async fn hand_over_if_full(term: &Term) {
     heirs.sort_by_key(|member| std::cmp::Reverse(member.matched));
     if heirs.is_empty() {
         tracing::error!(
-            "the disk is full: writes are refused, and no other voter could lead instead; free some space"
+            "disk is full: writes are rejected and no other voter can take over as leader; free up disk space"
         );
     }
     for heir in heirs {
         let name = term.name_of(heir.id);
-        tracing::warn!(to = %name, "the disk is full: leadership is handed over");
+        tracing::warn!(to = %name, "disk is full, transferring leadership");
         match store.transfer(heir.id).await {
             Ok(()) => return,
-            Err(error) => tracing::warn!(to = %name, %error, "leadership was not handed over"),
+            Err(error) => tracing::warn!(to = %name, %error, "failed to transfer leadership"),
         }
     }
 }

@@ -47,11 +47,11 @@ pub(crate) async fn run(term: Term) -> Result<(), Failure> {
 
 fn message(staying: &BTreeSet<ReplicaKey>) -> String {
     if staying.is_empty() {
-        return "nothing runs there any more".to_owned();
+        return "no replicas remain on the node".to_owned();
     }
     let names: Vec<String> = staying.iter().take(NAMED).map(ReplicaKey::generated_name).collect();
     let more = if staying.len() > NAMED { ", ..." } else { "" };
-    format!("only what no other node can run is left: {}{more}", names.join(", "))
+    format!("only replicas that cannot run on another node remain: {}{more}", names.join(", "))
 }
 
 /// Returns the replicas that stay on the node because they cannot move, or `None` while any other

@@ -26,9 +26,9 @@ pub(crate) async fn run(term: Term) -> Result<(), Failure> {
         if is_possible && !is_done {
             match term.control().encrypt_variables(term.number).await {
                 Ok(0) => {}
-                Ok(count) => tracing::info!(count, "stored variables of containers were encrypted"),
+                Ok(count) => tracing::info!(count, "encrypted stored container variables"),
                 Err(error @ Error::Store { .. }) => {
-                    tracing::debug!(%error, "stored variables cannot be encrypted now");
+                    tracing::debug!(%error, "failed to encrypt stored variables, retrying");
                     tokio::time::sleep(RETRY).await;
                     continue;
                 }

@@ -25,7 +25,7 @@ pub(crate) async fn run(term: Term) -> Result<(), Failure> {
         let known = nodes.borrow().clone();
         match clean(&term, &known).await {
             Ok(0) | Err(Error::Unknown { .. } | Error::NoQuorum) => {}
-            Ok(count) => tracing::info!(count, "records that nobody needs were removed"),
+            Ok(count) => tracing::info!(count, "removed unused records"),
             Err(error) => return Err(error.into()),
         }
     }

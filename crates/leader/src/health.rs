@@ -162,7 +162,7 @@ impl HealthLoop {
             }
             Health::Ready if before == Some(Health::Down) => {
                 tracing::info!(node.id = node, node.name = %name, "node is ready again");
-                self.term.record_event("node_ready", &name, "answers again".to_owned()).await;
+                self.term.record_event("node_ready", &name, "responding again".to_owned()).await;
             }
             Health::Ready => {
                 self.term.record_event("node_ready", &name, "answers".to_owned()).await;
@@ -200,17 +200,17 @@ async fn ask(term: &Term, question: Question) -> Answer {
 /// Transfers leadership to `to` and returns whether it succeeded.
 async fn hand_over(term: &Term, to: u64) -> bool {
     let name = term.name_of(to);
-    tracing::warn!(to = %name, "another node reaches more nodes than this one: leadership is handed over");
+    tracing::warn!(to = %name, "another node can reach more nodes than this one, transferring leadership");
     let me = term.name_of(term.control().node_id());
     term.record_event(
         "leader_replaced",
         &name,
-        format!("reaches nodes that `{me}` does not reach"),
+        format!("can reach nodes that are unreachable from `{me}`"),
     )
     .await;
     let outcome = term.store().transfer(to).await;
     if let Err(error) = &outcome {
-        tracing::warn!(to = %name, %error, "leadership was not handed over");
+        tracing::warn!(to = %name, %error, "failed to transfer leadership");
     }
     outcome.is_ok()
 }

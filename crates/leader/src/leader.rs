@@ -53,7 +53,7 @@ impl Leader {
         if let Some(task) = task
             && let Err(error) = task.await
         {
-            tracing::error!(%error, "the controllers of the leader panicked");
+            tracing::error!(%error, "leader controllers panicked");
         }
     }
 }
@@ -70,7 +70,7 @@ async fn follow(options: Options, stop: CancellationToken) {
     loop {
         let now = *leadership.borrow_and_update();
         if now.is_me && now.ready {
-            tracing::info!(term = now.term, "this node leads the cluster");
+            tracing::info!(term = now.term, "this node is now the leader");
             let term = Term::new(options.clone(), now.term);
             let over = async {
                 leadership
@@ -84,7 +84,7 @@ async fn follow(options: Options, stop: CancellationToken) {
                 () = term.run() => None,
             };
             match ended {
-                Some(true) => tracing::info!(term = now.term, "this node does not lead any more"),
+                Some(true) => tracing::info!(term = now.term, "this node is no longer the leader"),
                 Some(false) => return,
                 None => tokio::select! {
                     () = stop.cancelled() => return,

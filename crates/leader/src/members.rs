@@ -35,7 +35,7 @@ pub(crate) async fn run(term: Term) -> Result<(), Failure> {
     if status.voters.len() > 1 {
         let known = term.store().set_voters(status.voters.into_iter().collect());
         if let Err(error) = known.await {
-            tracing::debug!(%error, "the voters could not be confirmed");
+            tracing::debug!(%error, "failed to confirm the voters");
         }
     }
     let mut pause = every;
@@ -55,7 +55,7 @@ pub(crate) async fn run(term: Term) -> Result<(), Failure> {
                 Ok(()) => pause = every,
                 Err(Error::Stopped) => return Ok(()),
                 Err(error) => {
-                    tracing::warn!(?task, %error, "the members of consensus could not be changed");
+                    tracing::warn!(?task, %error, "failed to change Raft membership");
                     // Retry immediately if the records change.
                     let _ = tokio::time::timeout(pause, nodes.changed()).await;
                     pause = (pause * 2).min(LONGEST_PAUSE);
@@ -95,23 +95,23 @@ async fn carry_out(term: &Term, task: &Task, nodes: &Nodes) -> Result<(), Error>
         Task::Address(member) => store.set_address(member.clone()).await,
         Task::Change(Change::AddLearner(id)) => {
             let address = nodes.members.get(id).map(|it| it.peer.clone()).unwrap_or_default();
-            tracing::info!(node.id = id, %address, "node gets a copy of the keyspace");
+            tracing::info!(node.id = id, %address, "adding node as a Raft learner");
             store.begin_learner(Member { id: *id, address }).await
         }
         Task::Change(Change::SetVoters(voters)) => {
-            tracing::info!(voters = ?voters, "the voters change");
+            tracing::info!(voters = ?voters, "changing voters");
             store.set_voters(voters.clone()).await?;
             record_voters(term, voters).await;
             Ok(())
         }
         Task::Change(Change::Remove(id)) => {
-            tracing::info!(node.id = id, "node gets nothing of the keyspace any more");
+            tracing::info!(node.id = id, "removing node from Raft membership");
             store.remove_member(*id).await
         }
         Task::Change(Change::Transfer(id)) => {
             tracing::info!(
                 node.id = id,
-                "leadership is handed over, this node is to lose its vote"
+                "transferring leadership before this node is demoted"
             );
             store.transfer(*id).await
         }

@@ -44,7 +44,7 @@ pub(crate) async fn run(term: Term) -> Result<(), Failure> {
 
 fn log_restart(error: &Failure) {
     let error = error as &dyn std::error::Error;
-    tracing::warn!(error, "the placement of replicas starts over from what is stored");
+    tracing::warn!(error, "restarting replica placement from the stored state");
 }
 
 /// Feeds the [`Controller`] and writes what it decides.
@@ -152,7 +152,7 @@ impl PlacementLoop {
             let found =
                 self.term.control().object_at(&key, generation).await.inspect_err(|error| {
                     let error = error as &dyn std::error::Error;
-                    tracing::warn!(%key, generation, error, "a former definition cannot be read");
+                    tracing::warn!(%key, generation, error, "failed to read a previous definition");
                 });
             self.controller.remember(&key, generation, found.ok().flatten().map(applied));
         }
@@ -164,7 +164,7 @@ impl PlacementLoop {
         }
         let written = self.term.control().write_assignments(self.term.number, batch).await?;
         for object in written.conflicts {
-            tracing::debug!(?object, "something changed meanwhile, deciding again");
+            tracing::debug!(?object, "write conflict, recomputing placement");
             self.controller.mark_dirty(object);
         }
         if self.controller.is_dirty() {
@@ -203,7 +203,7 @@ fn decode(control: Control) -> Decode {
     Box::new(move |kv| {
         let read = control.decode(kv).inspect_err(|error| {
             let error = error as &dyn std::error::Error;
-            tracing::error!(key = %kv.key, error, "object cannot be read, its replicas are left alone");
+            tracing::error!(key = %kv.key, error, "failed to read object, leaving its replicas unchanged");
         });
         read.ok().map(applied)
     })

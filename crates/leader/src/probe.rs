@@ -6,7 +6,7 @@ use futures_util::future::BoxFuture;
 
 /// A node did not respond.
 #[derive(Debug, thiserror::Error)]
-#[error("node `{node}` does not answer")]
+#[error("node `{node}` is unreachable")]
 pub struct ProbeError {
     /// Id of the node.
     pub node: u64,

@@ -35,7 +35,7 @@ pub(crate) async fn run(term: Term) -> Result<(), Failure> {
 
 fn log_failure(error: &Failure) {
     let error = error as &dyn std::error::Error;
-    tracing::debug!(error, "virtual addresses cannot be given now");
+    tracing::debug!(error, "failed to assign virtual IPs, retrying");
 }
 
 async fn follow(term: &Term) -> Result<Infallible, Failure> {
@@ -83,7 +83,7 @@ async fn give(term: &Term, services: &Services) -> Result<Revision, Failure> {
         written = outcome.revision;
     }
     if changes.count > 0 {
-        tracing::debug!(count = changes.count, "objects have other virtual addresses");
+        tracing::debug!(count = changes.count, "updated virtual IPs");
     }
     Ok(written)
 }

@@ -92,9 +92,9 @@ impl Term {
             Some(Ok((_, Ok(())))) | None => {}
             Some(Ok((controller, Err(error)))) => {
                 let error = &error as &dyn std::error::Error;
-                tracing::warn!(controller, error, "a controller of the leader starts over");
+                tracing::warn!(controller, error, "leader controller failed, restarting it");
             }
-            Some(Err(error)) => tracing::error!(%error, "a controller of the leader panicked"),
+            Some(Err(error)) => tracing::error!(%error, "leader controller panicked"),
         }
     }
 
@@ -114,7 +114,7 @@ impl Term {
         let report =
             Report { events: vec![self.event(kind, object, message)], ..Report::default() };
         if let Err(error) = self.control().report(report).await {
-            tracing::warn!(%error, event = kind, "an event could not be recorded");
+            tracing::warn!(%error, event = kind, "failed to record an event");
         }
     }
 

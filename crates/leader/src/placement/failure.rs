@@ -4,23 +4,23 @@
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Failure {
     /// The keyspace could not be read or written.
-    #[error("the keyspace cannot be used")]
+    #[error("failed to access the keyspace")]
     Store {
         /// The underlying error.
         #[from]
         source: smr_store::Error,
     },
     /// The object API returned an error.
-    #[error("what was decided cannot be written")]
+    #[error("failed to write the controller's changes")]
     Control {
         /// The underlying error.
         #[from]
         source: smr_control::Error,
     },
     /// Changes were missed.
-    #[error("what is known of the keyspace is behind")]
+    #[error("the cached keyspace is out of date")]
     Behind,
     /// A record cannot be encoded.
-    #[error("a record cannot be encoded")]
+    #[error("failed to encode a record")]
     Encode(#[source] serde_json::Error),
 }
