@@ -151,7 +151,7 @@ pub fn decide(now: Duration, settings: &Settings, seen: &Observations) -> Vec<Ac
         match observation.verdict {
             Some(Health::Down) if !stalled.is_zero() => {}
             None | Some(Health::Ready) if stalled >= settings.down_after => {
-                let message = format!("its disk has not answered for {} s", stalled.as_secs());
+                let message = format!("its disk has not responded for {} s", stalled.as_secs());
                 actions.push(Action::Down { node, cause: DownCause::Disk, message });
             }
             Some(Health::Down) if observation.in_a_row >= settings.ready_pings.max(1) => {
@@ -264,7 +264,7 @@ impl View<'_> {
         if others.is_empty() {
             if self.seen.nodes.len() == 2 && silence >= self.settings.down_after * 2 {
                 let message = format!(
-                    "no answer for {} s; there is no other node that could be asked",
+                    "no response for {} s; no other node is available to confirm",
                     silence.as_secs()
                 );
                 actions.push(Action::Down { node, cause: DownCause::Silence, message });
@@ -292,7 +292,7 @@ impl View<'_> {
             && let Some(via) = against
         {
             let message =
-                format!("no answer for {} s; node {via} cannot reach it either", silence.as_secs());
+                format!("no response for {} s; node {via} cannot reach it either", silence.as_secs());
             actions.push(Action::Down { node, cause: DownCause::Silence, message });
             return;
         }
