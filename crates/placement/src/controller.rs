@@ -138,7 +138,7 @@ impl Controller {
         // Existing nodes do not count as newly joined.
         self.fresh.clear();
         self.dirty = self.objects.keys().map(|it| (it.clone(), Scope::Placement)).collect();
-        tracing::debug!(objects = self.objects.len(), %now, "the keyspace was read");
+        tracing::debug!(objects = self.objects.len(), %now, "loaded the keyspace");
     }
 
     /// Applies a put, or a delete if `kv` is `None`. Returns whether the key concerns nodes.

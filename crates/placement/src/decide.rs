@@ -122,7 +122,7 @@ impl Controller {
         for it in moves {
             let name = (it.key.group, it.key.name);
             let found = self.generations(&name);
-            self.assign(&name, &found, "to even out the load", now, &mut batch);
+            self.assign(&name, &found, "to rebalance the load", now, &mut batch);
         }
         batch
     }
@@ -499,7 +499,7 @@ impl Controller {
                     self.nodes.name_of(from),
                     self.nodes.name_of(to)
                 );
-                tracing::info!(replica = %replica, %message, "replica moves");
+                tracing::info!(replica = %replica, %message, "moving replica");
                 let key = ObjectKey::new(Kind::Containers, &name.0, replica.generated_name());
                 batch.event(&name.0, &name.1, event(&self.name, now, "assigned", key, message));
             }
@@ -561,13 +561,13 @@ fn reason(nodes: &Nodes, from: u64, changed: bool, why: &str) -> String {
     let node = nodes.node(from);
     match node {
         _ if !why.is_empty() => why.to_owned(),
-        None => "which is no member any more".to_owned(),
+        None => "because the previous node is no longer a member".to_owned(),
         Some(node) if nodes.is_down(from) => format!("because {} is down", node.name),
         Some(node) if node.availability == Availability::Drain => {
             format!("because {} is drained", node.name)
         }
-        Some(_) if changed => "as the new definition says".to_owned(),
-        Some(node) => format!("because {} no longer fits", node.name),
+        Some(_) if changed => "because the definition changed".to_owned(),
+        Some(node) => format!("because {} is no longer eligible", node.name),
     }
 }
 
@@ -577,7 +577,8 @@ fn left_behind(known: &ReplicaVolumes, kept: &ReplicaVolumes, nodes: &Nodes, to:
     let paths: Vec<String> = left.iter().map(|it| format!("`{}`", it.mount_point)).collect();
     let from = left.first().map(|it| nodes.name_of(it.node)).unwrap_or_default();
     format!(
-        "begins on {} with an empty volume at {}, which only the image declares; what it had stays on {from}",
+        "starting on {} with an empty volume at {}, which is declared only by the image; the previous data remains on \
+         {from}",
         nodes.name_of(to),
         paths.join(", ")
     )

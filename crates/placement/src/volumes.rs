@@ -293,7 +293,7 @@ impl VolumeDirectory {
                 volume => format!("`{volume}` on {}", name(nodes, node)),
             };
             let message = format!(
-                "its volumes are on different nodes: {}, {}; copy one of them, and remove it where it was",
+                "its volumes are on different nodes: {}, {}; copy one to the other node and remove the original",
                 shown(first, *one),
                 shown(second, *other)
             );
@@ -456,7 +456,7 @@ fn explain(volume: &str, found: &Found, nodes: &[VolumeNode]) -> Reason {
         let more = if ids.len() > 5 { ", ..." } else { "" };
         format!("{}{more}", names.join(", "))
     };
-    let command = format!("`smrctl volume place {volume} NODE` says which one has the data");
+    let command = format!("run `smrctl volume place {volume} NODE` to specify which node has the data");
     let (code, message) = match found {
         Found::Several(nodes) => {
             let message =
@@ -465,24 +465,24 @@ fn explain(volume: &str, found: &Found, nodes: &[VolumeNode]) -> Reason {
         }
         Found::Missing => {
             let message = format!(
-                "no node has the volume `{volume}`, which is `external`: `docker volume create {volume}` on one of them \
-                 makes it"
+                "external volume `{volume}` not found on any node: create it on one with `docker volume create \
+                 {volume}`"
             );
             (VOLUME_UNCLEAR, message)
         }
         Found::Waiting { never: Some(node), .. } => {
             let node = name(nodes, *node);
             let message = format!(
-                "{node} has never said whether it has the volume `{volume}`; {command}, and `smrctl node rm {node}` \
-                 removes a node that does not come back"
+                "{node} has never reported whether it has the volume `{volume}`; {command}, or `smrctl node rm \
+                 {node}` if the node is permanently gone"
             );
             (VOLUME_SEARCH, message)
         }
         Found::Waiting { nodes, .. } => {
-            (VOLUME_SEARCH, format!("looks for the volume `{volume}` on {}", names(nodes)))
+            (VOLUME_SEARCH, format!("searching for the volume `{volume}` on {}", names(nodes)))
         }
         Found::Nowhere | Found::Anywhere | Found::On(_) => {
-            (VOLUME_SEARCH, format!("looks for the volume `{volume}`"))
+            (VOLUME_SEARCH, format!("searching for the volume `{volume}`"))
         }
     };
     Reason::new(code, message)
