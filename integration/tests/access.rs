@@ -111,7 +111,7 @@ fn a_user_made_on_the_command_line_may_what_its_role_allows() {
     let other = node.file("other.yaml", &CONFIGURATION.replace("blue", "red")).unwrap();
     let output = node.smrctl(&["--context", "bob", "apply", &other]).unwrap();
     assert_eq!(output.code, 1, "{output:?}");
-    assert!(output.stderr.contains("role `viewer` of `bob` may not"), "{output:?}");
+    assert!(output.stderr.contains("role `viewer` of `bob` is not allowed to"), "{output:?}");
 }
 
 #[test]

@@ -87,7 +87,7 @@ fn a_replica_that_cannot_start_gives_one_message_and_its_mending_another_one() {
     node.reconfigure(|text| format!("{text}{config}")).unwrap();
     node.restart().unwrap();
     let said = node.ok(&["alerts", "test"]).unwrap();
-    assert!(said.contains("answered 200 OK"), "{said}");
+    assert!(said.contains("responded with 200 OK"), "{said}");
     assert_eq!(received.recv_timeout(LIMIT).unwrap()["test"], true);
 
     let web = node.file("web.yaml", WEB).unwrap();
@@ -102,7 +102,7 @@ fn a_replica_that_cannot_start_gives_one_message_and_its_mending_another_one() {
     let late = node.file("late.yaml", LATE).unwrap();
     node.ok(&["apply", &late]).unwrap();
     let ended = received.recv_timeout(LIMIT).unwrap();
-    assert_eq!(ended["title"], "containers/shop/shop-web-1: well again", "{ended}");
+    assert_eq!(ended["title"], "containers/shop/shop-web-1: resolved", "{ended}");
     assert!(received.try_recv().is_err(), "and nothing else");
     let listed = node.ok(&["alerts", "--output", "name"]).unwrap();
     assert_eq!(listed, "");
@@ -129,7 +129,7 @@ fn another_leader_tells_the_end_of_what_the_lost_one_has_told() {
     let leader = cluster.leader(1).unwrap();
     let other = leader % 3 + 1;
     let said = cluster[other].ok(&["alerts", "test"]).unwrap();
-    assert!(said.contains("answered 200 OK"), "the leader is asked: {said}");
+    assert!(said.contains("responded with 200 OK"), "the leader is asked: {said}");
     let mut messages = vec![received.recv_timeout(LIMIT).unwrap()];
     let web = cluster[other].file("web.yaml", WEB).unwrap();
     cluster[other].ok(&["apply", &web]).unwrap();

@@ -117,7 +117,7 @@ fn a_backup_and_its_passphrase_are_enough_on_another_machine() {
     };
     let told = verify(&file, &[]);
     let told = String::from_utf8(told.stdout).unwrap();
-    assert!(told.contains("authentic: not known"), "{told}");
+    assert!(told.contains("authentic: unknown; the file is complete"), "{told}");
     let told = String::from_utf8(verify(&file, &["--passphrase-file", &phrase]).stdout).unwrap();
     assert!(told.contains("authentic: yes"), "{told}");
 
@@ -132,7 +132,7 @@ fn a_backup_and_its_passphrase_are_enough_on_another_machine() {
     let with_wrong: Vec<String> = with(&wrong);
     let with_wrong: Vec<&str> = with_wrong.iter().map(String::as_str).collect();
     let error = refused(&new, &with_wrong);
-    assert!(error.contains("the passphrase is not that of this file"), "{error}");
+    assert!(error.contains("wrong passphrase, or the file was modified"), "{error}");
     let error = refused(&new, &restore);
     assert!(error.contains("--passphrase-file"), "{error}");
     for (what, change) in [
@@ -179,7 +179,7 @@ fn without_a_passphrase_the_data_key_makes_the_backup_whole() {
     let created = smr(&node, &["backup", "create", &file]);
     assert!(created.status.success(), "{created:?}");
     let told = String::from_utf8(created.stderr).unwrap();
-    assert!(told.contains("the data key is not in it"), "{told}");
+    assert!(told.contains("the backup does not include the data key"), "{told}");
     let told = succeeds(&node, &["backup", "verify", &file, "--config", &config]);
     assert!(told.contains("authentic: yes"), "{told}");
     node.stop().unwrap();
@@ -189,7 +189,7 @@ fn without_a_passphrase_the_data_key_makes_the_backup_whole() {
     fs::rename(&pki, node.dir().join("safe")).unwrap();
     let restore = ["backup", "restore", &file, "--config", &config, "--force"];
     let error = refused(&node, &restore);
-    assert!(error.contains("put `pki/data.key`"), "{error}");
+    assert!(error.contains("copy `pki/data.key`"), "{error}");
     assert!(node.data_dir().join("store").exists(), "the state is where it was");
     fs::create_dir(&pki).unwrap();
     fs::copy(node.dir().join("safe/data.key"), pki.join("data.key")).unwrap();

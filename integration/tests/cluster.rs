@@ -120,7 +120,7 @@ fn a_drain_leaves_a_database_running_where_its_data_are() {
 
     let said = cluster[1].smrctl(&["node", "drain", "n3", "--wait"]).unwrap();
     assert_eq!(said.code, 0, "{}", said.stderr);
-    let names = said.stderr.contains("example-db-1") && said.stderr.contains("no other one fits");
+    let names = said.stderr.contains("example-db-1") && said.stderr.contains("no other node fits");
     assert!(names, "{}", said.stderr);
     let left = cluster[3].containers("example-").unwrap();
     assert_eq!(left.len(), 1, "only the database is left: {left:?}");
@@ -153,7 +153,7 @@ fn a_node_that_was_removed_while_it_was_off_drops_what_it_has() {
     let said = format!("{:#}", outcome.unwrap_err());
     assert!(said.contains("removed from the cluster"), "{said}");
     let log = cluster[3].log();
-    assert!(log.contains("its containers are removed, volumes stay"), "{log}");
+    assert!(log.contains("its containers were removed and its volumes kept"), "{log}");
     assert_eq!(cluster[3].containers("example-").unwrap(), []);
     cluster.wait_running("six, each once", "example-", LIMIT, |found| found.len() == 6).unwrap();
 }

@@ -62,7 +62,7 @@ fn a_link_signs_one_browser_in_as_long_as_its_user_counts() {
     // The link cannot be reused, but the browser that it signed in keeps its session.
     browser.open("about:blank").unwrap();
     browser.open(&first).unwrap();
-    browser.wait_text("main", "this link was used before, and is good only once").unwrap();
+    browser.wait_text("main", "this single-use link has already been used").unwrap();
     browser.wait_text("main", "smrctl dashboard --at").unwrap();
     browser.open("about:blank").unwrap();
     browser.open(&page).unwrap();
@@ -70,7 +70,8 @@ fn a_link_signs_one_browser_in_as_long_as_its_user_counts() {
 
     // Requests for a foreign host name (DNS rebinding) are rejected.
     browser.open("https://evil.example:8443/").unwrap();
-    browser.wait_text("body", "the dashboard does not answer as `evil.example:8443`").unwrap();
+    let refusal = "the dashboard does not accept requests for the host `evil.example:8443`";
+    browser.wait_text("body", refusal).unwrap();
 
     // After a node restart, the page reconnects and shows the new state.
     browser.open(&page).unwrap();

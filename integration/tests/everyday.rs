@@ -104,7 +104,7 @@ fn replicas_are_stopped_started_scaled_and_given_commands_through_any_node() {
     let status = cluster[2].smrctl(&["net", "status", "-o", "json"]).unwrap().stdout;
     let status: Value = serde_json::from_str(&status).unwrap();
     assert_eq!(status["port"], 51821);
-    assert!(status["problems"].to_string().contains("uses UDP 51821: open that"), "{status}");
+    assert!(status["problems"].to_string().contains("uses UDP port 51821: open that"), "{status}");
     wait("a replica of the other node to answer by name", LIMIT, || {
         let ask = ["exec", "shop/db", "--", "nc", "-w", "2", "cluster.shop-web-1.private", "80"];
         cluster[2].ok(&ask).map_err(|error| format!("{error:#}"))
@@ -153,7 +153,7 @@ fn a_version_that_exits_or_is_unhealthy_fails_the_wait_with_its_reason() {
     };
     node.apply(&api("true")).unwrap();
     let unhealthy = apply(&api("echo no table for $PASSWORD; false"));
-    let reason = "the health check fails: no table for ******";
+    let reason = "the health check failed: no table for ******";
     assert!(unhealthy.code == 1 && unhealthy.stderr.contains(reason), "{unhealthy:?}");
     assert!(!unhealthy.stderr.contains("s3cret"), "{unhealthy:?}");
     node.wait_running("shop-api", 1, LIMIT).unwrap();

@@ -180,7 +180,7 @@ fn a_minority_keeps_its_containers_and_refuses_writes() {
     let path = cluster[victim].file("minority.yaml", SIX).unwrap();
     let refused = cluster[victim].smrctl(&["apply", &path]).unwrap();
     assert_ne!(refused.code, 0);
-    assert!(refused.stderr.contains("no node leads"), "{refused:?}");
+    assert!(refused.stderr.contains("has no leader"), "{refused:?}");
     let refused = cluster[victim].smrctl(&["ps"]).unwrap();
     assert_ne!(refused.code, 0, "{refused:?}");
     assert!(refused.stderr.contains("--stale"), "{refused:?}");

@@ -174,7 +174,7 @@ fn a_name_that_is_taken_is_refused_at_join() {
     let text = fs::read_to_string(&config).unwrap();
     fs::write(&config, text.replace("name = \"n2\"", "name = \"n1\"")).unwrap();
     let said = refused(&mut cluster, 2);
-    assert!(said.contains("the name `n1` belongs to node `1` of the cluster"), "{said}");
+    assert!(said.contains("the name `n1` is already in use by node `1`"), "{said}");
     // The failed attempt did not consume the token.
     fs::write(&config, text).unwrap();
     cluster.node(2).restart().unwrap();
@@ -360,7 +360,7 @@ fn a_leader_whose_disk_does_not_answer_is_replaced_and_its_replicas_run_elsewher
         let list = cluster.node_list(1).map_err(|error| format!("{error:#}"))?;
         let node = list.iter().find(|node| node["name"] == "n3").ok_or("it is not listed")?;
         let message = node["health"]["message"].as_str().unwrap_or_default();
-        let is_told = message.starts_with("its disk has not answered for");
+        let is_told = message.starts_with("its disk has not responded for");
         if is_told { Ok(()) } else { Err(node.to_string()) }
     })
     .unwrap();
@@ -369,7 +369,7 @@ fn a_leader_whose_disk_does_not_answer_is_replaced_and_its_replicas_run_elsewher
     cluster.wait_running("six elsewhere", "six-", LIMIT, elsewhere).unwrap();
     for arguments in [&["apply", &path][..], &["ps"]] {
         let refused = cluster[3].smrctl(arguments).unwrap();
-        assert!(refused.stderr.contains("disk has not answered for"), "{refused:?}");
+        assert!(refused.stderr.contains("disk has not responded for"), "{refused:?}");
     }
 
     drop(frozen);
@@ -458,7 +458,8 @@ fn a_node_that_has_moved_is_found_and_one_that_waits_says_for_what() {
     cluster.node(3).spawn().unwrap();
     wait("it to say what it waits for", LIMIT, || {
         let log = cluster[3].log().split_off(before);
-        let said = log.contains("hears no leader of the cluster") && log.contains("node `1` at `");
+        let said =
+            log.contains("no contact with a cluster leader") && log.contains("node `1` at `");
         if said { Ok(()) } else { Err(log) }
     })
     .unwrap();

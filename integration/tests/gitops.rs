@@ -162,9 +162,9 @@ fn a_repository_is_kept_applied() {
         // Objects that a user changes or removes are restored.
         let said =
             node.smrctl(&["apply", &node.file("a.yaml", &busybox("a", "me")).unwrap()]).unwrap();
-        assert!(said.stderr.contains("belongs to `gitops/examples/auto`"), "{}", said.stderr);
+        assert!(said.stderr.contains("is managed by `gitops/examples/auto`"), "{}", said.stderr);
         let said = node.smrctl(&["remove", "containers/example/b"]).unwrap();
-        assert!(said.stderr.contains("whose next sync makes it again"), "{}", said.stderr);
+        assert!(said.stderr.contains("will be recreated by the next sync"), "{}", said.stderr);
         wait_running(node, lab, &[("example-a-1", "one"), ("example-b-1", "one")]);
 
         // An error in one file changes nothing and is reported with its location.
@@ -402,11 +402,11 @@ fn a_cluster_that_asks_for_signatures_takes_no_other_pack() {
     let push = ["pack", "push", "localhost:5000/team/shop"];
     assert!(smrctl(&push).0);
     let (is_done, said) = smrctl(&take);
-    assert!(!is_done && said.contains("is not signed, and node"), "{said}");
+    assert!(!is_done && said.contains("is not signed, but node"), "{said}");
     let other = [&push[..], &["--sign", "other.key"]].concat();
     assert!(smrctl(&other).0);
     let (is_done, said) = smrctl(&take);
-    assert!(!is_done && said.contains("is signed by others only"), "{said}");
+    assert!(!is_done && said.contains("is signed only with untrusted keys"), "{said}");
     assert!(node.containers("example-").unwrap().is_empty());
     let ours = [&push[..], &["--sign", "team.key"]].concat();
     assert!(smrctl(&ours).0);

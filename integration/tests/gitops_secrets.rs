@@ -168,7 +168,7 @@ fn secrets_of_repositories_are_shown_nowhere() {
     let address = address.replace("http://", &format!("http://deploy:{in_address}@"));
     let file = node.file("refused.yaml", &object("refused", &address, "")).unwrap();
     let refused = node.smrctl(&["apply", &file]).unwrap();
-    assert!(refused.stderr.contains("carries a password"), "{}", refused.stderr);
+    assert!(refused.stderr.contains("contains a password"), "{}", refused.stderr);
     secrets.check("a refusal", &refused.stderr);
 
     // The pack goes through the registry.

@@ -87,9 +87,10 @@ fn without_chance(text: &str) -> String {
 /// Normalizes token lengths and the start count of a stale copy, which also vary.
 fn without_lengths(text: &str) -> String {
     let mut text = text.to_owned();
-    for (before, after, instead) in
-        [("is cut off: ", " bytes are there", "N of M"), ("the cluster has seen ", ";", "`N`")]
-    {
+    for (before, after, instead) in [
+        ("token is truncated: found ", " bytes", "N of M"),
+        ("the cluster has recorded ", ";", "`N`"),
+    ] {
         let Some(start) = text.find(before).map(|at| at + before.len()) else { continue };
         let Some(length) = text[start..].find(after) else { continue };
         text.replace_range(start..start + length, instead);
@@ -102,7 +103,8 @@ fn what_differs_from_run_to_run_is_not_pinned() {
     let text = "token `0123456789` expired at 2026-01-31T10:00:00.5Z, at https://10.77.0.1:1443.";
     let pinned = "token `HEX` expired at TIME, at https://10.77.0.1:1443.";
     assert_eq!(without_chance(text), pinned);
-    let pinned = "it is cut off: N of M bytes are there!";
-    assert_eq!(without_chance("it is cut off: 404 of 817 bytes are there!"), pinned);
-    assert_eq!(without_chance("the cluster has seen `3`; run"), "the cluster has seen `N`; run");
+    let pinned = "the token is truncated: found N of M bytes!";
+    assert_eq!(without_chance("the token is truncated: found 404 of 817 bytes!"), pinned);
+    let pinned = "the cluster has recorded `N`; run";
+    assert_eq!(without_chance("the cluster has recorded `3`; run"), pinned);
 }
