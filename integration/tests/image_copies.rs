@@ -75,7 +75,7 @@ fn an_image_that_one_node_has_runs_on_another() {
     cluster[1].apply(&definition("web", "web:dev", "1, 2, 3", "")).unwrap();
     assert_eq!(version(rig[3].docker(), "copy-web-3"), "first");
     let said = cluster[1].ok(&["ps", "--output", "json"]).unwrap();
-    assert!(said.contains("is not the same image on all nodes"), "{said}");
+    assert!(said.contains("differs between nodes"), "{said}");
 }
 
 #[test]
@@ -173,7 +173,7 @@ fn credentials_of_a_registry_are_kept_once_and_shown_to_nobody() {
     let config = lab.dir().join("registry/client/config.json");
     std::fs::copy(config, home.join("config.json")).unwrap();
     let taken = node.smrctl(&["registry", "login", "localhost:5000"]).unwrap();
-    assert!(taken.code == 0 && taken.stderr.contains("what Docker has"), "{taken:?}");
+    assert!(taken.code == 0 && taken.stderr.contains("using Docker's credentials"), "{taken:?}");
     until("two", "running", &|it| it["state"] == "running");
 
     let mut shown = vec![format!("{wrong:?}{right:?}{taken:?}"), kept, node.log()];

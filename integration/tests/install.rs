@@ -76,7 +76,7 @@ fn a_container_with_published_ports_answers_there() {
     let Some(machine) = Machine::require() else { return };
     answers(&machine, &page::commands("In a container with published ports"), IN_CONTAINER);
     let said = machine.run("docker exec smr /smrctl net status");
-    assert!(said.stderr.contains("a network of its own"), "{said:?}");
+    assert!(said.stderr.contains("without host networking"), "{said:?}");
     let said = machine
         .ok("ETCDCTL_API=3 etcdctl --endpoints 127.0.0.1:2379 endpoint status --write-out fields");
     assert!(said.contains("\"Version\""), "{said}");

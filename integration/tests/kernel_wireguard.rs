@@ -206,7 +206,7 @@ fn node(rig: &Rig, cluster: &Cluster<'_>, vm: &mut Vm) {
     // A purge leaves nothing. It ends by reporting that there is no engine to remove the bridge
     // from.
     let told = vm.sh("smr stop --purge --config /etc/smr.toml || true").unwrap();
-    assert!(told.contains("the engine does not answer"), "{told}");
+    assert!(told.contains("the engine is not responding"), "{told}");
     let left = vm.sh("ip link; ip route show table all; ip addr; nft list ruleset").unwrap();
     assert!(!left.contains("smr0") && !left.contains("10.10."), "{left}");
 }

@@ -202,7 +202,7 @@ fn a_registry_out_of_reach_is_tried_again_and_told_apart_from_a_missing_tag() {
 
     let absent = image.replace("app:1", "app:7");
     apply(&node, &definition("absent", &absent, &[]));
-    let missing = |it: &Value| failed(it, "ImagePullFailed", "the registry has no such image");
+    let missing = |it: &Value| failed(it, "ImagePullFailed", "image not found in the registry");
     status(&node, "absent", "missing in the registry", missing);
     registry.tag("pull/app:1", "7").unwrap();
     status(&node, "absent", "running", is_running);

@@ -118,11 +118,11 @@ fn one_survivor_of_three_goes_on_with_everything() {
     // Recovery is refused while the node is running or could continue normally.
     let runs = recover(&cluster[3], &["--yes"]);
     assert!(!runs.status.success(), "{}", shown(&runs));
-    assert!(shown(&runs).contains("a node runs in"), "{}", shown(&runs));
+    assert!(shown(&runs).contains("a node is already running in"), "{}", shown(&runs));
     cluster.node(3).stop().unwrap();
     let needless = recover(&cluster[3], &["--yes"]);
     assert!(!needless.status.success(), "{}", shown(&needless));
-    assert!(shown(&needless).contains("the quorum is not lost"), "{}", shown(&needless));
+    assert!(shown(&needless).contains("so quorum is not lost"), "{}", shown(&needless));
     cluster.node(3).restart().unwrap();
     cluster.wait_ready().unwrap();
     // On a slow machine, the node may have been down long enough to lose its replicas.
@@ -136,8 +136,8 @@ fn one_survivor_of_three_goes_on_with_everything() {
     let asked = recover(&cluster[3], &[]);
     let text = shown(&asked);
     assert_eq!(asked.status.code(), Some(2), "nobody is there to say yes: {text}");
-    assert_eq!(text.matches("cannot be asked").count(), 2, "{text}");
-    assert!(text.contains("Can be lost") && text.contains("--yes"), "{text}");
+    assert_eq!(text.matches("cannot be queried").count(), 2, "{text}");
+    assert!(text.contains("May be lost") && text.contains("--yes"), "{text}");
     assert_eq!(fs::read(cluster[3].data_dir().join("node.json")).unwrap(), before);
 
     let done = recover(&cluster[3], &["--yes"]);
@@ -169,7 +169,7 @@ fn one_survivor_of_three_goes_on_with_everything() {
     let now = container(&cluster[2], "");
     assert!(!left.iter().any(|id| now.contains(id)) && now.contains(&stranger), "{now:?}");
     let events = cluster[3].ok(&["events", "--no-follow"]).unwrap();
-    assert!(events.contains("from when it was node 2"), "{events}");
+    assert!(events.contains("from when this machine was node 2"), "{events}");
     cluster[2].apply(GLOBAL).unwrap();
 }
 
@@ -217,21 +217,18 @@ fn a_damaged_member_harms_nobody(cluster: &mut Cluster<'_>, file: &str, phrase: 
     cluster.node(2).stop().unwrap();
     damage(&cluster[2]);
     let said = refuses_to_start(cluster, 2);
-    assert!(said.contains("is damaged at offset") && said.contains("smrctl node rm n2"), "{said}");
+    assert!(said.contains("is corrupt at offset") && said.contains("smrctl node rm n2"), "{said}");
     assert!(!said.contains("backup"), "{said}");
     let record = cluster[2].data_dir().join("node.json");
     let before = fs::read(&record).unwrap();
     let refused = restore(&cluster[2], file, phrase, &["--force"]);
     assert!(!refused.status.success(), "{}", shown(&refused));
     let text = shown(&refused);
-    assert!(
-        text.contains("the quorum is not lost") && text.contains("smrctl node rm n2"),
-        "{text}"
-    );
+    assert!(text.contains("so quorum is not lost") && text.contains("smrctl node rm n2"), "{text}");
     assert_eq!(fs::read(&record).unwrap(), before, "nothing was changed");
     fs::write(&record, "{").unwrap();
     let said = refuses_to_start(cluster, 2);
-    assert!(said.contains("node.json` is damaged") && !said.contains("put it back"), "{said}");
+    assert!(said.contains("node.json` is damaged") && !said.contains("restore it"), "{said}");
 
     // An older version restores it anyway, with its original key and ID.
     let (data, aside) = (cluster[2].data_dir(), cluster[2].dir().join("aside"));
@@ -244,7 +241,7 @@ fn a_damaged_member_harms_nobody(cluster: &mut Cluster<'_>, file: &str, phrase: 
     cluster.node(2).restart().unwrap();
     wait("the others to find out", Duration::from_secs(60), || {
         let events = cluster[1].ok(&["events", "--no-follow"]).map_err(|it| format!("{it:#}"))?;
-        if events.contains("a cluster of its own") { Ok(()) } else { Err(events) }
+        if events.contains("runs as a separate cluster") { Ok(()) } else { Err(events) }
     })
     .unwrap();
     cluster.wait_ready_of(&[1, 3], &[1, 3]).unwrap();

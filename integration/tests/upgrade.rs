@@ -175,7 +175,7 @@ fn a_new_version_goes_over_all_nodes_under_load_and_no_container_notices() {
     cluster.node(2).restart().unwrap();
     assert_eq!(versions(&cluster), now);
     let started = cluster[3].ok(&["events", "--past", "--output", "wide"]).unwrap();
-    assert!(started.contains(&format!("runs v{}", now[0])), "{started}");
+    assert!(started.contains(&format!("running v{}", now[0])), "{started}");
 }
 
 /// Builds a version that does not recognize a setting that every node has.
@@ -205,7 +205,7 @@ fn a_version_that_does_not_start_is_taken_back_and_nothing_more_is_done() {
     let said = cluster[1].smrctl(&["upgrade", &program]).unwrap();
     assert_eq!(said.code, 1, "{}{}", said.stdout, said.stderr);
     assert!(
-        said.stderr.contains("it runs its former program again; not touched: "),
+        said.stderr.contains("rolled back to the previous binary; unchanged: "),
         "{}",
         said.stderr
     );
@@ -223,9 +223,13 @@ fn a_version_that_does_not_start_is_taken_back_and_nothing_more_is_done() {
     let path = cluster[1].dir().join("other");
     fs::write(&path, other).unwrap();
     let said = cluster[1].smrctl(&["upgrade", &text(&path)]).unwrap();
-    assert!(said.code == 1 && said.stderr.contains("another kind of machine"), "{}", said.stderr);
+    assert!(
+        said.code == 1 && said.stderr.contains("not built for this machine"),
+        "{}",
+        said.stderr
+    );
     let said = cluster[1].smrctl(&["upgrade", "/etc/hostname"]).unwrap();
-    assert!(said.code == 1 && said.stderr.contains("no Linux program"), "{}", said.stderr);
+    assert!(said.code == 1 && said.stderr.contains("not a Linux binary"), "{}", said.stderr);
     let said = cluster[1].smrctl(&["upgrade", "--image", "smr:2"]).unwrap();
     assert!(said.code == 2 && said.stderr.contains("smr agent drain"), "{}", said.stderr);
     assert_eq!(untouched(&cluster), before);
@@ -277,7 +281,7 @@ fn a_program_that_nobody_confirms_or_that_dies_is_taken_back() {
     });
     assert_eq!(again.unwrap_err().code(), Some(Code::Conflict), "one at a time");
     let back = wait_for(&cluster[1], "n2", &old, false);
-    assert!(back.undone.unwrap().contains("nobody confirmed it"));
+    assert!(back.undone.unwrap().contains("was not confirmed within"));
     cluster.wait_ready().unwrap();
     assert_eq!(untouched(&cluster), before);
 
@@ -287,7 +291,7 @@ fn a_program_that_nobody_confirms_or_that_dies_is_taken_back() {
     cluster.node(3).kill().unwrap();
     cluster.node(3).restart().unwrap();
     let back = wait_for(&cluster[1], "n3", &old, false);
-    assert!(back.undone.unwrap().contains("ended before it was confirmed"));
+    assert!(back.undone.unwrap().contains("exited before the upgrade was confirmed"));
     cluster.wait_ready().unwrap();
     assert_eq!(untouched(&cluster).1, before.1);
 
@@ -297,5 +301,5 @@ fn a_program_that_nobody_confirms_or_that_dies_is_taken_back() {
         let pieces = stream::iter([Ok::<_, Infallible>(bytes::Bytes::from_static(b"\x7fELF"))]);
         api.put_program("n2", &query, pieces.boxed()).await.unwrap_err()
     });
-    assert!(refused.to_string().contains("another SHA-256"), "{refused}");
+    assert!(refused.to_string().contains("SHA-256 mismatch"), "{refused}");
 }

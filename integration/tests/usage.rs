@@ -171,6 +171,6 @@ fn only_the_lines_that_are_wanted_come_from_a_node() {
     assert_eq!((release.stdout.as_str(), release.stderr.as_str()), ("", "release ONE\n"));
     assert_eq!(logs(&["--until", "1h"]).stdout, "");
     let refused = logs(&["--grep", "a(b"]);
-    assert!(refused.stderr.contains("`--grep` cannot be `a(b`"), "{}", refused.stderr);
+    assert!(refused.stderr.contains("invalid value `a(b` for `--grep`"), "{}", refused.stderr);
     assert!(refused.stderr.contains("unclosed group at character 2"), "{}", refused.stderr);
 }

@@ -83,7 +83,11 @@ fn a_replica_goes_where_its_volume_is_whoever_made_it() {
     let told = wait("the volume to be missed", LIMIT, || {
         let told =
             cluster[1].ok(&["explain", "containers/outer/db"]).map_err(|it| format!("{it:#}"))?;
-        if told.contains("no node has the volume `kept`") { Ok(()) } else { Err(told) }
+        if told.contains("external volume `kept` not found on any node") {
+            Ok(())
+        } else {
+            Err(told)
+        }
     });
     told.unwrap_or_else(|error| panic!("{error:#}"));
     leave_volume(&rig, 2, "kept", &json!({}));
@@ -102,7 +106,10 @@ fn a_replica_goes_where_its_volume_is_whoever_made_it() {
     });
     told.unwrap_or_else(|error| panic!("{error:#}"));
     let refused = cluster[1].smrctl(&["volume", "place", "twice_data", "n3"]).unwrap();
-    assert!(refused.stderr.contains("a node with a volume `twice_data`: n1, n2"), "{refused:?}");
+    assert!(
+        refused.stderr.contains("a node that has a volume `twice_data`: n1, n2"),
+        "{refused:?}"
+    );
     cluster[1].ok(&["volume", "place", "twice_data", "n2"]).unwrap();
     wait_starts(&rig, &cluster, "twice-db-1", 2, 2);
 }

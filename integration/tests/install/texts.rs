@@ -23,7 +23,7 @@ fn introduction(machine: &Machine) {
     assert!(imported.contains("https://smr.example.com:1443"), "{imported}");
     // The instructions export a host name that the node was not started with.
     let other = machine.run("smrmgr export https://node1.example.com:1443");
-    assert!(other.stderr.contains("does not name `node1.example.com`"), "{other:?}");
+    assert!(other.stderr.contains("is not valid for `node1.example.com`"), "{other:?}");
     machine.ok("smrmgr stop --now");
 
     machine.ok("smrmgr start -a smr-agent-1 -e localhost:1443");
@@ -86,7 +86,7 @@ fn cluster_mode_holds_for_root_and_for_a_user_of_the_group_docker() {
     // A member must leave the cluster before uninstalling, and the refusal changes nothing.
     let refused = two.run("smrmgr uninstall");
     assert_eq!(refused.code, 1, "{refused:?}");
-    assert!(refused.stderr.contains("is a member of a cluster with 1 more"), "{refused:?}");
+    assert!(refused.stderr.contains("is still in a cluster with 1 other node"), "{refused:?}");
     two.ok("smr status");
     two.ok("smrmgr stop");
     wait("the node to be known as stopped", Duration::from_secs(30), || {

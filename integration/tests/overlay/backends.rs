@@ -158,9 +158,9 @@ fn a_backend_that_cannot_be_had_is_explained_once() {
     wait_mesh(&cluster, 2);
     for (backend, word) in [("vxlan", "`vxlan`"), ("none", "`host-gw`")] {
         start_with(&mut cluster, backend);
-        let text = wait_problem(&cluster, "the cluster's network is `10.10.0.0/16`");
+        let text = wait_problem(&cluster, "the cluster network is `10.10.0.0/16`");
         let expected = format!(
-            "by `wireguard` or `wireguard-kernel`, but this node's configuration says `10.10.0.0/16`, /24, {word}"
+            "backend `wireguard` or `wireguard-kernel`, but this node is configured with `10.10.0.0/16`, /24, {word}"
         );
         assert!(text.contains(&expected), "{text}");
         assert_eq!(status(&cluster, 2)["carries"], false);
@@ -170,10 +170,14 @@ fn a_backend_that_cannot_be_had_is_explained_once() {
     if has.is_empty() {
         wait_mesh(&cluster, 2);
     } else {
-        let text = wait_problem(&cluster, "this kernel has no WireGuard: set `overlay.backend");
-        assert!(text.ends_with("containers of this node do not reach those of others"), "{text}");
+        let text =
+            wait_problem(&cluster, "this kernel does not support WireGuard: set `overlay.backend");
+        assert!(
+            text.ends_with("containers on this node cannot reach containers on other nodes"),
+            "{text}"
+        );
         let told = cluster[2].ok(&["net", "status"]).unwrap();
-        assert!(told.contains("wireguard-kernel, carries no packets"), "{told}");
+        assert!(told.contains("wireguard-kernel, not forwarding packets"), "{told}");
     }
     // Switch to the other backend, keeping the key and subnet.
     start_with(&mut cluster, "wireguard");
@@ -185,7 +189,10 @@ fn a_backend_that_cannot_be_had_is_explained_once() {
     let taken = inside(rig[2].namespace(), || UdpSocket::bind("0.0.0.0:51820")).join().unwrap();
     cluster.node(2).restart().unwrap();
     let text = wait_problem(&cluster, "cannot listen on UDP port `51820`");
-    assert!(text.ends_with("containers of this node do not reach those of others"), "{text}");
+    assert!(
+        text.ends_with("containers on this node cannot reach containers on other nodes"),
+        "{text}"
+    );
     drop(taken);
     wait_mesh(&cluster, 2);
     assert_eq!(status(&cluster, 2)["problems"], Value::Array(vec![]));

@@ -147,7 +147,7 @@ fn keys_change_below_an_open_stream() {
     let events = cluster[3].ok(&["events", "--past"]).unwrap();
     assert!(events.matches("key_rotated").count() >= 3, "{events}");
     let text = cluster[1].ok(&["net", "status"]).unwrap();
-    assert!(text.contains(" old, the next one in "), "{text}");
+    assert!(text.contains(" old, next rotation in "), "{text}");
 
     // Kill either the rotating node or one of its peers at various moments.
     for (round, delay) in [0, 5, 15, 40, 100, 300, 1000, 2100].into_iter().enumerate() {

@@ -120,7 +120,7 @@ fn two_hosts_without_a_way_between_them_use_the_third() {
     let cut = Instant::now();
     note("link of two followers, relayed", pinger.back_after(cut));
     let trace = cluster[near].ok(&["net", "trace", &format!("n{far}")]).unwrap();
-    assert!(trace.contains(&format!("`n{relay}` passes it on")), "{trace}");
+    assert!(trace.contains(&format!("relayed through node `n{relay}`")), "{trace}");
     rig.heal().unwrap();
     let healed = Instant::now();
     wait("the direct way", LIMIT, || {
@@ -161,7 +161,7 @@ fn a_host_that_the_leader_does_not_reach_is_no_worse_off() {
     }
     for (from, to) in [(led, far), (far, led)] {
         let trace = cluster[from].ok(&["net", "trace", &format!("n{to}")]).unwrap();
-        assert!(trace.contains(&format!("`n{relay}` passes it on")), "{trace}");
+        assert!(trace.contains(&format!("relayed through node `n{relay}`")), "{trace}");
     }
     // Leadership moves to the node that reaches all others.
     wait("the relay to lead", LIMIT, || {

@@ -312,11 +312,11 @@ fn networks_that_cannot_be_are_explained() {
     };
     for (spec, why) in [
         (", ipv4AddressPool: 10.11.0.0/20", "is not within the overlay's range `10.10.0.0/16`"),
-        (", ipv4AddressPool: 10.10.72.0/25", "no room for a subnet of /24"),
+        (", ipv4AddressPool: 10.10.72.0/25", "too small for a /24 subnet"),
         (", ipv4AddressPool: 10.10.64.0/20", "the address pool of network `tiny`"),
-        (", ipv4AddressPool: 10.10.0.0/20", "has leased"),
+        (", ipv4AddressPool: 10.10.0.0/20", "leased by"),
         (", options: {vxlanid: '7'}", "driver `overlay` has no option `vxlanid`"),
-        (", options: {encrypted: 'false'}", "up to `overlay.backend`"),
+        (", options: {encrypted: 'false'}", "determined by `overlay.backend`"),
     ] {
         let told = refused(spec);
         assert!(told.contains(why), "{spec}: {told}");
@@ -330,7 +330,7 @@ fn networks_that_cannot_be_are_explained() {
     let (first, host) = running.iter().next().unwrap();
     wait("the other replica to be told", LIMIT, || {
         let text = cluster[1].ok(&["ps", "--output", "json"]).map_err(|error| error.to_string())?;
-        let why = "all 1 subnets of /24 in `10.10.64.0/24`, the address pool of network `tiny`";
+        let why = "all 1 /24 subnets in `10.10.64.0/24`, the address pool of network `tiny`";
         if text.contains(why) { Ok(()) } else { Err(text) }
     })
     .unwrap();

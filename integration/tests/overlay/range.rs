@@ -51,7 +51,10 @@ fn the_range_changes_when_nobody_uses_it_and_not_before() {
     cluster.wait_running("one web server on each host", "shop-web-", LIMIT, all).unwrap();
     let refused = set(&cluster, &["--yes"]);
     assert_eq!(refused.code, 1, "{refused:?}");
-    assert!(refused.stderr.contains("the network stays `10.10.0.0/16`"), "{refused:?}");
+    assert!(
+        refused.stderr.contains("the network was not changed from `10.10.0.0/16`"),
+        "{refused:?}"
+    );
     assert!(refused.stderr.contains("`shop/web` (3 containers)"), "{refused:?}");
     assert_eq!(status(&cluster, 1)["cidr"], "10.10.0.0/16");
     cluster[1].ok(&["remove", "containers/shop/web"]).unwrap();
@@ -74,7 +77,7 @@ fn the_range_changes_when_nobody_uses_it_and_not_before() {
     // With no conflicts: dry run, confirmation, change.
     let said = set(&cluster, &["--dry-run"]);
     assert_eq!(said.code, 0, "{said:?}");
-    assert!(said.stdout.contains("nodes that get another subnet: n1, n2, n3"), "{said:?}");
+    assert!(said.stdout.contains("nodes that get a new subnet: n1, n2, n3"), "{said:?}");
     let asked = set(&cluster, &[]);
     assert_eq!(asked.code, 2, "nobody is there to say yes: {asked:?}");
     assert_eq!(status(&cluster, 1)["cidr"], "10.10.0.0/16");
@@ -115,7 +118,7 @@ fn the_range_changes_when_nobody_uses_it_and_not_before() {
     cluster.node(3).restart().unwrap();
     wait("host 3 to explain itself", LIMIT, || {
         let problems = status(&cluster, 3)["problems"].to_string();
-        let text = "the cluster's network is `10.20.0.0/16`";
+        let text = "the cluster network is `10.20.0.0/16`";
         if problems.contains(text) { Ok(()) } else { Err(problems) }
     })
     .unwrap();

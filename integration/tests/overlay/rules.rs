@@ -182,8 +182,8 @@ fn a_closed_port_is_told_with_what_opens_it() {
         cluster[from].smrctl(&["net", "trace", &format!("n{to}")]).unwrap().stdout
     };
     for (from, to, what) in [
-        (3, 1, "UDP 51820 is probably closed at `n1`, or here"),
-        (1, 3, "UDP 51820 is probably closed at `n3`: it hears"),
+        (3, 1, "UDP port 51820 is probably blocked on `n1` or on this node"),
+        (1, 3, "UDP 51820 is probably blocked on `n3`: this node receives"),
     ] {
         wait(&format!("the trace from host {from} to say so"), LIMIT, || {
             let trace = trace(from, to);
@@ -201,7 +201,11 @@ fn a_closed_port_is_told_with_what_opens_it() {
     }
     wait("the problem to be gone", LIMIT, || {
         let all = problems(3);
-        if all.iter().any(|it| it.contains("UDP 51820")) { Err(format!("{all:?}")) } else { Ok(()) }
+        if all.iter().any(|it| it.contains("UDP port 51820")) {
+            Err(format!("{all:?}"))
+        } else {
+            Ok(())
+        }
     })
     .unwrap();
 }

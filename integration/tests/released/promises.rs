@@ -25,7 +25,7 @@ pub(crate) fn references(docs: &Path) {
 /// Compares the metrics of a node without an engine with those of the release.
 pub(crate) fn metrics(node: &Opened) {
     let log = node.log();
-    let line = log.lines().find(|line| line.contains("metrics and health are served")).unwrap();
+    let line = log.lines().find(|line| line.contains("serving metrics and health checks")).unwrap();
     let address = line.split("address=").nth(1).unwrap().split_whitespace().next().unwrap();
     let mut stream = TcpStream::connect(address).unwrap();
     stream

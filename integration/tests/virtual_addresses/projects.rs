@@ -37,7 +37,7 @@ fn a_project_works_by_names_while_a_member_is_older() {
     let file = cluster[1].file("compose.yaml", project).unwrap();
     let applied = cluster[1].smrctl(&["apply", &file, "--wait"]).unwrap();
     assert_eq!(applied.code, 0, "{applied:?}");
-    assert!(applied.stderr.contains("no virtual address while node `n2`"), "{applied:?}");
+    assert!(applied.stderr.contains("no virtual IP because node `n2`"), "{applied:?}");
     let running = cluster.wait_running("both replicas", "shop-app-", LIMIT, |it| it.len() == 2);
     for (container, host) in running.unwrap() {
         wait(&format!("an answer in {container}"), LIMIT, || {
