@@ -141,7 +141,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let config = config(dir.path());
         let error = survey(&config).unwrap_err().to_string();
-        assert!(error.contains("holds no node that was a member"), "{error}");
+        assert!(error.contains("does not contain the data of a cluster member"), "{error}");
 
         let store = Store::open(Options::new(store_dir(&config))).await.unwrap();
         store.put("/a", "b").await.unwrap();
@@ -156,7 +156,7 @@ mod tests {
         };
         record.save(&config.data.dir).unwrap();
         let error = survey(&config).unwrap_err().to_string();
-        assert!(error.contains("a node runs on"), "{error}");
+        assert!(error.contains("a node is running on"), "{error}");
         assert!(recover(&config).is_err());
         assert_eq!(NodeRecord::load(&config.data.dir).unwrap(), Some(record.clone()));
         store.shutdown().await;

@@ -217,10 +217,10 @@ mod tests {
         let users = Users { containers: &containers, ..users(&leases) };
         assert_eq!(
             refused(&config("10.20.0.0/16", 24), &users),
-            "the network stays `10.10.0.0/16`: containers have addresses of it, which they would lose: \
-             `shop/web1` (1 container), `shop/web2` (1 container), `shop/web3` (1 container), `shop/web4` (1 container), \
-             `shop/web5` (1 container) and 2 more; remove them, or take the network `cluster` out of their `networks`, and \
-             bring them back afterwards"
+            "cannot change the network from `10.10.0.0/16`: containers would lose their addresses \
+             on it: `shop/web1` (1 container), `shop/web2` (1 container), `shop/web3` (1 \
+             container), `shop/web4` (1 container), `shop/web5` (1 container) and 2 more; remove \
+             them, or remove `cluster` from their `networks`, and restore them afterwards"
         );
     }
 
@@ -239,12 +239,14 @@ mod tests {
         let users = Users { fixed: &fixed, ..users(&leases) };
         assert_eq!(
             refused(&config("10.20.0.0/16", 24), &users),
-            "the network stays `10.10.0.0/16`: peers that are no nodes have subnets outside of `10.20.0.0/16` and are not told \
-             (`10.10.77.0/24` at `10.77.0.50`): end their leases first, and let them lease anew afterwards; closed networks \
-             have subnets outside of `10.20.0.0/16` (`back`): remove them first, and make them again afterwards; network \
-             `pool` has the address pool `10.10.64.0/20`, which is not part of `10.20.0.0/16`: choose a range that contains \
-             it, or remove the network first; network `lan` has the addresses `10.20.5.0/24`, which `10.20.0.0/16` would take \
-             from it: choose a range without them, or remove the network first"
+            "cannot change the network from `10.10.0.0/16`: external peers have subnets outside \
+             `10.20.0.0/16` and would not be notified (`10.10.77.0/24` at `10.77.0.50`): revoke \
+             their leases first, and have them acquire new ones afterwards; isolated networks \
+             have subnets outside `10.20.0.0/16` (`back`): remove them first, and recreate them \
+             afterwards; network `pool` has the address pool `10.10.64.0/20`, which is not part \
+             of `10.20.0.0/16`: choose a range that contains it, or remove the network first; \
+             network `lan` uses the range `10.20.5.0/24`, which overlaps `10.20.0.0/16`: choose a \
+             range that does not overlap it, or remove the network first"
         );
     }
 
@@ -253,16 +255,17 @@ mod tests {
         let none = Leases::new();
         assert_eq!(
             refused(&config("10.20.0.0/16", 8), &users(&none)),
-            "the network stays `10.10.0.0/16`: `/coreos.com/network/config`: field `SubnetLen` is 8, and should be from \
-             17 to 30 for `10.20.0.0/16`"
+            "cannot change the network from `10.10.0.0/16`: `/coreos.com/network/config`: field \
+             `SubnetLen` is 8, but must be between 17 and 30 for `10.20.0.0/16`"
         );
         assert_eq!(
             refused(&config("10.10.0.0/16", 24), &users(&none)),
-            "the network stays `10.10.0.0/16`: it is `10.10.0.0/16` in subnets of /24 already"
+            "cannot change the network from `10.10.0.0/16`: it is already `10.10.0.0/16` with /24 \
+             subnets"
         );
         let mut other = config("10.10.0.0/16", 24);
         other.backend.kind = "vxlan".to_owned();
         let leases = leases(1);
-        assert!(refused(&other, &users(&leases)).contains("would not understand `vxlan`"));
+        assert!(refused(&other, &users(&leases)).contains("is incompatible with `vxlan`"));
     }
 }

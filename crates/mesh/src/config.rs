@@ -294,7 +294,8 @@ mod tests {
         let text = problem(r#"{"Network":"10.10.0.0/16","SubnetLen":12}"#);
         assert_eq!(
             text,
-            "`/coreos.com/network/config`: field `SubnetLen` is 12, and should be from 17 to 30 for `10.10.0.0/16`"
+            "`/coreos.com/network/config`: field `SubnetLen` is 12, but must be between 17 and 30 \
+             for `10.10.0.0/16`"
         );
         assert!(
             problem(r#"{"Network":"10.10.0.0/16","SubnetMin":"10.11.0.0"}"#)
@@ -302,7 +303,7 @@ mod tests {
         );
         assert!(
             problem(r#"{"Network":"10.10.0.0/16","SubnetMin":"10.10.0.7"}"#)
-                .contains("no /24 begins")
+                .contains("not the start of a /24 subnet")
         );
         assert!(
             problem(r#"{"Network":"10.10.0.0/16","EnableIPv6":true}"#).contains("`IPv6Network`")

@@ -181,10 +181,12 @@ mod tests {
         assert_eq!(
             texts(&routes),
             [
-                "interface `br-lan` has an address in `10.10.4.0/24`, which overlaps the overlay's `10.10.0.0/16`: set \
-                 `overlay.cidr` to a range that no host uses, or remove that address",
-                "a route leads to `10.0.0.0/8` through `10.8.0.1` on interface `tun7`: its addresses in `10.10.0.0/16` are no \
-                 longer reached from this host, they belong to the overlay",
+                "interface `br-lan` has an address in `10.10.4.0/24`, which overlaps the overlay \
+                 range `10.10.0.0/16`: set `overlay.cidr` to a range that no host uses, or remove \
+                 that address",
+                "there is a route to `10.0.0.0/8` via `10.8.0.1` on interface `tun7`: its \
+                 addresses in `10.10.0.0/16` now belong to the overlay and are no longer \
+                 reachable from this host",
             ]
         );
     }

@@ -125,8 +125,9 @@ mod tests {
         let found = occupied(net("10.74.0.0/24"), &host(), &[net("10.74.0.0/24")]).unwrap();
         assert_eq!(
             found.to_string(),
-            "`10.74.0.0/24` has addresses that nodes need: `10.74.0.2` of node `n2`, `10.74.0.1` of interface \
-             `eth0`, `10.74.0.254` of a router; with this network they would not be reached any more"
+            "`10.74.0.0/24` contains addresses that nodes need: `10.74.0.2` of node `n2`, \
+             `10.74.0.1` of interface `eth0`, `10.74.0.254` of a router; this network would make \
+             them unreachable"
         );
         for free in ["10.75.0.0/24", "10.74.0.64/26", "192.168.0.0/16"] {
             assert_eq!(occupied(net(free), &host(), &[]), None, "{free}");
@@ -151,6 +152,6 @@ mod tests {
         let node = |n: u8| at(&format!("10.74.0.{n}"), What::Node(format!("n{n}")));
         let many: Vec<Landmark> = (1..=9).map(node).collect();
         let text = occupied(net("10.74.0.0/24"), &many, &[]).unwrap().to_string();
-        assert!(text.contains("node `n4` and 5 more; with"), "{text}");
+        assert!(text.contains("node `n4` and 5 more; this network"), "{text}");
     }
 }

@@ -291,7 +291,7 @@ mod tests {
         let text =
             choose_isolated(&config(), &present, &pools, "back", None, 3).unwrap_err().to_string();
         assert!(
-            text.starts_with("all 2 subnets of /24 in `10.10.128.0/23`, the address pool of"),
+            text.starts_with("all 2 /24 subnets in `10.10.128.0/23`, the address pool of"),
             "{text}"
         );
         let mut others = present.clone();
@@ -302,7 +302,7 @@ mod tests {
             others.insert(subnet, lease.into_values().next().unwrap());
         }
         let error = choose_isolated(&config(), &others, &pools, "front", None, 999).unwrap_err();
-        assert!(error.to_string().contains("remove networks that nobody needs"), "{error}");
+        assert!(error.to_string().contains("remove unused networks"), "{error}");
         let node = choose_subnet(&config(), &reserved(&present, &pools, None), None, 128).unwrap();
         assert_eq!(node.v4, net("10.10.130.0/24"));
     }
@@ -321,11 +321,11 @@ mod tests {
             check("new", "10.11.0.0/20"),
             "`10.11.0.0/20` is not within the overlay's range `10.10.0.0/16`"
         );
-        assert!(check("new", "10.10.3.0/25").contains("no room for a subnet of /24"));
-        assert!(check("new", "10.10.0.0/24").contains("no room"), "the first is never leased");
+        assert!(check("new", "10.10.3.0/25").contains("too small for a /24 subnet"));
+        assert!(check("new", "10.10.0.0/24").contains("too small"), "the first is never leased");
         assert!(check("new", "10.10.72.0/24").contains("the address pool of network `back`"));
-        assert!(check("new", "10.10.0.0/21").contains("node 1 for the network of all has leased"));
-        assert!(check("front", "10.10.32.0/20").contains("subnet `10.10.200.0/24`, which is not"));
+        assert!(check("new", "10.10.0.0/21").contains("leased by node 1 for the `cluster` network"));
+        assert!(check("front", "10.10.32.0/20").contains("subnet `10.10.200.0/24`, which is outside"));
         let bare = pools(&[]);
         let error =
             check_pool(&config(), &present, &bare, "new", net("10.10.192.0/18")).unwrap_err();

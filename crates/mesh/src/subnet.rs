@@ -320,7 +320,7 @@ mod tests {
         let error = choose_subnet(&config, &taken, None, 4).unwrap_err();
         let text = error.to_string();
         assert!(
-            text.starts_with("all 3 subnets of /24 in `10.10.0.0/22` are leased (3 leases)"),
+            text.starts_with("all 3 /24 subnets in `10.10.0.0/22` are leased (3 leases)"),
             "{text}"
         );
         assert!(text.contains("smrctl node rm") && text.contains("smrctl net set"), "{text}");

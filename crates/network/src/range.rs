@@ -184,8 +184,8 @@ mod tests {
         assert_eq!(
             refusals(text, "100.127.0.0/16", Some(24)).await,
             [
-                "its configuration sets overlay.cidr to `10.30.0.0/16` and overlay.subnet_len to 25: remove that and \
-                 restart the node, which has what the cluster has then"
+                "its configuration sets overlay.cidr to `10.30.0.0/16` and overlay.subnet_len to \
+                 25: remove that and restart the node so that it uses the cluster's settings"
             ]
         );
         assert_eq!(refusals(text, "100.127.0.0/16", None).await.len(), 1, "no length is asked for");
@@ -204,12 +204,12 @@ mod tests {
         );
         assert_eq!(
             said("8.8.0.0/16", None),
-            "the range \"8.8.0.0/16\" belongs to others on the Internet; write a part of 10.0.0.0/8, 172.16.0.0/12, \
-             192.168.0.0/16, 100.64.0.0/10, e.g. \"10.10.0.0/16\""
+            "the range \"8.8.0.0/16\" is not a private range; use a range within 10.0.0.0/8, \
+             172.16.0.0/12, 192.168.0.0/16, 100.64.0.0/10, e.g. \"10.10.0.0/16\""
         );
         assert_eq!(
             said("10.20.0.0/16", Some(30)),
-            "the length of subnets cannot be 30; allowed is 16 to 29"
+            "invalid subnet length 30; expected 16 to 29"
         );
     }
 }

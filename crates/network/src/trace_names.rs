@@ -267,10 +267,10 @@ mod tests {
         let led = BTreeSet::from([VIRTUAL]);
         for host in ["db", "db.blog", "10.10.200.3"] {
             let (_, text, targets) = explain(host, &led);
-            assert!(text.contains("virtual address") && text.contains("this node leads"), "{text}");
+            assert!(text.contains("virtual IP") && text.contains("this node forwards"), "{text}");
             assert_eq!(targets, ["10.10.2.2"]);
             let (_, text, _) = explain(host, &BTreeSet::new());
-            assert!(text.contains("does not lead 10.10.200.3"), "{text}");
+            assert!(text.contains("does not forward 10.10.200.3"), "{text}");
         }
     }
 }

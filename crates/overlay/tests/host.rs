@@ -438,7 +438,7 @@ fn the_host_tells_what_it_is_like() {
         assert_eq!(texts.len(), 1, "{texts:?}");
         assert!(
             texts[0].starts_with(
-                "a route leads to `10.10.64.0/18` through `192.0.2.9` on interface `eth0`"
+                "there is a route to `10.10.64.0/18` via `192.0.2.9` on interface `eth0`"
             ),
             "{texts:?}"
         );
@@ -603,7 +603,8 @@ fn a_kernel_without_wireguard_says_so() {
                 assert!(!has, "{error}");
                 assert!(
                     error.to_string().starts_with(
-                        "this kernel has no WireGuard: set `overlay.backend = \"wireguard\"`"
+                        "this kernel does not support WireGuard: set `overlay.backend = \
+                         \"wireguard\"`"
                     ),
                     "{error}"
                 );

@@ -219,7 +219,7 @@ mod tests {
         {
             assert_eq!(
                 normal_url(bad).unwrap_err().to_string(),
-                format!("`{bad}` is not an API address; write `https://HOST:PORT`")
+                format!("invalid API address `{bad}`; expected `https://HOST:PORT`")
             );
         }
         let host = |api: &str| Context::new("a", api, "".into()).unwrap().host().to_owned();

@@ -163,16 +163,16 @@ mod tests {
         let kim = (DnType::CommonName, "kim");
         assert_eq!(
             refused(&[(DnType::OrganizationalUnitName, "admin")]),
-            "the certificate in the peer's request names nobody (its subject has no common name)"
+            "the certificate in the peer's request has no common name in its subject"
         );
-        assert_eq!(refused(std::slice::from_ref(&kim)), "the certificate of `kim` carries no role");
+        assert_eq!(refused(std::slice::from_ref(&kim)), "the certificate of `kim` has no role");
         assert_eq!(
             refused(&[kim, (DnType::OrganizationalUnitName, "root")]),
-            "`root` is not a role; use admin, operator, viewer or node"
+            "unknown role `root`; use admin, operator, viewer or node"
         );
         assert_eq!(
             Identity::from_der(b"nonsense").unwrap_err().to_string(),
-            "the peer's request does not hold a readable certificate (X.509)"
+            "the peer's request does not contain a valid certificate (X.509)"
         );
     }
 }

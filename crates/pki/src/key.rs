@@ -154,7 +154,7 @@ mod tests {
         let message = PrivateKey::from_pem(pem.as_bytes(), "`/a/key`").unwrap_err().to_string();
         assert_eq!(
             message,
-            "`/a/key` does not hold a readable private key (PKCS#8, PEM label `PRIVATE KEY`)"
+            "`/a/key` does not contain a valid private key (PKCS#8, PEM label `PRIVATE KEY`)"
         );
         let key = PrivateKey::generate().unwrap();
         assert_eq!(format!("{key:?}"), "PrivateKey([REDACTED])");

@@ -292,10 +292,10 @@ mod tests {
             change(&mut locked);
             locked.open(&phrase("correct horse battery"), "p").unwrap_err().to_string()
         };
-        assert!(changed(|it| it.recipe.memory_kib = u32::MAX).contains("costs too much"));
-        assert!(changed(|it| it.recipe.passes = 0).contains("costs of its passphrase"));
+        assert!(changed(|it| it.recipe.memory_kib = u32::MAX).contains("parameters exceed the limits"));
+        assert!(changed(|it| it.recipe.passes = 0).contains("invalid key derivation parameters"));
         assert!(changed(|it| it.recipe.algorithm = "x".into()).contains("algorithm"));
         assert!(changed(|it| it.nonce = "AA==".into()).contains("nonce"));
-        assert!(changed(|it| it.recipe.passes = 2).contains("not that of this file"));
+        assert!(changed(|it| it.recipe.passes = 2).contains("wrong passphrase"));
     }
 }

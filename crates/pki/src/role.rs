@@ -120,6 +120,6 @@ mod tests {
             assert_eq!(role.as_str().parse::<Role>().unwrap(), role);
         }
         let message = "Admin".parse::<Role>().unwrap_err().to_string();
-        assert_eq!(message, "`Admin` is not a role; use admin, operator, viewer or node");
+        assert_eq!(message, "unknown role `Admin`; use admin, operator, viewer or node");
     }
 }

@@ -235,7 +235,7 @@ mod tests {
         let newer = STANDARD.encode(&bytes);
         assert_eq!(
             refused(&key, "secret/shop/db#password", &newer).to_string(),
-            "sealed value has format 9, this version reads 1"
+            "encrypted value has format 9, this version reads 1"
         );
         for short in ["", "AQ==", "!", "AQAAAAAAAAAAAAAA"] {
             assert_eq!(refused(&key, "x", short), SealError::Malformed, "{short}");
@@ -263,7 +263,7 @@ mod tests {
         for bad in ["", "!", "AAAA"] {
             assert_eq!(
                 DataKey::from_join(bad).unwrap_err().to_string(),
-                "the answer to the join request does not hold a readable data key (32 bytes, \
+                "the response to the join request does not contain a valid data key (32 bytes, \
                  base64)"
             );
         }
@@ -277,7 +277,7 @@ mod tests {
         assert_eq!(
             other.save(&path).unwrap_err().to_string(),
             format!(
-                "`{}` holds another data key already; what is sealed with it would be lost",
+                "`{}` already contains a different data key; data encrypted with it would be lost",
                 path.display()
             )
         );
@@ -294,7 +294,7 @@ mod tests {
         std::fs::write(&path, b"short").unwrap();
         assert_eq!(
             DataKey::load_or_create(&path).unwrap_err().to_string(),
-            format!("`{}` does not hold a readable data key (32 bytes)", path.display())
+            format!("`{}` does not contain a valid data key (32 bytes)", path.display())
         );
         assert_eq!(std::fs::read(&path).unwrap(), b"short");
     }

@@ -99,7 +99,7 @@ mod tests {
         let kim = a.issue(&Subject::user("kim", Role::Admin).unwrap(), day, now).unwrap();
         assert_eq!(
             TrustBundle::from_pem(&kim.certificate_pem(), "`ca.crt`").unwrap_err().to_string(),
-            "the certificate in `ca.crt` is not that of an authority"
+            "the certificate in `ca.crt` is not a CA certificate"
         );
         assert!(TrustBundle::from_pem("", "`ca.crt`").is_err());
     }

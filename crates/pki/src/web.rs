@@ -119,15 +119,15 @@ mod tests {
             |certificate: &str, key: &str| read(certificate, key).unwrap_err().to_string();
         assert_eq!(
             refused(&certificate, &made(&["a.example"]).1),
-            "the private key in `web.key` does not belong to its certificate"
+            "the private key in `web.key` does not match its certificate"
         );
         assert_eq!(
             refused("", &key),
-            "`web.crt` does not hold a readable certificate (X.509, PEM)"
+            "`web.crt` does not contain a valid certificate (X.509, PEM)"
         );
         assert_eq!(
             refused(&certificate, &certificate),
-            "`web.key` does not hold a readable private key (PEM, without a passphrase)"
+            "`web.key` does not contain a valid private key (PEM, without a passphrase)"
         );
     }
 }

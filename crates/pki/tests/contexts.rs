@@ -50,7 +50,7 @@ fn contexts_are_saved_listed_switched_and_removed() {
     assert_eq!(read.bundle().expose_secret(), prod.bundle().expose_secret());
     let error = store.switch("nope").unwrap_err();
     assert_eq!(error.to_string(), "context `nope` does not exist");
-    assert_eq!(error.hint().unwrap(), "there are: default, prod");
+    assert_eq!(error.hint().unwrap(), "available contexts: default, prod");
     store.remove("prod").unwrap();
     assert_eq!(store.current_name().unwrap(), None);
     assert!(store.remove("prod").is_err());
@@ -62,7 +62,7 @@ fn names_cannot_leave_the_directory() {
     for name in ["../x", "a/b", "", ".active", "..", "x.key", "-x"] {
         let message = store.get(name).unwrap_err().to_string();
         assert!(
-            message.starts_with(&format!("`{name}` cannot be the name of a context")),
+            message.starts_with(&format!("invalid context name `{name}`")),
             "{name}"
         );
         assert!(context("a").renamed(name).is_err());
@@ -130,15 +130,16 @@ fn every_way_an_import_fails_has_its_message() {
         refused(&format!("{}g0", &text[..10]), &key),
         "the exported context is not hexadecimal: `g` at position 11"
     );
-    assert_eq!(refused("abcd", &key), "the exported context is cut off: 4 hexadecimal digits");
+    assert_eq!(refused("abcd", &key), "the exported context is truncated: found 4 hexadecimal digits");
     assert_eq!(
         refused(&text[1..], &key),
-        format!("the exported context is cut off: {} hexadecimal digits", text.len() - 1)
+        format!("the exported context is truncated: found {} hexadecimal digits", text.len() - 1)
     );
     assert_eq!(refused(&text, "xyz"), "the key is not hexadecimal");
-    assert_eq!(refused(&text, &key[2..]), "the key has 62 hexadecimal digits, it must have 64");
+    assert_eq!(refused(&text, &key[2..]), "the key has 62 hexadecimal digits, expected 64");
     let closed =
-        "the exported context does not open: the key is wrong or the text was changed or cut off";
+        "cannot decrypt the exported context: the key is wrong, or the text was modified or \
+         truncated";
     assert_eq!(refused(&text, &"0".repeat(64)), closed);
     assert_eq!(refused(&text[2..], &key), closed);
     assert_eq!(refused(&text[..text.len() - 2], &key), closed);
@@ -147,7 +148,7 @@ fn every_way_an_import_fails_has_its_message() {
     let empty = Context::new("prod", "a:1", "no PEM".into()).unwrap().export().unwrap();
     assert_eq!(
         empty.open().unwrap_err().to_string(),
-        "context `prod` does not hold a readable private key (PKCS#8, PEM label `PRIVATE KEY`)"
+        "context `prod` does not contain a valid private key (PKCS#8, PEM label `PRIVATE KEY`)"
     );
 }
 

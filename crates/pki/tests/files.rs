@@ -60,7 +60,7 @@ fn a_damaged_authority_is_refused_with_its_path_and_left_alone() {
     assert_eq!(
         refused(),
         format!(
-            "`{}` does not hold a readable private key (PKCS#8, PEM label `PRIVATE KEY`)",
+            "`{}` does not contain a valid private key (PKCS#8, PEM label `PRIVATE KEY`)",
             path("ca.key")
         )
     );
@@ -70,14 +70,14 @@ fn a_damaged_authority_is_refused_with_its_path_and_left_alone() {
     fs::copy(other.path().join("ca.key"), dir.path().join("ca.key")).unwrap();
     assert_eq!(
         refused(),
-        format!("the private key in `{}` does not belong to its certificate", path("ca.key"))
+        format!("the private key in `{}` does not match its certificate", path("ca.key"))
     );
 
     fs::write(dir.path().join("ca.key"), &key).unwrap();
     fs::write(dir.path().join("ca.crt"), &certificate[..certificate.len() / 2]).unwrap();
     assert_eq!(
         refused(),
-        format!("`{}` does not hold a readable certificate (X.509, PEM)", path("ca.crt"))
+        format!("`{}` does not contain a valid certificate (X.509, PEM)", path("ca.crt"))
     );
 
     fs::write(dir.path().join("ca.crt"), &certificate).unwrap();
@@ -133,7 +133,7 @@ fn a_damaged_bundle_is_refused_with_its_path() {
     assert_eq!(
         visit().unwrap_err().to_string(),
         format!(
-            "`{}` does not hold a readable private key (PKCS#8, PEM label `PRIVATE KEY`)",
+            "`{}` does not contain a valid private key (PKCS#8, PEM label `PRIVATE KEY`)",
             path.display()
         )
     );
@@ -142,8 +142,8 @@ fn a_damaged_bundle_is_refused_with_its_path() {
     assert_eq!(
         visit().unwrap_err().to_string(),
         format!(
-            "`{}` does not hold a readable bundle (private key, certificate and authority's \
-             certificate, PEM)",
+            "`{}` does not contain a valid bundle (private key, certificate and CA certificate, \
+             PEM)",
             path.display()
         )
     );

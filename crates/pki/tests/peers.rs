@@ -90,10 +90,10 @@ async fn another_node_at_the_address_is_named() {
     let server = serving(&cluster.member(3), ExpiredPeers::Refuse);
     let client = dialling(&cluster.member(1), ExpectedPeer::Node(2));
     let Failure { server, client } = dial(server, client, ADDRESS).await.unwrap_err();
-    assert_eq!(explained(client), "expected node 2, but node 3 (`node-3`) answers there");
+    assert_eq!(explained(client), "expected node 2 at this address, but found node 3 (`node-3`)");
     assert_eq!(
         explained(server),
-        "the other side does not take our certificate for what is done at this address"
+        "the peer does not accept our certificate for the service at this address"
     );
 }
 
@@ -132,19 +132,19 @@ async fn nobody_but_members_gets_in_between_nodes() {
     let old = cluster.authority.issue(&node, DAY, now()).unwrap();
     let token = cluster.token();
     let not_a_node = |name: &str, role: &str| {
-        format!("`{name}` has the role `{role}`, only nodes of the cluster may talk here")
+        format!("`{name}` has the role `{role}`, but only cluster nodes may connect here")
     };
     let refused = [
         (
             old,
-            "the certificate of node `old` carries no node id; let it join the cluster again"
+            "the certificate of node `old` has no node ID; rejoin the node to the cluster"
                 .to_owned(),
         ),
         (cluster.user(Role::Admin), not_a_node("kim", "admin")),
         (token.credentials().clone(), not_a_node(&format!("join-{}", token.id()), "join")),
         (
             Cluster::new().member(2),
-            "the certificate of the other side was not signed by an authority of this cluster"
+            "the peer's certificate was not signed by a CA of this cluster"
                 .to_owned(),
         ),
     ];
@@ -181,11 +181,11 @@ async fn revoked_certificates_are_refused_by_both_sides_and_on_open_connections(
         (api, client_config(&two, Alpn::Http).unwrap()),
     ] {
         let Failure { server, client } = dial(server, client, "127.0.0.1").await.unwrap_err();
-        assert_eq!(explained(server), "the certificate of the other side was revoked");
+        assert_eq!(explained(server), "the peer's certificate was revoked");
         assert_eq!(
             explained(client),
-            "the other side says that our certificate was revoked: this node, user or join token \
-             was removed from the cluster"
+            "the peer reports that our certificate was revoked: this node, user or join token was \
+             removed from the cluster"
         );
     }
     // As a server.
@@ -193,11 +193,11 @@ async fn revoked_certificates_are_refused_by_both_sides_and_on_open_connections(
     let failure = dial(two_serves, one_tls.client_config(Alpn::Http).unwrap(), "localhost")
         .await
         .unwrap_err();
-    assert_eq!(explained(failure.client), "the certificate of the other side was revoked");
+    assert_eq!(explained(failure.client), "the peer's certificate was revoked");
     let two_serves = serving(&two, ExpiredPeers::Refuse);
     let client = one_tls.peer_client_config(ExpectedPeer::Node(2)).unwrap();
     let failure = dial(two_serves, client, ADDRESS).await.unwrap_err();
-    assert_eq!(explained(failure.client), "the certificate of the other side was revoked");
+    assert_eq!(explained(failure.client), "the peer's certificate was revoked");
 
     // A list loaded from the store replaces the previous one.
     list.replace([]);
@@ -215,7 +215,7 @@ async fn a_node_that_was_away_for_long_is_let_in_only_where_it_can_enrol() {
     let reason = explained(failure.server);
     let end = expired.validity().not_after;
     assert!(
-        reason.starts_with(&format!("the certificate of the other side expired at {end}, and")),
+        reason.starts_with(&format!("the peer's certificate expired at {end}, and")),
         "{reason}"
     );
 
@@ -282,7 +282,7 @@ async fn a_node_enrols_again_with_the_key_it_is_known_by() {
     let error = other.complete(&issued.pem, &cluster.authority.certificate_pem()).unwrap_err();
     assert_eq!(
         error.to_string(),
-        "the private key in the answer to the signing request does not belong to its certificate"
+        "the private key in the response to the signing request does not match its certificate"
     );
 
     let server = serving(&cluster.member(1), ExpiredPeers::Refuse);
@@ -303,12 +303,12 @@ fn only_members_are_signed_and_only_what_is_signed_by_its_key() {
     for subject in [node, Subject::user("kim", Role::Admin).unwrap()] {
         assert_eq!(
             refused(&request, &subject),
-            format!("`{}` cannot get a member's certificate without a node id", subject.name())
+            format!("cannot issue a member certificate to `{}` without a node ID", subject.name())
         );
     }
     let member = Subject::member("node-2", 2, &[], &[]).unwrap();
-    let damaged = "the certificate signing request of `node-2` is damaged or not signed by its own \
-                   key";
+    let damaged = "the certificate signing request of `node-2` is malformed or not signed by its \
+                   own key";
     assert_eq!(refused("nonsense", &member), damaged);
     // A request with another key's signature.
     let other = NodeKey::load_or_create(&dir.path().join("other.key")).unwrap();
@@ -341,7 +341,7 @@ async fn a_joiner_finds_the_cluster_of_its_token_and_no_other() {
     let failure = dial(other, client(), ADDRESS).await.unwrap_err();
     assert_eq!(
         explained(failure.client),
-        "the certificate of the other side was not signed by an authority of this cluster"
+        "the peer's certificate was not signed by a CA of this cluster"
     );
     let pretender = server_config(&cluster.user(Role::Admin)).unwrap();
     dial(pretender, client(), ADDRESS).await.unwrap_err();
@@ -372,14 +372,13 @@ async fn clocks_that_differ_are_both_named() {
             dial(serving(&one, expired), client, ADDRESS).await.unwrap_err();
         let reason = explained(server);
         let begins = format!(
-            "the certificate of the other side is not valid before {start}, and this machine's \
-             clock says "
+            "the peer's certificate is not valid before {start}, and this machine's clock says "
         );
         assert!(reason.starts_with(&begins), "{reason}");
         assert_eq!(
             explained(client),
-            "the other side says that our certificate has expired or is not valid yet; compare \
-             the clocks of both machines"
+            "the peer reports that our certificate has expired or is not valid yet; compare the \
+             clocks of both machines"
         );
     }
 }

@@ -98,8 +98,8 @@ async fn at_every_step_every_node_talks_to_every_other() {
     let failure = dial(api, client, "localhost").await.unwrap_err();
     assert_eq!(
         explain_handshake(&failure.client.unwrap()).unwrap(),
-        "the other side does not know the authority that signed our certificate: it belongs to \
-         another cluster, or to an authority that was replaced"
+        "the peer does not trust the CA that signed our certificate: the certificate is from \
+         another cluster, or its CA was replaced"
     );
 }
 
@@ -234,12 +234,12 @@ fn an_authority_is_made_of_what_is_its_own() {
     };
     assert_eq!(
         refused(&two.certificate_pem(), key.expose_secret()),
-        "the private key in the backup does not belong to its certificate"
+        "the private key in the backup does not match its certificate"
     );
     let kim = one.issue(&Subject::user("kim", Role::Admin).unwrap(), DAY, now()).unwrap();
     assert_eq!(
         refused(&kim.certificate_pem(), kim.key().to_pem().expose_secret()),
-        "the certificate in the backup is not that of an authority"
+        "the certificate in the backup is not a CA certificate"
     );
     assert!(TrustBundle::from_pem(&one.certificate_pem(), "the test").unwrap() == one.trust());
 }

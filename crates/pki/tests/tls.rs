@@ -105,7 +105,7 @@ async fn certificates_of_another_authority_are_refused_by_both_sides() {
     let mixed = Credentials::from_bundle(&mixed, "the test").unwrap();
     assert_eq!(
         mixed.check("the test", now()).unwrap_err().to_string(),
-        "the certificate in the test was not signed by this cluster's authority"
+        "the certificate in the test was not signed by this cluster's CA"
     );
     let client = client_config(&mixed, Alpn::Http).unwrap();
     let (error, _) = connect(ours.server, client, "localhost").await.unwrap_err();
@@ -203,12 +203,12 @@ async fn a_signing_request_decides_nothing_but_the_key() {
     let error = other.complete(&signed, &cluster.authority.certificate_pem()).unwrap_err();
     assert_eq!(
         error.to_string(),
-        "the private key in the answer to the signing request does not belong to its certificate"
+        "the private key in the response to the signing request does not match its certificate"
     );
     let error = cluster.authority.sign_request("nonsense", &subject, DAY, now()).unwrap_err();
     assert_eq!(
         error.to_string(),
-        "the certificate signing request of `kim` is damaged or not signed by its own key"
+        "the certificate signing request of `kim` is malformed or not signed by its own key"
     );
 }
 

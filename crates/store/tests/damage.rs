@@ -76,7 +76,7 @@ async fn a_flipped_bit_in_the_middle_of_the_log_is_named_with_file_and_offset() 
     assert_eq!(*file, log);
     assert!(*offset < at && at - *offset < 200, "frame at {offset}, flipped at {at}");
     let text = error.to_string();
-    assert!(text.contains("is damaged at offset") && text.contains(".wal"), "{text}");
+    assert!(text.contains("is corrupt at offset") && text.contains(".wal"), "{text}");
 
     // The failed open modified nothing: restoring the bit restores all data.
     let mut bytes = fs::read(&log).unwrap();
@@ -177,7 +177,7 @@ async fn a_log_file_that_is_missing_or_lost_its_end_is_noticed() {
 
     fs::remove_dir_all(dir.path().join("wal")).unwrap();
     let error = Store::open(options).await.unwrap_err().to_string();
-    assert!(error.contains("the log is missing"), "{error}");
+    assert!(error.contains("(the log is missing)"), "{error}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -26,7 +26,7 @@ fn node(id: u64, change: impl FnOnce(&mut NodeView)) -> NodeView {
 }
 
 fn down(view: &mut NodeView) {
-    let message = "no answer for 5 s".to_owned();
+    let message = "no response for 5 s".to_owned();
     view.health = Some(NodeHealth { state: Health::Down, since: now(), cause: None, message });
 }
 
@@ -90,7 +90,7 @@ fn a_node_that_is_down_is_one_alert_with_what_runs_there() {
     assert_eq!(found.len(), 1);
     assert_eq!(
         found["node/node-2"].reason,
-        "no answer for 5 s; 2 replicas wait for it: shop-web-1, shop-web-2"
+        "no response for 5 s; 2 replicas are waiting for it: shop-web-1, shop-web-2"
     );
     view.nodes[1].availability = Availability::Drain;
     assert_eq!(objects(&view), [""; 0], "somebody works on it");

@@ -27,7 +27,7 @@ async fn every_webhook_gets_its_form() {
     let test = alerting.test().await;
     assert_eq!(test.node, "node-1");
     for it in &test.answers {
-        assert!(it.ok && it.message == "answered 200 OK", "{it:?}");
+        assert!(it.ok && it.message == "responded with 200 OK", "{it:?}");
     }
     let mut requests = Vec::new();
     for _ in 0..5 {
@@ -35,9 +35,9 @@ async fn every_webhook_gets_its_form() {
     }
     let wanted = [
         ("POST /hook?x=1 ", "authorization: Bearer hunter2"),
-        ("POST /services/T0/B0 ", "\"text\":\"*smr: a test message*"),
-        ("POST /api/webhooks/1/x ", "\"content\":\"**smr: a test message**"),
-        ("POST /topic ", "title: smr: a test message"),
+        ("POST /services/T0/B0 ", "\"text\":\"*smr: test message*"),
+        ("POST /api/webhooks/1/x ", "\"content\":\"**smr: test message**"),
+        ("POST /topic ", "title: smr: test message"),
         ("POST /message ", "x-gotify-key: hunter2"),
     ];
     for (line, text) in wanted {
@@ -67,10 +67,10 @@ async fn a_refusal_is_told_without_address_or_token() {
     ));
     let answers = alerting.test().await.answers;
     let said: Vec<&str> = answers.iter().map(|it| it.message.as_str()).collect();
-    assert_eq!(said[0], "answered 404 Not Found");
-    assert_eq!(said[1], "answered 404 Not Found: no_service");
-    assert!(said[2].starts_with("`/nowhere/url` cannot be read: No such file"), "{}", said[2]);
-    assert_eq!(said[3], "there is no `url` of `secret/ops/none`");
+    assert_eq!(said[0], "responded with 404 Not Found");
+    assert_eq!(said[1], "responded with 404 Not Found: no_service");
+    assert!(said[2].starts_with("cannot read `/nowhere/url`: No such file"), "{}", said[2]);
+    assert_eq!(said[3], "`url` of `secret/ops/none` not found");
     assert!(!said[4].contains("hunter2") && !said[4].is_empty(), "{}", said[4]);
     assert!(answers.iter().all(|it| !it.ok));
 }
@@ -95,13 +95,13 @@ async fn mail_is_sent_with_every_encryption_and_never_without_the_one_that_is_as
         };
         let is_plain = encryption == Encryption::None;
         let test = node.alerting(&config(if is_plain { "" } else { &trust })).test().await;
-        assert_eq!(test.answers[0].message, "answered 250 queued");
+        assert_eq!(test.answers[0].message, "responded with 250 queued");
         let mail = received.next().await;
         let wanted = [
             "RCPT TO:<kim@example.com>",
             "RCPT TO:<ops@example.com>",
-            "Subject: smr: a test message",
-            "Alerts arrive here",
+            "Subject: smr: test message",
+            "This is a test of the alert receiver",
         ];
         for text in wanted {
             assert!(mail.contains(text), "{text}: {mail}");
@@ -124,7 +124,7 @@ async fn a_mail_server_that_refuses_says_why() {
          from = \"smr@example.com\"\nto = \"nobody@example.com\"\n"
     ));
     let said = &alerting.test().await.answers[0];
-    assert_eq!((said.ok, said.message.as_str()), (false, "answered 550 no such user"));
+    assert_eq!((said.ok, said.message.as_str()), (false, "responded with 550 no such user"));
 }
 
 fn mail_receiver(address: std::net::SocketAddr, user: &str) -> String {
@@ -154,5 +154,5 @@ async fn a_timeout_counts_as_delivery_only_after_the_text_was_sent() {
     let answers = node.alerting(&config).test().await.answers;
     let answers: Vec<_> = answers.iter().map(|it| (it.ok, it.message.as_str())).collect();
     let unconfirmed = "sent, but not confirmed within 20 s";
-    assert_eq!(answers, [(false, "no answer within 20 s"), (true, unconfirmed)]);
+    assert_eq!(answers, [(false, "no response within 20 s"), (true, unconfirmed)]);
 }

@@ -66,7 +66,7 @@ async fn the_next_leader_neither_repeats_the_begin_nor_forgets_the_end() {
     let second = lead(&node, &alerting);
     report(&node, 30, ReplicaState::Running).await;
     let ended = received.next().await;
-    assert!(ended.contains("\"title\":\"30 alerts are over\""), "{ended}");
+    assert!(ended.contains("\"title\":\"30 alerts resolved\""), "{ended}");
     told(&node, "ops", ToldState::End).await;
     let list = node.control.alerts().await.unwrap();
     assert!(list.items.is_empty() && received.is_empty());
@@ -119,7 +119,7 @@ async fn an_alert_ends_as_soon_as_its_replica_is_removed() {
     report(&node, 1, ReplicaState::Delete).await;
     let ended = received.next().await;
     assert!(ended.contains("\"title\":\"containers/shop/shop-web-1: removed\""), "{ended}");
-    assert!(ended.contains("\"removed\":true") && !ended.contains("well again"), "{ended}");
+    assert!(ended.contains("\"removed\":true") && !ended.contains("resolved"), "{ended}");
     assert!(node.control.alerts().await.unwrap().items.is_empty());
     second.abort();
 }

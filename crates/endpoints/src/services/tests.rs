@@ -198,7 +198,7 @@ fn without_a_range_the_record_says_why() {
         let kv = &cluster.stored[&keyspace::service_addresses("shop", "a")];
         serde_json::from_slice::<ServiceAddresses>(&kv.value).unwrap()
     };
-    assert!(record(&cluster).problem.contains("overlay is off"));
+    assert!(record(&cluster).problem.contains("overlay network, which is disabled"));
     cluster.config = config;
     cluster.services.has_changed = true;
     cluster.settle();

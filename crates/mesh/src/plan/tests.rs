@@ -180,10 +180,12 @@ fn leases_that_cannot_be_used_are_named() {
     assert_eq!(
         texts,
         [
-            "subnet `10.11.0.0-24` is not within the network: its node is not reached",
-            "subnet `10.10.3.128-25` overlaps `10.10.3.0-24`: its node is not reached",
-            "subnet `10.10.9.0-24` has the WireGuard key of `10.10.2.0-24`: its node is not reached",
-            "subnet `10.10.10.0-24` has the WireGuard key of `10.10.1.0-24`: its node is not reached",
+            "subnet `10.11.0.0-24` is outside the network: its node is unreachable",
+            "subnet `10.10.3.128-25` overlaps `10.10.3.0-24`: its node is unreachable",
+            "subnet `10.10.9.0-24` has the same WireGuard key as `10.10.2.0-24`: its node is \
+             unreachable",
+            "subnet `10.10.10.0-24` has the same WireGuard key as `10.10.1.0-24`: its node is \
+             unreachable",
         ]
     );
 }
@@ -251,7 +253,8 @@ fn gateways_are_the_addresses_of_the_others_and_other_backends_are_told() {
     assert_eq!(
         texts,
         [
-            "subnet `10.10.4.0-24` is for the backend `vxlan`, which is not the network's: its node is not reached"
+            "subnet `10.10.4.0-24` uses backend `vxlan`, which differs from the network's: its \
+             node is unreachable"
         ]
     );
     assert!(plan(&view).problems.is_empty(), "told once");

@@ -23,7 +23,7 @@ async fn a_slow_answer_times_out_and_the_connection_stays() {
     let peers = peers(1, &cluster.member(1), CLUSTER, deadlines);
     let error = call(&peers, 2, node.address(), RpcKind::AppendEntries, "").await.unwrap_err();
     assert!(matches!(error, PeerError::TimedOut { target: 2, .. }));
-    assert_eq!(error.to_string(), "node `2` did not answer within 200ms");
+    assert_eq!(error.to_string(), "node `2` did not respond within 200ms");
     assert_eq!(call(&peers, 2, node.address(), RpcKind::Propose, "x").await.unwrap(), b"x");
     assert_eq!(node.handshakes(), 1);
 }

@@ -48,7 +48,7 @@ async fn pings_probes_and_certificates() {
     assert_eq!(answer.certificate, "for node-1: a request");
     let failed = peers.enrol(2, &EnrolRequest { request: String::new() }).await.unwrap_err();
     assert!(matches!(failed, PeerError::Failed { .. }));
-    assert_eq!(failed.to_string(), "node `2` could not do it: the request is empty");
+    assert_eq!(failed.to_string(), "the request failed on node `2`: the request is empty");
 }
 
 #[tokio::test]
@@ -145,7 +145,7 @@ async fn what_happened_is_counted() {
     assert_eq!(stats.last_error, "");
     peers.set_members(BTreeMap::from([(3, "nonsense".to_owned())]));
     let error = peers.ping(3, &ping()).await.unwrap_err();
-    assert_eq!(error.to_string(), "the address `nonsense` of node `3` is not a host and a port");
+    assert_eq!(error.to_string(), "invalid address `nonsense` for node `3`: expected a host and a port");
     let stats = peers.stats().remove(0);
     assert_eq!((stats.id, stats.failed, stats.last_error), (3, 1, error.to_string()));
 }

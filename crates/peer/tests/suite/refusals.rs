@@ -49,8 +49,8 @@ async fn a_user_that_passes_the_handshake_is_refused_with_a_sentence() {
     let error = call(&peers, 2, listener.addresses()[0], RpcKind::Vote, "").await.unwrap_err();
     assert_eq!(
         error.to_string(),
-        "node `2` refused: the certificate of `kim` has the role `admin`; only nodes talk to each \
-         other here, use the control API"
+        "node `2` rejected the request: the certificate of `kim` has the role `admin`; this port \
+         is for nodes only, use the control API"
     );
 }
 
@@ -62,7 +62,7 @@ async fn another_node_at_the_address_is_noticed() {
     let error = call(&peers, 3, node.address(), RpcKind::Vote, "").await.unwrap_err();
     assert_eq!(
         error.to_string(),
-        format!("at `{}` answers node `2`, not node `3`; correct its address", node.address())
+        format!("expected node `3` at `{}`, but found node `2`; correct the address", node.address())
     );
 }
 
@@ -82,7 +82,7 @@ async fn a_sender_that_is_not_its_certificate_is_refused() {
     check(
         &knock(&peers, &node).await.unwrap_err(),
         Refusal::Node,
-        "the certificate is of node `4`, the request says it is from node `1`",
+        "the certificate belongs to node `4`, but the request claims to be from node `1`",
     );
 }
 
@@ -201,7 +201,7 @@ async fn a_certificate_that_is_revoked_is_refused_on_an_open_connection() {
     check(&knock(&peers, &node).await.unwrap_err(), Refusal::Revoked, "ask for another");
     let told = peers.removals().borrow()[&2].clone();
     assert_eq!((told.by, told.refusal), (2, Refusal::Revoked));
-    assert!(told.text.ends_with("which is revoked: ask for another"), "{}", told.text);
+    assert!(told.text.ends_with("as revoked: ask for another"), "{}", told.text);
 }
 
 #[tokio::test]
@@ -214,7 +214,7 @@ async fn a_removed_node_learns_that_it_has_to_stop() {
     *node.service.membership.lock().unwrap() = Membership::Removed(text.to_owned());
     let error = knock(&peers, &node).await.unwrap_err();
     assert!(matches!(error, PeerError::Removed { target: 2, .. }));
-    assert_eq!(error.to_string(), format!("node `2` says that this node has to stop: {text}"));
+    assert_eq!(error.to_string(), format!("node `2` reports that this node must stop: {text}"));
     let told = removals.wait_for(|said| !said.is_empty()).await.unwrap()[&2].clone();
     assert_eq!((told.by, told.refusal, told.text.as_str()), (2, Refusal::Removed, text));
 
@@ -233,7 +233,7 @@ async fn a_copy_learns_that_it_has_to_stop_and_the_original_goes_on() {
     let (original, copy) = (peers("the original"), peers("a copy"));
     knock(&original, &node).await.unwrap();
     let error = knock(&copy, &node).await.unwrap_err();
-    assert_eq!(error.to_string(), "node `2` says that this node has to stop: epoch 4");
+    assert_eq!(error.to_string(), "node `2` reports that this node must stop: epoch 4");
     let told = copy.removals().borrow()[&2].clone();
     assert_eq!((told.by, told.refusal), (2, Refusal::Copy));
     knock(&original, &node).await.unwrap();
@@ -253,7 +253,7 @@ async fn a_node_is_registered_by_another_or_told_why_not() {
     };
     register("192.0.2.7:9212").await.unwrap();
     let error = register("").await.unwrap_err();
-    assert_eq!(error.to_string(), "node `2` could not do it: there is no leader");
+    assert_eq!(error.to_string(), "the request failed on node `2`: there is no leader");
     assert!(peers.removals().borrow().is_empty());
     register("taken").await.unwrap_err();
     let told = peers.removals().borrow()[&2].clone();
@@ -289,7 +289,7 @@ async fn an_unknown_node_is_refused_and_may_try_again() {
     let node = cluster.node(2);
     let peers = cluster.peers(1);
     *node.service.membership.lock().unwrap() = Membership::Unknown;
-    let text = "node `2` does not know node `1` as a member";
+    let text = "node `2` does not recognize node `1` as a member";
     check(&knock(&peers, &node).await.unwrap_err(), Refusal::Unknown, text);
     *node.service.membership.lock().unwrap() = Membership::Member;
     knock(&peers, &node).await.unwrap();
@@ -366,13 +366,13 @@ async fn a_newer_version_and_unknown_paths_are_refused() {
         assert_eq!(
             text,
             format!(
-                "node `2` speaks version 1.0 of the protocol between nodes, and does not \
-                 understand version `{version}`; upgrade the older node"
+                "node `2` uses peer protocol version 1.0 and does not support version \
+                 `{version}`; upgrade the older node"
             )
         );
     }
     for path in ["/", "/peer/v1/raft/nonsense", "/peer/v2/ping", "/apis"] {
-        let text = format!("there is no `{path}` between nodes; upgrade the older node");
+        let text = format!("unknown peer API path `{path}`; upgrade the older node");
         assert_eq!(ask("1.0", path).await, (404, text));
     }
     assert_eq!(ask("1.0", "/peer/v1/ping").await.0, 400);

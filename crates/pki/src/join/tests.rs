@@ -79,7 +79,7 @@ fn debug_shows_nothing_that_lets_in() {
 
 #[test]
 fn other_texts_and_other_versions_are_told_apart() {
-    let not = "this is not a join token; it begins with `smrjoin1-`";
+    let not = "invalid join token: expected the prefix `smrjoin1-`";
     for text in ["", "hello", "smr", "smrjoinx-abc", "smrjoin-abc", "smrjoin1abc", "é"] {
         assert_eq!(refused(text), not, "{text}");
     }
@@ -93,11 +93,11 @@ fn a_token_without_its_end_is_cut_off_wherever_that_is() {
     let whole = BASE64.decode(&text[9..]).unwrap().len();
     for length in "smrjoin".len()..text.len() {
         let message = refused(&text[..length]);
-        assert!(message.starts_with("the join token is cut off: "), "{length}: {message}");
+        assert!(message.starts_with("the join token is truncated: "), "{length}: {message}");
     }
     assert_eq!(
         refused(&text[..text.len() - 4]),
-        format!("the join token is cut off: {} of {whole} bytes are there", whole - 3)
+        format!("the join token is truncated: found {} of {whole} bytes", whole - 3)
     );
 }
 
@@ -118,7 +118,7 @@ fn a_token_may_come_through_mails_and_chats() {
 #[test]
 fn a_token_that_was_changed_is_refused() {
     let text = token().to_string();
-    let changed = "the join token was changed on its way: its checksum does not fit";
+    let changed = "the join token is corrupt: checksum mismatch";
     for at in (12..text.len() - 1).step_by(7) {
         let mut bytes = text.clone().into_bytes();
         bytes[at] = if bytes[at] == b'A' { b'B' } else { b'A' };
@@ -154,7 +154,7 @@ fn what_is_inside_must_fit_together() {
             &forged(&token, |p| p.authority = other.credentials().authorities().split_first().0)
         ),
         format!(
-            "the authority's certificate in the join token has the hash `{}`, the token says `{}`",
+            "the CA certificate in the join token has hash `{}`, expected `{}`",
             other.ca_hash(),
             token.ca_hash()
         )
@@ -172,12 +172,12 @@ fn what_is_inside_must_fit_together() {
     );
     assert_eq!(
         refused(&forged(&token, |p| p.id = "0000000000")),
-        "the join token does not hold a certificate to join with"
+        "the join token does not contain a join certificate"
     );
     for apis in [vec![], vec!["https://a b"], vec!["x"; 17]] {
         assert_eq!(
             refused(&forged(&token, |p| p.apis = apis)),
-            "the join token does not hold addresses of a cluster"
+            "the join token does not contain valid cluster addresses"
         );
     }
     // An admin certificate is not accepted as a token, even from the right CA.
@@ -189,7 +189,7 @@ fn what_is_inside_must_fit_together() {
         p.key = admin.key().der();
         p.certificate = admin.certificate();
     });
-    assert_eq!(refused(&text), "the join token does not hold a certificate to join with");
+    assert_eq!(refused(&text), "the join token does not contain a join certificate");
 }
 
 #[test]
@@ -199,11 +199,11 @@ fn a_token_needs_addresses() {
         |apis: &[String]| JoinToken::issue(&authority, apis, HOUR, now()).unwrap_err().to_string();
     assert_eq!(
         refused(&[]),
-        "a join token needs at least one address of the cluster's API, and at most 16"
+        "a join token needs between 1 and 16 API addresses"
     );
     assert_eq!(
         refused(&["a b".to_owned()]),
-        "`a b` is not an API address; write `https://HOST:PORT`"
+        "invalid API address `a b`; expected `https://HOST:PORT`"
     );
     let most: Vec<String> =
         (0..16).map(|n| format!("{n}{}example", "abcdefgh.".repeat(25))).collect();
@@ -223,7 +223,7 @@ fn framed(plain: &[u8]) -> String {
 #[test]
 fn a_small_token_cannot_inflate_without_end() {
     let text = framed(&vec![0; 1 << 20]);
-    assert_eq!(refused(&text), "the join token does not hold what a token holds");
+    assert_eq!(refused(&text), "the join token does not contain a valid payload");
 }
 
 proptest! {

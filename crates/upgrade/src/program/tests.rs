@@ -66,7 +66,7 @@ async fn what_is_no_program_for_this_machine_is_refused() {
     head.copy_from_slice(&fs::read(&own).unwrap()[..20]);
     assert_eq!(place::check_machine(&head, &own), Ok(()));
     head[18] ^= 1;
-    assert!(place::check_machine(&head, &own).unwrap_err().contains("another kind of machine"));
+    assert!(place::check_machine(&head, &own).unwrap_err().contains("not built for this machine's architecture"));
     assert!(place::check_machine(b"#!/bin/sh\necho v0.1.", &own).is_err());
 }
 
@@ -93,7 +93,7 @@ async fn a_request_that_cannot_be_right_is_refused_before_anything_is_written() 
     }
     let query = ProgramQuery { sha256, confirm: None };
     let error = program.exchange("n1", &query, empty()).await.unwrap_err();
-    assert!(error.message.contains("another SHA-256"), "{error}");
+    assert!(error.message.contains("SHA-256 mismatch"), "{error}");
     assert!(!place::beside(&place::own().unwrap(), ".new").exists());
     assert!(!program.is_replaced());
     let error = program.end("n1", TrialEnd::Confirm).await.unwrap_err();

@@ -71,7 +71,7 @@ async fn on_a_fresh_machine_the_file_and_its_passphrase_are_enough() {
     assert!(error.contains("--passphrase-file"), "{error}");
     let wrong = SecretString::from("wrong horse battery".to_owned());
     let error = refused(&Restore { passphrase: Some(&wrong), ..Restore::default() });
-    assert!(error.contains("not that of this file"), "{error}");
+    assert!(error.contains("wrong passphrase"), "{error}");
 
     let phrase = phrase();
     let how =
@@ -99,7 +99,7 @@ async fn on_a_fresh_machine_the_file_and_its_passphrase_are_enough() {
     store.shutdown().await;
 
     let again = restore_backup(&path, &config, &how).unwrap_err().to_string();
-    assert!(again.contains("has state already"), "{again}");
+    assert!(again.contains("already contains state"), "{again}");
 }
 
 #[tokio::test]
@@ -142,7 +142,7 @@ async fn without_a_passphrase_only_the_data_key_proves_the_file() {
     let path = backup(dir.path(), false).await;
     let config = config(dir.path());
     let error = restore_backup(&path, &config, &Restore::default()).unwrap_err().to_string();
-    assert!(error.contains("put `pki/data.key`"), "{error}");
+    assert!(error.contains("copy `pki/data.key`"), "{error}");
     assert!(!verify_backup(&path, Some(&config.data.dir), None).unwrap().authentic);
     key().save(&data_key_path(&config)).unwrap();
     assert!(verify_backup(&path, Some(&config.data.dir), None).unwrap().authentic);
