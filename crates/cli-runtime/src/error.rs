@@ -589,12 +589,12 @@ mod tests {
             },
             ErrorDetail { document: 2, message: "no kind".into(), ..ErrorDetail::default() },
         ];
-        let err = ApiError::new(Code::Invalid, "2 mistakes in the definitions")
+        let err = ApiError::new(Code::Invalid, "2 errors in the definitions")
             .details(details)
             .hint("see `smrctl explain containers`");
         assert_eq!(
             Error::from(err).report(),
-            "error: 2 mistakes in the definitions\n  \
+            "error: 2 errors in the definitions\n  \
              web.yaml:4:7: spec.ports[0].host: `x` is not a port; use 1 to 65535\n   \
              (document 2): no kind\n\
              hint: see `smrctl explain containers`\n"
@@ -629,8 +629,8 @@ mod tests {
         };
         assert_eq!(
             edited.report(),
-            "error: the changed definition was not accepted; it is kept in `kept`\n  \
-             caused by: a.yaml:2:1: is missing; do\nhint: repair it and run `smrctl apply kept`\n"
+            "error: the edited definition was rejected; it is saved in `kept`\n  \
+             caused by: a.yaml:2:1: is missing; do\nhint: fix it and run `smrctl apply kept`\n"
         );
     }
 
@@ -642,7 +642,7 @@ mod tests {
         };
         assert_eq!(
             several(2),
-            "error: `containers/shop/a` has 2 replicas: a-1, a-2\nhint: name one of them\n"
+            "error: `containers/shop/a` has 2 replicas: a-1, a-2\nhint: specify one of them\n"
         );
         assert!(several(12).contains("a-10 and 2 more\n"));
     }

@@ -265,8 +265,8 @@ mod tests {
         let now: Timestamp = "2026-01-31T10:00:00Z".parse().unwrap();
         assert_eq!(
             stale_note("https://a:1", Some(7), now),
-            "note: this is the copy of the node at https://a:1, revision 7, read at \
-             2026-01-31T10:00:00Z; it may be behind"
+            "note: stale read from the node at https://a:1, revision 7, read at \
+             2026-01-31T10:00:00Z; it may be out of date"
         );
         assert!(stale_note("u", None, now).contains("at u, read"));
     }

@@ -288,8 +288,8 @@ mod tests {
         assert_eq!(seen(denied(), true).unwrap(), None);
         assert_eq!(
             seen(denied(), false).unwrap_err().report(),
-            "error: whether a node runs cannot be told: permission denied to read \
-             `data/smr.lock`\nhint: ask as the user the node runs as, or as root\n"
+            "error: cannot determine whether a node is running: permission denied reading \
+             `data/smr.lock`\nhint: run the command as the node's user or as root\n"
         );
         assert_eq!(seen(Ok(Some(())), false).unwrap(), Some(()));
     }

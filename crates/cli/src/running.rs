@@ -144,7 +144,7 @@ mod tests {
         let found = running(dir.path()).unwrap().unwrap();
         assert_eq!(found.pid, std::process::id().cast_signed());
         let err = Held::hold(dir.path()).unwrap_err();
-        assert!(err.to_string().starts_with("a node runs in `"), "{err}");
+        assert!(err.to_string().starts_with("a node is already running in `"), "{err}");
         drop(held);
         assert!(running(dir.path()).unwrap().is_none());
     }

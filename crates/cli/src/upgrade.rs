@@ -163,7 +163,7 @@ mod tests {
         for text in ["exit 1", "echo hello", "echo v0.1.0; exit 1"] {
             script(&path, text);
             let err = version(&path).unwrap_err();
-            assert!(err.to_string().contains("is not a version of smr"), "{err}");
+            assert!(err.to_string().contains("is not an smr binary"), "{err}");
         }
     }
 }

@@ -284,10 +284,10 @@ mod tests {
     fn what_is_no_frame_is_refused() {
         let mut decoder = FrameDecoder::default();
         decoder.push(b"plain text");
-        assert_eq!(decoder.next_frame().unwrap_err(), "`[70, 6c, 61, 69]` is no frame header");
+        assert_eq!(decoder.next_frame().unwrap_err(), "invalid frame header `[70, 6c, 61, 69]`");
         let mut decoder = FrameDecoder::default();
         decoder.push(&[1, 0, 0, 0, 255, 255, 255, 255]);
-        assert_eq!(decoder.next_frame().unwrap_err(), "a frame of 4294967295 bytes");
+        assert_eq!(decoder.next_frame().unwrap_err(), "frame too large: 4294967295 bytes");
     }
 
     #[tokio::test]
@@ -304,7 +304,7 @@ mod tests {
         assert_eq!(error.code(), Some(smr_wire::Code::EngineUnavailable));
         let mut decoder = FrameDecoder::default();
         decoder.push(b"\x03\0\0\0\0\0\0\x01{");
-        assert!(decoder.next_frame().unwrap_err().starts_with("a frame with a bad error"));
+        assert!(decoder.next_frame().unwrap_err().starts_with("invalid error frame"));
     }
 
     #[tokio::test]

@@ -62,13 +62,13 @@ mod tests {
     #[test]
     fn the_line_is_written_as_it_has_to_be() {
         let told = |line: &str| slip(line).map(|(at, message)| format!("{at}: {message}"));
-        let write = |text: &str| Some(format!("text needs quotes; write {text}"));
+        let write = |text: &str| Some(format!("strings must be quoted; write {text}"));
         let said = |line: &str| slip(line).map(|(_, message)| message);
         assert_eq!(said("name = node-1"), write("name = \"node-1\""));
         assert_eq!(said("timeout=30s # short"), write("timeout = \"30s\""));
         assert_eq!(said("name = “node-1”"), write("name = \"node-1\""));
         assert_eq!(said("ips = [10.0.0.1, \"::1\"]"), write("ips = [\"10.0.0.1\", \"::1\"]"));
-        assert_eq!(told("dir = /var").unwrap(), "6: text needs quotes; write dir = \"/var\"");
+        assert_eq!(told("dir = /var").unwrap(), "6: strings must be quoted; write dir = \"/var\"");
         assert!(told("name\u{a0}= \"a\"").unwrap().starts_with("4: U+00A0, "));
         for line in ["name = \"a", "name =", "[api", "cpu = 1", "on = true", "x = [1", "# a = b"] {
             assert_eq!(told(line), None, "{line}");

@@ -24,16 +24,16 @@ fn every_mistake_has_its_message() {
         ("[dokcer]\n", "smr.toml:1:2: dokcer: unknown key; did you mean \"docker\"?"),
         (
             "[api]\nparallelism = 3",
-            "smr.toml:2:1: api.parallelism: unknown key; there is docker.parallelism",
+            "smr.toml:2:1: api.parallelism: unknown key; a key with this name exists as docker.parallelism",
         ),
-        ("[data]\nquota = 3", "smr.toml:2:1: data.quota: unknown key; [data] knows dir"),
+        ("[data]\nquota = 3", "smr.toml:2:1: data.quota: unknown key; [data] accepts dir"),
         (
             "ingress = 1",
-            "smr.toml:1:1: ingress: unknown key; the file knows alerts, api, bootstrap, certificates, cluster, contexts, dashboard, data, dns, docker, etcd, gitops, node, overlay, packs, store, telemetry",
+            "smr.toml:1:1: ingress: unknown key; the file accepts alerts, api, bootstrap, certificates, cluster, contexts, dashboard, data, dns, docker, etcd, gitops, node, overlay, packs, store, telemetry",
         ),
         (
             "[packs]\nrequire_signature = true",
-            "smr.toml:2:21: packs.require_signature: needs packs.trusted_keys too: without a key no pack could be applied",
+            "smr.toml:2:21: packs.require_signature: also requires packs.trusted_keys: no pack can be applied without a trusted key",
         ),
         (
             "[packs]\ntrusted_keys = [\"/etc/smr/team.pub\"]",
@@ -49,15 +49,15 @@ fn every_mistake_has_its_message() {
         ),
         (
             "[overlay]\ncidr = \"10.10.1.0/16\"",
-            "smr.toml:2:8: overlay.cidr: \"10.10.1.0/16\" has bits set behind its prefix; write \"10.10.0.0/16\"",
+            "smr.toml:2:8: overlay.cidr: \"10.10.1.0/16\" has host bits set; write \"10.10.0.0/16\"",
         ),
         (
             "[overlay]\ncidr = \"8.8.0.0/16\"",
-            "smr.toml:2:8: overlay.cidr: \"8.8.0.0/16\" belongs to others on the Internet; write a part of 10.0.0.0/8, 172.16.0.0/12, 192.168.0.0/16, 100.64.0.0/10, e.g. \"10.10.0.0/16\"",
+            "smr.toml:2:8: overlay.cidr: \"8.8.0.0/16\" is not a private range; use a range within 10.0.0.0/8, 172.16.0.0/12, 192.168.0.0/16, 100.64.0.0/10, e.g. \"10.10.0.0/16\"",
         ),
         (
             "[overlay]\ncidr = \"fd00::/48\"",
-            "smr.toml:2:8: overlay.cidr: \"fd00::/48\" is IPv6, which the overlay has not; write e.g. \"10.10.0.0/16\"",
+            "smr.toml:2:8: overlay.cidr: \"fd00::/48\" is IPv6, which the overlay does not support; write e.g. \"10.10.0.0/16\"",
         ),
         (
             "[overlay]\ncidr = \"10.10.0.0/25\"",
@@ -69,19 +69,19 @@ fn every_mistake_has_its_message() {
         ),
         (
             "[overlay]\nkey_rotation = \"never\"",
-            "smr.toml:2:16: overlay.key_rotation: \"never\" is not a duration; write a whole number and ms, s, m, h or d, e.g. \"30d\"; for never write \"off\"",
+            "smr.toml:2:16: overlay.key_rotation: \"never\" is not a duration; write a whole number and ms, s, m, h or d, e.g. \"30d\"; use \"off\" to disable it",
         ),
         (
             "[overlay]\nkey_rotation = \"10s\"",
-            "smr.toml:2:16: overlay.key_rotation: \"10s\" is out of range; allowed is 1h to 3650d; for never write \"off\"",
+            "smr.toml:2:16: overlay.key_rotation: \"10s\" is out of range; expected 1h to 3650d; use \"off\" to disable it",
         ),
         (
             "[overlay]\nkey_rotation = false",
-            "smr.toml:2:16: overlay.key_rotation: false is true or false; write a duration with its unit, e.g. \"30d\"; for never write \"off\"",
+            "smr.toml:2:16: overlay.key_rotation: false is true or false; write a duration with its unit, e.g. \"30d\"; use \"off\" to disable it",
         ),
         (
             "[overlay]\ninterface = \"a-very-long-name\"",
-            "smr.toml:2:13: overlay.interface: \"a-very-long-name\" is not a name for an interface; write a letter and up to 11 letters, digits, - or _, e.g. \"smr0\"",
+            "smr.toml:2:13: overlay.interface: \"a-very-long-name\" is not a valid interface name; write a letter and up to 11 letters, digits, - or _, e.g. \"smr0\"",
         ),
         (
             "[etcd]\nlisten = [\"0.0.0.0:2379\"]",
@@ -97,7 +97,7 @@ fn every_mistake_has_its_message() {
         ),
         (
             "[api]\nlisten = [1443]",
-            "smr.toml:2:11: api.listen[0]: only strings belong in this list, e.g. [\"[::]:1443\"]",
+            "smr.toml:2:11: api.listen[0]: this list accepts only strings, e.g. [\"[::]:1443\"]",
         ),
         (
             "[api]\nlisten = [\"0.0.0.0:1443\", \"127.0.0.1:1443\"]",
@@ -117,7 +117,7 @@ fn every_mistake_has_its_message() {
         ),
         (
             "[api]\nrequest_timeout = 30",
-            "smr.toml:2:19: api.request_timeout: 30 is a whole number; write a duration with its unit, e.g. \"30s\"",
+            "smr.toml:2:19: api.request_timeout: 30 is an integer; write a duration with its unit, e.g. \"30s\"",
         ),
         (
             "[api]\nrequest_timeout = \"30 seconds\"",
@@ -125,7 +125,7 @@ fn every_mistake_has_its_message() {
         ),
         (
             "[api]\nrequest_timeout = \"2h\"",
-            "smr.toml:2:19: api.request_timeout: \"2h\" is out of range; allowed is 1s to 1h",
+            "smr.toml:2:19: api.request_timeout: \"2h\" is out of range; expected 1s to 1h",
         ),
         (
             "[api]\nbody_limit = \"lots\"",
@@ -133,15 +133,15 @@ fn every_mistake_has_its_message() {
         ),
         (
             "[api]\nbody_limit = \"1B\"",
-            "smr.toml:2:14: api.body_limit: \"1B\" is out of range; allowed is 1KiB to 1GiB",
+            "smr.toml:2:14: api.body_limit: \"1B\" is out of range; expected 1KiB to 1GiB",
         ),
         (
             "[docker]\nparallelism = 0",
-            "smr.toml:2:15: docker.parallelism: 0 is out of range; allowed is 1 to 256",
+            "smr.toml:2:15: docker.parallelism: 0 is out of range; expected 1 to 256",
         ),
         (
             "[docker]\nparallelism = 99999999999999999999",
-            "smr.toml:2:15: docker.parallelism: 99999999999999999999 is out of range; allowed is 1 to 256",
+            "smr.toml:2:15: docker.parallelism: 99999999999999999999 is out of range; expected 1 to 256",
         ),
         (
             "[docker]\nhost = \"tcp://10.0.0.1:2375\"",
@@ -159,7 +159,7 @@ fn every_mistake_has_its_message() {
             "[node]\nname = \"Node 1\"",
             "smr.toml:2:8: node.name: \"Node 1\" is not a node name; write 1 to 63 lower-case letters, digits and -, e.g. \"node-1\"",
         ),
-        ("[node]\nid = 0", "smr.toml:2:6: node.id: 0 is out of range; allowed is 1 or more"),
+        ("[node]\nid = 0", "smr.toml:2:6: node.id: 0 is out of range; expected 1 or more"),
         (
             "[node]\ndomains = [\"192.0.2.1\", \"a b\"]",
             "smr.toml:2:12: node.domains[0]: \"192.0.2.1\" is not a DNS name (addresses belong in node.ips); write e.g. \"node-1.example.com\"\n\
@@ -167,8 +167,9 @@ fn every_mistake_has_its_message() {
         ),
         (
             "[node]\nips = [\"0.0.0.0\", \"192.0.2.256\"]",
-            "smr.toml:2:8: node.ips[0]: \"0.0.0.0\" is not the address of one machine; write e.g. \"192.0.2.10\"\n\
-             smr.toml:2:19: node.ips[1]: \"192.0.2.256\" is not an IP address; write e.g. \"192.0.2.10\" or \"2001:db8::10\"",
+            "smr.toml:2:8: node.ips[0]: \"0.0.0.0\" is not a valid host address; write e.g. \
+             \"192.0.2.10\"\nsmr.toml:2:19: node.ips[1]: \"192.0.2.256\" is not an IP address; write e.g. \
+             \"192.0.2.10\" or \"2001:db8::10\"",
         ),
         (
             "[node.labels]\nzone = 1\n\"a b\" = \"c\"",
@@ -177,11 +178,11 @@ fn every_mistake_has_its_message() {
         ),
         (
             "[node.reserved]\ncpu = -1",
-            "smr.toml:2:7: node.reserved.cpu: -1 is out of range; allowed is 0 to 4096",
+            "smr.toml:2:7: node.reserved.cpu: -1 is out of range; expected 0 to 4096",
         ),
         (
             "[telemetry]\nlog_level = \"loud\"",
-            "smr.toml:2:13: telemetry.log_level: \"loud\" is not known; write one of \"error\", \"warn\", \"info\", \"debug\", \"trace\"",
+            "smr.toml:2:13: telemetry.log_level: \"loud\" is not a valid value; expected one of \"error\", \"warn\", \"info\", \"debug\", \"trace\"",
         ),
         (
             "[telemetry]\nallow_remote = \"yes\"",
@@ -202,9 +203,10 @@ fn every_mistake_has_its_message() {
         ),
         (
             "[cluster]\njoin = [\"http://a:1443\", \"a:1443\", \"https://\"]",
-            "smr.toml:2:9: cluster.join[0]: \"http://a:1443\" is not an https address (the API speaks TLS only); write e.g. \"https://node-1.example.com:1443\"\n\
-             smr.toml:2:26: cluster.join[1]: \"a:1443\" is not an https address; write e.g. \"https://node-1.example.com:1443\"\n\
-             smr.toml:2:36: cluster.join[2]: \"https://\" names no host; write e.g. \"https://node-1.example.com:1443\"",
+            "smr.toml:2:9: cluster.join[0]: \"http://a:1443\" is not an https address (the API requires TLS); write \
+             e.g. \"https://node-1.example.com:1443\"\nsmr.toml:2:26: cluster.join[1]: \"a:1443\" is not an https \
+             address; write e.g. \"https://node-1.example.com:1443\"\nsmr.toml:2:36: cluster.join[2]: \"https://\" \
+             has no valid host; write e.g. \"https://node-1.example.com:1443\"",
         ),
         (
             "[cluster]\naddress = \"node-1\"",
@@ -212,20 +214,20 @@ fn every_mistake_has_its_message() {
         ),
         (
             "[cluster]\naddress = \"0.0.0.0:9212\"",
-            "smr.toml:2:11: cluster.address: \"0.0.0.0:9212\" is not the address of one machine; write e.g. \"node-1.example.com:9212\"",
+            "smr.toml:2:11: cluster.address: \"0.0.0.0:9212\" is not a valid host address; write e.g. \"node-1.example.com:9212\"",
         ),
         (
             "[cluster]\njoin = [\"https://192.0.2.1\"]",
-            "smr.toml:2:8: cluster.join: to join \"https://192.0.2.1:1443\" the node must be reachable for other nodes, but it listens on this machine only; set cluster.listen, e.g. [\"[::]:9212\"]",
+            "smr.toml:2:8: cluster.join: to join \"https://192.0.2.1:1443\", the node must be reachable from other nodes, but it listens on this machine only; set cluster.listen, e.g. [\"[::]:9212\"]",
         ),
         (
             "[cluster]\njoin = [\"https://192.0.2.1\"]\nlisten = [\"[::]:9212\"]",
-            "smr.toml:2:8: cluster.join: other nodes cannot reach this one at \"[::1]:9212\", to join \"https://192.0.2.1:1443\"; set cluster.address, or node.domains or node.ips",
+            "smr.toml:2:8: cluster.join: cannot join \"https://192.0.2.1:1443\": other nodes cannot reach this one at \"[::1]:9212\"; set cluster.address, node.domains or node.ips",
         ),
         ("[cluster]\njoin = [\"https://localhost:2443\"]", "no error"),
         (
             "[cluster]\nrole = \"worker\"",
-            "smr.toml:2:8: cluster.role: \"worker\" is for nodes that join a cluster, the first node votes; set cluster.join or cluster.token_file",
+            "smr.toml:2:8: cluster.role: \"worker\" is only for nodes that join a cluster, because the first node must be a voter; set cluster.join or cluster.token_file",
         ),
         (
             "[cluster]\nheartbeat = \"500ms\"",
@@ -237,20 +239,20 @@ fn every_mistake_has_its_message() {
         ),
         (
             "api = 3",
-            "smr.toml:1:7: api: 3 is a whole number; write a table, [api] with its keys below",
+            "smr.toml:1:7: api: 3 is an integer; write a table, [api] with its keys below",
         ),
-        ("[[api]]\n", "smr.toml:1:3: api: is one table; write [api] once, not [[api]]"),
+        ("[[api]]\n", "smr.toml:1:3: api: must be a single table; write [api] once, not [[api]]"),
         (
             "[api]\nbody_limit = \"1MiB\"\nbody_limit = \"2MiB\"",
             "smr.toml:3:1: `body_limit` is set twice; remove one of them",
         ),
         (
             "[alerts]\nreceivers = 3",
-            "smr.toml:2:13: alerts.receivers: 3 is a whole number; write a table of receivers, e.g. { ops = { type = \"slack\", url_file = \"/etc/smr/slack-url\" } }",
+            "smr.toml:2:13: alerts.receivers: 3 is an integer; write a table of receivers, e.g. { ops = { type = \"slack\", url_file = \"/etc/smr/slack-url\" } }",
         ),
         (
             "[alerts.receivers.ops]\nurl = \"https://hooks.example.com/T0/SECRET\"",
-            "smr.toml:1:19: alerts.receivers.ops: has no type; write type = one of webhook, slack, discord, ntfy, gotify, mail",
+            "smr.toml:1:19: alerts.receivers.ops: has no type; set type to one of webhook, slack, discord, ntfy, gotify, mail",
         ),
         (
             "[alerts.receivers.ops]\ntype = \"slak\"",
@@ -258,11 +260,11 @@ fn every_mistake_has_its_message() {
         ),
         (
             "[alerts.receivers.ops]\ntype = \"slack\"\nurl = \"hooks.example.com/T0/SECRET\"",
-            "smr.toml:3:7: alerts.receivers.ops.url: is not such an address; write e.g. \"https://alerts.example.com/hook\"",
+            "smr.toml:3:7: alerts.receivers.ops.url: is not a valid URL for this receiver; write e.g. \"https://alerts.example.com/hook\"",
         ),
         (
             "[alerts.receivers.ops]\ntype = \"slack\"\ntoken_file = \"/etc/token\"",
-            "smr.toml:3:14: alerts.receivers.ops.token_file: unknown key; `slack` has url, url_file, url_secret, ca_file",
+            "smr.toml:3:14: alerts.receivers.ops.token_file: unknown key; `slack` accepts url, url_file, url_secret, ca_file",
         ),
         (
             "[alerts.receivers.ops]\ntype = \"discord\"",
@@ -275,12 +277,13 @@ fn every_mistake_has_its_message() {
         ),
         (
             "[alerts.receivers.ops]\ntype = \"webhook\"\nurl_secret = \"ops/hook\"",
-            "smr.toml:3:14: alerts.receivers.ops.url_secret: does not name a value of a secret; write GROUP/NAME/KEY, e.g. \"ops/slack/url\"",
+            "smr.toml:3:14: alerts.receivers.ops.url_secret: is not a valid secret reference; write GROUP/NAME/KEY, e.g. \"ops/slack/url\"",
         ),
         (
             "[alerts.receivers.ops]\ntype = \"mail\"\nurl = \"smtp://mail.example.com\"\nfrom = \"smr\"\nto = [\"kim@example.com\", \"ops\"]",
-            "smr.toml:4:8: alerts.receivers.ops.from: is not an address of mail; write e.g. \"smr@example.com\"\n\
-             smr.toml:5:6: alerts.receivers.ops.to: has what is not an address of mail; write e.g. [\"ops@example.com\"]",
+            "smr.toml:4:8: alerts.receivers.ops.from: is not an email address; write e.g. \
+             \"smr@example.com\"\nsmr.toml:5:6: alerts.receivers.ops.to: must contain only email addresses; write \
+             e.g. [\"ops@example.com\"]",
         ),
         (
             "[alerts.receivers.ops]\ntype = \"mail\"\nurl = \"smtp://mail.example.com\"\nfrom = \"smr@example.com\"\nto = \"kim@example.com\"\nuser = \"smr\"",
@@ -288,7 +291,7 @@ fn every_mistake_has_its_message() {
         ),
         (
             "[alerts]\nafter = \"0s\"",
-            "smr.toml:2:9: alerts.after: \"0s\" is out of range; allowed is 1s to 1h",
+            "smr.toml:2:9: alerts.after: \"0s\" is out of range; expected 1s to 1h",
         ),
         (
             "[dashboard]\nlisten = \"0.0.0.0:8443\"",
@@ -300,25 +303,25 @@ fn every_mistake_has_its_message() {
         ),
         (
             "[dashboard]\nlisten = [\"[::]:8443\"]\ncertificate = \"/etc/smr/web.crt\"",
-            "smr.toml:3:15: dashboard.certificate: needs dashboard.key too",
+            "smr.toml:3:15: dashboard.certificate: also requires dashboard.key",
         ),
         (
             "[dashboard]\nlisten = [\"[::]:8443\"]\nkey = \"web.key\"\nnames = [\"10.0.0.5\"]",
             "smr.toml:3:7: dashboard.key: \"web.key\" is not an absolute path; write e.g. \"/etc/smr/dashboard.key\"\n\
              smr.toml:4:10: dashboard.names[0]: \"10.0.0.5\" is not a DNS name (addresses belong in node.ips); write e.g. \"node-1.example.com\"",
         ),
-        ("[api\nx = 1", "smr.toml:1:5: is not TOML: unclosed table, expected `]`"),
+        ("[api\nx = 1", "smr.toml:1:5: invalid TOML: unclosed table, expected `]`"),
         (
             "[data]\ndir = /var/lib\n[data]\n",
-            "smr.toml:2:7: text needs quotes; write dir = \"/var/lib\"\nsmr.toml:3:2: `data` is set twice; remove one of them",
+            "smr.toml:2:7: strings must be quoted; write dir = \"/var/lib\"\nsmr.toml:3:2: `data` is set twice; remove one of them",
         ),
-        ("[node]\nname = first", "smr.toml:2:8: text needs quotes; write name = \"first\""),
+        ("[node]\nname = first", "smr.toml:2:8: strings must be quoted; write name = \"first\""),
         (
             "[api]\nlisten = [127.0.0.1:1443]\nrequest_timeout = 30s # short",
-            "smr.toml:2:10: text needs quotes; write listen = [\"127.0.0.1:1443\"]\n\
-             smr.toml:3:19: text needs quotes; write request_timeout = \"30s\"",
+            "smr.toml:2:10: strings must be quoted; write listen = [\"127.0.0.1:1443\"]\n\
+             smr.toml:3:19: strings must be quoted; write request_timeout = \"30s\"",
         ),
-        ("[api]\nlisten = [\"a\"\n", "smr.toml:2:14: is not TOML: unclosed array, expected `]`"),
+        ("[api]\nlisten = [\"a\"\n", "smr.toml:2:14: invalid TOML: unclosed array, expected `]`"),
     ];
     for (text, expected) in cases {
         assert_eq!(&errors(text), expected, "for:\n{text}");
@@ -329,7 +332,7 @@ fn every_mistake_has_its_message() {
 fn all_mistakes_are_reported_at_once_in_order() {
     let text = "[docker]\nparallelism = \"many\"\n\n[api]\nlisten = [\"::1\"]\nlistn = 1\n\n[data]\ndir = \"x\"\n";
     let expected = "\
-smr.toml:2:15: docker.parallelism: \"many\" is a string; write a whole number, e.g. 8
+smr.toml:2:15: docker.parallelism: \"many\" is a string; write an integer, e.g. 8
 smr.toml:5:11: api.listen[0]: \"::1\" is not an address with a port; write e.g. \"127.0.0.1:1443\"
 smr.toml:6:1: api.listn: unknown key; did you mean \"listen\"?
 smr.toml:9:7: data.dir: \"x\" is not an absolute path; write e.g. \"/var/lib/smr\"";
@@ -356,7 +359,7 @@ fn flags_have_the_same_checks_under_their_own_name() {
         errors.to_string(),
         "--listen: api.listen[1]: \"nowhere\" is not an address with a port; write e.g. \"127.0.0.1:1443\"\n\
          --set: docker.paralelism: unknown key; did you mean \"docker.parallelism\"?\n\
-         SMR_PARALLELISM: docker.parallelism: \"many\" is a string; write a whole number, e.g. 8"
+         SMR_PARALLELISM: docker.parallelism: \"many\" is a string; write an integer, e.g. 8"
     );
     let config = base
         .override_with(&[
@@ -383,7 +386,7 @@ fn files_that_cannot_be_read_are_named_with_the_reason() {
     assert_eq!(
         errors.to_string(),
         format!(
-            "{}: cannot be read: no such file; `smr config init` writes one",
+            "{}: cannot be read: no such file; create one with `smr config init`",
             missing.display()
         )
     );
@@ -391,7 +394,7 @@ fn files_that_cannot_be_read_are_named_with_the_reason() {
     assert!(!errors.is_missing_file());
     assert_eq!(
         errors.to_string(),
-        format!("{}: cannot be read: is a directory; give the file in it", dir.path().display())
+        format!("{}: cannot be read: is a directory; specify a file", dir.path().display())
     );
     std::fs::write(&missing, b"[api]\n\xff\xfe").unwrap();
     assert_eq!(
@@ -401,6 +404,6 @@ fn files_that_cannot_be_read_are_named_with_the_reason() {
     std::fs::write(&missing, vec![b'#'; (1 << 20) + 1]).unwrap();
     assert_eq!(
         load(&missing).to_string(),
-        format!("{}: is longer than 1 MiB; this is not a configuration", missing.display())
+        format!("{}: is too large for a configuration file: it exceeds 1 MiB", missing.display())
     );
 }

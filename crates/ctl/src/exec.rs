@@ -220,7 +220,7 @@ mod tests {
         for both in [&["-it", REPLICA, "sh"][..], &[REPLICA, "-i", "-t", "--", "sh"]] {
             assert_eq!(given(both, true, true), (true, true), "{both:?}");
             let err = streams(&exec(both), false, true).unwrap_err();
-            assert_eq!(err.to_string(), "`-t` needs a terminal, and standard input is none");
+            assert_eq!(err.to_string(), "`-t` requires a terminal, but standard input is not one");
             assert_eq!(err.exit_code(), 2);
         }
         assert_eq!(given(&["-t", REPLICA, "ls"], true, false), (false, true));
@@ -240,7 +240,7 @@ mod tests {
         assert_eq!(words(&["--", "ls", "-l", "a b"]), ["ls", "-l", "a b"]);
         assert_eq!(words(&["-i", "ls", "-l", "-i"]), ["ls", "-l", "-i"]);
         let err = parsed(&["-c", "ls 'a"]).unwrap_err();
-        assert_eq!(err.to_string(), "`ls 'a` is not a command: missing closing quote");
+        assert_eq!(err.to_string(), "invalid command `ls 'a`: missing closing quote");
         assert_eq!(err.exit_code(), 2);
     }
 

@@ -260,9 +260,9 @@ mod tests {
         status.key_made = days(-3).ok();
         assert_eq!(key_age(&status, now), " (3d old)");
         status.key_due = days(27).ok();
-        assert_eq!(key_age(&status, now), " (3d old, the next one in 27d)");
-        status.key_change = "the next key is announced".to_owned();
-        assert_eq!(key_age(&status, now), " (3d old; the next key is announced)");
+        assert_eq!(key_age(&status, now), " (3d old, next rotation in 27d)");
+        status.key_change = "the new key has been announced".to_owned();
+        assert_eq!(key_age(&status, now), " (3d old; the new key has been announced)");
     }
 
     #[test]
@@ -307,7 +307,7 @@ mod tests {
             backend: "wireguard".into(),
             ..NetworkStatus::default()
         };
-        assert!(summary(&status)[1].contains("carries no packets"));
+        assert!(summary(&status)[1].contains("not forwarding packets"));
         let open = NetworkStatus { carries: true, backend: "vxlan".into(), ..status.clone() };
         assert!(summary(&open)[1].contains("vxlan, NOT ENCRYPTED"));
         let closed = NetworkStatus { carries: true, ..status };

@@ -303,7 +303,7 @@ mod tests {
         let others = Verdict::OtherKey { fingerprints: vec!["f".into(), "g".into()] };
         for (verdict, message) in [
             (Verdict::Unsigned, "error: `a/b@c` is not signed\nhint: "),
-            (others, "error: `a/b@c` is signed by others only: f, g\nhint: "),
+            (others, "error: `a/b@c` is signed only with other keys: f, g\nhint: "),
             (Verdict::Altered, "error: `a/b@c` was altered after it was signed\nhint: "),
         ] {
             let err = found(verdict).unwrap_err();

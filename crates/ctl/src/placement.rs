@@ -252,8 +252,8 @@ mod tests {
             "containers/shop/shop-web-3: pending: no node fits: 3 port"
         );
         let plan = PlacementPlan { replicas, ..PlacementPlan::default() };
-        assert_eq!(summary(&plan), "nothing was changed; it would create 2, move 1, remove 1");
+        assert_eq!(summary(&plan), "dry run: would create 2, move 1, remove 1");
         let none = PlacementPlan::default();
-        assert_eq!(summary(&none), "nothing was changed, and nothing would be");
+        assert_eq!(summary(&none), "dry run: no changes would be made");
     }
 }

@@ -282,9 +282,8 @@ mod tests {
         let err = stopped(&view(Some("paused"), 3, &[]), 3).unwrap();
         assert_eq!(
             err.report(),
-            "error: the rollout of `containers/shop/web` is paused: 2 replicas failed\n\
-             hint: `smrctl rollout resume containers/shop/web` goes on, `smrctl rollout undo \
-             containers/shop/web` goes back\n"
+            "error: the rollout of `containers/shop/web` is paused: 2 replicas failed\nhint: run `smrctl rollout \
+             resume containers/shop/web` to continue or `smrctl rollout undo containers/shop/web` to roll back\n"
         );
         assert!(stopped(&view(Some("rolled_back"), 3, &[]), 3).is_some());
         assert!(stopped(&view(Some("rolled_back"), 2, &[]), 3).is_none(), "another one");

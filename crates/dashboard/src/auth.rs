@@ -117,11 +117,11 @@ mod tests {
         assert_eq!(gate.exchange(&code, "one", now).unwrap(), token, "its answer was lost");
         assert_ne!(token, code);
         let again = gate.exchange(&code, "other", now).unwrap_err();
-        assert_eq!(again.message, "this link was used before, and is good only once");
+        assert_eq!(again.message, "this single-use link has already been used");
         assert!(again.hint.unwrap().contains("smrctl dashboard"));
         let late = gate.code(now);
         let late = gate.exchange(&late, "", now + LINK + Duration::from_secs(1)).unwrap_err();
-        assert_eq!(late.message, "this link is older than 5 minutes");
+        assert_eq!(late.message, "this link expired after 5 minutes");
     }
 
     #[test]

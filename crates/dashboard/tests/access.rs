@@ -159,7 +159,7 @@ async fn a_change_that_is_asked_for_twice_is_made_once() {
     assert_eq!(made(), 2, "another change");
     let (status, said) = restart("c", Some("that of a former dashboard")).await;
     assert_eq!((status, made()), (504, 2), "{said}");
-    assert!(said.contains("started again") && said.contains("outcome_unknown"), "{said}");
+    assert!(said.contains("has restarted") && said.contains("outcome_unknown"), "{said}");
 }
 
 #[tokio::test]
@@ -168,7 +168,7 @@ async fn a_link_signs_in_once() {
     let code = rig.code();
     let token = rig.sign_in(&code).await.unwrap();
     let refused = rig.sign_in(&code).await.unwrap_err();
-    assert_eq!(refused["error"]["message"], "this link was used before, and is good only once");
+    assert_eq!(refused["error"]["message"], "this single-use link has already been used");
     assert!(rig.sign_in("").await.is_err());
     let answer = rig.ask(Method::GET, "/-/session/-", &[("authorization", &token)], "").await;
     assert_eq!(answer.headers()["cache-control"], "no-store");
@@ -272,7 +272,7 @@ async fn told(cluster: Played) {
         socket
     };
     let refused = greet("wrong", json!({})).await.next().await.unwrap().unwrap();
-    assert!(refused.to_text().unwrap().contains("the dashboard was started anew"));
+    assert!(refused.to_text().unwrap().contains("the dashboard has restarted since"));
 
     let token = rig.sign_in(&rig.code()).await.unwrap();
     let token = token.trim_start_matches("Bearer ");

@@ -198,7 +198,7 @@ mod tests {
         };
         assert_eq!(read(300_000).unwrap().pieces.len(), 20);
         let refused = read(100_000).unwrap_err().to_string();
-        assert!(refused.contains("09.yaml: the definitions of the pack take"), "{refused}");
+        assert!(refused.contains("09.yaml: rendering the pack takes"), "{refused}");
     }
 
     #[test]

@@ -44,7 +44,7 @@ fn a_directory_is_a_project_with_its_override_file_and_variables() {
     assert!(text.contains("{group: my-shop, name: web}"), "{text}");
     assert!(text.contains("tag: \"2\"") && text.contains("user: me"), "{text}");
     assert_eq!(found.warnings.len(), 1, "{:?}", found.warnings);
-    assert!(found.warnings[0].contains("other.yaml` is left out"), "{:?}", found.warnings);
+    assert!(found.warnings[0].contains("other.yaml` is skipped"), "{:?}", found.warnings);
 
     // Each line maps back to its source file.
     let web = found.pieces.last().unwrap();
@@ -67,7 +67,7 @@ fn a_project_of_others_gets_no_files_of_this_machine() {
     {
         write(&shop, &[("compose.yaml", &config(file))]);
         let refused = read(&shop, &closed).unwrap_err().to_string();
-        assert!(refused.contains("outside of the directory"), "{file}: {refused}");
+        assert!(refused.contains("outside the project directory"), "{file}: {refused}");
         assert!(text(&read(&shop, &Compose::default()).unwrap()).contains("of this machine"));
     }
     write(&shop, &[("compose.yaml", &config("site.conf"))]);
@@ -95,7 +95,7 @@ fn a_project_of_others_does_not_choose_the_folder_that_it_may_read() {
     for named in [&*outside.display().to_string(), "../empty.yaml", "inner/../../empty.yaml"] {
         write(&shop, &[(".env", &format!("A=1\nCOMPOSE_FILE={named}:compose.yaml\n"))]);
         let refused = read(&shop, &closed).unwrap_err().to_string();
-        let place = format!("{}:2:1: `COMPOSE_FILE` names", shop.join(".env").display());
+        let place = format!("{}:2:1: `COMPOSE_FILE` lists", shop.join(".env").display());
         assert!(refused.starts_with(&place), "{named}: {refused}");
         assert!(text(&read(&shop, &Compose::default()).unwrap()).contains("of this machine"));
     }
@@ -108,7 +108,7 @@ fn a_project_of_others_does_not_choose_the_folder_that_it_may_read() {
     assert!(text(&read(&shop, &closed).unwrap()).contains("a: own"));
     write(&shop, &[("more.yaml", &config("../../secret.txt"))]);
     let refused = read(&shop, &closed).unwrap_err().to_string();
-    assert!(refused.contains("outside of the directory"), "{refused}");
+    assert!(refused.contains("outside the project directory"), "{refused}");
 
     // The user's shell variable refers to a different project.
     fs::remove_file(shop.join(".env")).unwrap();
@@ -162,7 +162,7 @@ fn no_field_of_a_project_of_others_leads_out() {
             Ok(found) => panic!("{project}\n{}", text(&found)),
             Err(refused) => refused.to_string(),
         };
-        let is_said = ["outside of the directory", "neither a file nor a directory"];
+        let is_said = ["outside the project directory", "neither a file nor a directory"];
         assert!(is_said.iter().any(|said| refused.contains(said)), "{project}\n{refused}");
         assert!(!refused.contains("this-machine"), "{project}\n{refused}");
     }
@@ -183,7 +183,7 @@ fn definitions_of_others_are_no_links_to_files_of_this_machine() {
         assert_eq!(read(&top, &Compose::default()).unwrap().pieces.len(), 2);
         let refused = read(&top, &closed).unwrap_err();
         let why = std::error::Error::source(&refused).unwrap().to_string();
-        assert!(why.contains("link.yaml` leads out of"), "{why}");
+        assert!(why.contains("link.yaml` resolves to a path outside"), "{why}");
     }
 }
 

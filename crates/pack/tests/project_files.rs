@@ -44,9 +44,9 @@ fn a_missing_file_of_compose_file_is_an_error() {
     assert_reads(
         &dir,
         None,
-        "error: .env:2:1: `COMPOSE_FILE` names `prod.yaml`, which does not exist",
+        "error: .env:2:1: `COMPOSE_FILE` lists `prod.yaml`, which does not exist",
     );
-    assert_reads(&dir, Some("other.yaml"), "error: environment: `COMPOSE_FILE` names `other.yaml`");
+    assert_reads(&dir, Some("other.yaml"), "error: environment: `COMPOSE_FILE` lists `other.yaml`");
 }
 
 #[test]
@@ -66,7 +66,7 @@ fn compose_file_is_read_like_any_other_variable() {
 fn the_env_file_that_names_files_elsewhere_gives_variables_but_no_name() {
     let env = "COMPOSE_FILE=deploy/a.yaml\nWHO=top\nCOMPOSE_PROJECT_NAME=other\n";
     let dir = directory(&[("deploy/a.yaml", WEB), ("deploy/.env", "WHO=inner\n"), (".env", env)]);
-    for expected in ["user: top", "group: deploy", "`COMPOSE_PROJECT_NAME` counts only"] {
+    for expected in ["user: top", "group: deploy", "`COMPOSE_PROJECT_NAME` only applies"] {
         assert_reads(&dir, None, expected);
     }
 }

@@ -238,12 +238,12 @@ mod tests {
         }
         assert_eq!(
             silent_nodes(&list),
-            ["note: the engine of node smr-agent-1 does not answer; states are the last known"]
+            ["note: the engine on node smr-agent-1 is not responding; showing the last known states"]
         );
         for lost in &mut list {
             lost.reason = Some(Reason::new("NodeUnavailable", "no answer"));
         }
-        let line = "note: node smr-agent-1 is down; states are the last known";
+        let line = "note: node smr-agent-1 is down; showing the last known states";
         assert_eq!(silent_nodes(&list), [line]);
     }
 

@@ -321,7 +321,7 @@ mod tests {
     fn a_lone_j_joins_the_cluster_of_the_active_context() {
         let home = tempfile::tempdir().unwrap();
         let err = keys_at(home.path(), "smrmgr start -j").unwrap_err();
-        assert_eq!(err, "to join a cluster this machine needs a context of it, or a join token");
+        assert_eq!(err, "joining a cluster requires a context for that cluster or a join token");
         let day = std::time::Duration::from_hours(24);
         let authority = Authority::create(day, Timestamp::now()).unwrap();
         let subject = Subject::user("me", Role::Admin).unwrap();

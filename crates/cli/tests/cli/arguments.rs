@@ -131,7 +131,7 @@ fn what_needs_nobody_works_without_anybody() {
     let place = Place::new();
     let version = place.run(&["smrctl", "version"]);
     assert_eq!((version.code, version.stdout.as_str()), (0, "v0.1.0\n"));
-    assert_eq!(version.stderr, "note: version of the node unknown: no active context found\n");
+    assert_eq!(version.stderr, "note: cannot get the node's version: no active context found\n");
     for shell in ["bash", "zsh", "fish"] {
         let script = place.run(&["smrctl", "completion", shell]);
         assert_eq!(script.code, 0);

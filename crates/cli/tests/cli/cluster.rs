@@ -67,7 +67,7 @@ fn nodes_are_listed_as_a_table_and_as_data() {
     let ran = place.run(&["smrctl", "node", "ls", "--output", "name", "--stale"]);
     assert_eq!(ran.stdout, "node-1\nnode-2\n");
     let note = fake.clean(&ran.stderr);
-    assert!(note.starts_with("note: this is the copy of the node at https://FAKE, read at 20"));
+    assert!(note.starts_with("note: stale read from the node at https://FAKE, read at 20"));
     assert_eq!(fake.lines().last().unwrap(), "GET /api/v1/nodes?stale=true");
 }
 
@@ -89,7 +89,7 @@ fn the_leader_comes_first_in_its_line() {
         "node-1 (1) leads\n"
     );
     let status = place.run(&["smrctl", "cluster", "status"]).stdout;
-    let head = "cluster:  c1\nleader:   node-1 (1), term 4\nvoters:   2 of at most 5, 2 have to agree\n\
+    let head = "cluster:  c1\nleader:   node-1 (1), term 4\nvoters:   2 of at most 5, quorum 2\n\
                 revision: 17\n\nNODE    ID  ROLE";
     assert!(status.starts_with(head), "{status}");
 }
@@ -103,7 +103,7 @@ fn without_a_leader_the_reason_and_what_to_do_are_told() {
     });
     let ran = place.run(&["smrctl", "cluster", "leader"]);
     assert_eq!((ran.code, ran.stdout.as_str()), (1, ""));
-    assert!(ran.stderr.starts_with("error: no node leads just now\nhint: more than half"));
+    assert!(ran.stderr.starts_with("error: the cluster currently has no leader\nhint: a majority of the voters"));
     let ran = place.run(&["smrctl", "node", "pause", "node-1"]);
     assert_eq!(ran.stderr, "error: 1 of 3 voters answers\nhint: do what helps\n");
     assert_eq!(ran.code, 1);
@@ -297,7 +297,7 @@ fn rotating_stops_before_users_are_locked_out() {
     });
     let ran = place.run(&["smrctl", "cert", "rotate-ca"]);
     assert_eq!(ran.code, 1, "{ran:?}");
-    let told = "error: certificates of the old authority are in use by me\nhint: give them new";
+    let told = "error: certificates from the old CA are still in use by me\nhint: issue them new";
     assert!(ran.stderr.contains(told), "{ran:?}");
     let posts = fake.lines().iter().filter(|line| line.starts_with("POST")).count();
     assert_eq!(posts, 2, "begun and switched, not finished");
@@ -378,7 +378,7 @@ fn top_shows_the_busiest_first_beside_what_is_promised() {
         "64.0 MiB",
     ];
     assert_eq!(row(&ran, 2), web, "{ran:?}");
-    assert!(ran.stderr.contains("node `node-2` is missing: it is down"), "{ran:?}");
+    assert!(ran.stderr.contains("no data from node `node-2`: it is down"), "{ran:?}");
     let ran = place.run(&["smrctl", "top", "--sort", "memory", "--output", "name"]);
     assert_eq!(ran.stdout, "containers/shop/shop-db-1\ncontainers/shop/shop-web-1\n");
     let ran = place.run(&["smrctl", "top", "nodes"]);

@@ -49,8 +49,8 @@ fn an_exported_context_can_be_imported_in_every_spelling() {
     assert_eq!(ran.code, 1);
     assert_eq!(
         ran.stderr,
-        "error: the exported context does not open: the key is wrong or the text was changed or \
-         cut off\nhint: copy the whole line that `smrctl context export` printed, or export again\n"
+        "error: cannot decrypt the exported context: the key is wrong, or the text was modified or truncated\nhint: \
+         copy the whole line that `smrctl context export` printed, or export again\n"
     );
 }
 
@@ -61,8 +61,8 @@ fn an_address_of_this_machine_is_exported_with_a_warning() {
     assert_eq!((ran.code, ran.stdout.lines().count()), (0, 1));
     assert_eq!(
         ran.stderr,
-        "warning: `https://localhost:1` reaches the cluster on this machine only; for other \
-         machines name an address of the node: `smrctl context export --api HOST:PORT`\n"
+        "warning: `https://localhost:1` only works on this machine; for other machines, specify an address of the \
+         node: `smrctl context export --api HOST:PORT`\n"
     );
     let ran = place.run(&["smrctl", "context", "export", "--api", "[::1]:1443"]);
     assert!(ran.stderr.starts_with("warning: `https://[::1]:1443`"), "{}", ran.stderr);
@@ -94,14 +94,14 @@ fn a_user_is_made_from_the_authority_and_can_be_imported() {
     };
     let without = create(&["--role", "viewer"]);
     assert_eq!((without.code, without.stdout.as_str()), (1, ""));
-    assert!(without.stderr.contains("holds no authority"), "{}", without.stderr);
+    assert!(without.stderr.contains("contains no CA"), "{}", without.stderr);
     let now = Timestamp::now();
     Authority::load_or_create(&data.join("pki"), DAY * 100, now).unwrap();
 
     let made = create(&["--role", "viewer", "--api", "n.example.com:9", "--days", "3"]);
     assert_eq!(made.code, 0, "{}", made.stderr);
     assert_eq!(made.stdout.lines().count(), 1, "nothing else on standard output");
-    assert!(made.stderr.contains("`bob` is viewer at https://n.example.com:9 until"));
+    assert!(made.stderr.contains("`bob` has the role viewer at https://n.example.com:9 until"));
     let fresh = Place::new();
     let import = ["smrctl", "context", "import", "--offline", "--name", "there"];
     assert_eq!(fresh.run_with(&import, &made.stdout).code, 0);
@@ -157,7 +157,7 @@ fn nobody_there_is_3() {
         "{}",
         ran.stderr
     );
-    assert!(ran.stderr.contains("\nhint: check that the node runs"), "{}", ran.stderr);
+    assert!(ran.stderr.contains("\nhint: check that the node is running"), "{}", ran.stderr);
 }
 
 #[test]

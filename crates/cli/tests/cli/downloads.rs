@@ -114,7 +114,7 @@ fn an_archive_behind_an_address_is_unpacked_as_a_local_one() {
         assert_eq!(template(path).stdout, local.stdout, "{path}");
     }
     for (path, expected) in [
-        ("/half.tgz", "the archive of the pack is damaged"),
+        ("/half.tgz", "the pack archive is corrupt"),
         ("/large.tar", "is larger than 67108864 bytes"),
         ("/none.tgz", "404"),
     ] {
@@ -154,13 +154,13 @@ fn a_project_in_an_archive_reads_no_files_of_this_machine() {
     ]);
     for source in [String::new(), format!("{address}/")] {
         for (name, place_of_mistake) in [
-            ("chosen", "chosen/.env:1:1: `COMPOSE_FILE` names"),
+            ("chosen", "chosen/.env:1:1: `COMPOSE_FILE` lists"),
             ("absolute", "absolute/compose.yaml:2:"),
             ("home", "home/compose.yaml:2:"),
         ] {
             let ran = place.run(&["smrctl", "template", &format!("{source}{name}.tar")]);
             assert!(ran.code != 0 && ran.stdout.is_empty(), "{name}: {}", ran.stdout);
-            assert!(ran.stderr.contains("outside of the directory"), "{name}: {}", ran.stderr);
+            assert!(ran.stderr.contains("outside the project directory"), "{name}: {}", ran.stderr);
             let file = format!("{name}.tar/{place_of_mistake}");
             assert!(ran.stderr.contains(&file), "{name}: {}", ran.stderr);
         }

@@ -57,7 +57,7 @@ fn a_join_token_comes_by_a_file_and_goes_from_the_environment() {
     assert!(started(&String::from_utf8_lossy(&output.stderr)), "{output:?}");
     assert_eq!(fs::read_to_string(&file).unwrap(), "token-2\n");
     let ran = place.run(&start);
-    assert!(ran.stderr.contains("is for nodes that join a cluster"), "{ran:?}");
+    assert!(ran.stderr.contains("is only for nodes that join a cluster"), "{ran:?}");
     assert_eq!(place.run_with(&[&start[..], &["--token-file", "-"]].concat(), "").code, 2);
 }
 
@@ -65,8 +65,8 @@ fn a_join_token_comes_by_a_file_and_goes_from_the_environment() {
 fn what_does_not_run_cannot_be_stopped() {
     let place = Place::new();
     let data = place.work().join("data").display().to_string();
-    let not_running = "error: no node runs in `PLACE/work/data`\n\
-        hint: start it with `smr start`; if its data is elsewhere, name it with `--data-dir` or \
+    let not_running = "error: no node is running in `PLACE/work/data`\n\
+        hint: start it with `smr start`; if its data is elsewhere, specify `--data-dir` or \
         `--config`\n";
     let ran = place.run(&["smr", "stop", "--data-dir", &data]);
     assert_eq!((ran.code, ran.stderr.as_str()), (1, not_running));

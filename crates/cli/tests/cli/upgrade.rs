@@ -55,7 +55,7 @@ fn who_leads_comes_last_and_a_dry_run_only_looks() {
     assert_eq!(ran.stdout, "node-2\nnode-3\nnode-1\n", "{ran:?}");
     let ran = place.run(&["smrctl", "upgrade", &file, "--dry-run"]);
     let last = ran.stdout.lines().last().unwrap();
-    assert!(last.starts_with("node-1  v0.1.0   upgrade, lead handed over"), "{ran:?}");
+    assert!(last.starts_with("node-1  v0.1.0   upgrade, transfer leadership"), "{ran:?}");
     let ran =
         place.run(&["smrctl", "upgrade", &file, "--dry-run", "--node", "node-3", "-o", "json"]);
     let report: Value = serde_json::from_str(&ran.stdout).unwrap();
@@ -78,9 +78,9 @@ fn nothing_is_begun_that_cannot_be_ended() {
     assert_eq!(ran.code, 1);
     assert_eq!(
         ran.stderr,
-        "error: nothing was done: 2 nodes cannot be upgraded now\n  \
-         node-2: its program is in the Nix store\n  node-3: it is down\n\
-         hint: `smrctl upgrade FILE --node NODE` upgrades the others\n"
+        "error: upgrade not started: 2 nodes cannot be upgraded now\n  \
+         node-2: its program is in the Nix store\n  node-3: the node is down\n\
+         hint: upgrade the other nodes with `smrctl upgrade FILE --node NODE`\n"
     );
     assert!(fake.lines().iter().all(|line| line.starts_with("GET ")));
 }
@@ -105,7 +105,7 @@ fn what_is_no_program_is_not_sent_and_images_are_explained() {
     let text = place.home().join("text");
     std::fs::write(&text, "hello").unwrap();
     let ran = place.run(&["smrctl", "upgrade", text.to_str().unwrap()]);
-    assert!(ran.code == 1 && ran.stderr.contains("it is no Linux program"), "{ran:?}");
+    assert!(ran.code == 1 && ran.stderr.contains("not a Linux binary"), "{ran:?}");
     let ran = place.run(&["smrctl", "upgrade", "--image", "example.com/smr:2"]);
     assert!(ran.code == 2 && ran.stderr.contains("`example.com/smr:2`"), "{ran:?}");
     assert!(ran.stderr.contains("smr agent drain --wait"), "{ran:?}");

@@ -63,13 +63,13 @@ async fn what_is_no_control_api_is_said_to_be_none() {
     let err = client.version().await.unwrap_err();
     assert_eq!(
         err.to_string(),
-        "`/api/v1/version` did not answer as a control API does: unexpected body, \
+        "invalid control API response from `/api/v1/version`: unexpected body, \
          expected value at line 1 column 1"
     );
     let err = client.nodes().await.unwrap_err();
     assert_eq!(
         err.to_string(),
-        "`/api/v1/nodes` did not answer as a control API does: status 502, `bad gateway`"
+        "invalid control API response from `/api/v1/nodes`: status 502, `bad gateway`"
     );
     assert!(!err.is_unreachable());
 }

@@ -172,12 +172,12 @@ mod tests {
         assert_eq!(
             summary(&changed()),
             [
-                "the network 10.10.0.0/16 in subnets of /24 becomes 10.20.0.0/16 in subnets of /25",
-                "nodes that get another subnet: n1, n2"
+                "the network changes from 10.10.0.0/16 in subnets of /24 to 10.20.0.0/16 in subnets of /25",
+                "nodes that get a new subnet: n1, n2"
             ]
         );
         let none = NetworkChanged { moves: Vec::new(), ..changed() };
-        assert_eq!(summary(&none)[1], "no node gets another subnet");
+        assert_eq!(summary(&none)[1], "no node gets a new subnet");
     }
 
     #[test]
@@ -205,8 +205,8 @@ mod tests {
         assert_eq!(
             told(&asked),
             [
-                "node n1 changes its WireGuard key",
-                "node n3 is down and changes its WireGuard key as soon as it is back"
+                "node n1 is rotating its WireGuard key",
+                "node n3 is down and will rotate its WireGuard key when it is back"
             ]
         );
     }

@@ -204,7 +204,7 @@ mod tests {
             evacuation.missing(),
             [
                 "containers/shop/shop-web-1: start (on node-1)",
-                "containers/shop/shop-web-2: still there: running"
+                "containers/shop/shop-web-2: still on the node: running"
             ]
         );
         evacuation.see(put(on(1, 1, running)));
@@ -214,7 +214,7 @@ mod tests {
         pending.reason = Some(Reason::new("NoNode", "no node fits: 1 drained"));
         evacuation.see(put(pending));
         assert!(evacuation.missing().is_empty());
-        assert_eq!(evacuation.to_string(), " (1 replica moved, 1 without a place)");
+        assert_eq!(evacuation.to_string(), " (1 replica moved, 1 unschedulable)");
         assert_eq!(
             evacuation.homeless(),
             ["containers/shop/shop-web-2: pending: no node fits: 1 drained"]
@@ -228,7 +228,7 @@ mod tests {
         let mut stays = on(2, 1, running);
         stays.reason = Some(Reason::new("NodeDrained", "node `node-2` is drained, and ..."));
         evacuation.see(put(stays));
-        assert_eq!(evacuation.missing(), ["containers/shop/shop-web-2: still there: running"]);
+        assert_eq!(evacuation.missing(), ["containers/shop/shop-web-2: still on the node: running"]);
         evacuation.see(put(on(1, 2, running)));
         assert_eq!(
             evacuation.staying(),

@@ -227,17 +227,17 @@ mod tests {
                     Some(NodeHealth { state: Health::Down, since: time, cause: None, message });
             }
         };
-        assert_eq!(waits(down(1)), "it is down; voter `2` is down");
+        assert_eq!(waits(down(1)), "the node is down; voter `2` is down");
         assert_eq!(waits(down(2)), "voter `3` is down");
-        assert_eq!(waits(|now| now.cluster.leader = None), "no node leads");
+        assert_eq!(waits(|now| now.cluster.leader = None), "the cluster has no leader");
         assert_eq!(
             waits(|now| now.nodes[1].status.engine_ready = false),
-            "its engine does not answer: "
+            "the node's engine is not responding: "
         );
         let unready = waits(|now| now.replicas[0].ready = false);
         assert_eq!(unready, "containers/shop/shop-web-1: running, was ready");
         let same = waits(|now| now.nodes[1].status.started_at = Timestamp::UNIX_EPOCH);
-        assert_eq!(same, "it has not said yet that it has started");
+        assert_eq!(same, "the node has not reported its restart yet");
     }
 
     #[test]

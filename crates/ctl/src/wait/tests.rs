@@ -70,7 +70,7 @@ fn all_replicas_of_the_new_definition_have_to_be_ready() {
     let waits = after([object(2, two.clone()), one.clone(), old.clone(), synced.clone()]);
     assert_eq!(waits.progress(), Progress::Waiting);
     assert_eq!(waits.counts(), (1, 2));
-    assert_eq!(waits.missing(), ["containers/shop/shop-web-2: has the definition before"]);
+    assert_eq!(waits.missing(), ["containers/shop/shop-web-2: still has the previous definition"]);
     let done = after([object(2, two), one, old, synced, new]);
     assert_eq!(done.progress(), Progress::Done(2));
     assert!(done.missing().is_empty());

@@ -213,7 +213,7 @@ fn regexes() {
         ("regexSplit `a*` \"baaac\" -1", "[b c]"),
         ("regexSplit `,` \"\" -1 | len", "1"),
     ]);
-    failures(&[("regexMatch `(secret` \"a\"", "not a regular expression")]);
+    failures(&[("regexMatch `(secret` \"a\"", "not a valid regular expression")]);
     let error = render("(( regexMatch `(secret` \"a\" ))").unwrap_err();
     assert!(!error.to_string().contains("(secret"));
 }
@@ -244,7 +244,7 @@ fn functions_of_go() {
     failures(&[
         ("index (list 1) 7", "index out of range"),
         ("eq 1 \"a\"", "incompatible types"),
-        ("len 7", "does not fit"),
+        ("len 7", "invalid arguments for this operation"),
         ("eq 1", "`eq`: takes at least 2"),
         ("call 1", "non-function"),
     ]);

@@ -110,7 +110,7 @@ fn structure_is_checked() {
         ("(( \"a\nb\" ))", "unterminated string"),
         ("(( `a ))", "unterminated raw string"),
         ("(( /* a ))", "unclosed comment"),
-        ("(( /* a */ b ))", "a comment ends with"),
+        ("(( /* a */ b ))", "a comment must end with"),
         ("(( break ))", "outside of `range`"),
         ("(( .a b c", "not closed"),
         ("(( ))", "empty command"),

@@ -41,17 +41,17 @@ fn a_cluster_that_could_go_on_is_left_to_itself() {
     let refusal = |voters: &[u64], asked: &[Asked]| verdict(&survey(voters, 90), asked).refusal;
     assert!(refusal(&[1, 2, 3], &[silent(2), silent(3)]).is_none());
     let majority = refusal(&[1, 2, 3], &[runs(2, "c", 80), runs(3, "c", 80)]).unwrap();
-    assert!(majority.starts_with("2 of 3 voters answer, the quorum is not lost"), "{majority}");
+    assert!(majority.starts_with("2 of 3 voters are responding, so quorum is not lost"), "{majority}");
     let with_me = refusal(&[1, 2, 3], &[runs(2, "c", 80), silent(3)]).unwrap();
-    assert!(with_me.starts_with("with 1 voter that answers, it is a majority"), "{with_me}");
+    assert!(with_me.starts_with("this node has a quorum together with 1 voter that responds"), "{with_me}");
     let only = refusal(&[1], &[]).unwrap();
-    assert!(only.starts_with("it is the only voter"), "{only}");
+    assert!(only.starts_with("this node is the only voter"), "{only}");
     // The cluster was recovered on another node, so this node's voter list is stale.
     let mut led = runs(2, "c", 80);
     let Answer::Has { leader, .. } = &mut led.answer else { panic!("it answers") };
     *leader = Some(2);
     let recovered = refusal(&[1, 2, 3], &[led, silent(3)]).unwrap();
-    assert!(recovered.starts_with("n2 answers and has a leader"), "{recovered}");
+    assert!(recovered.starts_with("n2 is responding and has a leader"), "{recovered}");
     // A node of another cluster now has the lost member's address.
     assert!(refusal(&[1, 2, 3], &[runs(2, "other", 80), silent(3)]).is_none());
     // A responding worker does not count, because it has no vote.
@@ -64,11 +64,11 @@ fn what_can_be_lost_and_who_has_more_is_said() {
     let asked = [runs(2, "c", 95), silent(3), silent(4), silent(5)];
     let told = verdict(&five, &asked);
     let text = told.lines.join("\n");
-    assert!(text.contains("5 voters, 3 have to agree; 1 answers besides this node."), "{text}");
-    assert!(text.contains("known: n2, which has entry 95; this node ends at 90."), "{text}");
+    assert!(text.contains("5 voters, quorum 3; 1 responding besides this node."), "{text}");
+    assert!(text.contains("known candidate: n2, which has entry 95; this node's log ends at 90."), "{text}");
     assert!(text.contains("if 3, 4, 5 had them"), "{text}");
     assert!(text.contains("2 entries after entry 88"), "{text}");
-    assert!(told.refusal.unwrap().starts_with("n2 has more than this node"));
+    assert!(told.refusal.unwrap().starts_with("n2 is more up to date than this node"));
 }
 
 #[test]
@@ -77,5 +77,5 @@ fn the_table_names_who_cannot_be_asked() {
     let lines: Vec<&str> = text.lines().collect();
     assert!(lines.iter().any(|line| line.contains("stopped, this node, started 3 times")));
     assert!(lines.iter().any(|line| line.contains("n2") && line.contains("95 or more")));
-    assert!(lines.iter().any(|line| line.contains("cannot be asked: connection refused")));
+    assert!(lines.iter().any(|line| line.contains("cannot be queried: connection refused")));
 }
