@@ -48,9 +48,9 @@ mod tests {
         let spec = EngineSpec { env, ..EngineSpec::default() };
         assert_eq!(
             describe("connecting\nerror 1: shop-s3cret is refused\x1b\n\n", &spec),
-            "the health check fails: error 1: ****** is refused"
+            "the health check failed: error 1: ****** is refused"
         );
-        assert_eq!(describe(" \n", &spec), "the health check fails without output");
+        assert_eq!(describe(" \n", &spec), "the health check failed with no output");
         assert!(describe(&"x".repeat(4096), &spec).len() < 240);
     }
 }

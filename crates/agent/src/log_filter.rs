@@ -179,7 +179,7 @@ mod tests {
             ("\u{e4}\u{e4}[z-a]", "invalid character class range"),
             ("*", "repetition operator missing expression at character 1"),
             (r"\p{Nonsense}", "Unicode property not found at character 1"),
-            ("(a{1000}){1000}", "it takes too much memory"),
+            ("(a{1000}){1000}", "the expression needs too much memory"),
         ] {
             let error = LogFilter::new(find, false).err().unwrap();
             assert_eq!(

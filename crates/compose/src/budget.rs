@@ -130,12 +130,12 @@ mod tests {
         assert!(meter.read(4).is_ok() && meter.make(99).is_ok());
         assert_eq!(meter.produced_bytes(), 99);
         let refused = meter.read(7).unwrap_err().message;
-        assert_eq!(refused, "the Compose files of the project have more than 10 bytes");
+        assert_eq!(refused, "the project's Compose files exceed 10 bytes in total");
         assert!(meter.is_over() && meter.make(0).is_err() && meter.read(0).is_err());
         let mut meter = Meter::new(Budget { files: 0, ..Budget::default() });
         let refused = meter.read(0).unwrap_err().message;
-        assert_eq!(refused, "the Compose files of the project are more than 0");
+        assert_eq!(refused, "the project's Compose files exceed the limit of 0 files");
         let refused = Meter::default().make(usize::MAX).unwrap_err().message;
-        assert_eq!(refused, "the project becomes larger than 256 MiB here");
+        assert_eq!(refused, "the expanded project exceeds 256 MiB here");
     }
 }

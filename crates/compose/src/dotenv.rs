@@ -233,8 +233,8 @@ mod tests {
             ("A=$HOME/a\nB=${A}/b", "A=/root/a|B=/root/a/b|"),
             ("HOME\nNOWHERE\nA=", "HOME=/root|A=|"),
             ("A=a#b", "A=a#b|"),
-            ("A=1\nB=\"x", "2: this quote is not closed"),
-            ("A=1\n\nsome words", "3: does not begin with the name of a variable"),
+            ("A=1\nB=\"x", "2: unterminated quote"),
+            ("A=1\n\nsome words", "3: does not start with a variable name"),
         ] {
             assert_eq!(read(text), expected, "{text}");
         }

@@ -195,12 +195,12 @@ mod tests {
             ("[::1]:80:80", "::1|80|80/tcp"),
             ("90-91:80-81", "|90|80/tcp |91|81/tcp"),
             ("8000-8009:80", "|8000-8009|80/tcp"),
-            ("90-92:80-81", "2 container ports do not go with 3 host ports"),
-            ("81-80", "range `81-80` ends before it begins"),
-            ("web:80", "`web` is not a port"),
-            ("80/htp", "`htp` is not a protocol"),
-            ("80:80:80", "`80` is not an address"),
-            ("70000", "`70000` is not a port"),
+            ("90-92:80-81", "cannot map 2 container ports to 3 host ports"),
+            ("81-80", "invalid range `81-80`: the start is greater than the end"),
+            ("web:80", "invalid port `web`"),
+            ("80/htp", "unknown protocol `htp`"),
+            ("80:80:80", "invalid IP address `80`"),
+            ("70000", "invalid port `70000`"),
         ] {
             assert_eq!(shown(text), expected, "{text}");
         }

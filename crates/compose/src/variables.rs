@@ -251,10 +251,10 @@ mod tests {
             ("${X:?set $A}", "variable `X` is required: set a", ""),
             ("${EMPTY:?}", "variable `EMPTY` is required", ""),
             ("${EMPTY?}", "", ""),
-            ("${A", "`${A` is not a variable", ""),
-            ("${A b}", "`${A b}` is not a variable", ""),
-            ("${}", "`${}` is not a variable", ""),
-            ("${1}", "`${1}` is not a variable", ""),
+            ("${A", "invalid variable reference `${A`", ""),
+            ("${A b}", "invalid variable reference `${A b}`", ""),
+            ("${}", "invalid variable reference `${}`", ""),
+            ("${1}", "invalid variable reference `${1}`", ""),
         ] {
             assert_eq!(filled(text), (expected.to_owned(), missing.to_owned()), "{text}");
         }
@@ -275,6 +275,6 @@ mod tests {
         }
         assert_eq!(filled(&"$LONG".repeat(40_000)).unwrap().len(), 4_000_000);
         let refused = filled(&"$LONG".repeat(60_000)).unwrap_err();
-        assert!(refused.contains("larger than 5 MiB"), "{refused}");
+        assert!(refused.contains("exceeds 5 MiB"), "{refused}");
     }
 }

@@ -62,7 +62,7 @@ fn services_that_extend_each_other_have_an_end() {
     );
     refused(
         project(DEPTH + 1),
-        "compose.yaml:2:3: services.s0.extends: more than 20 services extend each other in a row; ",
+        "compose.yaml:2:3: services.s0.extends: the `extends` chain is longer than 20 services; ",
     );
     assert_eq!(read(project(DEPTH)), (vec![], DEPTH + 2));
     // The order in the file does not matter.
@@ -73,7 +73,7 @@ fn services_that_extend_each_other_have_an_end() {
         services(back, DEPTH + 2).replace("  s0: {image: x, extends: s0}", "  s0: {image: x}");
     refused(
         files([("compose.yaml", text)]),
-        "compose.yaml:23:3: services.s21.extends: more than 20 ",
+        "compose.yaml:23:3: services.s21.extends: the `extends` chain is longer than 20 ",
     );
 }
 
@@ -90,13 +90,13 @@ fn files_that_include_each_other_have_an_end() {
         };
         (0..count).map(|number| (name(number), text(number))).collect()
     };
-    let said = "the Compose files of the project are more than 1000; ";
+    let said = "the project's Compose files exceed the limit of 1000 files; ";
     let (errors, _) = read(project(18, 2));
     assert!(errors.len() == 1 && errors[0].contains(said), "{errors:?}");
     assert!(errors[0].contains(".yaml:1:"), "{errors:?}");
     refused(
         project(28, 1),
-        "20.yaml:1:11: include: files include each other in more than 20 levels; ",
+        "20.yaml:1:11: include: includes are nested more than 20 levels deep; ",
     );
     assert_eq!(read(project(DEPTH, 1)).0, Vec::<String>::new());
 }
@@ -109,7 +109,7 @@ fn texts_that_contain_each_other_have_an_end() {
         .collect::<Vec<String>>()
         .concat();
     let env = format!("V0=0123456789\n{env}");
-    let said = "the project becomes larger than 256 MiB here; ";
+    let said = "the expanded project exceeds 256 MiB here; ";
     refused(files([("compose.yaml", web), (".env", env)]), &format!(".env:13:1: {said}"));
     let nested = format!(
         "services: {{web: {{image: '{}{}'}}}}\n",
@@ -124,7 +124,7 @@ fn texts_that_contain_each_other_have_an_end() {
     // A short port range expands to thousands of values.
     let ports = services(|number| format!("  s{number}: {{image: x, ports: ['1-60000']}}"), 500);
     let (errors, _) = read_within(budget, files([("compose.yaml", ports)]));
-    assert!(errors.len() == 1 && errors[0].contains("larger than 32 MiB here"), "{errors:?}");
+    assert!(errors.len() == 1 && errors[0].contains("exceeds 32 MiB here"), "{errors:?}");
     // One file with many references also exceeds the budget.
     let configs =
         (0..500).map(|it| format!("  c{it}: {{file: large}}\n")).collect::<Vec<String>>().concat();
@@ -132,7 +132,7 @@ fn texts_that_contain_each_other_have_an_end() {
     let text = format!("services: {{web: {{image: x, configs: [{names}]}}}}\nconfigs:\n{configs}");
     let (errors, _) =
         read_within(budget, files([("compose.yaml", text), ("large", "x".repeat(1 << 20))]));
-    assert!(errors.len() == 1 && errors[0].contains("larger than 32 MiB here"), "{errors:?}");
+    assert!(errors.len() == 1 && errors[0].contains("exceeds 32 MiB here"), "{errors:?}");
 }
 
 /// A Compose file beside directories of 4,000 files each.

@@ -78,7 +78,7 @@ fn directories_stay_where_they_are_if_the_node_is_here() {
     let (text, said) = definitions("chat", Target { local: true, comments: false });
     assert!(text.contains("{type: bind, hostPath: data, mountPoint: /data}"), "{text}");
     assert!(!text.contains("placement:"), "{text}");
-    assert!(said.contains("where its directories are"), "{said}");
+    assert!(said.contains("because its directories are there"), "{said}");
 }
 
 #[test]

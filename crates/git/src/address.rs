@@ -254,17 +254,17 @@ mod tests {
             ("/srv/app.git", "/srv/app.git /srv/app.git app"),
             (
                 "github.com/org/app",
-                "`github.com/org/app` does not say how the repository is reached; write \
+                "`github.com/org/app` has no protocol; use \
                  `https://github.com/org/app`",
             ),
-            ("https://github.com", "the address names a host, but no repository on it"),
-            ("https://host:port/app", "`port` is no port"),
+            ("https://github.com", "the URL has a host but no repository path"),
+            ("https://host:port/app", "invalid port `port`"),
             (
                 "ftp://host/app",
-                "`ftp://` is no protocol for repositories; use https, ssh, git or file",
+                "unsupported protocol `ftp://`; use https, ssh, git or file",
             ),
-            ("https:///app", "the address has no host"),
-            ("https://host/a b", "the address has a space or a control character in it"),
+            ("https:///app", "the URL has no host"),
+            ("https://host/a b", "the URL contains a space or a control character"),
         ];
         for (text, expected) in examples {
             assert_eq!(shown(text), expected, "{text}");

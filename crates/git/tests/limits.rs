@@ -33,7 +33,7 @@ fn folders_in_folders_have_an_end() {
         let deep = commit(&inner, top, "");
         let refused = copy.read(&deep, "", &|_| true).unwrap_err();
         assert!(
-            matches!(&refused, Error::TooManyFiles { limit, .. } if limit.contains("64 folders"))
+            matches!(&refused, Error::TooManyFiles { limit, .. } if limit.contains("64 levels of nested directories"))
         );
         assert!(copy.read(&deep, &"d/".repeat(2_000), &|_| true).is_err());
         // The repository also controls the path in a symlink.
@@ -117,8 +117,8 @@ fn a_password_does_not_follow_a_redirect_to_another_server() {
         let copy = Repository::open(dir).unwrap();
         let refused = copy.fetch(&source(&first.url(), login()), "").unwrap_err();
         let expected = format!(
-            "`{}` redirects to `{}`, which does not get the user and password of another server; set `repoURL` to \
-             the address that is meant",
+            "`{}` redirects to `{}`, but credentials are not forwarded to another server; set `repoURL` to \
+             the correct URL",
             first.url(),
             other.url()
         );

@@ -101,7 +101,7 @@ fn what_is_wrong_is_said() {
         let wrong =
             Credentials::Password { user: "bot".to_owned(), password: "wrong".to_owned().into() };
         assert!(
-            matches!(why(&source(&http, Credentials::None), ""), Error::Unauthorized { who, .. } if who == "anybody")
+            matches!(why(&source(&http, Credentials::None), ""), Error::Unauthorized { who, .. } if who == "anonymous users")
         );
         let refused = why(&source(&http, wrong), "");
         assert!(matches!(&refused, Error::Unauthorized { who, .. } if who == "user `bot`"));

@@ -282,8 +282,8 @@ mod tests {
         assert_eq!(
             told,
             [
-                "a.yaml manifest left out: line 1, column 11 is not UTF-8; save the file as UTF-8",
-                "d.yaml.txt left out: its name does not end in `.yaml`, `.yml` or `.json`; rename it",
+                "a.yaml manifest skipped: line 1, column 11 is not UTF-8; save the file as UTF-8",
+                "d.yaml.txt skipped: the file name does not end in `.yaml`, `.yml` or `.json`; rename it",
             ]
         );
         assert!(read(&dir.path().join("none"), &mut said).is_err());

@@ -229,7 +229,7 @@ mod tests {
         check(
             "*",
             &[("db", 1, false), ("cache", 1, true)],
-            Some("waits for `shop/*`: shop-db-1 (created)"),
+            Some("waiting for `shop/*`: shop-db-1 (created)"),
         );
     }
 
@@ -237,19 +237,19 @@ mod tests {
     fn a_message_does_not_grow_with_the_group() {
         let replicas: Vec<_> = (1..=20).map(|index| ("db", index, false)).collect();
         let three = "shop-db-1 (created), shop-db-2 (created), shop-db-3 (created)";
-        check("db", &replicas, Some(&format!("waits for `shop/db`: {three}, 17 more")));
+        check("db", &replicas, Some(&format!("waiting for `shop/db`: {three}, 17 more")));
     }
 
     #[test]
     fn an_object_name_means_all_its_replicas_and_a_generated_name_one() {
         let replicas = [("db", 1, true), ("db", 2, false)];
-        check("db", &replicas, Some("waits for `shop/db`: shop-db-2 (created)"));
+        check("db", &replicas, Some("waiting for `shop/db`: shop-db-2 (created)"));
         check("shop-db-1", &replicas, None);
     }
 
     #[test]
     fn what_does_not_exist_is_waited_for() {
-        check("db", &[], Some("waits for `shop/db`, which does not exist yet"));
+        check("db", &[], Some("waiting for `shop/db`, which does not exist yet"));
     }
 
     #[test]
@@ -314,14 +314,14 @@ mod tests {
     #[test]
     fn the_end_of_a_job_is_waited_for_however_long_it_takes() {
         let waits = |state, generation, text: &str| {
-            let message = format!("waits until `shop/db` has completed: shop-db-1 ({text})");
+            let message = format!("waiting for `shop/db` to complete: shop-db-1 ({text})");
             let expected = DependencyState::Waiting { message, timeout: JOB_TIMEOUT };
             assert_eq!(about(in_state(state, generation, true)), expected);
         };
         waits(ReplicaState::Running, 1, "running");
         waits(ReplicaState::Backoff, 1, "backoff");
-        waits(ReplicaState::Completed, 0, "has an earlier definition");
-        waits(ReplicaState::Failed, 0, "has an earlier definition");
+        waits(ReplicaState::Completed, 0, "previous generation");
+        waits(ReplicaState::Failed, 0, "previous generation");
         assert_eq!(about(in_state(ReplicaState::Completed, 1, true)), DependencyState::Solved);
         let message = "`shop/db` has failed: shop-db-1 (failed)".to_owned();
         let failed = DependencyState::Failed { message };
@@ -333,7 +333,7 @@ mod tests {
         let lost = |peer| Peer { lost: Some("node `n`".to_owned()), ..peer };
         match about(lost(in_state(ReplicaState::Running, 1, false))) {
             DependencyState::Waiting { message, .. } => {
-                assert_eq!(message, "waits for `shop/db`: shop-db-1 (node `n` is down)");
+                assert_eq!(message, "waiting for `shop/db`: shop-db-1 (node `n` is down)");
             }
             other => panic!("{other:?}"),
         }

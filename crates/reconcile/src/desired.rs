@@ -159,13 +159,13 @@ mod tests {
 
     #[test]
     fn what_runs_stays_until_it_is_known_what_is_to_become_of_it() {
-        check(None, true, true, &[], "unchanged: no node has been chosen for it yet");
+        check(None, true, true, &[], "unchanged: not scheduled on a node yet");
         check(None, true, false, &[], "absent");
         let here = assigned(1);
         check(Some(&here), true, false, &[], "generation 2");
-        let unknown = "unchanged: the definition of generation 2 is not known";
+        let unknown = "unchanged: the definition of generation 2 was not found";
         check(Some(&here), false, true, &[], unknown);
-        check(Some(&assigned(2)), true, true, &[], "unchanged: n2 takes it over");
+        check(Some(&assigned(2)), true, true, &[], "unchanged: moving to n2");
         check(Some(&assigned(2)), true, false, &[], "absent");
         check(Some(&assigned(2)), false, true, &[], "absent");
     }
@@ -179,7 +179,7 @@ mod tests {
             container: true,
         };
         let others = [OtherNode { node: 3, down: false, status }];
-        let unknown = "unchanged: the definition of generation 2 is not known";
+        let unknown = "unchanged: the definition of generation 2 was not found";
         check(Some(&assigned(1)), false, false, &others, unknown);
         check(Some(&assigned(1)), true, false, &others, "generation 2");
     }

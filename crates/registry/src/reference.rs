@@ -283,7 +283,7 @@ mod tests {
         }
         assert_eq!(
             why("https://a.b/c").to_string(),
-            "`https://a.b/c` is no reference: `https://` is not `oci://`"
+            "invalid reference `https://a.b/c`: expected `oci://`, found `https://`"
         );
     }
 

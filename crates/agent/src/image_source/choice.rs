@@ -122,7 +122,7 @@ mod tests {
         let (node, _, warning) = chosen(&[new.clone(), offer("a", 2, 1)], Some("sha256:b"));
         assert_eq!(node, "n2");
         assert!(
-            warning.contains("replicas run already (a on `n2`), there is also b on `n1`"),
+            warning.contains("other replicas already run (a on `n2`), but there is also b on `n1`"),
             "{warning}"
         );
         let (node, _, warning) = chosen(&[old.clone(), new.clone()], Some("sha256:a"));

@@ -141,7 +141,7 @@ mod tests {
         };
         let on = node(here("10.10.1.0/24"));
         assert_eq!(desire(&on, "back"), "10.10.130.0/24");
-        assert_eq!(desire(&on, "new"), "this node is getting a subnet of it");
+        assert_eq!(desire(&on, "new"), "this node is waiting for a subnet of the network");
         assert!(desire(&node(ClusterNetwork::Off), "back").contains("`overlay.enabled`"));
         let missing = ClusterNetwork::Missing("all subnets are leased".to_owned());
         let mut full = node(here("10.10.1.0/24"));

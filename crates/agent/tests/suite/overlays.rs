@@ -46,7 +46,7 @@ async fn a_subnet_is_asked_for_when_a_replica_needs_it_and_the_network_made_when
     let wanted = asked.wait_for(|asked| asked.contains("back"));
     tokio::time::timeout(DEADLINE, wanted).await.expect("it is asked for").unwrap();
     set(&node, ClusterNetwork::Missing("all subnets are leased".to_owned()));
-    until_told(&node, "`network/shop/back` cannot be made: all subnets are leased").await;
+    until_told(&node, "cannot create `network/shop/back`: all subnets are leased").await;
     assert_eq!(node.engine.list_networks().await.unwrap().len(), 0);
     set(&node, here("10.10.130.0/24"));
     node.until_running(&["shop-other-1", "shop-web-1"]).await;
@@ -84,7 +84,7 @@ async fn what_is_there_stays_until_the_node_knows_its_subnet_again() {
     node.start_agent().await;
     node.apply(&containers("web", "1", 1, USES)).await;
     node.until_all(&["shop-web-1"], ReplicaState::Pending).await;
-    until_told(&node, "is getting a subnet").await;
+    until_told(&node, "is waiting for a subnet").await;
     set(&node, here("10.10.130.0/24"));
     node.until_running(&["shop-web-1"]).await;
     assert_eq!(node.engine.list_networks().await.unwrap()[0].id, id);

@@ -55,7 +55,7 @@ async fn a_check_that_an_engine_without_root_does_not_let_through_says_so() {
     node.apply(&containers("web", "1", 1, check)).await;
     let is_told = |status: &smr_model::ReplicaStatus| {
         let reason = status.reason.as_ref();
-        reason.is_some_and(|it| it.message.contains("check by `command`"))
+        reason.is_some_and(|it| it.message.contains("use a `command` check"))
     };
     node.until("the reason is told", |all| all.values().any(is_told)).await;
 }

@@ -119,7 +119,7 @@ mod tests {
         let conflict = found(&volume, mount(MountKind::Volume, "shop_data", false)).unwrap();
         assert_eq!(
             conflict.to_string(),
-            "`shop_data` is used by container `shop-db-1` of the Compose project `shop`; stop that \
+            "`shop_data` is used by container `shop-db-1` of the Compose project `shop`; stop the project \
              with `docker compose -p shop down`, which keeps volumes"
         );
         assert_eq!(found(&volume, mount(MountKind::Volume, "shop_data", true)), None);

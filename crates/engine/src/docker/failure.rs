@@ -457,7 +457,7 @@ mod tests {
         let error = ApiError::DockerStreamError { error: message.into() };
         let error = pull_error(&Endpoint::parse("/x.sock"), "x:9", error);
         assert_eq!(error.class(), ErrorClass::WrongPlatform);
-        let text = "image `x:9` is not made for the processor of this node";
+        let text = "image `x:9` is not available for this node's CPU architecture";
         assert_eq!(error.to_string(), text);
     }
 

@@ -144,7 +144,7 @@ async fn a_repository_reads_no_files_of_the_node_and_ends_no_node() {
         assert!(message.contains(expected), "{message}");
         assert!(!message.contains("only for this node"), "{message}");
     };
-    refused("shop/.env:1:1: `COMPOSE_FILE` names").await;
+    refused("shop/.env:1:1: `COMPOSE_FILE` lists").await;
     for file in [path("key.txt"), "../../../key.txt".to_owned(), "../key.txt".to_owned()] {
         let files = [
             ("shop/.env", "A=1\n"),
@@ -152,7 +152,7 @@ async fn a_repository_reads_no_files_of_the_node_and_ends_no_node() {
             ("key.txt", "of another folder"),
         ];
         repository.commit(&file, &files).unwrap();
-        refused("outside of the directory").await;
+        refused("outside the project directory").await;
     }
     // Without limits, each of these would crash the node or keep it busy for hours.
     let nested = format!("{}x{}", "${B:-".repeat(50_000), "}".repeat(50_000));
@@ -169,7 +169,7 @@ async fn a_repository_reads_no_files_of_the_node_and_ends_no_node() {
         ("shop/compose.yaml", "include: [1.yaml]\n"),
     ]);
     repository.commit("Twice", &files).unwrap();
-    refused("the Compose files of the project are more than 1000").await;
+    refused("the project's Compose files exceed the limit of 1000 files").await;
     repository
         .commit("Good", &[("shop/compose.yaml", "services: {web: {image: busybox}}\n")])
         .unwrap();

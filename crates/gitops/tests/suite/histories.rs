@@ -102,7 +102,7 @@ async fn a_commit_that_is_applied_is_not_applied_again_because_it_is_read_differ
     let status = it.refresh("app").await;
     assert_eq!(it.values().await, [("a".to_owned(), "old".to_owned())]);
     assert_eq!(status.state, GitopsState::InSync, "{status:?}");
-    assert!(status.objects[0].message.contains("reads the commit differently"), "{status:?}");
+    assert!(status.objects[0].message.contains("interprets the commit differently"), "{status:?}");
 
     // Manual changes are reverted, and a requested sync applies the new translation.
     it.apply(&configuration("a", "by hand")).await;

@@ -91,8 +91,8 @@ async fn a_pack_is_kept_applied_and_a_tag_that_moves_is_seen() {
     check(&registry, &it.refresh("app").await, "");
     assert_eq!(value().await, "one-more");
     it.apply(&object(&registry, "2.0.0", "  set: ['more=-more']\n")).await;
-    let missing = "NoRevision: `HOST/team/app:2.0.0` was not found in the registry; `smrctl pack ls` shows which \
-                   versions there are";
+    let missing = "NoRevision: `HOST/team/app:2.0.0` was not found in the registry; `smrctl pack ls` lists \
+        the available versions";
     check(&registry, &it.refresh("app").await, missing);
     assert_eq!(value().await, "one-more");
     push(&registry, "2.0.0", "three").await;
@@ -116,7 +116,7 @@ async fn only_packs_that_every_node_trusts_change_anything() {
         let applied = it.gitops.apply_packs(asked, &ApplyQuery::default(), &kim()).await;
         applied.map(drop).map_err(|error| error.message.replace(&registry.name, "HOST"))
     };
-    let unsigned = "`HOST/team/app:1.0.0` is not signed, and node `node-1` asks for that \
+    let unsigned = "`HOST/team/app:1.0.0` is not signed, but node `node-1` requires a signature \
                     (`packs.require_signature`); sign it with `smrctl pack push REPOSITORY --sign KEY`";
     let pack = push(&registry, "1.0.0", "one").await;
     it.apply(&object(&registry, "1.0.0", "")).await;
@@ -125,7 +125,8 @@ async fn only_packs_that_every_node_trusts_change_anything() {
 
     assert!(sign(&pack, &theirs).await);
     let other = format!(
-        "`HOST/team/app:1.0.0` is signed by others only ({}); node `node-1` trusts the keys of `packs.trusted_keys`",
+        "`HOST/team/app:1.0.0` is signed only with untrusted keys ({}); node `node-1` trusts the keys in \
+         `packs.trusted_keys`",
         theirs.public().fingerprint()
     );
     check(&registry, &it.refresh("app").await, &format!("Signature: {other}"));
@@ -166,7 +167,8 @@ async fn only_packs_that_every_node_trusts_change_anything() {
     fs::write(&file, altered).unwrap();
     let status = it.refresh("app").await;
     let expected = format!(
-        "Altered: what the registry `HOST` has as `{layer}` was altered; do not use it before it is pushed again"
+        "Altered: content from the registry `HOST` does not match its digest `{layer}`; do not use it until \
+         it is pushed again"
     );
     check(&registry, &status, &expected);
     fs::write(&file, whole).unwrap();
@@ -197,7 +199,7 @@ async fn mistakes_in_an_applied_pack_change_nothing_and_are_placed() {
     let pack = push(&registry, "1.0.0", "one").await;
     assert_eq!(pack.reference, registry.reference("team/app:1.0.0"));
     let error = apply(&configuration("a", "1"), false).await.unwrap_err();
-    assert!(error.message.contains("is defined in `b.yaml` already"), "{}", error.message);
+    assert!(error.message.contains("is already defined in `b.yaml`"), "{}", error.message);
     assert_eq!(apply(&configuration("b", "1"), true).await.unwrap().results.len(), 2);
     assert!(it.values().await.is_empty());
     apply(&configuration("b", "1"), false).await.unwrap();
@@ -222,5 +224,5 @@ async fn a_compose_file_in_a_pack_reads_no_files_of_the_node() {
     it.apply(&object(&registry, "1.0.0", "  directoryPath: shop\n")).await;
     let status = it.refresh("app").await;
     let message = status.reason.map(|reason| reason.message).unwrap_or_default();
-    assert!(message.contains("outside of the directory"), "{message}");
+    assert!(message.contains("outside the project directory"), "{message}");
 }

@@ -81,25 +81,24 @@ async fn what_is_wrong_with_a_server_is_said() {
         (
             http.as_str(),
             "",
-            "Unauthorized: `http://HOST/git/app.git` does not let anybody in; name an `httpauth` object in \
-             `httpAuthRef`",
+            "Unauthorized: `http://HOST/git/app.git` denied access to anonymous users; set `httpAuthRef` to \
+             an `httpauth` object",
         ),
         (
             &http,
             eve,
-            "Unauthorized: `http://HOST/git/app.git` does not let user `eve` in; look at user and password, or \
-             whether the token has expired",
+            "Unauthorized: `http://HOST/git/app.git` denied access to user `eve`; check the username and \
+             password, and whether the token has expired",
         ),
         (
             &http,
             "  httpAuthRef: {group: g, name: nobody}\n",
-            "NoCredentials: gitops reference httpauth not found: there is no `httpauth/g/nobody`",
+            "NoCredentials: gitops reference httpauth not found: `httpauth/g/nobody` does not exist",
         ),
         (
             &gone,
             bot,
-            "NoRepository: there is no repository at `http://HOST/git/gone.git`, or it is hidden from whoever \
-             asks",
+            "NoRepository: repository `http://HOST/git/gone.git` does not exist or is not visible to this user",
         ),
         (&empty, bot, "NoRevision: the repository at `http://HOST/git/empty.git` is empty"),
         (
@@ -110,7 +109,7 @@ async fn what_is_wrong_with_a_server_is_said() {
         (
             &ssh,
             "  certKeyRef: {group: g, name: nobody}\n",
-            "NoCredentials: gitops reference certkey not found: there is no `certkey/g/nobody`",
+            "NoCredentials: gitops reference certkey not found: `certkey/g/nobody` does not exist",
         ),
         (
             &ssh,
@@ -125,13 +124,13 @@ async fn what_is_wrong_with_a_server_is_said() {
         (
             "file:///nowhere",
             "",
-            "NoRepository: there is no repository at `/nowhere`, or it is hidden from whoever asks",
+            "NoRepository: repository `/nowhere` does not exist or is not visible to this user",
         ),
         (
             &case.path(),
             "  directoryPath: deploy\n",
             &format!(
-                "NoDirectory: there is no directory `deploy` in commit {}",
+                "NoDirectory: directory `deploy` not found in commit {}",
                 &repository.git(&["rev-parse", "HEAD"]).unwrap()[..7]
             ),
         ),
@@ -166,7 +165,8 @@ async fn what_is_wrong_with_a_server_is_said() {
     repository.commit("Large", &[("large.txt", &(large + &noise))]).unwrap();
     it.apply(&object(&http, bot)).await;
     let status = it.refresh("app").await;
-    let limit = "TooLarge: `http://HOST/git/app.git` sends more than 1 MiB; name a smaller repository, or raise `gitops.fetch_limit` in smr.toml";
+    let limit = "TooLarge: the download from `http://HOST/git/app.git` exceeds 1 MiB; use a smaller \
+        repository, or raise `gitops.fetch_limit` in smr.toml";
     case.check(&status, trouble, limit);
 }
 
@@ -175,18 +175,18 @@ const SAID: [&str; 11] = [
     "Invalid: b.yaml:1:7: kind: unknown kind `nothing`; allowed: network, volume, secret, configuration, \
      resource, containers, custom, certkey, httpauth, gitops",
     "Invalid: b.yaml:1:1: meta: is missing; write `meta: {group: GROUP, name: NAME}` (and 2 more)",
-    "Invalid: b.yaml:3:8: spec.daten: unknown field; write `data:` below `spec:`, and the values below \
+    "Invalid: b.yaml:3:8: spec.daten: unknown field; nest `data:` under `spec:`, and the values under \
      `data:`",
-    "Invalid: b.yaml: `configuration/g/a` is defined in `a.yaml` already; keep one of the two, or give \
+    "Invalid: b.yaml: `configuration/g/a` is already defined in `a.yaml`; keep one of the two, or give \
      them different names",
-    "Invalid: b.yaml:9:25: anchors and aliases expand to too much",
+    "Invalid: b.yaml:9:25: anchors and aliases expand beyond the size limit",
     "Invalid: b.yaml:1:7: not valid YAML: unclosed bracket '['",
     "Pack: `Pack.yaml` is missing; `.` is not a pack",
     "Pack: cannot render `definitions/b.yaml`: line 1, column 4: `{{` is not closed by `}}`",
-    "Encrypted: b.yaml: is encrypted; put the age key into a `certkey` object and name it in `ageKeyRef`",
+    "Encrypted: b.yaml: is encrypted; store the age key in a `certkey` object and reference it in `ageKeyRef`",
     "Invalid: b.yaml:3:30: spec.replicas: expected a whole number from 0 to 1000, found `-1`",
     "Invalid: b.yaml:3:27: spec.envs[0]: template: line 1, column 3: `((` is not closed by `))`; text \
-     between `((` and `))` is a template; write `(( \"((\" ))` for `((`, unless it is meant to be one",
+     between `((` and `))` is a template; for a literal `((`, write `(( \"((\" ))`",
 ];
 
 #[tokio::test(flavor = "multi_thread")]
@@ -239,7 +239,7 @@ async fn what_is_wrong_with_definitions_is_said() {
 
     symlink("/etc/hostname", repository.work().join("b.yaml")).unwrap();
     repository.commit("Link", &[]).unwrap();
-    let out = "LeadsOut: `b.yaml` is a link to `/etc/hostname`, which is not in the repository";
+    let out = "LeadsOut: `b.yaml` is a symlink to `/etc/hostname`, which is not in the repository";
     case.check(&it.refresh("app").await, GitopsState::GitInvalid, out);
     repository.commit("No link", &[("b.yaml", "")]).unwrap();
     case.check(&it.refresh("app").await, GitopsState::InSync, "");
@@ -261,7 +261,8 @@ async fn what_is_wrong_with_definitions_is_said() {
     // Manually applied objects are taken over only by a requested sync.
     it.apply(&configuration("b", "mine")).await;
     other.commit("Second", &[("b.yaml", &configuration("b", "1"))]).unwrap();
-    let by_hand = "AppliedByHand: `configuration/g/b` was applied by hand and differs; `smrctl gitops sync gitops/g/other` takes it over";
+    let by_hand = "AppliedByHand: `configuration/g/b` was applied manually and differs; run `smrctl gitops \
+        sync gitops/g/other` to take ownership of it";
     case.check(&it.refresh("other").await, GitopsState::DefinitionsInvalid, by_hand);
     let sync = smr_wire::GitopsAction::Sync;
     it.control.request_gitops("g", "other", sync, &super::support::kim()).await.unwrap();

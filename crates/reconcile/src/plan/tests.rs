@@ -484,10 +484,10 @@ fn a_paused_container_is_not_checked_and_not_failed() {
 #[test]
 fn only_a_killed_main_process_died_for_want_of_memory() {
     for (code, text) in [
-        (137, "the main process was killed for want of memory"),
+        (137, "the main process was killed (out of memory)"),
         (
             1,
-            "the main process ended with exit code 1, after a process was killed for want of memory",
+            "the main process terminated with exit code 1 after a process was killed (out of memory)",
         ),
     ] {
         let mut once = rendered("a");

@@ -297,7 +297,7 @@ fn what_is_no_text_may_come_from_a_secret() {
     let rendered = world(&objects("/9j/AA==")).render();
     assert_eq!(rendered.main.files[0].bytes().as_ref(), [0xff, 0xd8, 0xff, 0]);
     let reason = world(&objects("'no base64'")).reason();
-    assert_eq!(reason.message, "resource/shop/files spec.binaryData.k: is not base64");
+    assert_eq!(reason.message, "resource/shop/files spec.binaryData.k: invalid base64");
 }
 
 #[test]

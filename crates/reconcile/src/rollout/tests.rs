@@ -353,7 +353,7 @@ fn a_rollback_that_fails_too_leaves_what_is_ready_alone() {
     assert_eq!(it.generations(), [2, 2, 1, 1], "the first two serve on");
     assert_eq!(
         it.record.as_ref().unwrap().message,
-        "replica 3 is in state `dead`; going back to generation 1 failed too: replica 3 is in state `dead`"
+        "replica 3 is in state `dead`; the rollback to generation 1 also failed: replica 3 is in state `dead`"
     );
     it.bad.clear();
     it.resume();
@@ -369,7 +369,7 @@ fn without_the_definition_from_before_a_rollback_is_a_pause() {
     it.known.remove(&1);
     it.run();
     assert_eq!(it.state(), Some(RolloutState::Paused));
-    assert!(it.record.unwrap().message.contains("generation 1 to go back to is not kept"));
+    assert!(it.record.unwrap().message.contains("cannot roll back: generation 1 is no longer in the history"));
 }
 
 #[test]

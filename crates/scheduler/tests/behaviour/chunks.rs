@@ -97,11 +97,13 @@ fn the_home_node_is_strict_while_it_is_open() {
     let first = object("a", &published(plain(), "80", "80"));
     let second = object("b", &published(plain(), "80", "80"));
     let both = vec![first, second.clone()];
-    let why = "2 nodes: 1 has port 80 taken, 1 is not the node it was applied at (`n1`; `spread: uniform` uses all)";
+    let why = "2 nodes: 1 has port 80 in use, 1 is not the node it was applied at (`n1`; `spread: uniform` \
+        uses all nodes)";
     assert_eq!(shown(&cluster(vec![node(1), node(2)], both)), format!("a-1 1, b-1 ({why})"));
     let drained = Node { availability: Availability::Drain, ..node(1) };
     assert_eq!(shown(&cluster(vec![drained, node(2)], vec![second.clone()])), "b-1 2");
     let asleep = Node { engine_ready: false, ..node(1) };
-    let why = "2 nodes: 1 has no engine that answers, 1 is not the node it was applied at (`n1`; `spread: uniform` uses all)";
+    let why = "2 nodes: 1 has an unreachable engine, 1 is not the node it was applied at (`n1`; `spread: \
+        uniform` uses all nodes)";
     assert_eq!(shown(&cluster(vec![asleep, node(2)], vec![second])), format!("b-1 ({why})"));
 }

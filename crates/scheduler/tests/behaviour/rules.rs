@@ -17,18 +17,18 @@ fn reasons_are_counted_with_numbers() {
     let taken = published(placed(2, |it| it.max_per_node = Some(1)), "80", "80");
     let taken = object("a", &taken).with_replicas(vec![on(1, 1), on(2, 2)]);
     let nodes = vec![node(1), node(2), Node { memory: 2 << 30, ..node(3) }];
-    let why = "3 nodes: 2 have port 80 taken, 1 lacks memory (need 10 GiB, free 2 GiB)";
+    let why = "3 nodes: 2 have port 80 in use, 1 lacks memory (need 10 GiB, free 2 GiB)";
     let actual = shown(&cluster(nodes, vec![taken, object("b", &big)]));
     assert_eq!(actual, format!("a-1 1, a-2 2, b-1 ({why})"));
     assert_eq!(
         shown(&cluster(Vec::new(), vec![object("b", &placed(1, |_| {}))])),
-        "b-1 (the cluster has no node)"
+        "b-1 (the cluster has no nodes)"
     );
     let cpu = object("c", &sized(placed(1, |_| {}), 5000, 0));
     let nodes = vec![node(1), Node { reserved_cpu_millis: 500, ..node(2) }];
     assert_eq!(
         shown(&cluster(nodes, vec![cpu])),
-        "c-1 (2 nodes: 2 lack processors (need 5, at most free 4))"
+        "c-1 (2 nodes: 2 lack CPU (need 5, at most free 4))"
     );
 }
 
@@ -103,7 +103,7 @@ fn global_has_one_replica_per_node_that_suits() {
     assert_eq!(
         shown(&cluster(nodes, vec![web])),
         "web-3 3, \
-         web-9 (6 nodes: 1 lacks memory (need 4 GiB, free 1 GiB), 5 are not its node), \
+         web-9 (6 nodes: 1 lacks memory (need 4 GiB, free 1 GiB), 5 are not its assigned node), \
          web-11 11, web-13 13 (node `n13` is down)"
     );
 }
@@ -184,7 +184,7 @@ fn ports_collide_by_address_and_protocol() {
             object(name, &published(placed(1, |_| {}), container, host))
         };
         let text = shown(&cluster(vec![node(1)], vec![web("a", one), web("b", other)]));
-        assert_eq!(text.contains("taken"), expected, "{one:?} {other:?}: {text}");
+        assert_eq!(text.contains("in use"), expected, "{one:?} {other:?}: {text}");
     };
     check(("80", "80"), ("81", "80"), true);
     check(("80", "80"), ("80/udp", "80"), false);
@@ -252,7 +252,7 @@ fn a_port_that_another_program_has_is_had_elsewhere() {
     assert_eq!(place(&|_| {}, &[1]), "web-1 2", "not even at home");
     assert_eq!(
         place(&|_| {}, &[1, 2]),
-        "web-1 1 (node `n1` no longer fits: it has its host port taken by another program; \
+        "web-1 1 (node `n1` no longer fits: it has the host port in use by another program; \
          no other node fits)"
     );
     assert_eq!(place(&|spec| spec.reschedule = Reschedule::Never, &[1]), "web-1 1");
@@ -311,12 +311,12 @@ fn volumes_pin_replicas_to_their_data() {
         object("db", spec).with_replicas(vec![replica])
     };
     let lost = shown(&cluster(vec![down(1), node(2)], vec![with(Some(1), &spec)]));
-    assert_eq!(lost, "db-1 1 (node `n1` is down, and has the data of its volumes)");
+    assert_eq!(lost, "db-1 1 (node `n1` is down and holds the replica's volume data)");
     let drained = Node { availability: Availability::Drain, ..node(1) };
     let gone = shown(&cluster(vec![drained, node(2)], vec![with(Some(1), &spec)]));
     assert_eq!(
         gone,
-        "db-1 1 (node `n1` is drained, and no other one fits: 2 nodes: 1 is drained, \
+        "db-1 1 (node `n1` is drained, and no other node fits: 2 nodes: 1 is drained, \
          1 does not have its data (on node 1))"
     );
     let back = shown(&cluster(vec![node(1), node(2)], vec![with(None, &spec)]));
@@ -409,7 +409,7 @@ fn a_drain_leaves_running_what_no_other_node_can_run() {
     assert_eq!(scheduler.decision(&key("web", 1)), Some(&Decision::Node(1)));
     // The only node of a cluster keeps everything.
     let alone = shown(&cluster(vec![drained], vec![web()]));
-    assert_eq!(alone, "web-1 1 (node `n1` is drained, and the cluster has no other one)");
+    assert_eq!(alone, "web-1 1 (node `n1` is drained, and the cluster has no other node)");
 }
 
 #[test]
@@ -467,7 +467,7 @@ fn every_node_is_explained() {
     assert_eq!(
         text(1),
         "containers/shop/shop-web-1: strategy binpack\n\
-         * n1 (1): fits: 0 other of its replicas, 0 replicas, 37 % reserved\n  \
+         * n1 (1): fits: 0 of this workload's other replicas, 0 replicas in total, 37 % reserved\n  \
            n2 (2): does not match `node.cpus>2`; lacks memory (need 6 GiB, free 1 GiB)\n  \
            n3 (3): is drained"
     );

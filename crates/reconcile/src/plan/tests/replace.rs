@@ -131,7 +131,7 @@ fn when_the_next_one_fails_the_one_from_before_serves_and_the_status_says_so() {
         let status = &story.replica.status;
         assert!(!status.ready);
         let reason = status.reason.as_ref().unwrap();
-        assert!(reason.message.ends_with("goes on until the new one is ready"), "{reason:?}");
+        assert!(reason.message.ends_with("keeps running until the new one is ready"), "{reason:?}");
         story.advance(Duration::from_secs(5));
         // The new container is recreated; the previous one is untouched.
         assert!(story.step() && story.step());
@@ -201,7 +201,7 @@ fn a_refused_creation_leaves_the_one_from_before_alone() {
         let again = story.plan();
         assert!(again.passed.is_empty() && again.action.is_none());
         let reason = story.replica.status.reason.clone().unwrap();
-        assert!(reason.message.starts_with("no; the container from before"), "{reason:?}");
+        assert!(reason.message.starts_with("no; the previous container"), "{reason:?}");
         story.now = plan.wake_at.unwrap();
     }
     story.run();
@@ -377,7 +377,7 @@ fn a_target_that_stops_first_does_not_start_beside_another() {
 #[test]
 fn a_replica_that_moves_here_waits_for_the_other_node_by_name() {
     let mut story = Story::new(rendered("a"));
-    let reason = Reason::new("Transfering", "waits until node `two` has stopped it");
+    let reason = Reason::new("Transfering", "waiting for node `two` to stop it");
     story.replica.wanted.as_mut().unwrap().transfer = Some(reason.clone());
     assert!(story.plan().action.is_none());
     story.check(ReplicaState::Transfering);

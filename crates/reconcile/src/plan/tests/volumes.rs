@@ -81,7 +81,7 @@ fn a_container_does_not_start_while_that_cannot_be_written_down() {
 #[test]
 fn a_replica_whose_data_are_elsewhere_waits_and_says_so() {
     let mut story = Story::new(with_volume(MountKind::Volume, "data"));
-    let why = Reason::new(DATA_ELSEWHERE, "its data (`data`) are on node `b`");
+    let why = Reason::new(DATA_ELSEWHERE, "its data (`data`) is on node `b`");
     story.replica.located.elsewhere = Some(why.clone());
     assert!(story.plan().action.is_none());
     story.check(ReplicaState::Pending);
