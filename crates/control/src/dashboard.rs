@@ -273,7 +273,7 @@ mod tests {
             assert_eq!(place(at, &nodes(), "two").unwrap(), url, "{at}");
         }
         for (at, message) in [
-            ("two", "node `two` serves no dashboard"),
+            ("two", "node `two` does not serve a dashboard"),
             ("four", "node `four` does not exist"),
             ("one:0", "parameter `at` cannot be `one:0`"),
             ("a/b:1", "parameter `at` cannot be `a/b:1`"),
@@ -283,7 +283,7 @@ mod tests {
             assert_eq!(place(at, &nodes(), "two").unwrap_err().to_string(), message);
         }
         let error = place("one:8443", &nodes()[1..2], "two").unwrap_err();
-        assert_eq!(error.to_string(), "no node of the cluster serves a dashboard");
+        assert_eq!(error.to_string(), "no node in the cluster serves a dashboard");
     }
 
     #[test]

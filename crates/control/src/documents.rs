@@ -215,6 +215,6 @@ mod tests {
             panic!("a document without kind is a mistake")
         };
         assert_eq!(details.len(), MISTAKES + 1);
-        assert!(details[MISTAKES].message.contains("more mistakes"));
+        assert!(details[MISTAKES].message.contains("more errors"));
     }
 }

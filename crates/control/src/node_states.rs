@@ -109,7 +109,7 @@ mod tests {
     #[test]
     fn what_a_node_said_before_it_went_down_does_not_count() {
         let names = BTreeMap::from([(2, "berta".to_owned())]);
-        let down = BTreeMap::from([(2, "no answer for 5 s".to_owned())]);
+        let down = BTreeMap::from([(2, "no response for 5 s".to_owned())]);
         let nodes = NodeStates { names, down, ..NodeStates::default() };
         let there = on(1, ReplicaState::Running);
         assert_eq!(nodes.correct(there.clone(), None), there);
@@ -117,9 +117,9 @@ mod tests {
         let reason = lost.reason.unwrap();
         assert_eq!((lost.state, lost.ready, lost.node_down), (ReplicaState::Running, false, true));
         assert_eq!(reason.code, "NodeUnavailable");
-        assert_eq!(reason.message, "node `berta` is down: no answer for 5 s");
+        assert_eq!(reason.message, "node `berta` is down: no response for 5 s");
         let kept =
-            Reason::new(UNAVAILABLE, "node `berta` is down, and has the data of its volumes");
+            Reason::new(UNAVAILABLE, "node `berta` is down and holds the replica's volume data");
         let lost = nodes.correct(on(2, ReplicaState::Running), Some(&kept));
         assert_eq!(lost.reason, Some(kept));
         let ended = on(2, ReplicaState::Completed);

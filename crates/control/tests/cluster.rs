@@ -69,7 +69,7 @@ async fn nodes_are_shown_with_what_the_cluster_says() {
     assert_eq!(it.patch_node("two", &bad, &kim()).await.unwrap_err().code(), Code::BadRequest);
     let error = ApiError::from(it.node("three").await.unwrap_err());
     assert_eq!(error.message, "node `three` does not exist");
-    assert_eq!(error.hint.unwrap(), "there are node-1, two");
+    assert_eq!(error.hint.unwrap(), "available nodes: node-1, two");
 }
 
 #[tokio::test]
@@ -97,7 +97,7 @@ async fn a_removed_node_is_gone_for_good() {
     let error =
         ApiError::from(it.remove_node("two", false, &kim(), now(), None).await.unwrap_err());
     assert_eq!(error.code, Code::Conflict);
-    assert_eq!(error.hint.unwrap(), "`smrctl node drain two` and stop it first, or use `--force`");
+    assert_eq!(error.hint.unwrap(), "run `smrctl node drain two` and stop the node first, or use `--force`");
 
     say(&it, 2, Health::Down).await;
     let removed = it.remove_node("two", false, &kim(), now(), None).await.unwrap().member;
@@ -144,7 +144,7 @@ async fn the_last_voter_stays() {
     let error = it.remove_node("1", true, &kim(), now(), None).await.unwrap_err();
     assert_eq!(
         error.to_string(),
-        "node `node-1` is the last one with a vote: without it there is no cluster"
+        "node `node-1` is the last voter: the cluster cannot run without it"
     );
     // A member that is eligible but not yet a voter is not enough.
     second(&it).await;
@@ -341,7 +341,7 @@ async fn the_authority_is_replaced_in_steps_that_wait_for_everybody() {
     it.report_trust(&both, "x").await.unwrap();
     assert_eq!(it.revision(), revision);
     let error = rotate(step(Switch)).await.unwrap_err();
-    assert_eq!(error.to_string(), "node `two` does not trust the new authority yet");
+    assert_eq!(error.to_string(), "node `two` does not trust the new CA yet");
     // Force skips only nodes that are down.
     let force = RotateRequest { action: Switch, force: true };
     assert!(rotate(force).await.is_err());
@@ -353,8 +353,7 @@ async fn the_authority_is_replaced_in_steps_that_wait_for_everybody() {
     let error = rotate(step(Finish)).await.unwrap_err();
     assert_eq!(
         error.to_string(),
-        "nodes `node-1`, `two` still present a certificate; users `ann` still have certificates of \
-         the old authority"
+        "nodes `node-1`, `two` still present a certificate; users `ann` still have certificates from the old CA"
     );
     // Both nodes renew their certificates; ann loses access.
     let founder = machine(None, "192.0.2.1");
@@ -381,7 +380,7 @@ async fn the_authority_is_replaced_in_steps_that_wait_for_everybody() {
         control.report_trust(&trust, &new.identity().serial).await.unwrap();
     }
     let error = rotate(step(Finish)).await.unwrap_err().to_string();
-    assert_eq!(error, "users `ann` still have certificates of the old authority");
+    assert_eq!(error, "users `ann` still have certificates from the old CA");
     let info = rotate(RotateRequest { action: Finish, force: true }).await.unwrap();
     assert_eq!((info.state, info.authorities.len()), (RotationState::Stable, 1));
 }

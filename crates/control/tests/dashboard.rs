@@ -29,7 +29,7 @@ async fn a_link_is_good_once_in_the_whole_cluster_and_for_five_minutes() {
     let it = founded().await;
     let kim = identity("kim", Role::Operator);
     let nobody = it.create_dashboard_link(&wanted("viewer", 60), &kim, now()).await.unwrap_err();
-    assert_eq!(nobody.to_string(), "no node of the cluster serves a dashboard");
+    assert_eq!(nobody.to_string(), "no node in the cluster serves a dashboard");
     serve(&it, "https://node-1.example.com:8443").await;
 
     let link = it.create_dashboard_link(&wanted("viewer", 3600), &kim, now()).await.unwrap();
@@ -50,12 +50,12 @@ async fn a_link_is_good_once_in_the_whole_cluster_and_for_five_minutes() {
     assert_eq!(again, pass, "its answer was lost");
     let refused = it.use_dashboard_link(link.code.expose(), "two", now()).await.unwrap_err();
     let refused = ApiError::from(refused);
-    assert_eq!(refused.message, "this link was used before, and is good only once");
+    assert_eq!(refused.message, "this single-use link has already been used");
     assert!(refused.hint.unwrap().contains("smrctl dashboard --at"));
 
     let late = it.create_dashboard_link(&wanted("viewer", 3600), &kim, now()).await.unwrap();
     let refused = it.use_dashboard_link(late.code.expose(), "one", at(1)).await.unwrap_err();
-    assert_eq!(refused.to_string(), "this link is older than 5 minutes");
+    assert_eq!(refused.to_string(), "this link expired after 5 minutes");
     let unknown = it.use_dashboard_link("", "one", now()).await.unwrap_err();
     assert_eq!(unknown.code(), Code::Unauthenticated);
 
@@ -73,7 +73,7 @@ async fn a_browser_gets_no_more_than_its_user_has() {
     assert_eq!(error.code(), Code::Forbidden);
     assert_eq!(
         error.to_string(),
-        "`ann` has the role `viewer`, and cannot give a browser the role `admin`"
+        "`ann` has the role `viewer` and cannot grant the role `admin` to a browser"
     );
     let node = identity("node-1", Role::Node);
     assert!(it.create_dashboard_link(&wanted("viewer", 60), &node, now()).await.is_err());

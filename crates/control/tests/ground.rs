@@ -60,10 +60,10 @@ async fn a_range_that_somebody_needs_is_refused_with_the_reason() {
     let refused = [
         (
             "10.77.0.0/24",
-            "`10.77.0.0/24` has addresses that nodes need: `10.77.0.1` of node `node-1`",
+            "`10.77.0.0/24` contains addresses that nodes need: `10.77.0.1` of node `node-1`",
         ),
         ("198.51.100.0/24", "`198.51.100.1` of a router"),
-        ("10.10.9.0/24", "`10.10.0.0/16`, which the network between the nodes has"),
+        ("10.10.9.0/24", "overlaps the overlay network's range `10.10.0.0/16`"),
         ("10.60.4.0/24", "`10.60.0.0/16` of `network/shop/back`"),
     ];
     for (range, why) in refused {
@@ -77,7 +77,7 @@ async fn a_range_that_somebody_needs_is_refused_with_the_reason() {
     }
     let both = network("a", "ipv4AddressPool: 10.61.0.0/16")
         + &network("b", "ipv4AddressPool: 10.61.1.0/24");
-    assert!(apply(&it, &both).await.unwrap_err().contains("are partly the same"));
+    assert!(apply(&it, &both).await.unwrap_err().contains("` overlaps `10.61."));
     apply(&it, &network("front", "ipv4AddressPool: 10.62.0.0/16")).await.unwrap();
 
     // A conflict that a node reports later does not block updates to an existing network.
@@ -93,13 +93,13 @@ async fn ports_and_data_of_nodes_are_theirs() {
     let refused = [
         (
             "ports: [{container: \"80\", host: \"1443\"}]",
-            "port `1443/tcp` of the host is the node's own (`api.listen`)",
+            "host port `1443/tcp` is in use by the node itself (`api.listen`)",
         ),
         ("ports: [{container: \"80\", host: \"2379\"}]", "(`etcd.listen`)"),
         ("network_mode: host, ports: [{container: \"1443\"}]", "port `1443/tcp`"),
         (
             "volumes: [{type: bind, hostPath: /var/lib/smr/pki, mountPoint: /x}]",
-            "`/var/lib/smr/pki` is where node `node-1` keeps the data and the keys of the cluster",
+            "`/var/lib/smr/pki` is where node `node-1` stores the cluster's data and keys",
         ),
     ];
     for (spec, why) in refused {
@@ -108,7 +108,7 @@ async fn ports_and_data_of_nodes_are_theirs() {
     }
     let everywhere = web("ports: [{container: \"80\", host: \"2379\"}]");
     let error = it.apply(&everywhere, "1.yaml", false, &kim()).await.unwrap_err();
-    assert!(format!("{error:?}").contains("as in `192.0.2.7:2379`"), "{error:?}");
+    assert!(format!("{error:?}").contains("such as `192.0.2.7:2379`"), "{error:?}");
     let fine = [
         "ports: [{container: \"1443\", host: \"8443\"}]",
         "ports: [{container: \"2379\", host: \"192.0.2.7:2379\"}]",

@@ -114,7 +114,7 @@ async fn nodes_that_have_no_key_are_not_asked() {
     let plain = Lease::plain(1, [10, 77, 0, 1].into());
     it.lease_subnet(&config(), None, &plain).await.unwrap();
     let text = it.ask_for_keys(&ask(&[]), &kim()).await.unwrap_err().to_string();
-    assert_eq!(text, "node `node-1` has no WireGuard key: its overlay is off, or does not encrypt");
+    assert_eq!(text, "node `node-1` has no WireGuard key: its overlay is disabled or unencrypted");
     assert_eq!(it.own_announcement().unwrap().map(|own| own.keys), None);
 }
 
@@ -124,7 +124,7 @@ async fn a_range_is_judged_and_changed_once() {
     found(&it).await;
     let range = "10.20.0.0/16".parse().unwrap();
     let text = it.judge_network(range, None).await.unwrap_err().to_string();
-    assert_eq!(text, "the cluster has no network yet: no node with `overlay.enabled` has started");
+    assert_eq!(text, "the cluster has no overlay network yet: no node with `overlay.enabled` has started");
     it.found_network(&config()).await.unwrap();
     it.lease_subnet(&config(), None, &lease(1)).await.unwrap();
     let objects = "kind: containers\nmeta: {group: g, name: web}\nspec: {image: web, tag: \"1\", replicas: 2, \
@@ -138,7 +138,7 @@ async fn a_range_is_judged_and_changed_once() {
     it.report(Report { put: vec![there], ..Report::default() }).await.unwrap();
     let judged = it.judge_network(range, None).await.unwrap();
     let text = it.change_network(&judged, &kim()).await.unwrap_err().to_string();
-    assert!(text.starts_with("the network stays `10.10.0.0/16`: network `lan` has"), "{text}");
+    assert!(text.starts_with("cannot change the network from `10.10.0.0/16`: network `lan` uses"), "{text}");
     assert!(text.contains("`g/web` (1 container)"), "{text}");
 
     it.remove(objects, "1.yaml", &kim()).await.unwrap();
@@ -154,8 +154,8 @@ async fn a_range_is_judged_and_changed_once() {
     let now = it.network().unwrap().config.unwrap();
     assert_eq!((now.network, now.subnet_len()), (range, 25));
     let text = it.change_network(&judged, &kim()).await.unwrap_err().to_string();
-    assert_eq!(text, "`/coreos.com/network/config` is being changed by somebody else");
+    assert_eq!(text, "`/coreos.com/network/config` is being modified by another client");
     let text =
-        "network_changed: range changed from 10.10.0.0/16 in /24 to 10.20.0.0/16 in /25 by kim";
+        "network_changed: range changed from 10.10.0.0/16 (/24 subnets) to 10.20.0.0/16 (/25 subnets) by kim";
     assert!(kinds(&it).await.contains(&text.to_owned()), "{:?}", kinds(&it).await);
 }

@@ -58,8 +58,8 @@ async fn a_copy_of_the_data_directory_is_told_apart_from_the_original() {
     let old = refused(it.register_self(&facts(4, "restored")).await.unwrap());
     assert_eq!(
         old.to_string(),
-        "the data directory of node `1` is a copy: it was opened `4` times, the cluster has seen \
-         `5`; run the original, or empty this directory and join as a new node"
+        "the data directory of node `1` is a copy: it was opened `4` times, but the cluster has recorded `5`; run the \
+         original, or empty this directory and join as a new node"
     );
     // The copy registered first; the original detects this from its member record.
     registered(it.register_self(&facts(6, "copy")).await.unwrap());
@@ -156,7 +156,7 @@ async fn an_administrator_admits_nodes_with_small_ids() {
     assert_eq!(error.code, Code::Conflict);
     assert_eq!(
         error.message,
-        "this machine's key is that of node `2` (`node-2`), which has joined and started"
+        "this machine's key belongs to node `2` (`node-2`), which has already joined and started"
     );
 }
 
@@ -168,7 +168,7 @@ async fn a_name_belongs_to_one_node() {
     assert_eq!(error.code, Code::Conflict);
     assert_eq!(
         error.message,
-        "the name `node-1` belongs to node `1` of the cluster, reached at `192.0.2.1:9212`"
+        "the name `node-1` is already in use by node `1` at `192.0.2.1:9212`"
     );
     assert!(error.hint.unwrap().contains("`smrctl node rm node-1` frees its name"));
 
@@ -212,7 +212,7 @@ async fn a_single_use_token_admits_one_of_two_at_once() {
     let id = &made.info.id;
     assert_eq!(
         error.to_string(),
-        format!("join token `{id}` was used 1 times, which is as often as it may")
+        format!("join token `{id}` has reached its usage limit (1)")
     );
     assert_eq!(it.members().unwrap().len(), 2);
     // The token's role overrides the requested one.
@@ -231,13 +231,13 @@ async fn a_token_ends_and_can_be_deleted() {
     let error = it.join(&new.request, &caller, DAY, at(2)).await.unwrap_err();
     assert_eq!(error.code(), Code::Forbidden);
     assert!(error.to_string().ends_with("expired at 2026-01-01T01:00:00Z"), "{error}");
-    assert_eq!(error.hint().unwrap(), "`smrctl token create` makes a new one");
+    assert_eq!(error.hint().unwrap(), "create a new token with `smrctl token create`");
     assert_eq!(it.tokens(at(2)).await.unwrap().items[0].state, TokenState::Expired);
 
     let id = caller.token_id().unwrap();
     it.delete_token(id, &kim(), now()).await.unwrap();
     let error = join(&it, &new, &caller).await.unwrap_err().to_string();
-    assert!(error.contains("is not known to this cluster"), "{error}");
+    assert!(error.contains("is unknown to this cluster"), "{error}");
     assert!(it.revoked_serials().unwrap().contains(&caller.serial));
     let error = it.delete_token(id, &kim(), now()).await.unwrap_err();
     assert_eq!(error.code(), Code::NotFound);
@@ -250,7 +250,7 @@ async fn a_token_of_another_cluster_or_another_serial_lets_nobody_in() {
     let stranger = joiner(&token(&other, TokenCreate::default()).await);
     let error = join(&it, &new, &stranger).await.unwrap_err();
     assert_eq!(error.code(), Code::Forbidden);
-    assert!(error.to_string().contains("it is of another cluster, or was deleted"), "{error}");
+    assert!(error.to_string().contains("it belongs to another cluster or was deleted"), "{error}");
 
     let mut forged = joiner(&token(&it, TokenCreate::default()).await);
     forged.serial = stranger.serial.clone();
@@ -318,7 +318,7 @@ async fn nodes_that_cannot_reach_each_other_do_not_join() {
     let error = join(&it, &machine(None, "192.0.2.3"), &admin()).await.unwrap_err();
     assert_eq!(
         error.to_string(),
-        "node `node-1` is reached at `[::1]:9212` only, which is no address for other machines"
+        "node `node-1` advertises only `[::1]:9212`, which is unreachable from other machines"
     );
     assert_eq!(error.code(), Code::Conflict);
 }
@@ -346,5 +346,5 @@ async fn tokens_have_limits() {
     }
     let alone = control().await;
     let error = alone.create_token(&TokenCreate::default(), &kim(), now()).await.unwrap_err();
-    assert_eq!(error.to_string(), "no member says where other machines reach its control API");
+    assert_eq!(error.to_string(), "no member advertises a control API address that other machines can reach");
 }

@@ -93,17 +93,17 @@ async fn pools_are_checked_when_they_are_applied_and_kept_free() {
     let refused = [
         (", ipv4AddressPool: 10.11.0.0/16", "is not within the overlay's range `10.10.0.0/16`"),
         (", ipv4AddressPool: 10.10.0.0/22", "the address pool of network `back`"),
-        (", ipv4AddressPool: 10.10.1.0/24", "node 1 for the network of all has leased"),
-        (", ipv4AddressPool: 10.10.4.0/26", "no room for a subnet of /24"),
+        (", ipv4AddressPool: 10.10.1.0/24", "leased by node 1 for the `cluster` network"),
+        (", ipv4AddressPool: 10.10.4.0/26", "too small for a /24 subnet"),
         (", options: {x: y}", "driver `overlay` has no option `x`"),
-        (", options: {com.docker.network.driver.mtu: '100'}", "`100` is not a size of packets"),
+        (", options: {com.docker.network.driver.mtu: '100'}", "`100` is not a valid MTU"),
     ];
     for (spec, why) in refused {
         let error = apply(&it, &network("front", spec)).await.unwrap_err();
         assert!(error.contains(why), "{error}");
     }
     let error = apply(&it, &network("cluster", "")).await.unwrap_err();
-    assert!(error.contains("all containers may join"), "{error}");
+    assert!(error.contains("all containers can join"), "{error}");
 
     // Node 2's default subnet is reserved, so it gets another.
     let lease = Lease::wireguard(2, [10, 77, 0, 2].into(), 51820, PublicKey([2; 32]));
@@ -123,7 +123,7 @@ async fn pools_are_checked_when_they_are_applied_and_kept_free() {
     put(&it, "10.10.2.0-24", &lease.of_network("back")).await;
     let error = it.lease_network("back", None).await.unwrap_err().to_string();
     assert!(
-        error.starts_with("all 1 subnets of /24 in `10.10.2.0/24`, the address pool"),
+        error.starts_with("all 1 /24 subnets in `10.10.2.0/24`, the address pool"),
         "{error}"
     );
 }

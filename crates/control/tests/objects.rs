@@ -164,7 +164,7 @@ async fn a_masked_value_applied_again_keeps_the_stored_one() {
     let it = control().await;
     let s = key(Kind::Secret, "s");
     let new = it.apply(&secret("'******'"), "s.yaml", false, &kim()).await.unwrap_err();
-    assert!(new.to_string().contains("is the mask, not a value"), "{new}");
+    assert!(new.to_string().contains("is a placeholder for a masked value"), "{new}");
     it.apply(&secret("hunter2"), "s.yaml", false, &kim()).await.unwrap();
     let edited = secret("'******'").replace("root", "admin");
     it.apply(&edited, "s.yaml", false, &kim()).await.unwrap();
@@ -247,7 +247,7 @@ async fn people_change_what_is_owned_and_other_owners_do_not() {
     let changed = it.apply(&configuration("a", "y"), "a.yaml", false, &kim()).await.unwrap();
     assert_eq!(changed.results[0].action, ApplyAction::Updated);
     let warning = &changed.warnings[0].message;
-    assert!(warning.starts_with("`configuration/g/a` belongs to `gitops/g/repo`"), "{warning}");
+    assert!(warning.starts_with("`configuration/g/a` is managed by `gitops/g/repo`"), "{warning}");
     let a = key(Kind::Configuration, "a");
     // The repository still owns the object and reverts the change.
     let same = it.apply(&configuration("a", "y"), "a.yaml", false, &kim()).await.unwrap();
@@ -266,7 +266,7 @@ async fn people_change_what_is_owned_and_other_owners_do_not() {
     assert_eq!(it.delete(&a, Some(&other), &kim()).await.unwrap_err().code(), Code::Conflict);
     let gone = it.delete(&a, None, &kim()).await.unwrap();
     let warning = &gone.warnings[0].message;
-    assert!(warning.contains("`gitops/g/repo`, whose next sync makes it again"), "{warning}");
+    assert!(warning.contains("`gitops/g/repo` and will be recreated by the next sync"), "{warning}");
 
     // No warning if the owner is deleted too, since nothing will recreate the object.
     it.apply_definitions(definitions, Some(&owner), false, &kim()).await.unwrap();
@@ -294,7 +294,7 @@ async fn networks_and_volumes_of_two_objects_are_never_one_of_the_engine() {
     let error = it.apply(&network("b", "front"), "2.yaml", false, &kim()).await.unwrap_err();
     assert_eq!(
         error.to_string(),
-        "`network/b/front` would be the same network of the engine as `network/a/front`"
+        "`network/b/front` would map to the same Docker network as `network/a/front`"
     );
     let other_prefix = "prefix: traefik.io/v1\n".to_owned() + &network("a", "front");
     assert!(it.apply(&other_prefix, "3.yaml", false, &kim()).await.is_err());

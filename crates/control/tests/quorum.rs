@@ -49,7 +49,7 @@ async fn without_quorum_only_stale_reads_are_answered() {
         let write = it.apply(&configuration("a", "x"), "a.yaml", false, &kim()).await.unwrap_err();
         assert!(matches!(write.code(), Code::NoQuorum | Code::NoLeader), "{write:?}");
         assert!(write.is_transient());
-        assert!(write.to_string().starts_with("the change was not made"), "{write}");
+        assert!(write.to_string().starts_with("the change was not applied"), "{write}");
         let action = RolloutAction::Pause;
         let write = it.change_rollout("g", "web", action, None, &kim()).await.unwrap_err();
         assert!(matches!(write.code(), Code::NoQuorum | Code::NoLeader), "{write:?}");

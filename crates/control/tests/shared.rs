@@ -465,7 +465,7 @@ async fn undo_applies_a_former_definition_as_a_new_generation() {
     assert!(matches!(same, Error::SameDefinition { .. }), "{same}");
     assert_eq!(same.code(), Code::Conflict);
     let missing = undo(Some(9)).await.unwrap_err();
-    assert_eq!(missing.hint().unwrap(), "kept are 1, 2, 3, 4, 5");
+    assert_eq!(missing.hint().unwrap(), "available generations: 1, 2, 3, 4, 5");
 }
 
 #[tokio::test]

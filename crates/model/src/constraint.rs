@@ -316,7 +316,7 @@ mod tests {
 
     #[test]
     fn mistakes_name_column_and_what_is_allowed() {
-        check("  ", "is empty; write for example `node.labels.zone==eu`");
+        check("  ", "is empty; expected a rule such as `node.labels.zone==eu`");
         let operators = "allowed: ==, !=, <, <=, >, >=";
         check("node.name", &format!("column 10: an operator is missing; {operators}"));
         check("node.id ! 3", &format!("column 9: `!` is not an operator; {operators}"));
@@ -330,11 +330,11 @@ mod tests {
         check("node.cpu>3", "column 1: `node.cpu` is not an attribute; did you mean `node.cpus`?");
         check(
             " disk==ssd",
-            "column 2: `disk` is not an attribute; for a label write `node.labels.disk`",
+            "column 2: `disk` is not an attribute; to match a label, use `node.labels.disk`",
         );
         check(
             "node.colour==red",
-            "column 1: `node.colour` is not an attribute; for a label write `node.labels.colour`",
+            "column 1: `node.colour` is not an attribute; to match a label, use `node.labels.colour`",
         );
         check(
             "engine.colour.x==red",
@@ -342,21 +342,21 @@ mod tests {
              node.ip, node.role, node.platform.os, node.platform.arch, node.kernel, node.driver, \
              node.cpus, node.memory, node.os, engine.version, node.labels.NAME, engine.labels.NAME",
         );
-        check("node.labels.==x", "column 13: the name of the label is missing");
-        check("==x", "column 1: an attribute is missing; write for example `node.labels.zone==eu`");
+        check("node.labels.==x", "column 13: the label name is missing");
+        check("==x", "column 1: an attribute is missing; expected a rule such as `node.labels.zone==eu`");
         check("node.name==", "column 12: a value is missing");
         check("node.name == ~", "column 15: a value is missing");
-        check("node.cpus>many", "column 11: `many`: write for example `0.5`, `2`, `500m`");
-        check("node.memory<1X", "column 13: `1X`: write for example `512MiB`, `64g`");
-        check("node.ip==10.0.0.0/40", "column 10: `10.0.0.0/40`: write `10.0.0.1` or `10.0.0.0/8`");
-        check("node.id==web", "column 10: `web`: a node id is a number; names are `node.name`");
+        check("node.cpus>many", "column 11: `many`: expected a number of CPUs, such as `0.5`, `2` or `500m`");
+        check("node.memory<1X", "column 13: `1X`: expected a size, such as `512MiB` or `64g`");
+        check("node.ip==10.0.0.0/40", "column 10: `10.0.0.0/40`: expected an IP address or range, such as `10.0.0.1` or `10.0.0.0/8`");
+        check("node.id==web", "column 10: `web`: a node ID must be a number; use `node.name` to match by name");
         check("node.role==boss", "column 12: `boss`: allowed: voter (also `manager`), worker");
-        check("node.name==/web", "column 12: `/web`: a regular expression ends with `/`");
-        check("node.name==/(/", "column 12: `/(/`: it is not a regular expression (syntax RE2)");
-        check("node.labels.a>/1/", "column 15: `/1/`: order needs a plain value");
+        check("node.name==/web", "column 12: `/web`: a regular expression must end with `/`");
+        check("node.name==/(/", "column 12: `/(/`: invalid regular expression (RE2 syntax)");
+        check("node.labels.a>/1/", "column 15: `/1/`: a regular expression cannot be used with <, <=, > or >=");
         check(
             "node.name<b",
-            "column 10: `<` is not possible here; `node.name` can be compared by ==, !=",
+            "column 10: `<` is not allowed here; `node.name` supports only == and !=",
         );
     }
 }

@@ -126,9 +126,9 @@ mod tests {
         let message = |text| parse(text).unwrap_err().to_string();
         assert_eq!(
             message("510"),
-            "`510` can mean 0510 and, as a decimal number, 0776; write the mode with a zero in front"
+            "`510` is ambiguous: 0510 if read as octal, 0776 if read as decimal; write the mode with a leading zero"
         );
-        assert!(message("200").starts_with("`200` can mean 0200 "));
+        assert!(message("200").starts_with("`200` is ambiguous: 0200 "));
         for text in ["", "rw", "u=rw", "0689", "10000", "-1", "+644", "0x", "0o", "99999999999"] {
             assert!(matches!(parse(text), Err(ModeError::None { .. })), "{text}");
         }

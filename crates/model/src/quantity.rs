@@ -233,7 +233,7 @@ mod tests {
     #[test]
     fn durations_are_gos() {
         let message = |text: &str| {
-            format!("`{text}` is not a duration; write for example `30s`, `1m30s` or `500ms`")
+            format!("`{text}` is not a duration; use a value such as `30s`, `1m30s` or `500ms`")
         };
         check::<GoDuration>("90s", "1m30s");
         check::<GoDuration>("1.5h", "1h30m");
@@ -252,7 +252,7 @@ mod tests {
         check::<Bytes>("1.5 Gi", "1536MiB");
         check::<Bytes>("1000", "1000");
         check::<Bytes>("9007199254740993", "9007199254740993");
-        let message = "`9e9` is not a size; write for example `512MiB`, `64m` or `1Gi`";
+        let message = "`9e9` is not a size; use a value such as `512MiB`, `64m` or `1Gi`";
         check::<Bytes>("9e9", message);
     }
 
@@ -262,7 +262,7 @@ mod tests {
         check::<Cpus>("500m", "500m");
         check::<Cpus>("2", "2");
         check::<Cpus>("1000000.1", "1000000100m");
-        let message = "`-1` is not a number of processors; write for example `0.5`, `2` or `500m`";
+        let message = "`-1` is not a number of CPUs; use a value such as `0.5`, `2` or `500m`";
         check::<Cpus>("-1", message);
     }
 }

@@ -41,15 +41,15 @@ fn words_and_limits_are_told() {
 #[test]
 fn unknown_paths_come_with_the_closest_one() {
     let message = |path| explain(path).unwrap_err().to_string();
-    assert_eq!(message("containr"), "there is no kind `containr`, did you mean `containers`?");
-    assert_eq!(message("pod"), "there is no kind `pod`");
+    assert_eq!(message("containr"), "unknown kind `containr`, did you mean `containers`?");
+    assert_eq!(message("pod"), "unknown kind `pod`");
     assert_eq!(
         message("containers.port.hosst"),
-        "there is no field `port` in `containers.spec`, did you mean `containers.spec.ports`?"
+        "unknown field `port` in `containers.spec`, did you mean `containers.spec.ports`?"
     );
     assert_eq!(
         message("containers.ports.hosst"),
-        "there is no field `hosst` in `containers.spec.ports[]`, did you mean \
+        "unknown field `hosst` in `containers.spec.ports[]`, did you mean \
          `containers.spec.ports[].host`?"
     );
     assert_eq!(explain("containers.ports.x").unwrap_err().known, ["container", "host"]);

@@ -118,7 +118,7 @@ fn stored_modes_are_taken_at_their_word() {
     assert!(canonical_json(&definition).contains("\"permissions\":400"));
     assert_eq!(
         said,
-        ["warning: patch: spec.envs[1]: `A` is set twice, first in `envs[0]`; keep one of the two"]
+        ["warning: patch: spec.envs[1]: `A` is set twice, first in `envs[0]`; remove one of the two"]
     );
     value["spec"]["resources"][0]["permissions"]["permissions"] = 644.into();
     let (definition, said) = read(&value);
@@ -185,13 +185,13 @@ fn what_nobody_sees_is_named() {
     for (data, expected) in [
         ("    a: hunter2\u{a0} ", "warning 5:8 ends with a no-break space; "),
         ("    a: \"\u{200b}hunter2\"", "warning 5:8 begins with a zero-width space; "),
-        ("    a: hunter2\u{a0}# old", "warning 5:8 has a no-break space in front of `#`"),
+        ("    a: hunter2\u{a0}# old", "warning 5:8 has a no-break space before `#`"),
         (
             "    a:\u{a0}hunter2",
             "error 5:5 expected a mapping, found another value (not shown); a no-",
         ),
         ("    a:\u{a0}hunter2\n    b: c", "error 5:6 not valid YAML: a no-break space follows `:`"),
-        ("\u{a0}\u{a0} a: hunter2", "error 5:1 a no-break space is in front of this key; indent"),
+        ("\u{a0}\u{a0} a: hunter2", "error 5:1 a no-break space precedes this key; indent"),
         ("    a\u{a0}: hunter2", "error 5:5 a no-break space is between this key and its `:`"),
     ] {
         let said = said(data);

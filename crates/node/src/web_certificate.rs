@@ -120,7 +120,7 @@ mod tests {
         fs::write(&files.certificate, &old.0).unwrap();
         fs::write(&files.key, &new.1).unwrap();
         let wrong = format!("{:#}", CertificateFiles::open(&files).err().unwrap());
-        assert!(wrong.ends_with("web.key` does not belong to its certificate"), "{wrong}");
+        assert!(wrong.ends_with("web.key` does not match its certificate"), "{wrong}");
 
         fs::write(&files.key, &old.1).unwrap();
         let it = CertificateFiles::open(&files).unwrap();

@@ -94,7 +94,7 @@ async fn a_machine_joins_with_a_token_and_nothing_else() {
     assert_eq!(code, Code::Forbidden);
     assert_eq!(
         message,
-        format!("join token `{}` was used 1 times, which is as often as it may", token.id())
+        format!("join token `{}` has reached its usage limit (1)", token.id())
     );
     let tokens = admin.tokens().await.unwrap().items;
     assert_eq!((tokens[0].state, tokens[0].joined.as_slice()), (TokenState::UsedUp, &[2][..]));
@@ -120,7 +120,7 @@ async fn tokens_that_ended_or_were_deleted_let_nobody_in() {
     tokio::time::sleep_until(over).await;
     let (code, message) = refusal(joiner.join(&machine("three").request).await);
     assert_eq!(code, Code::Unauthenticated);
-    assert!(message.ends_with("expired meanwhile"), "{message}");
+    assert!(message.ends_with("has expired"), "{message}");
     assert_eq!(admin.tokens().await.unwrap().items[0].state, TokenState::Expired);
 
     let made = admin.create_token(&wanted).await.unwrap();

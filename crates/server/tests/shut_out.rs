@@ -88,7 +88,7 @@ async fn who_asks_within_the_process_passes_the_same_checks() {
     assert_eq!(viewer.objects(&ObjectQuery::default()).await.unwrap().items.len(), 0);
     let yaml = "kind: configuration\nmeta: {group: g, name: c}\nspec: {data: {k: v}}\n";
     let refused = viewer.apply(&ApplyQuery::default(), yaml.to_owned()).await.unwrap_err();
-    assert_eq!(refused.to_string(), "role `viewer` of `kim` may not POST /api/v1/apply");
+    assert_eq!(refused.to_string(), "role `viewer` of `kim` is not allowed to POST /api/v1/apply");
     let query = ExecQuery { command: r#"["cat"]"#.to_owned(), ..ExecQuery::default() };
     let refused = viewer.exec("g", "g-web-1", &query).await.err().unwrap();
     assert_eq!(refused.code(), Some(Code::Forbidden));
@@ -115,7 +115,7 @@ async fn a_certificate_that_ends_ends_its_streams() {
     client.version().await.unwrap();
     let error = last_within(Duration::from_secs(3) + SOON, watch).await;
     assert_eq!(error.code, Code::Unauthenticated);
-    assert_eq!(error.message, "the certificate of `kim` expired meanwhile");
+    assert_eq!(error.message, "the certificate of `kim` has expired");
     assert_eq!(client.version().await.unwrap_err().code(), Some(Code::Unauthenticated));
 }
 

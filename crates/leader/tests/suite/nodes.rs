@@ -100,7 +100,7 @@ async fn a_node_whose_disk_does_not_answer_counts_as_lost_until_it_does() {
     it.net.stall(3, true);
     let is = |node: u64, state: Health| it.health(node).is_some_and(|it| it.state == state);
     it.until("node 3 is down", || is(3, Health::Down)).await;
-    assert_eq!(it.health(3).unwrap().message, "its disk has not answered for 7 s");
+    assert_eq!(it.health(3).unwrap().message, "its disk has not responded for 7 s");
     it.until("nothing is on it", || {
         let nodes = it.nodes("web");
         nodes.len() == 3 && !nodes.contains(&3) && !nodes.contains(&0)

@@ -135,7 +135,7 @@ async fn a_node_that_joins_gets_its_share_if_that_is_wanted() {
     it.until("all have the same", || [count(1), count(2), count(3)] == [2, 2, 2]).await;
     let told = it.events("assigned").await;
     assert_eq!(told.len(), 2, "{told:?}");
-    assert!(told[0].ends_with("to even out the load"), "{told:?}");
+    assert!(told[0].ends_with("to rebalance the load"), "{told:?}");
 }
 
 #[tokio::test]

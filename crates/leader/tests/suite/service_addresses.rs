@@ -68,7 +68,7 @@ async fn while_a_member_is_older_nothing_is_refused_and_nobody_has_addresses() {
     let text = containers("web", "1", 1, VIP);
     let answer = it.control.apply(&text, "t.yaml", false, &kim).await.unwrap();
     let said = answer.warnings.iter().map(|it| it.message.as_str()).collect::<Vec<_>>().join("");
-    assert!(said.contains("once node `node-2` has a newer version"), "{said}");
+    assert!(said.contains("once node `node-2` is upgraded"), "{said}");
     assert_eq!(addresses(&it.control, "web"), None);
     admit(&it.control, 2).await;
     it.until("it has an address", || on_bridge(&it.control, "web").is_some()).await;

@@ -109,7 +109,7 @@ fn a_silent_node_is_down_once_a_second_node_confirms() {
         [Action::Down {
             node: 3,
             cause: DownCause::Silence,
-            message: "no answer for 5 s; node 2 cannot reach it either".to_owned()
+            message: "no response for 5 s; node 2 cannot reach it either".to_owned()
         }]
     );
     assert_eq!(it.seconds(60), []);
@@ -305,7 +305,7 @@ fn who_has_a_disk_that_does_not_answer_is_down_until_it_does() {
     stall(&mut it, 4);
     assert_eq!(it.second(), [], "a slow disk is none that is gone");
     stall(&mut it, 5);
-    let message = "its disk has not answered for 5 s".to_owned();
+    let message = "its disk has not responded for 5 s".to_owned();
     assert_eq!(it.second(), [Action::Down { node: 3, cause: DownCause::Disk, message }]);
     assert_eq!(it.seconds(60), []);
     stall(&mut it, 0);

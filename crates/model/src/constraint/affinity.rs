@@ -139,15 +139,15 @@ mod tests {
     #[test]
     fn mistakes_are_placed() {
         let allowed = "allowed: `containers/GROUP/NAME`, `label.NAME==VALUE`";
-        check("", &format!("column 1: names nothing to be placed beside; {allowed}"));
-        check("! db", &format!("column 3: nothing can be placed beside `db`; {allowed}"));
+        check("", &format!("column 1: the affinity target is missing; {allowed}"));
+        check("! db", &format!("column 3: invalid affinity target `db`; {allowed}"));
         check(
             "shop/db",
-            "column 1: nothing can be placed beside `shop/db`; did you mean `containers/shop/db`?",
+            "column 1: invalid affinity target `shop/db`; did you mean `containers/shop/db`?",
         );
         check("label.tier", "column 11: an operator is missing; allowed: ==, !=");
-        check("label.==x", "column 7: the name of the label is missing");
+        check("label.==x", "column 7: the label name is missing");
         check("label.tier==", "column 13: a value is missing");
-        check("label.tier==/(/", "column 13: `/(/`: it is not a regular expression (syntax RE2)");
+        check("label.tier==/(/", "column 13: `/(/`: invalid regular expression (RE2 syntax)");
     }
 }

@@ -137,7 +137,7 @@ mod tests {
     #[test]
     fn mistakes_have_a_place_and_show_no_values() {
         for (text, expected) in [
-            ("- hunter2\n", "v.yaml:1:1: variables are lines of `NAME: VALUE`\n"),
+            ("- hunter2\n", "v.yaml:1:1: expected variables as `NAME: VALUE` lines\n"),
             (
                 "db: {User: a, user: hunter2}\n",
                 "v.yaml:1:15: db.user: `user` and `User` (line 1) are the same variable; remove \
@@ -145,8 +145,8 @@ mod tests {
             ),
             (
                 "a: hunter2\n---\nb: 1\n",
-                "v.yaml:3:1 (document 2): variables are one document, and here begins another; \
-                 remove the line `---` before it\n",
+                "v.yaml:3:1 (document 2): variables must be in a single document, but a second one starts here; \
+                 remove the preceding `---` line\n",
             ),
         ] {
             assert_eq!(read(text).unwrap_err(), expected, "{text}");

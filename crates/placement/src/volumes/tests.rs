@@ -79,12 +79,12 @@ fn a_volume_that_a_node_has_is_found_once_all_have_looked() {
     let asked = ask(&directory, &data, 1, None, &nodes(3), 0);
     let search = asked.search.clone().unwrap();
     assert_eq!((search.revision, search.volumes.as_slice()), (10, &["data".to_owned()][..]));
-    assert_eq!(said(&asked), "looks for the volume `data` on n1, n2, n3");
+    assert_eq!(said(&asked), "searching for the volume `data` on n1, n2, n3");
     // The volume was created after the last list and before the search.
     directory.set_list(1, list(11, &[]));
     directory.set_list(2, list(12, &[("data", Some(false))]));
     let open = ask(&directory, &data, 1, Some(&search), &nodes(3), 1);
-    assert_eq!(said(&open), "looks for the volume `data` on n3");
+    assert_eq!(said(&open), "searching for the volume `data` on n3");
     assert_eq!(open.search.as_ref(), Some(&search), "the same search goes on");
     directory.set_list(3, list(11, &[("data", Some(true))]));
     let found = ask(&directory, &data, 1, Some(&search), &nodes(3), 1);
@@ -103,7 +103,7 @@ fn several_that_have_it_are_named_with_the_command() {
     let verdict = answered(&directory, &definition(DATA), 1);
     assert_eq!(
         said(&verdict),
-        "several nodes have a volume `data`: n1, n2; `smrctl volume place data NODE` says which one has the data"
+        "several nodes have a volume `data`: n1, n2; run `smrctl volume place data NODE` to specify which node has the data"
     );
     assert!(verdict.search.is_some(), "nodes go on looking");
 }
@@ -124,10 +124,10 @@ fn who_is_away_is_answered_for_by_its_last_list_and_who_never_gave_one_is_waited
     let waits = ask(&directory, &data, 1, search.as_ref(), &nodes, 1);
     assert_eq!(
         (said(&waits).as_str(), waits.wake_at),
-        ("looks for the volume `data` on n3", Some(at(30)))
+        ("searching for the volume `data` on n3", Some(at(30)))
     );
     let late = ask(&directory, &data, 1, search.as_ref(), &nodes, 30);
-    assert!(said(&late).starts_with("n3 has never said whether it has the volume `data`"));
+    assert!(said(&late).starts_with("n3 has never reported whether it has the volume `data`"));
     assert_eq!(late.wake_at, None);
     // A live node that has reported before but does not answer this search.
     directory.set_list(3, list(4, &[]));
@@ -192,7 +192,7 @@ fn an_external_volume_has_to_be_somewhere() {
     }
     let external = definition(&DATA.replace("mountPoint", "external: true, mountPoint"));
     let missing = answered(&directory, &external, 1);
-    assert!(said(&missing).starts_with("no node has the volume `data`, which is `external`"));
+    assert!(said(&missing).starts_with("external volume `data` not found on any node"));
     directory.set_list(2, list(12, &[("data", Some(false))]));
     assert_eq!(answered(&directory, &external, 1).data_on, Some(2), "empty, and there");
 }
