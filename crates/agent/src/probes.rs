@@ -1,4 +1,4 @@
-//! Readiness and liveness checks, made from the node.
+//! Readiness and liveness probes, run from the node.
 
 use std::{net::IpAddr, time::Duration};
 
@@ -12,37 +12,37 @@ use crate::{
     seen::{chain, problem},
 };
 
-/// First pause between two attempts, and how it grows (spec 4.4).
+/// Initial and maximum delay between attempts.
 const FIRST_PAUSE: Duration = Duration::from_millis(100);
 const LAST_PAUSE: Duration = Duration::from_secs(5);
-/// Longer than anybody waits, and short enough to be added to a time.
+/// An effectively infinite timeout that can be added to an instant without overflow.
 const LONGEST: Duration = Duration::from_hours(24 * 365);
-/// One attempt of a readiness check never takes longer.
+/// Timeout of a single readiness attempt.
 const ATTEMPT: Duration = Duration::from_secs(10);
 
-/// Why a check did not succeed this time.
+/// The reason that a probe attempt did not succeed.
 enum Miss {
     /// The replica is not ready; try again.
     NotYet(String),
-    /// The engine's own check fails, with this output.
+    /// The engine's health check is failing, with this output.
     Unhealthy(String),
-    /// It cannot become ready as it is: another try is of no use.
+    /// The probe can never succeed, so it is not retried.
     Never(String),
-    /// The container has ended, or the engine is away.
+    /// The container has exited, or the engine is unreachable.
     Over(Problem),
 }
 
-/// Makes the checks one after the other, each repeated until it succeeds or its time is over.
+/// Runs the readiness probes in order, retrying each until it succeeds or times out.
 pub(crate) async fn readiness(
     engine: &dyn ContainerEngine,
     id: &str,
     replica: &Rendered,
 ) -> Outcome {
     for probe in &replica.readiness {
-        // No timeout is as long as it takes.
+        // `Duration::MAX` means no timeout and would overflow.
         let deadline = Instant::now() + probe.timeout.min(LONGEST);
         let mut pause = FIRST_PAUSE;
-        let mut last = "was not answered".to_owned();
+        let mut last = "no response".to_owned();
         loop {
             let left = deadline.saturating_duration_since(Instant::now());
             if left.is_zero() {
@@ -57,7 +57,7 @@ pub(crate) async fn readiness(
                 Err(Miss::NotYet(why)) => last = why,
                 Err(Miss::Unhealthy(output)) => {
                     last = health_output::describe(&output, &replica.main);
-                    // A written timeout says how long to wait for a recovery.
+                    // With an explicit timeout, keep waiting for a recovery instead.
                     if probe.timeout == Duration::MAX {
                         let (kind, code) = (ProblemKind::Unhealthy, "Unhealthy".to_owned());
                         return Outcome::Failed(Problem { kind, code, message: last });
@@ -75,14 +75,14 @@ pub(crate) async fn readiness(
     Outcome::Done
 }
 
-/// Makes each check once.
+/// Runs each liveness probe once.
 pub(crate) async fn liveness(engine: &dyn ContainerEngine, id: &str, probes: &[Probe]) -> Outcome {
     for probe in probes {
         match attempt(engine, id, probe, probe.timeout).await {
             Ok(()) => {}
             Err(Miss::Over(problem)) => return Outcome::Failed(problem),
             Err(Miss::Unhealthy(_)) => {
-                let why = "the engine calls it unhealthy".to_owned();
+                let why = "the engine reports the container as unhealthy".to_owned();
                 return failed(engine, "LivenessFailed", "liveness", probe, why).await;
             }
             Err(Miss::NotYet(why) | Miss::Never(why)) => {
@@ -102,7 +102,7 @@ async fn failed(
 ) -> Outcome {
     let is_from_host = !matches!(probe.check, ProbeCheck::Command(_));
     if is_from_host && engine.info().await.is_ok_and(|info| info.rootless) {
-        why += "; the engine runs without root, and this host does not reach its containers: check by `command`";
+        why += "; the engine is rootless, so its containers are unreachable from the host: use a `command` check";
     }
     let within = match probe.timeout {
         Duration::MAX => String::new(),
@@ -125,13 +125,13 @@ async fn attempt(
             match tokio::time::timeout(limit, TcpStream::connect((address, *port))).await {
                 Ok(Ok(_)) => Ok(()),
                 Ok(Err(error)) => Err(Miss::NotYet(format!("port {port}: {error}"))),
-                Err(_) => Err(Miss::NotYet(format!("port {port} does not answer"))),
+                Err(_) => Err(Miss::NotYet(format!("connection to port {port} timed out"))),
             }
         }
         ProbeCheck::Healthcheck => health(engine, id).await,
         ProbeCheck::Url { url, method, body } => {
             let url = url_of_container(engine, id, url).await?;
-            // Addresses may carry what templates put into them: only the status is told.
+            // The URL may contain rendered secrets, so errors omit it.
             ask(&url, *method, body, limit).await.map_err(Miss::NotYet)
         }
     }
@@ -145,11 +145,11 @@ async fn run_command(
 ) -> Result<(), Miss> {
     match engine.exec_check(id, command, limit).await {
         Ok(outcome) if outcome.timed_out => {
-            Err(Miss::NotYet(format!("command did not end within {limit:?}")))
+            Err(Miss::NotYet(format!("command timed out after {limit:?}")))
         }
         Ok(outcome) if outcome.exit_code == 0 => Ok(()),
-        // What the command prints may repeat its arguments, and they may be secret.
-        Ok(outcome) => Err(Miss::NotYet(format!("command ended with {}", outcome.exit_code))),
+        // Omit the output, which may echo secret arguments.
+        Ok(outcome) => Err(Miss::NotYet(format!("command exited with code {}", outcome.exit_code))),
         Err(error) => Err(match error.class() {
             ErrorClass::Unavailable | ErrorClass::NotFound | ErrorClass::Conflict => {
                 Miss::Over(Problem { kind: ProblemKind::NotFound, ..problem(&error) })
@@ -159,13 +159,13 @@ async fn run_command(
     }
 }
 
-/// What the engine's own check says.
+/// Checks the status of the engine's own health check.
 async fn health(engine: &dyn ContainerEngine, id: &str) -> Result<(), Miss> {
     let container = running(engine, id).await?;
     match container.health {
         Health::Healthy => Ok(()),
         Health::Starting => {
-            Err(Miss::NotYet("the engine has not called it healthy yet".to_owned()))
+            Err(Miss::NotYet("the engine has not reported the container as healthy yet".to_owned()))
         }
         Health::Unhealthy => Err(Miss::Unhealthy(container.health_output)),
         Health::None => {
@@ -180,12 +180,12 @@ async fn running(engine: &dyn ContainerEngine, id: &str) -> Result<Container, Mi
     };
     match engine.inspect(id).await {
         Ok(Some(container)) if container.is_running() => Ok(container),
-        Ok(_) => Err(gone("the container does not run".to_owned())),
+        Ok(_) => Err(gone("the container is not running".to_owned())),
         Err(error) => Err(Miss::Over(problem(&error))),
     }
 }
 
-/// The container's address as seen from the node; loopback for one in the node's own network.
+/// Returns the container's address as seen from the node, or loopback if it uses the host network.
 async fn address(engine: &dyn ContainerEngine, id: &str) -> Result<IpAddr, Miss> {
     running(engine, id).await.map(|container| node_side_address(&container))
 }
@@ -196,19 +196,20 @@ fn node_side_address(container: &Container) -> IpAddr {
     any.copied().unwrap_or(IpAddr::V4(std::net::Ipv4Addr::LOCALHOST))
 }
 
-/// `localhost` and names only the cluster knows mean the container.
+/// Parses a probe URL, replacing `localhost` and cluster-internal names with the container's
+/// address.
 async fn url_of_container(
     engine: &dyn ContainerEngine,
     id: &str,
     url: &str,
 ) -> Result<reqwest::Url, Miss> {
     let mut url: reqwest::Url =
-        url.parse().map_err(|_| Miss::NotYet("the check's `url` is not an address".to_owned()))?;
+        url.parse().map_err(|_| Miss::NotYet("the check's `url` is not a valid URL".to_owned()))?;
     let host = url.host_str().unwrap_or_default();
     if matches!(host, "localhost" | "127.0.0.1" | "[::1]") || host.ends_with(".private") {
         let address = address(engine, id).await?;
         if url.set_ip_host(address).is_err() {
-            return Err(Miss::NotYet("the check's `url` cannot carry an address".to_owned()));
+            return Err(Miss::NotYet("cannot use the container's IP address in the check's `url`".to_owned()));
         }
     }
     Ok(url)
@@ -223,7 +224,7 @@ async fn ask(
     let client = reqwest::Client::builder()
         .timeout(limit)
         .redirect(reqwest::redirect::Policy::none())
-        // Checks go to containers by address; their certificates are not made for that.
+        // Probes connect by IP address, which container certificates are not issued for.
         .tls_danger_accept_invalid_certs(true)
         .tls_certs_only(std::iter::empty())
         .no_proxy()
@@ -238,5 +239,5 @@ async fn ask(
     }
     let response = request.send().await.map_err(|error| chain(&error.without_url()))?;
     let status = response.status();
-    if status.is_success() { Ok(()) } else { Err(format!("answered with status {status}")) }
+    if status.is_success() { Ok(()) } else { Err(format!("responded with status {status}")) }
 }

@@ -1,4 +1,4 @@
-//! What the replica controller reads of objects: this node's copy of them.
+//! The replica controller's read access to the local store.
 
 use std::collections::BTreeMap;
 
@@ -7,15 +7,16 @@ use smr_model::{Definition, EngineSpec, ObjectKey, Reason};
 use smr_replicas::{ObjectView, PREFIXES};
 use smr_store::{KeyValue, RangeQuery};
 
-/// The objects of the local copy, confidential values open.
+/// The objects in the local store, with confidential values decrypted.
 pub(crate) struct Records(pub(crate) Control);
 
-/// Everything the controller has to know, and the revision of that.
+/// Reads all keys that the controller needs and returns them with their revision.
 pub(crate) fn read_all(control: &Control) -> Result<(u64, Vec<KeyValue>), Error> {
     let store = control.store();
     let first = store.range(&RangeQuery::prefix(PREFIXES[0]))?;
     let (revision, mut kvs) = (first.revision, first.kvs);
-    // Of the same revision: what is newer would come again with the watch, behind what is older.
+    // Read all prefixes at one revision. Otherwise the watch would replay older changes on top of
+    // newer data.
     for prefix in &PREFIXES[1..] {
         kvs.extend(store.range(&RangeQuery::prefix(*prefix).at(revision))?.kvs);
     }
@@ -39,7 +40,7 @@ impl smr_replicas::Records for Records {
     }
 
     fn decode(&self, kv: &KeyValue) -> Option<OpenObject> {
-        let unreadable = |error: &Error| tracing::error!(key = %kv.key, %error, "object cannot be read and is left alone");
+        let unreadable = |error: &Error| tracing::error!(key = %kv.key, %error, "cannot read object, skipping it");
         self.0.decode(kv).inspect_err(unreadable).ok()
     }
 
@@ -49,7 +50,7 @@ impl smr_replicas::Records for Records {
             kv.map(|kv| self.0.decode_history(&kv)).transpose()
         };
         let unreadable = |error: &Error| {
-            tracing::error!(object = %key, generation, %error, "a former definition of `{key}` cannot be read");
+            tracing::error!(object = %key, generation, %error, "cannot read a previous definition of `{key}`");
         };
         read().inspect_err(unreadable).ok()?
     }
@@ -61,7 +62,7 @@ impl smr_replicas::Records for Records {
         self.0.lookups_at(object).map_err(|error| {
             let (key, generation) = (object.key(), object.generation);
             let message =
-                format!("what `{key}` looks up at generation {generation} cannot be read");
+                format!("cannot read the objects that `{key}` references at generation {generation}");
             tracing::error!(object = %key, generation, %error, "{message}");
             Reason::new("UnreadableObject", message)
         })

@@ -1,4 +1,4 @@
-//! Brings a message to its receiver.
+//! Delivers a message to a receiver.
 
 use std::{error::Error as StdError, time::Duration};
 
@@ -9,16 +9,16 @@ use smr_model::{Kind, ObjectKey, Spec};
 
 use crate::{book::Delivery, form::Post, mail, message::Message};
 
-/// Longest time for one request to a webhook, and for connecting to a mail server.
+/// The timeout for a webhook request and for connecting to a mail server.
 pub(crate) const LIMIT: Duration = Duration::from_secs(10);
-/// Characters of an answer that are shown.
+/// The maximum number of characters of a response that are shown.
 const ANSWER: usize = 120;
 
-/// Why a message did not arrive. Holds no address, token or password.
+/// A delivery error. It contains no URL, token or password.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Failure {
     pub(crate) message: String,
-    /// Whether it may have arrived all the same.
+    /// Whether the message may have arrived anyway.
     pub(crate) became: Delivery,
 }
 
@@ -28,7 +28,7 @@ impl Failure {
     }
 }
 
-/// Sends a message; what the receiver answered. A mail server has `mail_limit` for it.
+/// Sends a message and returns the receiver's response. `mail_limit` is the timeout for mail.
 pub(crate) async fn deliver(
     control: &Control,
     receiver: &Receiver,
@@ -37,14 +37,14 @@ pub(crate) async fn deliver(
 ) -> Result<String, Failure> {
     let address = read(control, &receiver.url).await?;
     let url = Url::parse(&address).ok().filter(Url::has_host);
-    let url = url.ok_or_else(|| Failure::refused("its address is not one; write `https://...`"))?;
+    let url = url.ok_or_else(|| Failure::refused("invalid URL; expected `https://...`"))?;
     let password = match &receiver.password {
         Some(source) => Some(read(control, source).await?),
         None => None,
     };
     let authorities = match &receiver.ca_file {
         Some(path) => Some(tokio::fs::read(path).await.map_err(|error| {
-            Failure::refused(format!("`{}` cannot be read: {error}", path.display()))
+            Failure::refused(format!("cannot read `{}`: {error}", path.display()))
         })?),
         None => None,
     };
@@ -57,14 +57,15 @@ pub(crate) async fn deliver(
     post(url, authorities.as_deref(), request).await
 }
 
-/// The text of a source, read each time, so that a new one counts at once.
+/// Reads the value of a source. It is read for every message, so that changes take effect
+/// immediately.
 async fn read(control: &Control, source: &Source) -> Result<String, Failure> {
     let (place, text) = match source {
         Source::Text(text) => return Ok(text.clone()),
         Source::File(path) => {
             let place = format!("`{}`", path.display());
             let text = tokio::fs::read_to_string(path).await;
-            (place.clone(), text.map_err(|error| format!("{place} cannot be read: {error}")))
+            (place.clone(), text.map_err(|error| format!("cannot read {place}: {error}")))
         }
         Source::Secret { group, name, key } => {
             let object = ObjectKey::new(Kind::Secret, group, name);
@@ -75,20 +76,20 @@ async fn read(control: &Control, source: &Source) -> Result<String, Failure> {
                 Ok(_) => None,
                 Err(error) => return Err(Failure::refused(format!("{place}: {error}"))),
             };
-            (place.clone(), text.ok_or_else(|| format!("there is no {place}")))
+            (place.clone(), text.ok_or_else(|| format!("{place} not found")))
         }
     };
     let text = text.map_err(Failure::refused)?;
     let text = text.trim();
     if text.is_empty() || text.contains(char::is_control) {
-        return Err(Failure::refused(format!("{place} is not one line of text")));
+        return Err(Failure::refused(format!("{place} must be a single line of text")));
     }
     Ok(text.to_owned())
 }
 
 async fn post(mut url: Url, authorities: Option<&[u8]>, post: Post) -> Result<String, Failure> {
     let client = client(&url, authorities)
-        .map_err(|error| Failure::refused(format!("certificates to trust: {}", cause(&error))))?;
+        .map_err(|error| Failure::refused(format!("cannot load trusted certificates: {}", cause(&error))))?;
     if !post.path.is_empty() && !url.path().ends_with(&format!("/{}", post.path)) {
         url.set_path(&format!("{}/{}", url.path().trim_end_matches('/'), post.path));
     }
@@ -102,7 +103,7 @@ async fn post(mut url: Url, authorities: Option<&[u8]>, post: Post) -> Result<St
         let arrived = !(error.is_connect() || error.is_builder());
         let became = if arrived { Delivery::Unknown } else { Delivery::Refused };
         let message = if error.is_timeout() {
-            format!("no answer within {} s", LIMIT.as_secs())
+            format!("no response within {} s", LIMIT.as_secs())
         } else {
             cause(&error)
         };
@@ -110,11 +111,12 @@ async fn post(mut url: Url, authorities: Option<&[u8]>, post: Post) -> Result<St
     })?;
     let status = answer.status();
     let said = if status.is_success() { String::new() } else { first_line(answer, &secrets).await };
-    let said = format!("answered {status}{said}");
+    let said = format!("responded with {status}{said}");
     if status.is_success() { Ok(said) } else { Err(Failure::refused(said)) }
 }
 
-/// What a refusal says, unless it repeats the address.
+/// Returns the first line of an error response, unless it echoes part of the URL, which may be
+/// secret.
 async fn first_line(mut answer: reqwest::Response, url: &Url) -> String {
     let Ok(Some(chunk)) = answer.chunk().await else { return String::new() };
     let text = String::from_utf8_lossy(&chunk);
@@ -126,7 +128,7 @@ async fn first_line(mut answer: reqwest::Response, url: &Url) -> String {
     if is_shown { format!(": {}", line.trim()) } else { String::new() }
 }
 
-/// A client that trusts the public authorities built in, and those of the receiver.
+/// Builds a client that trusts the built-in public CAs and the receiver's own.
 fn client(url: &Url, authorities: Option<&[u8]>) -> Result<reqwest::Client, reqwest::Error> {
     let public = webpki_root_certs::TLS_SERVER_ROOT_CERTS.iter();
     let mut roots = public.map(|der| Certificate::from_der(der)).collect::<Result<Vec<_>, _>>()?;
@@ -136,7 +138,7 @@ fn client(url: &Url, authorities: Option<&[u8]>) -> Result<reqwest::Client, reqw
     let mut builder = reqwest::Client::builder()
         .tls_certs_only(roots)
         .timeout(LIMIT)
-        // A message is not sent on to where nobody meant it to go.
+        // Never follow redirects: the message must go only to the configured URL.
         .redirect(Policy::none())
         .user_agent(concat!("smr/", env!("CARGO_PKG_VERSION")));
     if is_loopback(url) {
@@ -151,7 +153,7 @@ pub(crate) fn is_loopback(url: &Url) -> bool {
     host == "localhost" || is_address
 }
 
-/// What is below all that wraps it.
+/// Returns the message of the root cause.
 pub(crate) fn cause(error: &(dyn StdError + 'static)) -> String {
     let mut last = error;
     while let Some(cause) = last.source() {

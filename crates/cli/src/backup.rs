@@ -1,4 +1,4 @@
-//! `backup`: the cluster's state in one file.
+//! `backup`: saves the cluster state to a single file, and verifies and restores it.
 
 mod passphrase;
 pub(crate) mod recover;
@@ -27,7 +27,7 @@ use crate::{
     running::Held,
 };
 
-/// `backup`.
+/// Runs a `backup` subcommand.
 pub(crate) fn run(settings: &Settings, command: BackupCommand, hooks: Hooks) -> Outcome {
     match command {
         BackupCommand::Create(args) => create(settings, args, hooks),
@@ -55,21 +55,21 @@ fn create(settings: &Settings, args: BackupCreateArgs, hooks: Hooks) -> Outcome 
     settings.printer.line(summary(&path, &info))?;
     if !info.has_key {
         settings.printer.note(
-            "the data key is not in it: to restore it on another machine, keep `pki/data.key` of a \
-             node in a safe place, or make the backup with `--passphrase-file FILE`",
+            "the backup does not include the data key: to restore it on another machine, keep a node's `pki/data.key` \
+             in a safe place, or create the backup with `--passphrase-file FILE`",
         );
     }
     Ok(DONE)
 }
 
 fn ask_twice() -> Result<Option<SecretString>, Error> {
-    let first = passphrase::ask("Passphrase for the data key (empty: leave the key out)")?;
+    let first = passphrase::ask("Passphrase for the data key (empty to omit the key)")?;
     if first.expose_secret().is_empty() {
         return Ok(None);
     }
-    let second = passphrase::ask("The same again")?;
+    let second = passphrase::ask("Repeat the passphrase")?;
     if first.expose_secret() != second.expose_secret() {
-        return Err(Error::usage("the two passphrases differ", "try again"));
+        return Err(Error::usage("the passphrases do not match", "try again"));
     }
     Ok(Some(first))
 }
@@ -82,7 +82,8 @@ async fn stream(settings: &Settings, lock: Option<&KeyLock>) -> Outcome {
     Ok(DONE)
 }
 
-/// Writes beside the file first: a backup that is cut off never has the name of a good one.
+/// Writes to a `.part` file, verifies it and renames it, so that a truncated backup never has the
+/// final name.
 async fn write(
     settings: &Settings,
     path: &Path,
@@ -116,8 +117,8 @@ async fn write(
     Ok(info)
 }
 
-/// A file of our own only: one that was cut off may be there, or what somebody else put there to be
-/// written to. It holds sealed secrets and is nobody else's business.
+/// Creates a new owner-only file, since a backup holds encrypted secrets. An existing path is
+/// removed first: it may be a leftover or a symlink planted by another user.
 fn new_private(path: &Path) -> io::Result<File> {
     match fs::remove_file(path) {
         Err(err) if err.kind() != io::ErrorKind::NotFound => Err(err),
@@ -142,7 +143,7 @@ fn restore(settings: &Settings, args: BackupRestoreArgs, hooks: Hooks) -> Outcom
     let data = &config.data.dir;
     let failed = |source| Error::Backup { path: args.file.clone(), source };
     let passphrase = wanted(&args.passphrase, &args.file, data, hooks)?;
-    // A file that is not there should not leave a directory behind.
+    // Locking creates the directory, which must not be left behind if the backup file is missing.
     let _held = match data.exists() {
         true => Some(Held::hold(data)?),
         false => None,
@@ -158,14 +159,17 @@ fn restore(settings: &Settings, args: BackupRestoreArgs, hooks: Hooks) -> Outcom
     settings.printer.line(summary(&args.file, &info))?;
     settings.printer.line(format_args!("restored to {}", data.display()))?;
     settings.printer.note(
-        "when it starts, the node is the only member of the cluster; former members are removed and \
-         join again with empty data directories",
+        "when it starts, the node will be the only member of the cluster; previous members are removed and must \
+         rejoin with empty data directories",
     );
     Ok(DONE)
 }
 
-/// The node would take all others for removed, and there would be two clusters of one name. That is never meant by
-/// `--force`, which is for the directory; who means it stops the others first.
+/// Fails if the node's cluster still works. The restored node would treat all other members as
+/// removed, creating two clusters with one identity.
+///
+/// `--force` does not override this, because it only concerns the data directory. The user must
+/// stop the other nodes first.
 fn refuse_beside_a_working_cluster(
     settings: &Settings,
     config: &Config,
@@ -181,8 +185,8 @@ fn refuse_beside_a_working_cluster(
     let asked = block(recover::everybody(settings, config, &known, &[]))?;
     if let Some(why) = recover::works_without(&known, &asked) {
         let text = format!(
-            "{why}; the cluster has more than a backup: to repair this node, run `smrctl node rm {}` at another \
-             one, empty `{}`, and join again with a new token. To go back to the backup with the whole cluster, \
+            "{why}; the cluster is more up to date than a backup. To repair this node, run `smrctl node rm {}` on \
+             another node, empty `{}`, and rejoin with a new token. To restore the whole cluster from the backup, \
              stop all other nodes first",
             known.name,
             dir.display()
@@ -191,13 +195,13 @@ fn refuse_beside_a_working_cluster(
     }
     let names: Vec<String> = asked.iter().map(recover::Asked::name).collect();
     settings.printer.note(format_args!(
-        "{} must not run or start again with the data they have: there would be two clusters of one name",
+        "{} must not run or restart with their current data: that would create two clusters with the same identity",
         names.join(", ")
     ));
     Ok(())
 }
 
-/// The passphrase that was named, or one that is asked for where it is of use.
+/// Returns the given passphrase, or prompts for one if the backup needs it.
 fn wanted(
     arg: &PassphraseArg,
     file: &Path,
@@ -213,7 +217,7 @@ fn wanted(
     if !sealed {
         return Ok(None);
     }
-    let typed = passphrase::ask("Passphrase of the backup (empty: none)")?;
+    let typed = passphrase::ask("Backup passphrase (empty for none)")?;
     Ok((!typed.expose_secret().is_empty()).then_some(typed))
 }
 
@@ -227,26 +231,26 @@ fn summary(path: &Path, info: &BackupInfo) -> String {
     )
 }
 
-/// What else is to say about a backup.
+/// Returns the detail lines about a backup.
 fn facts(info: &BackupInfo) -> Vec<String> {
     let seconds = i64::try_from(info.created).unwrap_or_default();
     let made = Timestamp::from_second(seconds).unwrap_or_default();
     if info.cluster.is_empty() {
         return vec![
             format!("made:      {made}"),
-            "authentic: cannot be told, it is of the first format".to_owned(),
-            "data key:  not in it; `pki/data.key` of the node is needed to restore it".to_owned(),
+            "authentic: unknown; the first backup format cannot be verified".to_owned(),
+            "data key:  not included; restoring requires the node's `pki/data.key`".to_owned(),
         ];
     }
     let authentic = match info.authentic {
-        true => "yes, nothing was changed since it was made",
+        true => "yes, unmodified since it was created",
         false => {
-            "not known; it is complete, but neither its passphrase nor its data key is at hand"
+            "unknown; the file is complete, but neither its passphrase nor its data key is available"
         }
     };
     let key = match info.has_key {
-        true => "in it, sealed under a passphrase",
-        false => "not in it; `pki/data.key` of a node is needed to restore it elsewhere",
+        true => "included, encrypted with a passphrase",
+        false => "not included; restoring elsewhere requires a node's `pki/data.key`",
     };
     vec![
         format!("made:      {made} on {} of cluster {}", info.node, info.cluster),

@@ -1,4 +1,4 @@
-//! `upgrade`: another version of the program, for the node of this machine.
+//! `upgrade`: replaces the local node's binary.
 
 use std::{
     ffi::OsString,
@@ -14,15 +14,15 @@ use smr_cli_runtime::{args::UpgradeArgs, error::Error, settings::Settings};
 use super::{DONE, Outcome, block, local::Local, node, relaunch};
 use crate::running;
 
-/// `upgrade`.
+/// Runs `upgrade`.
 pub(crate) fn run(settings: &Settings, args: &UpgradeArgs) -> Outcome {
     let config = node::load_with_data(settings, &args.config, args.data_dir.as_deref())?;
     upgrade(settings, &Local::of(config), &args.file, args.timeout.0)?;
     Ok(DONE)
 }
 
-/// Tries the new program, puts it in the place of the one that runs, restarts the node and waits
-/// until it works; puts the former one back if it does not.
+/// Checks the new binary, swaps it in, restarts the node and waits until it is healthy. Restores
+/// the previous binary on failure.
 pub(crate) fn upgrade(
     settings: &Settings,
     local: &Local,
@@ -34,25 +34,25 @@ pub(crate) fn upgrade(
     let launched = relaunch::Launched::of(process.pid, &local.config)?;
     if launched.container.is_some() {
         return Err(Error::usage(
-            "the node runs in a container, whose program is not a file of this machine",
-            "`smrmgr upgrade IMAGE` makes the container anew from an image; `smrctl upgrade FILE --node \
-             NODE` sends it a program, which it has until then",
+            "the node runs in a container, so its binary is not a file on this machine",
+            "`smrmgr upgrade IMAGE` recreates the container from an image; `smrctl upgrade FILE --node NODE` replaces \
+             its binary until the container is recreated",
         ));
     }
     let printer = settings.printer;
     let version = version(file)?;
     let before = block(async { Ok(local.broken(settings).await) })?;
     let swapped = Swapped::put(file, &launched.program)?;
-    printer.note(format_args!("{} is {version} now", launched.program.display()));
+    printer.note(format_args!("{} is now {version}", launched.program.display()));
     let restarted = relaunch::restart(settings, &launched, &process, &local.config, timeout);
     let works = restarted.and_then(|()| block(local.wait(settings, &before, timeout)));
     let Err(err) = works else {
         printer.line(format_args!("node {} runs {version}", local.name))?;
         let before = swapped.before.display();
-        printer.note(format_args!("note: the former program is kept as {before}"));
+        printer.note(format_args!("note: the previous binary is kept as {before}"));
         return Ok(());
     };
-    printer.note("the node does not work with it; putting the former program back");
+    printer.note("the node failed with the new binary; restoring the previous one");
     swapped.take_back()?;
     let back = match running::running(&dir)? {
         Some(process) => relaunch::restart(settings, &launched, &process, &local.config, timeout),
@@ -62,7 +62,7 @@ pub(crate) fn upgrade(
     Err(Error::NotUpgraded { version, works_again, source: Box::new(err) })
 }
 
-/// What the program says of its version: that it can be run here at all, and is smr.
+/// Runs the binary to get its version, which also checks that it is smr and runs on this machine.
 fn version(file: &Path) -> Result<String, Error> {
     let refused = |why: String| Error::NotAProgram { path: file.to_owned(), why };
     let file =
@@ -80,11 +80,11 @@ fn version(file: &Path) -> Result<String, Error> {
     });
     match output.status.success() && is_version {
         true => Ok(version.to_owned()),
-        false => Err(refused(format!("`version --client` ended with {}", output.status))),
+        false => Err(refused(format!("`version --client` exited with {}", output.status))),
     }
 }
 
-/// A program that was exchanged.
+/// A replaced binary and its backup.
 #[derive(Debug)]
 struct Swapped {
     place: PathBuf,
@@ -92,7 +92,7 @@ struct Swapped {
 }
 
 impl Swapped {
-    /// Puts `file` in the place of a program, in one step; the former one is kept beside it.
+    /// Atomically replaces the binary at `place` with `file`, keeping the previous one next to it.
     fn put(file: &Path, place: &Path) -> Result<Self, Error> {
         let failed = |source| Error::Write { path: place.to_owned(), source };
         let before = beside(place, ".before");
@@ -101,7 +101,7 @@ impl Swapped {
             fs::copy(file, &new)?;
             fs::set_permissions(&new, fs::metadata(place)?.permissions())?;
             File::open(&new)?.sync_all()?;
-            // The former one is never absent, not even for a moment.
+            // Link the backup instead of renaming, so that a binary exists at `place` at all times.
             let _ = fs::remove_file(&before);
             fs::hard_link(place, &before).or_else(|_| fs::copy(place, &before).map(drop))?;
             fs::rename(&new, place)
@@ -163,7 +163,7 @@ mod tests {
         for text in ["exit 1", "echo hello", "echo v0.1.0; exit 1"] {
             script(&path, text);
             let err = version(&path).unwrap_err();
-            assert!(err.to_string().contains("is not a version of smr"), "{err}");
+            assert!(err.to_string().contains("is not an smr binary"), "{err}");
         }
     }
 }

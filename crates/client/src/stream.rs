@@ -1,4 +1,4 @@
-//! Bodies that arrive in pieces: newline-delimited JSON and multiplexed log frames.
+//! Decoders for streamed bodies: newline-delimited JSON and multiplexed log frames.
 
 use std::{collections::VecDeque, time::Duration};
 
@@ -8,10 +8,10 @@ use smr_wire::{ApiError, StreamItem};
 
 use crate::error::{Error, transport};
 
-/// Longest line or frame that is accepted.
+/// Maximum size of a line or frame.
 const MAX_ITEM: usize = 16 << 20;
 
-/// Cuts a byte stream into lines.
+/// A decoder that splits a byte stream into lines.
 #[derive(Debug, Default)]
 pub struct LineDecoder {
     buffer: BytesMut,
@@ -19,12 +19,12 @@ pub struct LineDecoder {
 }
 
 impl LineDecoder {
-    /// Adds what arrived.
+    /// Appends received bytes.
     pub fn push(&mut self, bytes: &[u8]) {
         self.buffer.extend_from_slice(bytes);
     }
 
-    /// The next complete line without its end; blank lines are left out.
+    /// Returns the next complete line without its newline, skipping blank lines.
     pub fn next_line(&mut self) -> Option<Bytes> {
         while let Some(end) = self.buffer[self.searched..].iter().position(|byte| *byte == b'\n') {
             let mut line = self.buffer.split_to(self.searched + end + 1);
@@ -38,7 +38,7 @@ impl LineDecoder {
         None
     }
 
-    /// What is left after the last line end.
+    /// Takes the bytes after the last newline.
     pub fn rest(&mut self) -> Option<Bytes> {
         self.searched = 0;
         let rest = self.buffer.split().freeze();
@@ -50,7 +50,7 @@ impl LineDecoder {
     }
 }
 
-/// Where a piece of log was written to.
+/// The stream that a log chunk was written to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum LogSource {
     /// Standard output.
@@ -59,12 +59,12 @@ pub enum LogSource {
     Stderr,
 }
 
-/// A piece of a log.
+/// A chunk of a log.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LogChunk {
-    /// Where it was written to.
+    /// The stream it was written to.
     pub source: LogSource,
-    /// What was written; not necessarily whole lines.
+    /// The output, not necessarily whole lines.
     pub bytes: Bytes,
 }
 
@@ -73,38 +73,38 @@ pub struct LogChunk {
 pub enum LogFrame {
     /// Output.
     Chunk(LogChunk),
-    /// The log ends here, because of this.
+    /// The error that ended the log.
     Error(Box<ApiError>),
 }
 
-/// Takes multiplexed frames apart: stream id, three zero bytes, big-endian length, payload. Ids 0
-/// and 1 are standard output, 2 is standard error, 3 an error as JSON, which is the last frame.
+/// A decoder for multiplexed frames: a stream id, three zero bytes, a big-endian length and the
+/// payload. Ids 0 and 1 are standard output, 2 is standard error, and 3 is a final JSON error.
 #[derive(Debug, Default)]
 pub struct FrameDecoder {
     buffer: BytesMut,
 }
 
 impl FrameDecoder {
-    /// Adds what arrived.
+    /// Appends received bytes.
     pub fn push(&mut self, bytes: &[u8]) {
         self.buffer.extend_from_slice(bytes);
     }
 
-    /// The next complete frame.
+    /// Returns the next complete frame.
     ///
     /// # Errors
-    /// What is wrong with the header, or with an error from the other side.
+    /// A description of a malformed header or error frame.
     pub fn next_frame(&mut self) -> Result<Option<LogFrame>, String> {
         let Some(header) = self.buffer.first_chunk::<8>() else { return Ok(None) };
         let source = match header {
             [0 | 1, 0, 0, 0, ..] => Some(LogSource::Stdout),
             [2, 0, 0, 0, ..] => Some(LogSource::Stderr),
             [3, 0, 0, 0, ..] => None,
-            _ => return Err(format!("`{:02x?}` is no frame header", &header[..4])),
+            _ => return Err(format!("invalid frame header `{:02x?}`", &header[..4])),
         };
         let length = u32::from_be_bytes([header[4], header[5], header[6], header[7]]) as usize;
         if length > MAX_ITEM {
-            return Err(format!("a frame of {length} bytes"));
+            return Err(format!("frame too large: {length} bytes"));
         }
         if self.buffer.len() < 8 + length {
             return Ok(None);
@@ -115,12 +115,12 @@ impl FrameDecoder {
             Some(source) => Ok(Some(LogFrame::Chunk(LogChunk { source, bytes }))),
             None => serde_json::from_slice(&bytes)
                 .map(|error| Some(LogFrame::Error(Box::new(error))))
-                .map_err(|err| format!("a frame with a bad error, {err}")),
+                .map_err(|err| format!("invalid error frame: {err}")),
         }
     }
 }
 
-/// The pieces of a body; an error when nothing comes for `silence`, if that is given.
+/// Streams the chunks of a body. Fails if nothing arrives within `silence`, when that is set.
 pub(crate) fn chunks(
     url: String,
     response: reqwest::Response,
@@ -176,7 +176,7 @@ pub(crate) fn items(
                 }
                 Some(Ok(_)) => {
                     state.ended = true;
-                    let what = format!("a line of more than {MAX_ITEM} bytes");
+                    let what = format!("line longer than {MAX_ITEM} bytes");
                     return Some((Err(Error::Protocol { url: state.path.into(), what }), state));
                 }
                 Some(Err(err)) => {
@@ -198,7 +198,7 @@ fn parse(line: &[u8], path: &str) -> Result<StreamItem, Error> {
     match serde_json::from_slice(line) {
         Ok(StreamItem::Error(err)) => Err(err.into()),
         Ok(item) => Ok(item),
-        Err(err) => Err(Error::Protocol { url: path.to_owned(), what: format!("bad line, {err}") }),
+        Err(err) => Err(Error::Protocol { url: path.to_owned(), what: format!("invalid line: {err}") }),
     }
 }
 
@@ -284,10 +284,10 @@ mod tests {
     fn what_is_no_frame_is_refused() {
         let mut decoder = FrameDecoder::default();
         decoder.push(b"plain text");
-        assert_eq!(decoder.next_frame().unwrap_err(), "`[70, 6c, 61, 69]` is no frame header");
+        assert_eq!(decoder.next_frame().unwrap_err(), "invalid frame header `[70, 6c, 61, 69]`");
         let mut decoder = FrameDecoder::default();
         decoder.push(&[1, 0, 0, 0, 255, 255, 255, 255]);
-        assert_eq!(decoder.next_frame().unwrap_err(), "a frame of 4294967295 bytes");
+        assert_eq!(decoder.next_frame().unwrap_err(), "frame too large: 4294967295 bytes");
     }
 
     #[tokio::test]
@@ -304,7 +304,7 @@ mod tests {
         assert_eq!(error.code(), Some(smr_wire::Code::EngineUnavailable));
         let mut decoder = FrameDecoder::default();
         decoder.push(b"\x03\0\0\0\0\0\0\x01{");
-        assert!(decoder.next_frame().unwrap_err().starts_with("a frame with a bad error"));
+        assert!(decoder.next_frame().unwrap_err().starts_with("invalid error frame"));
     }
 
     #[tokio::test]

@@ -115,7 +115,7 @@ fn list(issues: &mut Vec<Issue>, count: &mut usize, mut issue: Issue) {
     *count += 1;
     if *count == MOST + 1 {
         issue.path = String::new();
-        issue.message = format!("there is more to say than these {MOST}");
+        issue.message = format!("only the first {MOST} messages of this severity are shown");
         issue.hint = String::new();
     }
     if *count <= MOST + 1 {
@@ -150,7 +150,7 @@ mod tests {
         }
         assert!(!report.is_done() && !report.has_errors(), "warnings end nothing");
         assert_eq!((report.issues.len(), report.notes.len()), (MOST + 1, MOST + 1));
-        assert!(report.notes[MOST].message.starts_with("there is more"));
+        assert!(report.notes[MOST].message.starts_with("only the first"));
         report.error(&place(1), "", &"\u{e4}".repeat(2_000), "");
         assert!(report.issues[MOST + 1].message.chars().count() < 1_000);
         (0..MOST).for_each(|line| report.error(&place(line), "", "y", ""));

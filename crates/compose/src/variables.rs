@@ -48,8 +48,8 @@ impl Fault {
             }
             Self::Syntax(text) => {
                 let hint =
-                    "write `${NAME}` or `${NAME:-default}`; `$$` is a `$` that belongs to the text";
-                (format!("`{text}` is not a variable"), hint.to_owned())
+                    "use `${NAME}` or `${NAME:-default}`; write `$$` for a literal `$`";
+                (format!("invalid variable reference `{text}`"), hint.to_owned())
             }
             Self::Excess(Excess { message, hint }) => (message.clone(), (*hint).to_owned()),
         }
@@ -80,7 +80,7 @@ impl<'a> Lookup<'a> {
     /// Interpolates text nested inside a variable reference.
     fn nested(&mut self, text: &str) -> Result<String, Fault> {
         if self.depth == DEPTH {
-            let hint = "set the inner ones in `.env`, and name them here";
+            let hint = "define the inner variables in `.env` and reference them here";
             let message = format!("variables are nested deeper than {DEPTH} levels");
             return Err(Fault::Excess(Excess::new(message, hint)));
         }
@@ -251,10 +251,10 @@ mod tests {
             ("${X:?set $A}", "variable `X` is required: set a", ""),
             ("${EMPTY:?}", "variable `EMPTY` is required", ""),
             ("${EMPTY?}", "", ""),
-            ("${A", "`${A` is not a variable", ""),
-            ("${A b}", "`${A b}` is not a variable", ""),
-            ("${}", "`${}` is not a variable", ""),
-            ("${1}", "`${1}` is not a variable", ""),
+            ("${A", "invalid variable reference `${A`", ""),
+            ("${A b}", "invalid variable reference `${A b}`", ""),
+            ("${}", "invalid variable reference `${}`", ""),
+            ("${1}", "invalid variable reference `${1}`", ""),
         ] {
             assert_eq!(filled(text), (expected.to_owned(), missing.to_owned()), "{text}");
         }
@@ -275,6 +275,6 @@ mod tests {
         }
         assert_eq!(filled(&"$LONG".repeat(40_000)).unwrap().len(), 4_000_000);
         let refused = filled(&"$LONG".repeat(60_000)).unwrap_err();
-        assert!(refused.contains("larger than 5 MiB"), "{refused}");
+        assert!(refused.contains("exceeds 5 MiB"), "{refused}");
     }
 }

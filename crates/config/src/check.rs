@@ -1,4 +1,4 @@
-//! Checks one value against its field's kind.
+//! Validates a single value against the kind of its field.
 
 use std::{
     collections::BTreeMap,
@@ -16,8 +16,8 @@ use crate::{
     value::{Value, bare_key, quote},
 };
 
-/// What is wrong with a value: where inside it (`[0]`, `.zone`), the byte range inside the
-/// document if it is not the whole value, and what to write.
+/// An error in a value: the path within it (`[0]`, `.zone`), the byte range in the document unless
+/// it is the whole value, and the message.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Fault {
     pub(crate) inside: String,
@@ -27,10 +27,10 @@ pub(crate) struct Fault {
 
 type Faults = Vec<Fault>;
 
-/// The word of [`Kind::Age`] for never.
+/// The value of [`Kind::Age`] that means never.
 const OFF: &str = "off";
 
-/// The checked value. `raw` is the value as written, for messages about the whole of it.
+/// Validates a value. `raw` is its source text, used in error messages.
 pub(crate) fn value(
     kind: Kind,
     found: &DeValue<'_>,
@@ -84,7 +84,7 @@ pub(crate) fn value(
             let text = written.text("a text")?;
             if text.trim().is_empty() || text.contains(char::is_control) {
                 let message =
-                    format!("{} is not one line of text; write e.g. {example}", quote(text));
+                    format!("{} must be a single non-empty line; write e.g. {example}", quote(text));
                 return Err(whole(message));
             }
             Ok(Value::Text(text.trim().to_owned()))
@@ -94,19 +94,19 @@ pub(crate) fn value(
             alerts::receivers(table).map(Value::Tables)
         }
         Kind::Labels => {
-            let what = "a table of names with text";
+            let what = "a table of strings";
             let table = found.as_table().ok_or_else(|| written.wrong(what))?;
             labels(table, example).map(Value::Map)
         }
     }
 }
 
-/// "x is a string; write ...".
+/// Formats a type error such as "x is a string; write ...".
 pub(crate) fn wrong_type(found: &DeValue<'_>, raw: &str, what: &str, example: &str) -> String {
     let kind = match found {
         DeValue::String(_) => "a string",
-        DeValue::Integer(_) => "a whole number",
-        DeValue::Float(_) => "a number with a fraction",
+        DeValue::Integer(_) => "an integer",
+        DeValue::Float(_) => "a float",
         DeValue::Boolean(_) => "true or false",
         DeValue::Datetime(_) => "a date or time",
         DeValue::Array(_) => "a list",
@@ -120,7 +120,7 @@ pub(crate) fn wrong_type(found: &DeValue<'_>, raw: &str, what: &str, example: &s
     format!("{shown} is {kind}; write {what}{example}")
 }
 
-/// A value as written, on one line and not long.
+/// Collapses source text to one line and truncates it.
 pub(crate) fn shorten(raw: &str) -> String {
     const MOST: usize = 60;
     let line: String = raw.split_whitespace().collect::<Vec<_>>().join(" ");
@@ -131,14 +131,14 @@ pub(crate) fn shorten(raw: &str) -> String {
 }
 
 fn out_of_range(value: &str, min: impl Display, max: impl Display) -> Faults {
-    whole(format!("{value} is out of range; allowed is {min} to {max}"))
+    whole(format!("{value} is out of range; expected {min} to {max}"))
 }
 
 fn whole(message: String) -> Faults {
     vec![Fault { inside: String::new(), span: None, message }]
 }
 
-/// A value as found in the document.
+/// A value as written in the document.
 #[derive(Clone, Copy)]
 struct Written<'a> {
     found: &'a DeValue<'a>,
@@ -157,11 +157,11 @@ impl<'a> Written<'a> {
 }
 
 fn integer(written: Written<'_>, min: i64, max: i64) -> Result<Value, Faults> {
-    let found = written.found.as_integer().ok_or_else(|| written.wrong("a whole number"))?;
+    let found = written.found.as_integer().ok_or_else(|| written.wrong("an integer"))?;
     match i64::from_str_radix(found.as_str(), found.radix()) {
         Ok(number) if (min..=max).contains(&number) => Ok(Value::Integer(number)),
         _ if max == i64::MAX => {
-            Err(whole(format!("{} is out of range; allowed is {min} or more", written.raw)))
+            Err(whole(format!("{} is out of range; expected {min} or more", written.raw)))
         }
         _ => Err(out_of_range(written.raw, min, max)),
     }
@@ -188,7 +188,7 @@ fn choice(written: Written<'_>, words: &[&str]) -> Result<Value, Faults> {
     if words.contains(&text) {
         return Ok(Value::Text(text.to_owned()));
     }
-    Err(whole(format!("{} is not known; write {what}", quote(text))))
+    Err(whole(format!("{} is not a valid value; expected {what}", quote(text))))
 }
 
 fn duration(written: Written<'_>, min: Duration, max: Duration) -> Result<Value, Faults> {
@@ -204,11 +204,12 @@ fn duration(written: Written<'_>, min: Duration, max: Duration) -> Result<Value,
     }
 }
 
-/// A duration or [`OFF`], which a mistake names: people write `never`, `0` or `false` for it.
+/// Validates a duration or [`OFF`]. Errors mention the latter, because users try `never`, `0` or
+/// `false`.
 fn age(written: Written<'_>, min: Duration, max: Duration) -> Result<Value, Faults> {
     duration(written, min, max).map_err(|mut faults| {
         for fault in &mut faults {
-            fault.message.push_str(&format!("; for never write {}", quote(OFF)));
+            fault.message.push_str(&format!("; use {} to disable it", quote(OFF)));
         }
         faults
     })
@@ -264,32 +265,32 @@ fn addresses(written: Written<'_>, empty: bool) -> Result<Value, Faults> {
     Ok(Value::Addresses(addresses))
 }
 
-/// `host:port` of one machine, as it is dialled.
+/// Validates and normalises the `host:port` of a single machine.
 fn peer(text: &str, example: &str) -> Result<String, String> {
     match host_and_port(text) {
         Some((host, Some(port))) => Ok(joined(&host, port)),
         Some((_, None)) => Err(format!("{} has no port; write e.g. {example}", quote(text))),
         None => {
-            Err(format!("{} is not the address of one machine; write e.g. {example}", quote(text)))
+            Err(format!("{} is not a valid host address; write e.g. {example}", quote(text)))
         }
     }
 }
 
-/// `https://host:port`, without a path.
+/// Validates and normalises a URL to `https://host:port`, without a path.
 fn url(text: &str) -> Result<String, String> {
     const PORT: u16 = 1443;
     let example = "\"https://node-1.example.com:1443\"";
     let Some(rest) = text.strip_prefix("https://") else {
-        let more = if text.starts_with("http://") { " (the API speaks TLS only)" } else { "" };
+        let more = if text.starts_with("http://") { " (the API requires TLS)" } else { "" };
         return Err(format!("{} is not an https address{more}; write e.g. {example}", quote(text)));
     };
     match host_and_port(rest.strip_suffix('/').unwrap_or(rest)) {
         Some((host, port)) => Ok(format!("https://{}", joined(&host, port.unwrap_or(PORT)))),
-        None => Err(format!("{} names no host; write e.g. {example}", quote(text))),
+        None => Err(format!("{} has no valid host; write e.g. {example}", quote(text))),
     }
 }
 
-/// The host, in lower case and without brackets, and the port.
+/// Splits an address into its host, in lower case and without brackets, and its port.
 pub(crate) fn host_and_port(text: &str) -> Option<(String, Option<u16>)> {
     if let Ok(ip) = text.parse::<IpAddr>() {
         return is_machine(ip).then(|| (ip.to_string(), None));
@@ -306,7 +307,7 @@ pub(crate) fn host_and_port(text: &str) -> Option<(String, Option<u16>)> {
         Some((name, port)) => (name, Some(port.parse().ok().filter(|port| *port != 0)?)),
         None => (text, None),
     };
-    // What ends in a number was meant to be an address.
+    // A name that ends in a number is a malformed IP address.
     let is_number = |label: &str| label.bytes().all(|byte| byte.is_ascii_digit());
     if name.contains('*') || name.rsplit('.').next().is_none_or(is_number) {
         return None;
@@ -314,7 +315,7 @@ pub(crate) fn host_and_port(text: &str) -> Option<(String, Option<u16>)> {
     Some((domain(name).ok()?, port))
 }
 
-/// Host and port in one text; IPv6 addresses in brackets.
+/// Joins a host and a port, putting IPv6 addresses in brackets.
 pub(crate) fn joined(host: &str, port: u16) -> String {
     if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
 }
@@ -336,7 +337,7 @@ fn domain(text: &str) -> Result<String, String> {
 fn ip(text: &str) -> Result<String, String> {
     match text.parse::<IpAddr>() {
         Ok(ip) if !is_machine(ip) => Err(format!(
-            "{} is not the address of one machine; write e.g. \"192.0.2.10\"",
+            "{} is not a valid host address; write e.g. \"192.0.2.10\"",
             quote(text)
         )),
         Ok(ip) => Ok(ip.to_string()),
@@ -347,13 +348,13 @@ fn ip(text: &str) -> Result<String, String> {
     }
 }
 
-/// Ranges that are nobody's on the Internet (RFC 1918, RFC 6598).
+/// Private and shared address ranges (RFC 1918, RFC 6598).
 const PRIVATE: [&str; 4] = ["10.0.0.0/8", "172.16.0.0/12", "192.168.0.0/16", "100.64.0.0/10"];
 
-/// A range the overlay can have, as `overlay.cidr` takes it.
+/// Parses an overlay range with the same rules as `overlay.cidr`.
 ///
 /// # Errors
-/// What is wrong with it, in words.
+/// A message that describes the problem.
 pub fn overlay_range(text: &str) -> Result<ipnet::Ipv4Net, String> {
     let net = private_net(text, "\"10.10.0.0/16\"")?;
     net.parse().map_err(|_| format!("{} is not a network", quote(text)))
@@ -362,7 +363,7 @@ pub fn overlay_range(text: &str) -> Result<ipnet::Ipv4Net, String> {
 fn private_net(text: &str, example: &str) -> Result<String, String> {
     let shown = quote(text);
     if text.contains(':') {
-        return Err(format!("{shown} is IPv6, which the overlay has not; write e.g. {example}"));
+        return Err(format!("{shown} is IPv6, which the overlay does not support; write e.g. {example}"));
     }
     let Ok(net) = text.parse::<ipnet::Ipv4Net>() else {
         return Err(format!(
@@ -370,7 +371,7 @@ fn private_net(text: &str, example: &str) -> Result<String, String> {
         ));
     };
     if net.trunc() != net {
-        return Err(format!("{shown} has bits set behind its prefix; write \"{}\"", net.trunc()));
+        return Err(format!("{shown} has host bits set; write \"{}\"", net.trunc()));
     }
     let is_private = PRIVATE
         .iter()
@@ -378,7 +379,7 @@ fn private_net(text: &str, example: &str) -> Result<String, String> {
         .any(|range| range.contains(&net));
     if !is_private {
         return Err(format!(
-            "{shown} belongs to others on the Internet; write a part of {}, e.g. {example}",
+            "{shown} is not a private range; use a range within {}, e.g. {example}",
             PRIVATE.join(", ")
         ));
     }
@@ -386,7 +387,7 @@ fn private_net(text: &str, example: &str) -> Result<String, String> {
 }
 
 fn interface(text: &str, example: &str) -> Result<String, String> {
-    // The kernel takes 15 characters; three are for `br-`.
+    // The kernel allows 15 characters, and the `br-` prefix takes three.
     const MOST: usize = 12;
     let fits = (1..=MOST).contains(&text.len())
         && text.chars().all(|c| c.is_ascii_alphanumeric() || "_-".contains(c))
@@ -395,8 +396,7 @@ fn interface(text: &str, example: &str) -> Result<String, String> {
         return Ok(text.to_owned());
     }
     Err(format!(
-        "{} is not a name for an interface; write a letter and up to 11 letters, digits, - or _, \
-         e.g. {example}",
+        "{} is not a valid interface name; write a letter and up to 11 letters, digits, - or _, e.g. {example}",
         quote(text)
     ))
 }
@@ -418,7 +418,7 @@ fn list<T>(
                 }
                 Err(message) => message,
             },
-            None => format!("only strings belong in this list, e.g. {}", written.example),
+            None => format!("this list accepts only strings, e.g. {}", written.example),
         };
         faults.push(Fault { inside: format!("[{index}]"), span: Some(item.span()), message });
     }
@@ -456,7 +456,7 @@ fn labels(table: &DeTable<'_>, example: &str) -> Result<BTreeMap<String, String>
 
 fn path(path: &str, shown: &str, example: &str) -> Result<(), Faults> {
     if path.contains('\0') {
-        return Err(whole(format!("{} holds a zero character", quote(shown))));
+        return Err(whole(format!("{} contains a NUL character", quote(shown))));
     }
     if path.starts_with('/') {
         return Ok(());

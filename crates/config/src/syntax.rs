@@ -1,16 +1,16 @@
-//! What is wrong with a line that is not TOML, where it is one of the usual slips.
+//! Specific messages for common TOML syntax errors.
 
 use toml::de::DeValue;
 
 use crate::value::quote;
 
-/// A slip: its offset in the line, and what to write.
+/// Detects a common error in a line, and returns its offset and a suggested fix.
 pub(crate) fn slip(line: &str) -> Option<(usize, String)> {
     if let Some((at, c)) = line.char_indices().find(|(_, c)| is_unseen(*c))
         && !line[..at].contains(['"', '\'', '#'])
     {
         let message = format!(
-            "U+{:04X}, which nobody sees, is no space of TOML; write an ordinary one",
+            "the invisible character U+{:04X} is not valid whitespace in TOML; use a regular space",
             c as u32
         );
         return Some((at, message));
@@ -19,10 +19,10 @@ pub(crate) fn slip(line: &str) -> Option<(usize, String)> {
     let value = without_comment(written).trim();
     let at = line.len() - written.trim_start().len();
     let quoted = in_quotes(value)?;
-    Some((at, format!("text needs quotes; write {} = {quoted}", key.trim())))
+    Some((at, format!("strings must be quoted; write {} = {quoted}", key.trim())))
 }
 
-/// The value with quotes where they are missing; `None` if that does not make a value of it.
+/// Adds missing quotes to a value. Returns `None` if that does not make it valid.
 fn in_quotes(value: &str) -> Option<String> {
     let is_value = |text: &str| DeValue::parse(text).is_ok();
     if value.is_empty() || value.starts_with(['"', '\'', '{']) || is_value(value) {
@@ -38,7 +38,7 @@ fn in_quotes(value: &str) -> Option<String> {
     (!value.starts_with('[')).then(|| bare(value))
 }
 
-/// The text in quotes of TOML, without the typographic ones that it may have.
+/// Quotes text for TOML, stripping any typographic quotes.
 fn bare(text: &str) -> String {
     quote(
         text.trim_matches(|c| {
@@ -62,13 +62,13 @@ mod tests {
     #[test]
     fn the_line_is_written_as_it_has_to_be() {
         let told = |line: &str| slip(line).map(|(at, message)| format!("{at}: {message}"));
-        let write = |text: &str| Some(format!("text needs quotes; write {text}"));
+        let write = |text: &str| Some(format!("strings must be quoted; write {text}"));
         let said = |line: &str| slip(line).map(|(_, message)| message);
         assert_eq!(said("name = node-1"), write("name = \"node-1\""));
         assert_eq!(said("timeout=30s # short"), write("timeout = \"30s\""));
         assert_eq!(said("name = “node-1”"), write("name = \"node-1\""));
         assert_eq!(said("ips = [10.0.0.1, \"::1\"]"), write("ips = [\"10.0.0.1\", \"::1\"]"));
-        assert_eq!(told("dir = /var").unwrap(), "6: text needs quotes; write dir = \"/var\"");
+        assert_eq!(told("dir = /var").unwrap(), "6: strings must be quoted; write dir = \"/var\"");
         assert!(told("name\u{a0}= \"a\"").unwrap().starts_with("4: U+00A0, "));
         for line in ["name = \"a", "name =", "[api", "cpu = 1", "on = true", "x = [1", "# a = b"] {
             assert_eq!(told(line), None, "{line}");

@@ -1,4 +1,4 @@
-//! Why a request could not be met, and how the control API says so.
+//! Request errors and their mapping to control API responses.
 
 mod cluster;
 
@@ -8,27 +8,27 @@ use smr_wire::{ApiError, Code, ErrorDetail, Parameter};
 
 pub use cluster::{ClusterError, LinkProblem, TokenProblem};
 
-/// A request that could not be met. Nothing was changed, unless said otherwise.
+/// A failed request. Nothing was changed, unless stated otherwise.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
-    /// Documents with mistakes.
+    /// The documents are invalid.
     #[error("{}", invalid_message(details))]
     Invalid {
-        /// Every mistake, and the warnings.
+        /// All errors and warnings.
         details: Vec<ErrorDetail>,
     },
     /// A body without a document.
-    #[error("the request holds no document")]
+    #[error("the request contains no documents")]
     NoDocuments,
-    /// A query parameter that cannot be read.
+    /// An invalid query parameter.
     #[error("parameter `{name}` cannot be `{value}`")]
     Parameter {
         /// Name of the parameter.
         name: &'static str,
-        /// What was given.
+        /// The given value.
         value: String,
-        /// What is allowed.
+        /// Description of the valid values.
         allowed: String,
     },
     /// No such object.
@@ -44,7 +44,7 @@ pub enum Error {
         group: String,
         /// Generated name as given.
         name: String,
-        /// Replicas the group has.
+        /// Existing replicas of the group.
         known: Vec<String>,
     },
     /// The object is managed by another one.
@@ -58,16 +58,16 @@ pub enum Error {
         /// Its owner.
         owner: Box<Owner>,
     },
-    /// What two objects stand for would have the same name on the engine.
+    /// Two objects would have the same name in the engine.
     #[error("{}", taken_text(key, other))]
     NameTaken {
-        /// The object to be made.
+        /// The object being created.
         key: Box<ObjectKey>,
-        /// The object that has the names.
+        /// The object that already has the name.
         other: Box<ObjectKey>,
     },
-    /// A member would pass over fields that it does not know.
-    #[error("`{key}` has {}, which node `{node}` does not know yet", fields.iter().map(|field| format!("`{field}`")).collect::<Vec<_>>().join(", "))]
+    /// A member runs an older version that would ignore some fields.
+    #[error("`{key}` uses {}, which node `{node}` does not support yet", fields.iter().map(|field| format!("`{field}`")).collect::<Vec<_>>().join(", "))]
     OlderNode {
         /// The object.
         key: Box<ObjectKey>,
@@ -85,28 +85,27 @@ pub enum Error {
         node: String,
     },
     /// A `gitops` object cannot be released while an older node may lead, which would remove the application.
-    #[error("the application of `{key}` cannot be kept while `{node}` runs an older version")]
+    #[error("cannot keep the application of `{key}` while `{node}` runs an older version")]
     OlderLeader {
         /// The object.
         key: Box<ObjectKey>,
         /// The node.
         node: String,
     },
-    /// Networks or volumes that containers use. Removing them would take a network, or data, from
-    /// containers that stay.
+    /// Networks or volumes cannot be deleted because remaining containers use them.
     #[error("{}", in_use_text(used))]
     InUse {
-        /// Each of them, and the objects that use it.
+        /// Each network or volume with the objects that use it.
         used: Vec<(ObjectKey, Vec<ObjectKey>)>,
     },
-    /// Others changed the object again and again.
-    #[error("`{key}` is being changed by somebody else")]
+    /// Every attempt conflicted with a concurrent change.
+    #[error("`{key}` is being modified by another client")]
     Contended {
         /// The object.
         key: String,
     },
-    /// The request is larger than the store takes.
-    #[error("`{key}` is too large: {bytes} bytes, at most {limit} fit")]
+    /// The request exceeds the store's size limit.
+    #[error("`{key}` is too large: {bytes} bytes, the limit is {limit}")]
     TooLarge {
         /// The object.
         key: String,
@@ -115,107 +114,107 @@ pub enum Error {
         /// The limit.
         limit: usize,
     },
-    /// The revision is not kept any more.
-    #[error("revision `{requested}` is not kept any more, the oldest kept is `{oldest}`")]
+    /// The revision has been compacted.
+    #[error("revision `{requested}` has been compacted; the oldest available is `{oldest}`")]
     Compacted {
-        /// Revision asked for.
+        /// The requested revision.
         requested: u64,
-        /// Oldest revision that can be had.
+        /// The oldest available revision.
         oldest: u64,
     },
-    /// Something stored cannot be read.
-    #[error("stored record `{key}` cannot be read")]
+    /// A stored record cannot be parsed.
+    #[error("stored record `{key}` is corrupt")]
     Damaged {
         /// Key in the keyspace.
         key: String,
-        /// The parser's finding.
+        /// The parse error.
         source: serde_json::Error,
     },
-    /// Something stored does not open with this node's data key.
-    #[error("stored record `{key}` cannot be opened")]
+    /// A stored record cannot be decrypted with this node's data key.
+    #[error("stored record `{key}` cannot be decrypted")]
     Sealed {
         /// Key in the keyspace.
         key: String,
-        /// Why.
+        /// The underlying error.
         source: SealError,
     },
-    /// The store does not take writes just now.
-    #[error("the store of this node cannot do it now")]
+    /// The store is temporarily not accepting writes.
+    #[error("this node's store is temporarily unavailable")]
     Unavailable {
-        /// Why.
+        /// The underlying error.
         source: smr_store::Error,
     },
-    /// Too few nodes answer for a read that is not behind.
-    #[error("a fresh read is not possible: too few nodes of the cluster answer")]
+    /// There is no quorum for a linearizable read.
+    #[error("cannot serve an up-to-date read: the cluster has no quorum")]
     NoFreshRead {
-        /// Why.
+        /// The underlying error.
         source: smr_store::Error,
     },
-    /// Too few nodes answer to agree on a change. Nothing was changed.
-    #[error("the change was not made: too few nodes of the cluster answer")]
+    /// There is no quorum for a write. Nothing was changed.
+    #[error("the change was not applied: the cluster has no quorum")]
     NoQuorum {
-        /// Why.
+        /// The underlying error.
         source: smr_store::Error,
     },
-    /// No node leads. Nothing was changed.
-    #[error("the change was not made: no node leads the cluster just now")]
+    /// There is no leader. Nothing was changed.
+    #[error("the change was not applied: the cluster has no leader")]
     NoLeader {
-        /// Why.
+        /// The underlying error.
         source: smr_store::Error,
     },
-    /// Nobody said in time whether the change was made.
-    #[error("it is not known whether the change was made: no answer came in time")]
+    /// The write timed out and may or may not have been committed.
+    #[error("the request timed out: the change may or may not have been applied")]
     OutcomeUnknown {
-        /// Why.
+        /// The underlying error.
         source: smr_store::Error,
     },
-    /// The object was never changed since the cluster keeps track of rollouts.
+    /// The object has not changed since the cluster began tracking rollouts.
     #[error("`{key}` has no rollout")]
     NoRollout {
         /// The object.
         key: ObjectKey,
     },
-    /// A rollout cannot do this now.
+    /// The action is invalid in the rollout's current state.
     #[error("the rollout of `{key}` is `{}`: it cannot {action} now", state.as_str())]
     RolloutState {
         /// The object.
         key: ObjectKey,
-        /// How far the rollout is.
+        /// Current state of the rollout.
         state: RolloutState,
-        /// What was asked for.
+        /// The requested action.
         action: &'static str,
     },
-    /// A definition that is not kept.
+    /// The generation is not in the history.
     #[error("{}", not_kept(key, *generation))]
     NoGeneration {
         /// The object.
         key: ObjectKey,
-        /// What was asked for; 0 for the one before the present one.
+        /// The requested generation; 0 for the previous one.
         generation: u64,
-        /// What is kept, oldest first.
+        /// Generations in the history, oldest first.
         kept: Vec<u64>,
     },
-    /// A definition the object has already.
-    #[error("`{key}` is as it was at generation `{generation}`, nothing was changed")]
+    /// The object already has the requested definition.
+    #[error("`{key}` already matches generation `{generation}`; nothing was changed")]
     SameDefinition {
         /// The object.
         key: ObjectKey,
-        /// What was asked for.
+        /// The requested generation.
         generation: u64,
     },
-    /// About the cluster itself: members, tokens, certificates, settings.
+    /// An error about members, tokens, certificates or settings.
     #[error(transparent)]
     Cluster(ClusterError),
-    /// The store failed or refused what it should not have refused.
-    #[error("the store of this node failed")]
+    /// The store failed unexpectedly.
+    #[error("this node's store failed")]
     Store {
-        /// Why.
+        /// The underlying error.
         source: smr_store::Error,
     },
 }
 
 impl Error {
-    /// A single mistake that belongs to no place in a file.
+    /// Creates a validation error without a file position.
     pub(crate) fn invalid(
         key: &ObjectKey,
         path: impl Into<String>,
@@ -232,7 +231,7 @@ impl Error {
         Self::Invalid { details: vec![detail] }
     }
 
-    /// What a failed wait for a fresh copy means to a read.
+    /// Converts the error of a failed read barrier.
     pub(crate) fn fresh_read(source: smr_store::Error) -> Self {
         use smr_store::Error as E;
         match source {
@@ -245,7 +244,7 @@ impl Error {
         }
     }
 
-    /// The code of the control API.
+    /// Returns the control API error code.
     pub fn code(&self) -> Code {
         match self {
             Self::Invalid { .. } => Code::Invalid,
@@ -274,7 +273,7 @@ impl Error {
         }
     }
 
-    /// Whether the same request may succeed a little later.
+    /// Returns whether retrying the request may succeed.
     pub fn is_transient(&self) -> bool {
         if let Self::Cluster(error) = self {
             return error.is_transient();
@@ -289,7 +288,7 @@ impl Error {
         )
     }
 
-    /// What to do next.
+    /// Returns a suggested next step for the user.
     pub fn hint(&self) -> Option<String> {
         match self {
             Self::Invalid { .. } => None,
@@ -298,92 +297,92 @@ impl Error {
             }
             Self::Parameter { allowed, .. } => Some(format!("use {allowed}")),
             Self::NoObject { key } => {
-                Some(format!("`smrctl list {}` shows what there is", key.kind))
+                Some(format!("`smrctl list {}` lists the existing objects", key.kind))
             }
             Self::NoReplica { known, .. } if known.is_empty() => {
-                Some("`smrctl ps` shows the replicas there are".into())
+                Some("`smrctl ps` lists the replicas".into())
             }
             Self::NoReplica { group, known, .. } => {
                 Some(format!("group `{group}` has {}", known.join(", ")))
             }
             Self::Owned { owner, .. } => Some(format!(
-                "take it out of the repository of one of the two; {} had it first",
+                "remove it from one of the two repositories; {} claimed it first",
                 owner_text(owner)
             )),
             Self::NameTaken { key, .. } if key.kind == Kind::Network => {
-                Some("choose another name; `networks` may name one of another group".into())
+                Some("choose another name; `networks` can refer to a network in another group".into())
             }
             Self::NameTaken { .. } => Some("choose another group or name".into()),
             Self::OlderNode { .. } => Some(
-                "it runs an older version, and would start containers without them: upgrade all nodes \
-                 first (`smrctl upgrade`)"
+                "the node runs an older version and would ignore these fields when starting containers: upgrade all \
+                 nodes first (`smrctl upgrade`)"
                     .into(),
             ),
             Self::OlderNodeCannotStop { .. } => {
                 Some("upgrade all nodes first (`smrctl upgrade`), or scale it to 0".into())
             }
             Self::OlderLeader { .. } => Some(
-                "it could remove the application; upgrade all nodes first (`smrctl upgrade`); nothing was changed"
+                "that node could remove the application; upgrade all nodes first (`smrctl upgrade`); nothing was \
+                 changed"
                     .into(),
             ),
             Self::InUse { .. } => Some(
-                "remove those that use it in the same request, or before it; or take it out of \
-                 their definitions"
+                "remove the objects that use it first or in the same request, or remove it from their definitions"
                     .into(),
             ),
-            Self::Contended { .. } => Some("look at it again and repeat the request".into()),
+            Self::Contended { .. } => Some("check its current state and retry".into()),
             Self::TooLarge { .. } => Some("put large files into an image or a volume".into()),
-            Self::Compacted { .. } => Some("start again without `from`".into()),
+            Self::Compacted { .. } => Some("retry without `from`".into()),
             Self::Damaged { .. } => Some("restore a backup, or apply the object again".into()),
             Self::Sealed { .. } => {
                 Some("restore the data key of this node together with its data".into())
             }
             Self::Unavailable { source } => Some(match source {
-                smr_store::Error::DiskFull { .. } => "free space on the node's disk".into(),
+                smr_store::Error::DiskFull { .. } => "free up space on the node's disk".into(),
                 smr_store::Error::DiskStalled { after, .. } => format!(
-                    "the node's disk has not answered for {} s, the kernel's log may say why; use \
-                     another node, if there is one",
+                    "the node's disk has not responded for {} s; check the kernel log, and use another node if \
+                     possible",
                     after.as_secs()
                 ),
-                _ => "try again; `smr status` on the node says what it waits for".into(),
+                _ => "try again; `smr status` on the node shows what it is waiting for".into(),
             }),
             Self::NoFreshRead { .. } => Some(
-                "`?stale=true` (`smrctl --stale`) reads this node's copy, which may be behind; \
-                 `smrctl cluster status --stale` shows which nodes answer"
+                "`?stale=true` (`smrctl --stale`) reads this node's local copy, which may be out of date; `smrctl \
+                 cluster status --stale` shows which nodes are reachable"
                     .into(),
             ),
             Self::NoQuorum { .. } => Some(
-                "more than half of the voters must answer: `smrctl cluster status --stale` shows \
-                 which do; containers run on meanwhile"
+                "a majority of the voters must be reachable: `smrctl cluster status --stale` shows which are; \
+                 containers keep running in the meantime"
                     .into(),
             ),
             Self::NoLeader { source: smr_store::Error::NoLeader { voters, .. } } => Some(format!(
-                "more than half of the voters ({}) must run and reach each other; containers run on \
-                 meanwhile",
+                "a majority of the voters ({}) must be running and able to reach each other; containers keep running \
+                 in the meantime",
                 numbers(voters)
             )),
             Self::NoLeader { .. } => {
-                Some("try again in a few seconds; the voters elect a leader by themselves".into())
+                Some("try again in a few seconds; the voters elect a leader automatically".into())
             }
             Self::OutcomeUnknown { .. } => {
-                Some("look at what is stored before repeating the request".into())
+                Some("check the current state before retrying".into())
             }
-            Self::NoRollout { .. } => Some("apply a change of its definition first".into()),
+            Self::NoRollout { .. } => Some("apply a change to its definition first".into()),
             Self::RolloutState { state, .. } if state.is_over() => {
-                Some("nothing is under way; `undo` goes back to a former definition".into())
+                Some("no rollout is in progress; `undo` rolls back to a previous definition".into())
             }
             Self::RolloutState { key, .. } => {
-                Some(format!("`smrctl rollout status {key}` shows how far it is"))
+                Some(format!("`smrctl rollout status {key}` shows its progress"))
             }
             Self::NoGeneration { kept, .. } if kept.len() < 2 => {
-                Some("it was not changed since it was made, or nothing older is kept".into())
+                Some("it has not changed since it was created, or no older generation is retained".into())
             }
-            Self::NoGeneration { kept, .. } => Some(format!("kept are {}", numbers(kept))),
+            Self::NoGeneration { kept, .. } => Some(format!("available generations: {}", numbers(kept))),
             Self::SameDefinition { key, .. } => {
-                Some(format!("`smrctl rollout history {key}` shows what changed when"))
+                Some(format!("`smrctl rollout history {key}` lists its changes"))
             }
             Self::Cluster(error) => error.hint(),
-            Self::Store { .. } => Some("the node's log says more".into()),
+            Self::Store { .. } => Some("see the node's log for details".into()),
         }
     }
 }
@@ -461,7 +460,7 @@ fn invalid_message(details: &[ErrorDetail]) -> String {
     match mistakes.as_slice() {
         [] => "the request is invalid".to_owned(),
         [only] => one_line(only),
-        [first, ..] => format!("{} mistakes, the first: {}", mistakes.len(), one_line(first)),
+        [first, ..] => format!("{} errors; the first is: {}", mistakes.len(), one_line(first)),
     }
 }
 
@@ -484,9 +483,9 @@ fn one_line(detail: &ErrorDetail) -> String {
 fn taken_text(key: &ObjectKey, other: &ObjectKey) -> String {
     match key.kind {
         Kind::Network | Kind::Volume => {
-            format!("`{key}` would be the same {} of the engine as `{other}`", key.kind)
+            format!("`{key}` would map to the same Docker {} as `{other}`", key.kind)
         }
-        _ => format!("containers of `{key}` would have the names of the containers of `{other}`"),
+        _ => format!("the container names of `{key}` would conflict with those of `{other}`"),
     }
 }
 
@@ -500,8 +499,8 @@ fn in_use_text(used: &[(ObjectKey, Vec<ObjectKey>)]) -> String {
 
 fn not_kept(key: &ObjectKey, generation: u64) -> String {
     match generation {
-        0 => format!("`{key}` has no generation before the present one"),
-        generation => format!("generation `{generation}` of `{key}` is not kept"),
+        0 => format!("`{key}` has no previous generation"),
+        generation => format!("generation `{generation}` of `{key}` is not in the history"),
     }
 }
 

@@ -1,11 +1,12 @@
-//! Who may change an object that has an owner, and the warnings for users who do.
+//! Ownership checks, and warnings for users who modify owned objects.
 
 use smr_model::{ObjectKey, Owner};
 use smr_wire::Warning;
 
 use crate::Error;
 
-/// No owner changes what belongs to another one. People may: the owner sees it, and has the last word.
+/// Rejects a change by one owner to another owner's object. Users may change it, but the owner's
+/// next sync reverts the change.
 pub(crate) fn check_owner(
     key: &ObjectKey,
     stored: Option<&Owner>,
@@ -19,20 +20,21 @@ pub(crate) fn check_owner(
     }
 }
 
-/// What a person is told who deletes an object that belongs to another one.
+/// Returns the warning for a user who deletes an owned object.
 pub(crate) fn made_again(key: &ObjectKey, owner: &Owner) -> Warning {
     let owner = format!("{}/{}/{}", owner.kind, owner.group, owner.name);
     let message = format!(
-        "`{key}` belongs to `{owner}`, whose next sync makes it again; remove its definition from the repository"
+        "`{key}` is managed by `{owner}` and will be recreated by the next sync; remove its definition from the \
+         repository"
     );
     Warning { message }
 }
 
-/// What a person is told who changes an object that belongs to another one.
+/// Returns the warning for a user who changes an owned object.
 pub(crate) fn belongs(key: &ObjectKey, owner: &Owner) -> Warning {
     let owner = format!("{}/{}/{}", owner.kind, owner.group, owner.name);
     let message = format!(
-        "`{key}` belongs to `{owner}`, whose next sync undoes this; change it in the repository, for \
+        "`{key}` is managed by `{owner}`, so the next sync will revert this change; change it in the repository, for \
          example with `smrctl gitops commit {owner} {key} PATCH`"
     );
     Warning { message }

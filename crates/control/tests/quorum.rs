@@ -1,4 +1,4 @@
-//! What is possible, and what is said, when too few nodes answer.
+//! Behavior and error messages without a quorum.
 
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
@@ -12,7 +12,7 @@ use smr_wire::{Code, ReplicaQuery, RolloutAction};
 use support::{configuration, containers, kim};
 use tempfile::TempDir;
 
-/// One of two voters; the other one was never there.
+/// Starts one of two voters; the other never runs.
 async fn alone(dir: &TempDir) -> Control {
     let mut options = Options::new(dir.path());
     options.heartbeat = Duration::from_millis(50);
@@ -49,7 +49,7 @@ async fn without_quorum_only_stale_reads_are_answered() {
         let write = it.apply(&configuration("a", "x"), "a.yaml", false, &kim()).await.unwrap_err();
         assert!(matches!(write.code(), Code::NoQuorum | Code::NoLeader), "{write:?}");
         assert!(write.is_transient());
-        assert!(write.to_string().starts_with("the change was not made"), "{write}");
+        assert!(write.to_string().starts_with("the change was not applied"), "{write}");
         let action = RolloutAction::Pause;
         let write = it.change_rollout("g", "web", action, None, &kim()).await.unwrap_err();
         assert!(matches!(write.code(), Code::NoQuorum | Code::NoLeader), "{write:?}");

@@ -1,4 +1,4 @@
-//! `alerts`: what is wrong, and who is told of it.
+//! `alerts`: active alerts and their receivers.
 
 use jiff::Timestamp;
 use smr_cli_runtime::{
@@ -11,7 +11,7 @@ use smr_wire::{Alert, AlertAnswer, ToldState};
 
 use super::{DONE, Outcome};
 
-/// `alerts` and `alerts test`.
+/// Runs `alerts` or `alerts test`.
 pub(crate) async fn run(settings: &Settings, args: AlertsArgs) -> Outcome {
     match args.command {
         None => list(settings, args.output.output).await,
@@ -32,12 +32,12 @@ async fn list(settings: &Settings, output: Output) -> Outcome {
             for receiver in &list.receivers {
                 if let Some(error) = &receiver.error {
                     printer
-                        .note(format_args!("receiver `{}`: {error}; tried again", receiver.name));
+                        .note(format_args!("receiver `{}`: {error}; retrying", receiver.name));
                 }
             }
             if list.receivers.is_empty() {
                 printer.note(
-                    "nobody is told: the node that leads has no [alerts.receivers] in smr.toml",
+                    "no notifications are sent: the leader has no [alerts.receivers] in smr.toml",
                 );
             }
         }
@@ -57,7 +57,7 @@ async fn test(settings: &Settings, output: Output) -> Outcome {
     }
     if test.answers.is_empty() {
         printer.note(format_args!(
-            "nobody was told: `{}` leads and has no [alerts.receivers] in its smr.toml",
+            "no notification was sent: the leader `{}` has no [alerts.receivers] in its smr.toml",
             test.node
         ));
     }

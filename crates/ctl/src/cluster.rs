@@ -1,4 +1,4 @@
-//! `cluster`: members, the lead, settings.
+//! `cluster`: members, leadership and settings.
 
 use std::time::Duration;
 
@@ -16,7 +16,7 @@ use smr_wire::{
 
 use super::{DONE, Outcome, patiently};
 
-/// `cluster`.
+/// Runs a `cluster` subcommand.
 pub(crate) async fn run(settings: &Settings, command: ClusterCommand) -> Outcome {
     match command {
         ClusterCommand::Status(output) => status(settings, output.output).await,
@@ -44,18 +44,18 @@ async fn status(settings: &Settings, output: Output) -> Outcome {
     Ok(DONE)
 }
 
-/// What is to say about the whole.
+/// Returns the summary lines shown above the member table.
 fn summary(status: &ClusterStatus) -> Vec<String> {
     let leader = match (find_leader(status), status.leader) {
         (Some(leader), _) => named(leader),
         (None, Some(id)) => format!("node {id}"),
-        (None, None) => "none known".to_owned(),
+        (None, None) => "unknown".to_owned(),
     };
     vec![
         format!("cluster:  {}", if status.id.is_empty() { "-" } else { &status.id }),
         format!("leader:   {leader}, term {}", status.term),
         format!(
-            "voters:   {} of at most {}, {} have to agree",
+            "voters:   {} of at most {}, quorum {}",
             status.voters.len(),
             status.settings.voters,
             status.quorum
@@ -69,7 +69,7 @@ fn find_leader(status: &ClusterStatus) -> Option<&MemberInfo> {
     marked.or_else(|| status.members.iter().find(|info| Some(info.member.id) == status.leader))
 }
 
-/// `node-1 (1)`.
+/// Formats a member as `node-1 (1)`.
 fn named(info: &MemberInfo) -> String {
     format!("{} ({})", info.member.name, info.member.id)
 }
@@ -92,7 +92,7 @@ async fn transfer(settings: &Settings, args: &TransferArgs) -> Outcome {
     let client = settings.client()?;
     let request = TransferRequest { to: args.node.clone() };
     let asked = client.transfer(&request);
-    let status = patiently(settings, "handing the lead over", asked).await?;
+    let status = patiently(settings, "transferring leadership", asked).await?;
     let leader = find_leader(&status).ok_or(Error::NoLeader)?;
     settings.printer.line(format_args!("{} leads", named(leader)))?;
     Ok(DONE)
@@ -128,7 +128,7 @@ async fn change(settings: &Settings, args: &SettingsArgs) -> Outcome {
     Ok(DONE)
 }
 
-/// The error about a change, in the names and units it was typed in.
+/// Rewrites a settings error in the names and units that the user typed.
 fn as_typed(err: smr_client::Error, patch: &ClusterSettingsPatch) -> smr_client::Error {
     let down_after = patch.down_after_millis.map(|millis| format!("{millis}ms"));
     let is_of =
@@ -141,7 +141,7 @@ fn as_typed(err: smr_client::Error, patch: &ClusterSettingsPatch) -> smr_client:
     ]);
     match err {
         smr_client::Error::Api(it) if is_down_after => {
-            (*it).hint("use 1s to 10m, or `default` to take the override away").into()
+            (*it).hint("use 1s to 10m, or `default` to remove the override").into()
         }
         err => err,
     }
@@ -163,7 +163,7 @@ fn rows(settings: &ClusterSettings) -> [[String; 2]; 4] {
     ]
 }
 
-/// `KEY=VALUE` words as a change. Ranges are the cluster's business.
+/// Parses `KEY=VALUE` arguments into a patch. The cluster validates the ranges.
 fn parse(changes: &[String]) -> Result<ClusterSettingsPatch, Error> {
     let mut patch = ClusterSettingsPatch::default();
     for change in changes {
@@ -171,7 +171,7 @@ fn parse(changes: &[String]) -> Result<ClusterSettingsPatch, Error> {
             Error::usage(format!("`{change}` is not an assignment"), "write `KEY=VALUE`")
         })?;
         let bad = |allowed: &str| {
-            Error::usage(format!("`{value}` is no value of `{key}`"), format!("use {allowed}"))
+            Error::usage(format!("invalid value `{value}` for `{key}`"), format!("use {allowed}"))
         };
         let number = || value.parse::<u32>();
         match key.replace('-', "_").as_str() {
@@ -204,8 +204,8 @@ fn parse(changes: &[String]) -> Result<ClusterSettingsPatch, Error> {
             }
             _ => {
                 return Err(Error::usage(
-                    format!("there is no setting `{key}`"),
-                    "there is voters, rebalance, moves_per_minute and down_after",
+                    format!("unknown setting `{key}`"),
+                    "valid settings are voters, rebalance, moves_per_minute and down_after",
                 ));
             }
         }

@@ -1,4 +1,4 @@
-//! `image`: images of this machine's Docker for the cluster, and the images of all nodes.
+//! `image`: pushes images from the local Docker to the cluster, and lists the images of all nodes.
 
 mod docker_host;
 
@@ -28,10 +28,10 @@ use smr_wire::{
 
 use super::{DONE, Outcome};
 
-/// How often progress is shown.
+/// Interval between progress updates.
 const PROGRESS: Duration = Duration::from_millis(250);
 
-/// `image`.
+/// Runs an `image` subcommand.
 pub(crate) async fn run(settings: &Settings, command: ImageCommand) -> Outcome {
     match command {
         ImageCommand::Push(args) => push(settings, args).await,
@@ -44,7 +44,7 @@ async fn push(settings: &Settings, args: ImagePushArgs) -> Outcome {
     let client = settings.client()?;
     let owner = Owner { cluster: String::new(), node: String::new() };
     let docker = DockerEngine::new(&docker_host::find(&settings.home)?, owner);
-    // A name that is wrong is told before anything is sent.
+    // Resolve all names first, so that an unknown one fails before anything is sent.
     let mut images = Vec::new();
     for name in &args.images.images {
         let found = docker.image_content(name).await?;
@@ -55,7 +55,7 @@ async fn push(settings: &Settings, args: ImagePushArgs) -> Outcome {
         let done = push_one(settings, &client, &docker, name, &image).await?;
         for object in &done.outdated {
             settings.printer.note(format_args!(
-                "{object} goes on with the image it has; `smrctl restart {object}` gives it this one"
+                "{object} keeps running its current image; run `smrctl restart {object}` to use the new one"
             ));
         }
         pushed.push(done);
@@ -75,8 +75,8 @@ async fn push(settings: &Settings, args: ImagePushArgs) -> Outcome {
 }
 
 fn unknown(name: &str) -> Error {
-    let message = format!("Docker on this machine has no image `{name}`");
-    ApiError::new(Code::NotFound, message).hint("`docker images` shows what it has").into()
+    let message = format!("image `{name}` not found in the local Docker");
+    ApiError::new(Code::NotFound, message).hint("`docker images` lists the local images").into()
 }
 
 async fn push_one(
@@ -94,12 +94,12 @@ async fn push_one(
     }
     let mut query = ImagePushQuery { image: name.to_owned(), present: None };
     if plan.present {
-        settings.printer.note(format_args!("{name}: node `{}` has it already", plan.node));
+        settings.printer.note(format_args!("{name}: already present on node `{}`", plan.node));
         query.present = Some(wanted.id);
         return Ok(client.push_image(&query, stream::empty::<io::Result<Bytes>>().boxed()).await?);
     }
     match send(settings, client, docker, &query, image, &plan).await {
-        // A layer may have been taken away meanwhile.
+        // The node may have lost a layer since the plan was made, so retry with all layers.
         Err(smr_client::Error::Api(_)) if plan.layers > 0 => {
             let plan = ImagePushPlan { layers: 0, ..plan };
             Ok(send(settings, client, docker, &query, image, &plan).await?)
@@ -108,7 +108,7 @@ async fn push_one(
     }
 }
 
-/// Sends an image but for the layers that are there.
+/// Sends an image, omitting the layers that the node already has.
 async fn send(
     settings: &Settings,
     client: &Client,
@@ -157,7 +157,7 @@ async fn send(
     }
 }
 
-/// `12.3 MB`.
+/// Formats a size as `12.3 MB`.
 fn megabytes(bytes: u64) -> String {
     format!("{:.1} MB", bytes as f64 / 1_000_000.0)
 }
@@ -172,7 +172,7 @@ async fn list(settings: &Settings, output: Output) -> Outcome {
         Output::Table | Output::Wide => printer.table(&table(&list.items, Timestamp::now()))?,
     }
     if !list.silent.is_empty() {
-        printer.note(format_args!("no answer from: {}", list.silent.join(", ")));
+        printer.note(format_args!("no response from: {}", list.silent.join(", ")));
     }
     Ok(DONE)
 }
@@ -193,7 +193,7 @@ async fn forget(settings: &Settings, names: ImageNames) -> Outcome {
     for name in &names.images {
         if !client.forget_image(name).await?.forgotten {
             let message = format!("`{name}` was not pushed to the cluster");
-            let hint = "`smrctl image ls` shows what was";
+            let hint = "`smrctl image ls` lists the pushed images";
             return Err(ApiError::new(Code::NotFound, message).hint(hint).into());
         }
         settings.printer.line(format_args!("{name}: its registry says what it is"))?;

@@ -24,7 +24,8 @@ pub async fn stop(settings: &Settings, args: &ReplicaStopArgs) -> Outcome {
     if !args.no_wait {
         let check = |status: &ReplicaStatus| match status {
             _ if status.state.is_at_rest() => Check::Done,
-            // Its container may still run there. The request is stored, and holds when the node is back.
+            // The container may still be running. The request is stored and takes effect when the
+            // node returns.
             ReplicaStatus { node_down: true, .. } => Check::Failed,
             _ => Check::Waiting,
         };
@@ -81,8 +82,8 @@ pub(crate) async fn restart(settings: &Settings, args: &RestartArgs) -> Outcome 
     }
     match response.generation {
         Some(generation) => settings.printer.note(format_args!(
-            "containers/{group}/{name}: restarts one after the other as generation {generation}; \
-             `smrctl rollout status containers/{group}/{name}` shows how far it is"
+            "containers/{group}/{name}: rolling restart as generation {generation}; `smrctl rollout status \
+             containers/{group}/{name}` shows the progress"
         )),
         None if args.pull => {
             settings.printer.note(format_args!("containers/{group}/{name}: unchanged"));
@@ -136,14 +137,15 @@ pub(crate) async fn scale(settings: &Settings, args: &ScaleArgs) -> Outcome {
     let response = client.patch(&key, &json!({"spec": {"replicas": args.replicas}})).await?;
     settings.printer.line(format_args!("{key}: {}", count(args.replicas as usize, "replica")))?;
     let next = if definition.pointer("/meta/owner").is_some() { "sync" } else { "apply" };
-    settings.printer.note(format_args!("note: the next {next} sets the number that the file says"));
+    settings.printer.note(format_args!("note: the next {next} resets the replica count to the value in the file"));
     if let Some(result) = response.results.first().filter(|_| args.waiting.wait) {
         waiting::rolled_out(settings, &client, &key, result.generation, &args.waiting).await?;
     }
     Ok(DONE)
 }
 
-/// Waits until replicas are ready, and then for the monitor time. Statuses count once `is_new` accepts them.
+/// Waits until the replicas are ready and have stayed up for the monitor time. Ignores statuses
+/// until `is_new` accepts them.
 async fn until_ready(
     settings: &Settings,
     client: &Client,

@@ -1,4 +1,4 @@
-//! `net`: the network between containers.
+//! `net`: the container network.
 
 mod change;
 
@@ -13,10 +13,10 @@ use smr_wire::{NetworkPeer, NetworkService, NetworkStatus, NetworkSubnet};
 
 use super::{DONE, Outcome};
 
-/// The backend of a subnet of virtual addresses.
+/// The backend name that marks a subnet of virtual addresses.
 const SERVICES: &str = "smr-services";
 
-/// `net`.
+/// Runs a `net` subcommand.
 pub(crate) async fn run(settings: &Settings, command: NetCommand) -> Outcome {
     match command {
         NetCommand::Status(output) => status(settings, output.output).await,
@@ -61,7 +61,7 @@ fn summary(status: &NetworkStatus) -> Vec<String> {
     let list = |items: &[String]| dash(&items.join(", "));
     let overlay = match (status.enabled, status.carries, status.backend.as_str()) {
         (false, _, _) => "off".to_owned(),
-        (true, false, backend) => format!("{backend}, carries no packets"),
+        (true, false, backend) => format!("{backend}, not forwarding packets"),
         (true, true, "none") => "host-gw, NOT ENCRYPTED".to_owned(),
         (true, true, "vxlan") => "vxlan, NOT ENCRYPTED".to_owned(),
         (true, true, backend) => backend.to_owned(),
@@ -94,17 +94,17 @@ fn summary(status: &NetworkStatus) -> Vec<String> {
     if !status.services.is_empty() {
         let active = status.services.iter().filter(|it| it.active).count();
         let count = status.services.len();
-        lines.push(format!("services:  {count} virtual addresses, {active} in use on this node"));
+        lines.push(format!("services:  {count} virtual IPs, {active} in use on this node"));
     }
     lines
 }
 
-/// How old the key is, and what becomes of it.
+/// Describes the age of the WireGuard key and its next rotation.
 fn key_age(status: &NetworkStatus, now: Timestamp) -> String {
     let Some(made) = status.key_made else { return String::new() };
     let next = match (status.key_change.as_str(), status.key_due) {
-        ("", Some(due)) if due > now => format!(", the next one in {}", age(now, due)),
-        ("", Some(_)) => ", the next one is due".to_owned(),
+        ("", Some(due)) if due > now => format!(", next rotation in {}", age(now, due)),
+        ("", Some(_)) => ", rotation is due".to_owned(),
         ("", None) => String::new(),
         (change, _) => format!("; {change}"),
     };
@@ -125,7 +125,7 @@ fn lease_table(status: &NetworkStatus) -> Table {
             lease.node.map_or_else(|| "-".to_owned(), |id| id.to_string()),
             lease.public_address.clone(),
             lease.backend.clone(),
-            if lease.network.is_empty() { "(of all)".to_owned() } else { lease.network.clone() },
+            if lease.network.is_empty() { "(all)".to_owned() } else { lease.network.clone() },
         ]);
     }
     table
@@ -209,7 +209,7 @@ fn peer_table(peers: &[NetworkPeer], wide: bool, now: Timestamp) -> Table {
     table
 }
 
-/// A size for people, with one decimal.
+/// Formats a human-readable size with one decimal.
 pub(super) fn bytes(count: u64) -> String {
     const UNITS: [&str; 5] = ["B", "KiB", "MiB", "GiB", "TiB"];
     let mut value = count as f64;
@@ -260,9 +260,9 @@ mod tests {
         status.key_made = days(-3).ok();
         assert_eq!(key_age(&status, now), " (3d old)");
         status.key_due = days(27).ok();
-        assert_eq!(key_age(&status, now), " (3d old, the next one in 27d)");
-        status.key_change = "the next key is announced".to_owned();
-        assert_eq!(key_age(&status, now), " (3d old; the next key is announced)");
+        assert_eq!(key_age(&status, now), " (3d old, next rotation in 27d)");
+        status.key_change = "the new key has been announced".to_owned();
+        assert_eq!(key_age(&status, now), " (3d old; the new key has been announced)");
     }
 
     #[test]
@@ -307,7 +307,7 @@ mod tests {
             backend: "wireguard".into(),
             ..NetworkStatus::default()
         };
-        assert!(summary(&status)[1].contains("carries no packets"));
+        assert!(summary(&status)[1].contains("not forwarding packets"));
         let open = NetworkStatus { carries: true, backend: "vxlan".into(), ..status.clone() };
         assert!(summary(&open)[1].contains("vxlan, NOT ENCRYPTED"));
         let closed = NetworkStatus { carries: true, ..status };

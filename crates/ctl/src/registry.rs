@@ -1,4 +1,4 @@
-//! `registry`: credentials of image registries, kept once for all nodes.
+//! `registry`: image registry credentials, stored in the cluster for all nodes.
 
 use jiff::Timestamp;
 use serde_json::json;
@@ -19,7 +19,7 @@ use super::{
     patiently,
 };
 
-/// `registry`.
+/// Runs a `registry` subcommand.
 pub(crate) async fn run(settings: &Settings, command: RegistryCommand) -> Outcome {
     match command {
         RegistryCommand::Login(args) => login(settings, args).await,
@@ -28,14 +28,15 @@ pub(crate) async fn run(settings: &Settings, command: RegistryCommand) -> Outcom
     }
 }
 
-/// The name of a registry, and the object with its credentials.
+/// Returns the normalised registry name and the key of the object that holds its credentials.
 fn place(host: &RegistryHost) -> Result<(String, ObjectKey), Error> {
     let registry = registry_name(&host.host).map_err(wrong)?;
     match registry_login(&registry) {
         Some(key) => Ok((registry, key)),
         None => {
             let message =
-                format!("`{registry}` cannot be kept: only host names of up to 63 letters can");
+                format!("cannot store credentials for `{registry}`: only host names of up to 63 characters are \
+                    supported");
             Err(Error::usage(message, "give the registry a name in DNS or `/etc/hosts`"))
         }
     }
@@ -47,9 +48,9 @@ async fn login(settings: &Settings, args: RegistryLoginArgs) -> Outcome {
     if !args.no_check {
         let options = pack::options(&registry, args.ca.as_deref(), args.plain_http)?;
         let client = Client::new(&registry, Some(credential.clone()), &options).map_err(failed)?;
-        let asked = patiently(settings, "asking the registry", client.ping()).await;
+        let asked = patiently(settings, "contacting the registry", client.ping()).await;
         asked.map_err(failed).inspect_err(|_| {
-            settings.printer.note("if only nodes reach the registry, use `--no-check`");
+            settings.printer.note("if the registry is only reachable from the nodes, use `--no-check`");
         })?;
     }
     let definition = json!({
@@ -68,7 +69,8 @@ async fn login(settings: &Settings, args: RegistryLoginArgs) -> Outcome {
     Ok(DONE)
 }
 
-/// What was given; without a word about it what Docker has; else what is typed.
+/// Obtains credentials from the arguments or, without a user name, from Docker. Prompts for
+/// anything still missing.
 async fn credential(
     settings: &Settings,
     registry: &str,
@@ -80,7 +82,7 @@ async fn credential(
             let docker = Some(pack::docker_config(&settings.home));
             let files = CredentialFiles { own: None, docker };
             if let Some(found) = files.find(registry).await.map_err(failed)? {
-                settings.printer.note(format_args!("taking what Docker has for {registry}"));
+                settings.printer.note(format_args!("using Docker's credentials for {registry}"));
                 return Ok(found);
             }
             password::ask_name()?
@@ -94,8 +96,8 @@ async fn logout(settings: &Settings, host: &RegistryHost) -> Outcome {
     let (registry, key) = place(host)?;
     let done = settings.client()?.delete(&key).await?;
     if done.deleted.is_empty() {
-        let message = format!("there are no credentials for `{registry}`");
-        return Err(refused(message, "`smrctl registry ls` shows those that are kept"));
+        let message = format!("no credentials found for `{registry}`");
+        return Err(refused(message, "`smrctl registry ls` lists the stored credentials"));
     }
     settings.printer.line(format_args!("{registry}: all nodes pull as anybody"))?;
     Ok(DONE)

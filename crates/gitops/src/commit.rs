@@ -1,4 +1,4 @@
-//! Changes a definition in its repository, from the command line.
+//! Editing a definition in its repository at a client's request.
 
 use std::collections::BTreeMap;
 
@@ -17,16 +17,18 @@ use crate::{
     source::source,
 };
 
-/// How often the change is made again because somebody else has pushed meanwhile.
+/// Maximum number of attempts when other clients push concurrently.
 const ATTEMPTS: usize = 5;
-/// In whose name the cluster commits.
+/// The author name and email of the cluster's commits.
 const BOT: (&str, &str) = ("simplecontainer-bot", "bot@simplecontainer.io");
 
 impl Gitops {
-    /// Changes the definition of an object in the repository of a `gitops` object, and has that reconciled at.
+    /// Patches an object's definition in the repository of a `gitops` object, and requests a
+    /// reconciliation.
     ///
     /// # Errors
-    /// There is no such object or definition, the change cannot be made in the file, or the server refuses it.
+    /// Fails if the object or definition does not exist, the file cannot be edited, or the server
+    /// rejects the push.
     pub async fn commit(
         &self,
         group: &str,
@@ -35,7 +37,7 @@ impl Gitops {
         actor: &Actor,
     ) -> Result<GitopsCommitted, ApiError> {
         if asked.patch.as_object().is_none_or(serde_json::Map::is_empty) {
-            let hint = "write what is to be changed, for example `spec: {tag: \"1.36\"}`";
+            let hint = "specify the fields to change, for example `spec: {tag: \"1.36\"}`";
             return Err(ApiError::new(Code::BadRequest, "patch spec can't be empty").hint(hint));
         }
         let control = self.control();
@@ -46,8 +48,8 @@ impl Gitops {
             return Err(missing());
         };
         if is_pack(&spec) {
-            let hint = "change its files and push it again: `smrctl pack push REPOSITORY`";
-            let message = format!("`{key}` names a pack, and a registry changes none");
+            let hint = "edit the pack's files and push it again: `smrctl pack push REPOSITORY`";
+            let message = format!("`{key}` refers to a pack in a registry, which cannot be patched");
             return Err(ApiError::new(Code::Conflict, message).hint(hint));
         }
         let known = control.gitops_status(group, name)?.unwrap_or_default().host_key;
@@ -88,7 +90,7 @@ impl Gitops {
                 let text = String::from_utf8(place.bytes.clone()).map_err(|_| {
                     Failure::definitions(
                         "Encoding",
-                        format!("`{file}` is not UTF-8; change it by hand"),
+                        format!("`{file}` is not UTF-8; edit it manually"),
                         Vec::new(),
                     )
                 })?;
@@ -107,7 +109,7 @@ impl Gitops {
                     Err(error) => return Err(error.into()),
                 }
             }
-            Err(Failure::git("Moved", "the branch is being changed all the time; try again"))
+            Err(Failure::git("Moved", "the branch keeps changing during the push; try again"))
         };
         let committed = self.with_clone(&address, &revision, work).await;
         let (commit, file) = committed.map_err(Failure::refused)?;
@@ -122,12 +124,12 @@ fn find<'w>(wanted: &'w [Wanted], key: &ObjectKey) -> Result<(String, &'w Defini
 }
 
 fn no_definition(key: &ObjectKey) -> Failure {
-    let message = format!("definition not found: no file of the repository defines `{key}`");
+    let message = format!("definition not found: no file in the repository defines `{key}`");
     Failure::definitions("NoDefinition", message, Vec::new())
 }
 
-/// The text was changed line by line: what it says now has to be what the patch makes of the definition, and
-/// nothing else may have changed.
+/// Verifies a textual edit: the definition must equal the patched original, and no other definition
+/// may have changed.
 fn check(
     before: &[Wanted],
     after: &[Wanted],
@@ -144,7 +146,7 @@ fn check(
     let (mut before, mut after) = (by_key(before), by_key(after));
     before.remove(&asked.object);
     let changed = after.remove(&asked.object);
-    // Compared as definitions: `1.50` and `1.5`, or a default that is written, are the same.
+    // Compare parsed definitions, so that `1.50` equals `1.5` and explicit defaults do not matter.
     let parsed = smr_model::parse_value(&expected, &"patch".into());
     let wanted = parsed.documents.first().map(|document| &document.definition);
     if let Some(issue) = parsed.issues.iter().find(|issue| issue.is_error()) {
@@ -154,8 +156,8 @@ fn check(
         return Ok(());
     }
     let message = format!(
-        "only modifications allowed - file {file} has unsupported changes: it is not written so that this \
-         field can be changed alone; change it by hand"
+        "only modifications allowed - file {file} has unsupported changes: this field cannot be changed without \
+         affecting others; edit the file manually"
     );
     Err(Failure::definitions("Edit", message, Vec::new()))
 }

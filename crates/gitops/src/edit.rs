@@ -1,7 +1,7 @@
-//! Changes fields of a YAML text and leaves everything else as somebody wrote it: comments, order, layout. Pure.
+//! Pure editing of YAML fields that preserves comments, order and layout.
 //!
-//! Whoever calls this reads the text again and compares: what is written in an unusual way is refused there, not guessed
-//! here.
+//! The caller parses the result and verifies it, so unusual syntax is rejected there rather than
+//! guessed at here.
 
 use serde_json::{Map, Value};
 use smr_model::ObjectKey;
@@ -11,7 +11,7 @@ use yaml_edit::{Mapping, ScalarValue, Sequence, YamlFile, YamlValue};
 pub(crate) fn edit(text: &str, key: &ObjectKey, patch: &Value) -> Result<String, String> {
     let parsed = YamlFile::parse(text);
     if parsed.has_errors() {
-        return Err("it is no YAML before its templates are rendered; change it by hand".to_owned());
+        return Err("the file is not valid YAML until its templates are rendered; edit it manually".to_owned());
     }
     let file = parsed.tree();
     let documents: Vec<Mapping> = file.documents().filter_map(|it| it.as_mapping()).collect();
@@ -25,7 +25,7 @@ pub(crate) fn edit(text: &str, key: &ObjectKey, patch: &Value) -> Result<String,
     };
     let document = match (documents.iter().find(is_it), documents.as_slice()) {
         (Some(document), _) | (None, [document]) => document,
-        _ => return Err(format!("no document has `{key}` written out; change it by hand")),
+        _ => return Err(format!("no document defines `{key}` literally; edit the file manually")),
     };
     merge(document, patch.as_object().ok_or("the patch changes no field")?);
     Ok(file.to_string())
@@ -44,7 +44,7 @@ fn merge(mapping: &Mapping, patch: &Map<String, Value>) {
                 replace(&list, items);
             }
             _ => {
-                // Nothing in it is to be taken out of what was not there.
+                // The field is replaced as a whole, so strip the patch's nulls from the new value.
                 let mut plain = Value::Null;
                 json_patch::merge(&mut plain, value);
                 mapping.set(name, yaml(&plain));
@@ -53,7 +53,7 @@ fn merge(mapping: &Mapping, patch: &Map<String, Value>) {
     }
 }
 
-/// Gives a list other items. Those that are the same stay as they are written.
+/// Replaces the items of a list, preserving the formatting of unchanged strings.
 fn replace(list: &Sequence, items: &[Value]) {
     while list.len() > items.len() {
         list.remove(list.len() - 1);
@@ -78,7 +78,7 @@ fn replace(list: &Sequence, items: &[Value]) {
     }
 }
 
-/// The name of a field as the file has it, whatever its letters are.
+/// Returns the file's spelling of a field name, matched case-insensitively.
 fn spelled(mapping: &Mapping, name: &str) -> String {
     let keys = mapping.keys().filter_map(|key| key.as_scalar().map(|key| key.as_string()));
     keys.into_iter().find(|key| key.eq_ignore_ascii_case(name)).unwrap_or_else(|| name.to_owned())

@@ -1,4 +1,4 @@
-//! Drives the failure detector: asks, writes verdicts, hands the lead over.
+//! Drives the failure detector: sends pings, writes node health and transfers leadership.
 
 use std::time::Duration;
 
@@ -14,10 +14,10 @@ use tokio::{
 
 use crate::{PeerProbe, PingStatus, placement::Failure, term::Term};
 
-/// How often verdicts are evaluated between pings.
+/// How often node health is evaluated between pings.
 const EVALUATE_EVERY: Duration = Duration::from_millis(100);
 
-/// What came of something that takes time.
+/// The result of a background task.
 enum Outcome {
     Answered { request: u64, answer: Answer },
     HandedOver(bool),
@@ -130,7 +130,8 @@ impl HealthLoop {
         });
     }
 
-    /// Writes a verdict, that the node is ready or why it is `down`, unless the record or the member changed meanwhile.
+    /// Writes a node's health: ready, or `down` with its cause. Does nothing if the health record
+    /// changed or the member was removed in the meantime.
     async fn write(
         &mut self,
         nodes: &Nodes,
@@ -145,7 +146,7 @@ impl HealthLoop {
         let txn = nodes.verdict(node, &health).map_err(Failure::Encode)?;
         let outcome = match self.term.write(txn).await {
             Ok(outcome) => outcome,
-            // Whether it was written comes with the watch.
+            // The watch will show whether the write was committed.
             Err(Error::Unknown { .. } | Error::NoQuorum) => return Ok(()),
             Err(error) => return Err(error.into()),
         };
@@ -161,7 +162,7 @@ impl HealthLoop {
             }
             Health::Ready if before == Some(Health::Down) => {
                 tracing::info!(node.id = node, node.name = %name, "node is ready again");
-                self.term.record_event("node_ready", &name, "answers again".to_owned()).await;
+                self.term.record_event("node_ready", &name, "responding again".to_owned()).await;
             }
             Health::Ready => {
                 self.term.record_event("node_ready", &name, "answers".to_owned()).await;
@@ -196,20 +197,20 @@ async fn ask(term: &Term, question: Question) -> Answer {
     }
 }
 
-/// Whether the node leads now.
+/// Transfers leadership to `to` and returns whether it succeeded.
 async fn hand_over(term: &Term, to: u64) -> bool {
     let name = term.name_of(to);
-    tracing::warn!(to = %name, "another node reaches more nodes than this one: leadership is handed over");
+    tracing::warn!(to = %name, "another node can reach more nodes than this one, transferring leadership");
     let me = term.name_of(term.control().node_id());
     term.record_event(
         "leader_replaced",
         &name,
-        format!("reaches nodes that `{me}` does not reach"),
+        format!("can reach nodes that are unreachable from `{me}`"),
     )
     .await;
     let outcome = term.store().transfer(to).await;
     if let Err(error) = &outcome {
-        tracing::warn!(to = %name, %error, "leadership was not handed over");
+        tracing::warn!(to = %name, %error, "failed to transfer leadership");
     }
     outcome.is_ok()
 }

@@ -1,4 +1,4 @@
-//! Makes the members of consensus follow the member records.
+//! Reconciles Raft membership with the member records.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -10,15 +10,15 @@ use tokio::time::MissedTickBehavior;
 
 use crate::{disk_space, placement::Failure, term::Term};
 
-/// Entries of the log a member may lack and still be given a vote.
+/// Maximum log lag, in entries, for a learner to be promoted.
 const CLOSE: u64 = 1000;
-/// Longest pause after a change that did not work.
+/// Maximum back-off after a failed change.
 const LONGEST_PAUSE: Duration = Duration::from_secs(30);
 
-/// What is to be done.
+/// The next change to make.
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Task {
-    /// The address of a member is another one.
+    /// Update a member's peer address.
     Address(Member),
     Change(Change),
 }
@@ -29,12 +29,13 @@ pub(crate) async fn run(term: Term) -> Result<(), Failure> {
     let every = term.options.settings.voters_every;
     let mut tick = tokio::time::interval(every);
     tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    // An earlier leader may have left a change half done; naming the voters again completes it.
+    // A previous leader may have left a membership change half done; setting the same voters again
+    // completes it.
     let status = term.store().status();
     if status.voters.len() > 1 {
         let known = term.store().set_voters(status.voters.into_iter().collect());
         if let Err(error) = known.await {
-            tracing::debug!(%error, "the voters could not be confirmed");
+            tracing::debug!(%error, "failed to confirm the voters");
         }
     }
     let mut pause = every;
@@ -54,8 +55,8 @@ pub(crate) async fn run(term: Term) -> Result<(), Failure> {
                 Ok(()) => pause = every,
                 Err(Error::Stopped) => return Ok(()),
                 Err(error) => {
-                    tracing::warn!(?task, %error, "the members of consensus could not be changed");
-                    // A change of the records is a reason to look again at once.
+                    tracing::warn!(?task, %error, "failed to change Raft membership");
+                    // Retry immediately if the records change.
                     let _ = tokio::time::timeout(pause, nodes.changed()).await;
                     pause = (pause * 2).min(LONGEST_PAUSE);
                 }
@@ -94,23 +95,23 @@ async fn carry_out(term: &Term, task: &Task, nodes: &Nodes) -> Result<(), Error>
         Task::Address(member) => store.set_address(member.clone()).await,
         Task::Change(Change::AddLearner(id)) => {
             let address = nodes.members.get(id).map(|it| it.peer.clone()).unwrap_or_default();
-            tracing::info!(node.id = id, %address, "node gets a copy of the keyspace");
+            tracing::info!(node.id = id, %address, "adding node as a Raft learner");
             store.begin_learner(Member { id: *id, address }).await
         }
         Task::Change(Change::SetVoters(voters)) => {
-            tracing::info!(voters = ?voters, "the voters change");
+            tracing::info!(voters = ?voters, "changing voters");
             store.set_voters(voters.clone()).await?;
             record_voters(term, voters).await;
             Ok(())
         }
         Task::Change(Change::Remove(id)) => {
-            tracing::info!(node.id = id, "node gets nothing of the keyspace any more");
+            tracing::info!(node.id = id, "removing node from Raft membership");
             store.remove_member(*id).await
         }
         Task::Change(Change::Transfer(id)) => {
             tracing::info!(
                 node.id = id,
-                "leadership is handed over, this node is to lose its vote"
+                "transferring leadership before this node is demoted"
             );
             store.transfer(*id).await
         }

@@ -1,34 +1,35 @@
-//! Taking connections from the kernel.
+//! Accepts TCP connections.
 
 use std::{io, net::SocketAddr, time::Duration};
 
 use tokio::net::{TcpListener, TcpStream};
 
-/// Pause when the system is out of file handles, which nothing tells the end of.
+/// The retry delay when file descriptors are exhausted; there is no event for their release.
 const EXHAUSTED: Duration = Duration::from_millis(100);
 
-/// The next connection, whatever goes wrong with others. Small messages leave it at once.
+/// Returns the next connection, with `TCP_NODELAY` set. Accept errors are retried.
 ///
-/// Cancel-safe: a dropped call loses no connection.
+/// Cancel-safe: dropping the future loses no connection.
 pub async fn accept(listener: &TcpListener) -> (TcpStream, SocketAddr) {
     loop {
         match listener.accept().await {
             Ok((stream, address)) => {
                 if let Err(error) = stream.set_nodelay(true) {
-                    tracing::debug!(peer.address = %address, %error, "small messages may wait");
+                    tracing::debug!(peer.address = %address, %error, "cannot set TCP_NODELAY; small messages may be \
+                        delayed");
                 }
                 return (stream, address);
             }
             Err(error) if is_about_one_connection(&error) => {}
             Err(error) => {
-                tracing::warn!(%error, "cannot accept connections, trying again");
+                tracing::warn!(%error, "cannot accept connections, retrying");
                 tokio::time::sleep(EXHAUSTED).await;
             }
         }
     }
 }
 
-/// A connection that was gone before it was taken.
+/// Returns whether the error affects only one connection, which closed before it was accepted.
 fn is_about_one_connection(error: &io::Error) -> bool {
     matches!(
         error.kind(),

@@ -1,4 +1,5 @@
-//! Guards the network's configuration: its range does not change under containers, peers and networks that use it.
+//! Validates changes to the network configuration, so that the range does not change under the
+//! containers, peers and networks that use it.
 
 use std::collections::BTreeSet;
 
@@ -7,9 +8,9 @@ use thiserror::Error;
 
 use crate::{Leases, NetworkConfig, SubnetKey, subnet::overlap};
 
-/// Why the configuration stays as it is.
+/// A rejected configuration change.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
-#[error("the network stays `{network}`: {}", reasons.join("; "))]
+#[error("cannot change the network from `{network}`: {}", reasons.join("; "))]
 pub struct Refused {
     /// The range that is in use.
     pub network: Ipv4Net,
@@ -17,29 +18,30 @@ pub struct Refused {
     pub reasons: Vec<String>,
 }
 
-/// Who uses a network.
+/// The current users of the network's addresses.
 #[derive(Debug, Clone, Copy)]
 pub struct Users<'a> {
-    /// Who leases what.
+    /// All subnet leases.
     pub leases: &'a Leases,
-    /// What has addresses of the network `cluster`, each in words: `` `shop/web` (2 containers) ``.
+    /// Descriptions of the objects with addresses in the `cluster` network, such as `` `shop/web`
+    /// (2 containers) ``.
     pub containers: &'a [String],
-    /// Networks of fixed ranges, by name: those that are part of the overlay, and those of a node alone.
+    /// Networks with fixed ranges, both overlay and node-local.
     pub fixed: &'a [Fixed],
 }
 
-/// A network whose range somebody has written down.
+/// A network with an explicitly configured range.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Fixed {
-    /// Its name.
+    /// The network name.
     pub name: String,
-    /// Its range.
+    /// The configured range.
     pub range: Ipv4Net,
-    /// Whether its range has to be part of the overlay's; otherwise it must not be.
+    /// Whether the range must be inside the overlay's range. If false, the two must not overlap.
     pub is_inside: bool,
 }
 
-/// What a change brings.
+/// The effects of an accepted change.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Moves {
     /// Nodes that get another subnet, by id.
@@ -48,12 +50,12 @@ pub struct Moves {
     pub services: bool,
 }
 
-/// Whether `wanted` can replace `current` for these users.
+/// Checks whether `wanted` can replace `current`, and returns what would move.
 ///
-/// A range may grow under anything, as what is leased stays. Nodes move to another range by themselves, but nothing
-/// else does: containers have addresses of it, foreign peers and isolated networks have subnets. Virtual addresses move,
-/// too: names lead to the new ones. The backend may change
-/// only while nobody has a lease, as nodes with different backends do not understand each other.
+/// Growing the range is allowed while it is in use, because existing leases stay valid. Nodes and
+/// virtual addresses move to a new range automatically, and DNS follows. Containers, foreign peers
+/// and isolated networks cannot move, so they block such a change. The backend can change only
+/// while no subnets are leased, because different backends cannot communicate.
 pub fn check_change(
     current: &NetworkConfig,
     wanted: &NetworkConfig,
@@ -67,11 +69,11 @@ pub fn check_change(
     }
     if wanted == current {
         let len = current.subnet_len();
-        reasons.push(format!("it is `{}` in subnets of /{len} already", current.network));
+        reasons.push(format!("it is already `{}` with /{len} subnets", current.network));
     }
     let mut moves = Moves::default();
     let (mut foreign, mut isolated) = (Vec::new(), BTreeSet::new());
-    // A subnet of another length may be inside, and a node gets another one all the same.
+    // A subnet can be inside the range but have the wrong length; its node still has to move.
     for (subnet, lease) in leases.iter().filter(|(subnet, _)| !subnet.fits(wanted)) {
         match (lease.node(), lease.network()) {
             _ if lease.is_of_services() => moves.services = true,
@@ -83,8 +85,8 @@ pub fn check_change(
     }
     if !foreign.is_empty() {
         reasons.push(format!(
-            "peers that are no nodes have subnets outside of `{}` and are not told ({}): end their leases first, and let \
-             them lease anew afterwards",
+            "external peers have subnets outside `{}` and would not be notified ({}): revoke their leases first, and \
+             have them acquire new ones afterwards",
             wanted.network,
             shortened(&foreign)
         ));
@@ -92,7 +94,7 @@ pub fn check_change(
     if !isolated.is_empty() {
         let isolated: Vec<String> = isolated.into_iter().collect();
         reasons.push(format!(
-            "closed networks have subnets outside of `{}` ({}): remove them first, and make them again afterwards",
+            "isolated networks have subnets outside `{}` ({}): remove them first, and recreate them afterwards",
             wanted.network,
             shortened(&isolated)
         ));
@@ -108,26 +110,27 @@ pub fn check_change(
         }
         if !is_inside && overlap((*range).into(), wanted.network.into()) {
             reasons.push(format!(
-                "network `{name}` has the addresses `{range}`, which `{}` would take from it: choose a range without \
-                 them, or remove the network first",
+                "network `{name}` uses the range `{range}`, which overlaps `{}`: choose a range that does not overlap \
+                 it, or remove the network first",
                 wanted.network
             ));
         }
     }
     if !moves.nodes.is_empty() && !users.containers.is_empty() {
         reasons.push(format!(
-            "containers have addresses of it, which they would lose: {}; remove them, or take the network `cluster` out \
-             of their `networks`, and bring them back afterwards",
+            "containers would lose their addresses on it: {}; remove them, or remove `cluster` from their `networks`, \
+             and restore them afterwards",
             shortened(users.containers)
         ));
     }
     if wanted.enable_ipv6 != current.enable_ipv6 && is_used {
-        reasons.push("IPv6 cannot be switched while nodes have leases, as a lease names the subnets of both families".to_owned());
+        reasons.push("IPv6 cannot be enabled or disabled while nodes have leases, because each lease covers both \
+            address families".to_owned());
     }
     if wanted.backend.family() != current.backend.family() && is_used {
         reasons.push(format!(
-            "{} nodes have leases for backend `{}` and would not understand `{}`: remove their leases first, with all nodes \
-             stopped",
+            "{} nodes have leases for backend `{}`, which is incompatible with `{}`: stop all nodes and remove their \
+             leases first",
             leases.len(),
             current.backend.kind,
             wanted.backend.kind
@@ -136,7 +139,7 @@ pub fn check_change(
     if reasons.is_empty() { Ok(moves) } else { Err(Refused { network: current.network, reasons }) }
 }
 
-/// Whether a subnet is part of the network.
+/// Returns whether a subnet is inside the wanted ranges.
 fn stays(subnet: &SubnetKey, wanted: &NetworkConfig) -> bool {
     let networks = wanted.networks();
     subnet.networks().all(|net| networks.iter().any(|network| network.contains(&net)))
@@ -214,10 +217,10 @@ mod tests {
         let users = Users { containers: &containers, ..users(&leases) };
         assert_eq!(
             refused(&config("10.20.0.0/16", 24), &users),
-            "the network stays `10.10.0.0/16`: containers have addresses of it, which they would lose: \
-             `shop/web1` (1 container), `shop/web2` (1 container), `shop/web3` (1 container), `shop/web4` (1 container), \
-             `shop/web5` (1 container) and 2 more; remove them, or take the network `cluster` out of their `networks`, and \
-             bring them back afterwards"
+            "cannot change the network from `10.10.0.0/16`: containers would lose their addresses \
+             on it: `shop/web1` (1 container), `shop/web2` (1 container), `shop/web3` (1 \
+             container), `shop/web4` (1 container), `shop/web5` (1 container) and 2 more; remove \
+             them, or remove `cluster` from their `networks`, and restore them afterwards"
         );
     }
 
@@ -236,12 +239,14 @@ mod tests {
         let users = Users { fixed: &fixed, ..users(&leases) };
         assert_eq!(
             refused(&config("10.20.0.0/16", 24), &users),
-            "the network stays `10.10.0.0/16`: peers that are no nodes have subnets outside of `10.20.0.0/16` and are not told \
-             (`10.10.77.0/24` at `10.77.0.50`): end their leases first, and let them lease anew afterwards; closed networks \
-             have subnets outside of `10.20.0.0/16` (`back`): remove them first, and make them again afterwards; network \
-             `pool` has the address pool `10.10.64.0/20`, which is not part of `10.20.0.0/16`: choose a range that contains \
-             it, or remove the network first; network `lan` has the addresses `10.20.5.0/24`, which `10.20.0.0/16` would take \
-             from it: choose a range without them, or remove the network first"
+            "cannot change the network from `10.10.0.0/16`: external peers have subnets outside \
+             `10.20.0.0/16` and would not be notified (`10.10.77.0/24` at `10.77.0.50`): revoke \
+             their leases first, and have them acquire new ones afterwards; isolated networks \
+             have subnets outside `10.20.0.0/16` (`back`): remove them first, and recreate them \
+             afterwards; network `pool` has the address pool `10.10.64.0/20`, which is not part \
+             of `10.20.0.0/16`: choose a range that contains it, or remove the network first; \
+             network `lan` uses the range `10.20.5.0/24`, which overlaps `10.20.0.0/16`: choose a \
+             range that does not overlap it, or remove the network first"
         );
     }
 
@@ -250,16 +255,17 @@ mod tests {
         let none = Leases::new();
         assert_eq!(
             refused(&config("10.20.0.0/16", 8), &users(&none)),
-            "the network stays `10.10.0.0/16`: `/coreos.com/network/config`: field `SubnetLen` is 8, and should be from \
-             17 to 30 for `10.20.0.0/16`"
+            "cannot change the network from `10.10.0.0/16`: `/coreos.com/network/config`: field \
+             `SubnetLen` is 8, but must be between 17 and 30 for `10.20.0.0/16`"
         );
         assert_eq!(
             refused(&config("10.10.0.0/16", 24), &users(&none)),
-            "the network stays `10.10.0.0/16`: it is `10.10.0.0/16` in subnets of /24 already"
+            "cannot change the network from `10.10.0.0/16`: it is already `10.10.0.0/16` with /24 \
+             subnets"
         );
         let mut other = config("10.10.0.0/16", 24);
         other.backend.kind = "vxlan".to_owned();
         let leases = leases(1);
-        assert!(refused(&other, &users(&leases)).contains("would not understand `vxlan`"));
+        assert!(refused(&other, &users(&leases)).contains("is incompatible with `vxlan`"));
     }
 }

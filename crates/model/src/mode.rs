@@ -27,15 +27,15 @@ impl JsonSchema for FileMode {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum ModeError {
     /// The input is not a mode in any notation.
-    #[error("`{text}` is not a mode; write it in octal, for example `0644`")]
+    #[error("`{text}` is not a file mode; write it in octal, for example `0644`")]
     None {
         /// The text as given.
         text: String,
     },
     /// The octal and decimal readings are equally plausible.
     #[error(
-        "`{text}` can mean 0{octal:o} and, as a decimal number, 0{decimal:o}; write the mode with a \
-         zero in front"
+        "`{text}` is ambiguous: 0{octal:o} if read as octal, 0{decimal:o} if read as decimal; write the mode with a \
+         leading zero"
     )]
     Unclear {
         /// The text as given.
@@ -126,9 +126,9 @@ mod tests {
         let message = |text| parse(text).unwrap_err().to_string();
         assert_eq!(
             message("510"),
-            "`510` can mean 0510 and, as a decimal number, 0776; write the mode with a zero in front"
+            "`510` is ambiguous: 0510 if read as octal, 0776 if read as decimal; write the mode with a leading zero"
         );
-        assert!(message("200").starts_with("`200` can mean 0200 "));
+        assert!(message("200").starts_with("`200` is ambiguous: 0200 "));
         for text in ["", "rw", "u=rw", "0689", "10000", "-1", "+644", "0x", "0o", "99999999999"] {
             assert!(matches!(parse(text), Err(ModeError::None { .. })), "{text}");
         }

@@ -1,5 +1,5 @@
-//! Another range for the network of the cluster: what is in the way of it on this node, what all nodes say, and the
-//! change. The nodes do the rest by themselves when they hear of it ([`crate::overlay`]).
+//! Changes the cluster's address range after checking every node for conflicts. The nodes then move
+//! on their own when they see the new configuration ([`crate::overlay`]).
 
 use std::time::Duration;
 
@@ -15,10 +15,10 @@ use smr_wire::{ApiError, Code, NetworkChange, NetworkChanged, NetworkFit, Networ
 
 use crate::{backend, overlay::explained};
 
-/// A node that does not answer within this cannot be asked.
+/// The timeout for a node's conflict check.
 const ANSWER: Duration = Duration::from_secs(15);
 
-/// What is in the way of the range on this node.
+/// Returns this node's conflicts with the range.
 pub(crate) async fn fit(
     config: &Config,
     node: &str,
@@ -39,7 +39,7 @@ pub(crate) async fn fit(
     }
     if !says.is_empty() {
         fit.refusals.push(format!(
-            "its configuration sets {}: remove that and restart the node, which has what the cluster has then",
+            "its configuration sets {}: remove that and restart the node so that it uses the cluster's settings",
             says.join(" and ")
         ));
     }
@@ -47,12 +47,12 @@ pub(crate) async fn fit(
     let mut routes = match routes.await {
         Ok(routes) => routes,
         Err(error) => {
-            let text = format!("the routes of the host are not known: {}", explained(&error));
+            let text = format!("cannot list the host's routes: {}", explained(&error));
             fit.warnings.push(text);
             return Ok(fit);
         }
     };
-    // There the administrator's routes are what leads to other nodes.
+    // With `host-gw`, the administrator's routes lead to other nodes and are not conflicts.
     let backend = backend::of(overlay.backend);
     routes.retain(|route| !backend.has_foreign_routes() || route.origin == Origin::Address);
     let is_ours = |name: &str| {
@@ -70,7 +70,8 @@ pub(crate) async fn fit(
     Ok(fit)
 }
 
-/// Changes the range, unless something is in the way; or says what is. `client` makes the client of another node.
+/// Changes the range, or reports the conflicts that prevent it. `client` creates a client for
+/// another node.
 pub(crate) async fn change(
     config: &Config,
     control: &Control,
@@ -94,16 +95,16 @@ pub(crate) async fn change(
             let fit = match other {
                 None => fit(config, &member.name, to).await.map_err(|error| error.message),
                 Some(_) if is_down => Err(format!(
-                    "it is down, so nobody knows what is in the way there; bring it back, or remove it \
-                     (`smrctl node rm {}`)",
+                    "it is down and cannot be checked for conflicts; bring it back up, or remove it (`smrctl node rm \
+                     {}`)",
                     member.name
                 )),
                 Some(Err(error)) => Err(error.message),
                 Some(Ok((client, _))) => {
                     let answer = tokio::time::timeout(ANSWER, client.network_fit(to)).await;
-                    let answer = answer.map_err(|_| "it does not answer".to_owned());
+                    let answer = answer.map_err(|_| "it is not responding".to_owned());
                     answer.and_then(|answer| {
-                        answer.map_err(|error| format!("it cannot be asked: {}", explained(&error)))
+                        answer.map_err(|error| format!("the request failed: {}", explained(&error)))
                     })
                 }
             };
@@ -121,11 +122,11 @@ pub(crate) async fn change(
     }
     if judged.services > 0 {
         let services = match judged.services {
-            1 => "1 service gets another virtual address".to_owned(),
-            count => format!("{count} services get other virtual addresses"),
+            1 => "1 service gets a new virtual IP".to_owned(),
+            count => format!("{count} services get new virtual IPs"),
         };
         warnings.push(format!(
-            "{services}: programs that asked for the name only once have to be restarted"
+            "{services}: restart any programs that resolve the name only once"
         ));
     }
     let from = NetworkRange {
@@ -133,7 +134,7 @@ pub(crate) async fn change(
         subnet_len: Some(judged.current.subnet_len()),
     };
     if !change.dry_run {
-        // Containers may have started while others were asked.
+        // Check again: containers may have started while the other nodes were queried.
         let again = control.judge_network(cidr, subnet_len).await?;
         let is_new = |reason: &String| !judged.reasons.contains(reason);
         let new: Vec<String> = again.reasons.into_iter().filter(is_new).collect();
@@ -150,12 +151,12 @@ pub(crate) async fn change(
     })
 }
 
-/// The range of a request.
+/// Parses and validates the range in a request.
 fn read(range: &NetworkRange) -> Result<(Ipv4Net, Option<u8>), ApiError> {
     let refused = |text: String| ApiError::new(Code::BadRequest, text);
     let cidr = overlay_range(&range.cidr).map_err(|text| refused(format!("the range {text}")))?;
     if let Some(len) = range.subnet_len.filter(|len| !(16..=29).contains(len)) {
-        let text = format!("the length of subnets cannot be {len}; allowed is 16 to 29");
+        let text = format!("invalid subnet length {len}; expected 16 to 29");
         return Err(refused(text));
     }
     Ok((cidr, range.subnet_len))
@@ -183,8 +184,8 @@ mod tests {
         assert_eq!(
             refusals(text, "100.127.0.0/16", Some(24)).await,
             [
-                "its configuration sets overlay.cidr to `10.30.0.0/16` and overlay.subnet_len to 25: remove that and \
-                 restart the node, which has what the cluster has then"
+                "its configuration sets overlay.cidr to `10.30.0.0/16` and overlay.subnet_len to \
+                 25: remove that and restart the node so that it uses the cluster's settings"
             ]
         );
         assert_eq!(refusals(text, "100.127.0.0/16", None).await.len(), 1, "no length is asked for");
@@ -203,12 +204,12 @@ mod tests {
         );
         assert_eq!(
             said("8.8.0.0/16", None),
-            "the range \"8.8.0.0/16\" belongs to others on the Internet; write a part of 10.0.0.0/8, 172.16.0.0/12, \
-             192.168.0.0/16, 100.64.0.0/10, e.g. \"10.10.0.0/16\""
+            "the range \"8.8.0.0/16\" is not a private range; use a range within 10.0.0.0/8, \
+             172.16.0.0/12, 192.168.0.0/16, 100.64.0.0/10, e.g. \"10.10.0.0/16\""
         );
         assert_eq!(
             said("10.20.0.0/16", Some(30)),
-            "the length of subnets cannot be 30; allowed is 16 to 29"
+            "invalid subnet length 30; expected 16 to 29"
         );
     }
 }

@@ -1,4 +1,4 @@
-//! What a name or a virtual address leads to, as `net trace` explains it. Pure.
+//! Explains for `net trace` how a name or virtual address resolves. Pure.
 
 use std::{
     collections::BTreeSet,
@@ -10,13 +10,13 @@ use smr_wire::TraceStep;
 
 use crate::askers::in_order;
 
-/// What is known of a host before the ways to its addresses.
+/// The result of resolving a host, before tracing the paths to its addresses.
 #[derive(Debug, Default)]
 pub(crate) struct Explained {
     pub(crate) steps: Vec<TraceStep>,
-    /// The virtual address that the name gives here.
+    /// The virtual address that the name resolves to on this node.
     pub(crate) virtual_address: Option<Ipv4Addr>,
-    /// Where packets go: to replicas, or to the address that was asked for.
+    /// The final destinations: the replicas, or the requested address itself.
     pub(crate) targets: Vec<IpAddr>,
 }
 
@@ -26,17 +26,17 @@ impl Explained {
     }
 }
 
-/// What names are looked up in.
+/// The data that names are resolved against.
 pub(crate) struct Names<'a> {
     pub(crate) endpoints: &'a Endpoints,
     pub(crate) own: &'a LocalEndpoints,
-    /// Virtual addresses that this node leads to replicas.
+    /// The virtual addresses that this node routes to replicas.
     pub(crate) led: &'a BTreeSet<Ipv4Addr>,
     pub(crate) domain: &'a str,
 }
 
 impl Names<'_> {
-    /// What a host name, or a virtual address, leads to.
+    /// Resolves a host name or virtual address and records the steps.
     pub(crate) fn explain(&self, host: &str) -> Explained {
         let mut explained = Explained::default();
         if let Ok(address) = host.parse::<IpAddr>() {
@@ -66,7 +66,7 @@ impl Names<'_> {
         explained
     }
 
-    /// A name without the domain, whose meaning depends on the container that asks.
+    /// Resolves a short name, whose meaning depends on the querying container.
     fn short(&self, host: &str, explained: &mut Explained) {
         let mut objects: Vec<(&str, &str)> = self.endpoints.objects_named(host).collect();
         if objects.is_empty()
@@ -89,7 +89,8 @@ impl Names<'_> {
                 .collect();
             let name = host.strip_prefix("tasks.").filter(|_| is_replicas).unwrap_or(host);
             let detail = format!(
-                "`{host}` is that of the group that asks: {}. Other groups have to say which, as in `{name}.{}`",
+                "`{host}` resolves within the caller's group: {}. Other groups must include the group, as in \
+                 `{name}.{}`",
                 each.join(", "),
                 objects[0].0
             );
@@ -99,7 +100,7 @@ impl Names<'_> {
             if is_replicas {
                 let (group, name) = object;
                 let detail =
-                    format!("`{host}` is every ready replica of `containers/{group}/{name}`");
+                    format!("`{host}` resolves to all ready replicas of `containers/{group}/{name}`");
                 explained.step("name", detail, true);
                 self.add_replicas(object, self.network(object), explained);
             } else {
@@ -108,7 +109,7 @@ impl Names<'_> {
         }
     }
 
-    /// An object by its short name.
+    /// Resolves an object to its virtual address and replicas.
     fn service(
         &self,
         host: &str,
@@ -123,7 +124,7 @@ impl Names<'_> {
         match address {
             None => explained.step("name", format!("`{host}` is {object}"), true),
             Some(address) => {
-                let detail = format!("`{host}` is {object}, with the virtual address {address}");
+                let detail = format!("`{host}` is {object}, with virtual IP {address}");
                 explained.step("name", detail, true);
                 self.leads(address, explained);
             }
@@ -131,13 +132,13 @@ impl Names<'_> {
         self.add_replicas((group, name), network, explained);
     }
 
-    /// An address, which may be a virtual one.
+    /// Resolves an address, which may be virtual.
     fn address(&self, address: IpAddr, explained: &mut Explained) {
         for (group, name) in self.endpoints.with_service_addresses() {
             for (network, own) in self.endpoints.service_addresses(group, name) {
                 if IpAddr::from(own) == address {
                     let detail = format!(
-                        "{address} is the virtual address of `containers/{group}/{name}` on `{network}`"
+                        "{address} is the virtual IP of `containers/{group}/{name}` on `{network}`"
                     );
                     explained.step("name", detail, true);
                     self.leads(own, explained);
@@ -153,18 +154,18 @@ impl Names<'_> {
     fn leads(&self, address: Ipv4Addr, explained: &mut Explained) {
         if self.led.contains(&address) {
             explained.virtual_address = Some(address);
-            let detail = "this node leads connections to ready replicas".to_owned();
+            let detail = "this node forwards connections to ready replicas".to_owned();
             explained.step("service", detail, true);
         } else {
             let detail = format!(
-                "this node does not lead {address} to replicas, and answers with their own addresses; \
-                 see `smrctl net status`"
+                "this node does not forward {address} to replicas, so DNS returns their addresses instead; see \
+                 `smrctl net status`"
             );
             explained.step("service", detail, true);
         }
     }
 
-    /// The network that a name without one is looked up on first.
+    /// Returns the network that is tried first for a name that specifies none.
     fn network(&self, (group, name): (&str, &str)) -> Option<&str> {
         in_order(self.endpoints.networks(group, name)).into_iter().next()
     }
@@ -180,7 +181,7 @@ impl Names<'_> {
         explained.targets.extend(found.map(|it| it.address));
     }
 
-    /// The addresses behind a name of one replica, or of all replicas of an object.
+    /// Returns the addresses for the name of one replica or of all replicas of an object.
     fn replicas(&self, path: &str) -> Vec<IpAddr> {
         let found =
             self.endpoints.all(self.own).filter(|Endpoint { replica: key, network, .. }| {
@@ -203,7 +204,8 @@ mod tests {
 
     const VIRTUAL: Ipv4Addr = Ipv4Addr::new(10, 10, 200, 3);
 
-    /// `app` and its alias `api` in group `shop`, `app` in `blog`, and `db` in `blog` with a virtual address.
+    /// Returns endpoints with `app` (alias `api`) in group `shop`, `app` in `blog`, and `db` with a
+    /// virtual address in `blog`.
     fn endpoints() -> Endpoints {
         let kv = |key: String, value: Value| KeyValue {
             key,
@@ -228,7 +230,7 @@ mod tests {
         endpoints
     }
 
-    /// Whether every step is passed, what they say, and where packets go.
+    /// Returns whether all steps succeed, their text, and the targets.
     fn explain(host: &str, led: &BTreeSet<Ipv4Addr>) -> (bool, String, Vec<String>) {
         let (endpoints, own) = (endpoints(), LocalEndpoints::default());
         let names = Names { endpoints: &endpoints, own: &own, led, domain: "private" };
@@ -265,10 +267,10 @@ mod tests {
         let led = BTreeSet::from([VIRTUAL]);
         for host in ["db", "db.blog", "10.10.200.3"] {
             let (_, text, targets) = explain(host, &led);
-            assert!(text.contains("virtual address") && text.contains("this node leads"), "{text}");
+            assert!(text.contains("virtual IP") && text.contains("this node forwards"), "{text}");
             assert_eq!(targets, ["10.10.2.2"]);
             let (_, text, _) = explain(host, &BTreeSet::new());
-            assert!(text.contains("does not lead 10.10.200.3"), "{text}");
+            assert!(text.contains("does not forward 10.10.200.3"), "{text}");
         }
     }
 }

@@ -1,7 +1,7 @@
-//! The dashboard's pages for browsers of other machines: `[dashboard]`.
+//! Serves the dashboard to remote browsers, as configured in `[dashboard]`.
 //!
-//! What they ask goes to the control API of this node, in the process and as the user who made the link, so
-//! the same checks decide as for everybody else.
+//! Its requests go to this node's control API in-process, as the user who created the sign-in link,
+//! so the usual access checks apply.
 
 use std::{
     net::{IpAddr, SocketAddr},
@@ -22,34 +22,34 @@ use smr_wire::{ApiError, Code};
 
 use crate::{identity::Identity, join::api_url, run::reachable, web_certificate::CertificateFiles};
 
-/// What to do when a browser is signed in no more.
-const HINT: &str = "make a new link with `smrctl dashboard --at` and open it in this browser";
+/// The hint shown when a browser's session is no longer valid.
+const HINT: &str = "create a new link with `smrctl dashboard --at` and open it in this browser";
 
-/// The certificate of `[dashboard]`, if there is one. Asked for first of all, so that a node with a mistake there does
-/// not start.
+/// Loads the `[dashboard]` certificate, if one is configured. Called early, so that a configuration
+/// error prevents startup.
 pub(crate) fn certificate(config: &Dashboard) -> anyhow::Result<Option<Arc<CertificateFiles>>> {
     if config.listen.is_empty() {
         if config.files.is_some() || !config.names.is_empty() {
-            tracing::warn!("`[dashboard]` serves no pages: set `dashboard.listen`");
+            tracing::warn!("`[dashboard]` is configured but not enabled; set `dashboard.listen`");
         }
         return Ok(None);
     }
     let files = config.files.as_ref().map(CertificateFiles::open).transpose();
-    Ok(files.context("the dashboard cannot be served")?.map(Arc::new))
+    Ok(files.context("cannot serve the dashboard")?.map(Arc::new))
 }
 
-/// The pages, being served.
+/// The running dashboard server.
 pub(crate) struct Served {
     front: Front,
-    /// Where browsers reach them, as [`smr_model::NodeStatus::dashboard`] has it.
+    /// The dashboard's URL, as published in [`smr_model::NodeStatus::dashboard`].
     pub(crate) url: String,
 }
 
 impl Served {
-    /// Serves the pages, if the configuration says so.
+    /// Starts the dashboard, if it is configured.
     ///
     /// # Errors
-    /// An address that cannot be listened on.
+    /// Fails if an address cannot be bound.
     pub(crate) fn start(
         config: &Config,
         files: Option<Arc<CertificateFiles>>,
@@ -86,27 +86,27 @@ impl Served {
         };
         let version = smr_wire::program_version().to_owned();
         let front = Front::start(pages, version, &listen, tls)
-            .context("the dashboard cannot be served (`dashboard.listen`)")?;
+            .context("cannot serve the dashboard (`dashboard.listen`)")?;
         let port = front.addresses().first().map_or(0, SocketAddr::port);
         let url = format!("https://{host}:{port}");
-        tracing::info!(%url, "the dashboard is served");
+        tracing::info!(%url, "serving the dashboard");
         if is_own {
             tracing::warn!(
-                "browsers warn of the dashboard's certificate, which is the node's own; set `dashboard.certificate` \
-                 and `dashboard.key` to one that they trust"
+                "the dashboard uses the node's own certificate, so browsers will show a warning; set \
+                 `dashboard.certificate` and `dashboard.key` to a trusted certificate and its key"
             );
         }
         Ok(Some(Self { front, url }))
     }
 
-    /// Ends it.
+    /// Stops the dashboard.
     pub(crate) async fn shutdown(self) {
         self.front.shutdown().await;
     }
 }
 
-/// The host in links, if nothing else is asked for: a name that browsers take the certificate for, else where other
-/// nodes reach this one.
+/// Returns the default host for links: a name that the certificate is valid for, or else the node's
+/// peer address.
 fn host(config: &Config, name: Option<&str>) -> String {
     let in_address = |host: &str| match host.parse() {
         Ok(IpAddr::V6(ip)) => format!("[{ip}]"),
@@ -123,11 +123,11 @@ fn host(config: &Config, name: Option<&str>) -> String {
     config.dashboard.listen.first().map_or_else(String::new, |it| in_address(&it.ip().to_string()))
 }
 
-/// By which names browsers may ask.
+/// The host names under which browsers may reach the dashboard.
 struct NodeNames {
     configured: Vec<String>,
     ips: Vec<String>,
-    /// Those of the node's own certificate, which is presented unless there are files.
+    /// Names in the node's own certificate, which is used if no files are configured.
     own: Vec<String>,
     files: Option<Arc<CertificateFiles>>,
 }
@@ -147,15 +147,15 @@ impl NodeNames {
     }
 }
 
-/// What pages get of this node.
+/// The node's backend for the dashboard.
 struct Pages {
     control: Control,
     revoked: RevocationList,
     api: Within,
-    /// Address of the control API, to be shown.
+    /// Address of the control API, for display.
     url: String,
     names: NodeNames,
-    /// The key of passes, with the revision of the authorities it is of.
+    /// The cached pass key, with the revision of the CA set it was derived from.
     key: Mutex<Option<(PassKey, u64)>>,
 }
 
@@ -183,12 +183,12 @@ impl ServingNode for Pages {
 
     fn context(&self, asked: &str) -> Result<String, ApiError> {
         let own = self.control.node_name();
-        // Several nodes may have one name for browsers.
+        // Accept any member's name: several nodes may share one host name.
         if asked == "-" || asked == own || self.control.find_member(asked).is_ok() {
             return Ok(if asked == "-" { own } else { asked }.to_owned());
         }
-        let message = format!("there is no cluster `{asked}` here");
-        let hint = format!("addresses of pages begin with `/{own}/` at this node");
+        let message = format!("cluster `{asked}` not found");
+        let hint = format!("on this node, page URLs start with `/{own}/`");
         Err(ApiError::new(Code::NotFound, message).hint(hint))
     }
 
@@ -200,7 +200,7 @@ impl ServingNode for Pages {
     fn pass(&self, token: &str) -> Result<Pass, ApiError> {
         let refused = |why: String| ApiError::new(Code::Unauthenticated, why).hint(HINT);
         let pass = Pass::read(token, &self.key()?);
-        let pass = pass.ok_or_else(|| refused("this browser is not signed in here".to_owned()))?;
+        let pass = pass.ok_or_else(|| refused("this browser is not signed in".to_owned()))?;
         if self.revoked.is_revoked(&pass.serial) {
             let message = format!(
                 "this browser was signed in by `{}`, whose certificate is revoked",
@@ -210,7 +210,7 @@ impl ServingNode for Pages {
         }
         if Timestamp::now() > pass.until {
             return Err(refused(
-                "the time for which this browser was signed in is over".to_owned(),
+                "this browser's session has expired".to_owned(),
             ));
         }
         Ok(pass)

@@ -1,11 +1,11 @@
-//! On which file systems the data directory may be.
+//! Checks that the data directory is on a local file system.
 
 use std::path::Path;
 
 use anyhow::bail;
 
-/// File systems of other machines, by the numbers that `statfs` gives them. Their locks do not always keep two
-/// nodes apart, and what they have synced may be lost with the other machine.
+/// Network file systems, by `statfs` magic number. Their locks do not reliably exclude a second
+/// node, and synced data may be lost with the file server.
 const REMOTE: &[(u64, &str)] = &[
     (0x6969, "NFS"),
     (0x517b, "SMB"),
@@ -16,24 +16,24 @@ const REMOTE: &[(u64, &str)] = &[
     (0x7375_7245, "Coda"),
 ];
 
-/// Refuses to begin on the disk of another machine. A node that is there already goes on, with a warning.
+/// Refuses to create a node on a network file system. An existing node only logs a warning.
 pub(crate) fn refuse_remote(dir: &Path) -> anyhow::Result<()> {
     let Ok(found) = rustix::fs::statfs(dir) else { return Ok(()) };
     let Some(kind) = remote(found.f_type as u64) else { return Ok(()) };
     if dir.join("store").exists() {
         tracing::warn!(dir = %dir.display(), kind,
-            "the data directory is on a network file system, where two nodes may open it at once and what was \
-             synced may be lost; stop the node and move it to a disk of this machine");
+            "the data directory is on a network file system, where two nodes can open it at once and synced data can \
+             be lost; stop the node and move the directory to a local disk");
         return Ok(());
     }
     bail!(
-        "`{}` is on a network file system ({kind}), where locks do not keep two nodes apart and what was synced \
-         may be lost; name a directory on a disk of this machine as `data.dir`",
+        "`{}` is on a network file system ({kind}), where locking is unreliable and synced data can be lost; set \
+         `data.dir` to a directory on a local disk",
         dir.display()
     )
 }
 
-/// The name of a file system of another machine. The number may have been widened with its sign.
+/// Returns the name of a network file system type. The magic number may have been sign-extended.
 fn remote(kind: u64) -> Option<&'static str> {
     REMOTE.iter().find(|(number, _)| *number == kind & 0xffff_ffff).map(|(_, name)| *name)
 }

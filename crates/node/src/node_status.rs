@@ -1,4 +1,4 @@
-//! Keeps what the keyspace knows of this node true: version, addresses, engine.
+//! Keeps this node's status in the keyspace up to date: version, addresses and engine.
 
 use std::{collections::BTreeSet, net::SocketAddr, sync::Arc, time::Duration};
 
@@ -18,11 +18,10 @@ const RETRY: Duration = Duration::from_secs(1);
 /// Maximum number of external networks in a node's status.
 const MAX_EXTERNAL_NETWORKS: usize = 256;
 
-/// How often to look whether the certificate of the local context was renewed.
+/// Interval for checking whether the local context's certificate was renewed.
 const LOOK: Duration = Duration::from_mins(1);
 
-/// Records the certificate that lies on this machine for its administrators, so that it is listed and can be
-/// revoked.
+/// Records the certificate of the local admin context, so that it is listed and can be revoked.
 async fn record_local(config: &Config, control: &Control) -> anyhow::Result<()> {
     let contexts = ContextStore::open(&config.contexts.dir);
     if contexts.contains(control.node_name()) {
@@ -32,11 +31,11 @@ async fn record_local(config: &Config, control: &Control) -> anyhow::Result<()> 
     Ok(())
 }
 
-/// What everybody may know of the engine right now.
+/// The channel that publishes the current engine information.
 pub(crate) type EngineFacts = watch::Sender<EngineInfo>;
 
-/// Waits until the cluster knows whether the engine of this node answers. Before a new node has said so once, nothing is
-/// placed on it, and what is applied at that moment would go to the others for good.
+/// Waits until the keyspace has this node's engine status. Nothing is scheduled on a new node
+/// before that, so objects applied in the meantime would be placed on other nodes permanently.
 pub(crate) async fn engine_is_known(control: &Control, is_ready: bool) {
     let key = keyspace::node(control.node_id());
     let mut changes = Reflector::new(control.store(), [KeyRange::key(key.as_str())]);
@@ -50,7 +49,7 @@ pub(crate) async fn engine_is_known(control: &Control, is_ready: bool) {
     }
 }
 
-/// Tells everybody that this node works, and what became of a program it went back from.
+/// Returns the events for a started node, including one for a rolled-back upgrade.
 fn started(control: &Control, undone: Option<&str>) -> Report {
     let event = |kind: &str, message: String| Event {
         revision: 0,
@@ -61,25 +60,25 @@ fn started(control: &Control, undone: Option<&str>) -> Report {
         message,
     };
     let version = smr_wire::program_version();
-    let undone = undone.map(|why| event("upgrade_failed", format!("back on v{version}: {why}")));
-    let works = event("cluster_started", format!("runs v{version}"));
+    let undone = undone.map(|why| event("upgrade_failed", format!("rolled back to v{version}: {why}")));
+    let works = event("cluster_started", format!("running v{version}"));
     Report { events: undone.into_iter().chain([works]).collect(), ..Report::default() }
 }
 
-/// What is certain once the node has started.
+/// Facts that are fixed once the node has started.
 pub(crate) struct StartFacts {
     /// Addresses of its control API.
     pub(crate) bound: Vec<SocketAddr>,
-    /// Public keys, one of which has to have signed a pack.
+    /// Public keys trusted to sign packs.
     pub(crate) pack_keys: Vec<String>,
-    /// Where browsers reach its pages.
+    /// URL of its dashboard.
     pub(crate) dashboard: String,
-    /// Why it went back to its former program, if it did.
+    /// The reason an upgrade was rolled back, if one was.
     pub(crate) undone: Option<String>,
 }
 
-/// Stores the node's status now and whenever the engine comes or goes, until `stop`; once, that it has
-/// started.
+/// Stores the node's status now and whenever the engine's availability changes, until `stop`. Also
+/// reports the start event once.
 pub(crate) async fn run(
     config: Config,
     StartFacts { bound, pack_keys, dashboard, undone }: StartFacts,
@@ -100,8 +99,8 @@ pub(crate) async fn run(
         {
             if info.rootless && !facts.borrow().rootless {
                 tracing::warn!(
-                    "the engine runs without root: this host and other nodes do not reach its containers, and \
-                     checks have to be by `command`"
+                    "the engine is rootless: its containers are unreachable from this host and other nodes, and \
+                     checks must use `command`"
                 );
             }
             facts.send_replace(info);
@@ -124,7 +123,7 @@ pub(crate) async fn run(
             engine_message: match now {
                 EngineStatus::Down(why) => why,
                 EngineStatus::Ready => String::new(),
-                EngineStatus::Unknown => "not asked yet".to_owned(),
+                EngineStatus::Unknown => "not checked yet".to_owned(),
             },
             os: info.os,
             kernel: info.kernel,
@@ -151,10 +150,10 @@ pub(crate) async fn run(
             told = stored.is_ok();
         }
         if let Err(error) = &stored {
-            tracing::warn!(%error, "the node's status cannot be stored, trying again");
+            tracing::warn!(%error, "failed to store the node's status, retrying");
         }
         if let Err(error) = record_local(&config, &control).await {
-            tracing::warn!(error = format!("{error:#}"), "the local context is not recorded");
+            tracing::warn!(error = format!("{error:#}"), "failed to record the local context");
         }
         tokio::select! {
             () = stop.cancelled() => return,

@@ -11,11 +11,11 @@ use smr_wire::{ApiError, Code};
 
 use crate::identity::Identity;
 
-/// Makes backups of the local copy of the keyspace.
+/// Creates backups from the local copy of the keyspace.
 pub(crate) struct OnlineBackups {
     pub(crate) control: Control,
     pub(crate) identity: Arc<Identity>,
-    /// They are written here before they are sent.
+    /// Directory in which backups are staged before they are sent.
     pub(crate) scratch: PathBuf,
 }
 
@@ -24,7 +24,7 @@ impl Backups for OnlineBackups {
     async fn backup(&self, lock: Option<&str>) -> Result<tokio::fs::File, ApiError> {
         let lock = lock.map(KeyLock::from_word).transpose().map_err(|error| {
             let header = smr_wire::routes::BACKUP_LOCK;
-            ApiError::new(Code::BadRequest, format!("the header `{header}` is no lock: {error}"))
+            ApiError::new(Code::BadRequest, format!("invalid `{header}` header: {error}"))
         })?;
         let internal = |what: String| ApiError::new(Code::Internal, what);
         let name = format!("backup-{}.smr", Timestamp::now().as_nanosecond());
@@ -49,10 +49,10 @@ impl Backups for OnlineBackups {
             return Err(internal(format!("the backup cannot be completed: {error:#}")));
         }
         let file = tokio::fs::File::open(&path).await;
-        // Open files stay readable; the name is not needed any more, whatever happens next.
+        // Unlink the file now; the open handle stays readable.
         let removed = tokio::fs::remove_file(&path).await;
         if let Err(error) = removed {
-            tracing::warn!(path = %path.display(), %error, "cannot remove a sent backup");
+            tracing::warn!(path = %path.display(), %error, "cannot remove the temporary backup file");
         }
         file.map_err(|error| internal(format!("the backup cannot be read: {error}")))
     }

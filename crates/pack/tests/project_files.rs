@@ -1,4 +1,4 @@
-//! Which files make a Compose project, and what happens when one of them cannot be read.
+//! Tests of which files form a Compose project, including unreadable ones.
 
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
@@ -21,7 +21,8 @@ fn directory(files: &[(&str, &str)]) -> TempDir {
     dir
 }
 
-/// Checks the warnings and definitions of a directory, or its error, with `COMPOSE_FILE` of the shell.
+/// Asserts a directory's warnings and definitions, or its error. `shell` is `COMPOSE_FILE` in the
+/// environment.
 #[track_caller]
 fn assert_reads(dir: &TempDir, shell: Option<&str>, expected: &str) {
     let environment =
@@ -43,9 +44,9 @@ fn a_missing_file_of_compose_file_is_an_error() {
     assert_reads(
         &dir,
         None,
-        "error: .env:2:1: `COMPOSE_FILE` names `prod.yaml`, which does not exist",
+        "error: .env:2:1: `COMPOSE_FILE` lists `prod.yaml`, which does not exist",
     );
-    assert_reads(&dir, Some("other.yaml"), "error: environment: `COMPOSE_FILE` names `other.yaml`");
+    assert_reads(&dir, Some("other.yaml"), "error: environment: `COMPOSE_FILE` lists `other.yaml`");
 }
 
 #[test]
@@ -65,7 +66,7 @@ fn compose_file_is_read_like_any_other_variable() {
 fn the_env_file_that_names_files_elsewhere_gives_variables_but_no_name() {
     let env = "COMPOSE_FILE=deploy/a.yaml\nWHO=top\nCOMPOSE_PROJECT_NAME=other\n";
     let dir = directory(&[("deploy/a.yaml", WEB), ("deploy/.env", "WHO=inner\n"), (".env", env)]);
-    for expected in ["user: top", "group: deploy", "`COMPOSE_PROJECT_NAME` counts only"] {
+    for expected in ["user: top", "group: deploy", "`COMPOSE_PROJECT_NAME` only applies"] {
         assert_reads(&dir, None, expected);
     }
 }
@@ -99,7 +100,7 @@ fn an_env_file_that_is_not_utf_8_is_an_error() {
 
 #[test]
 fn an_unreadable_env_file_is_an_error_but_a_directory_or_the_null_device_is_not() {
-    // A link to itself is unreadable for root too.
+    // A symlink loop is unreadable even for root.
     for (target, expected) in [
         (".env", "error: .env: cannot be read"),
         ("venv", "user: nobody"),

@@ -1,4 +1,4 @@
-//! Nodes among themselves: who is let in, who is believed, and what is said to the others.
+//! Peer authentication: accepted and rejected certificates, and the resulting errors.
 
 #![expect(clippy::unwrap_used, reason = "a step that fails is a test that fails")]
 
@@ -16,7 +16,7 @@ use smr_pki::{
 
 use crate::support::{DAY, Failure, client_of, dial, now, server_of};
 
-/// What nobody's certificate says; nodes are not known by their names.
+/// An address that is in no certificate; peers are identified by node ID, not by name.
 const ADDRESS: &str = "203.0.113.9";
 
 struct Cluster {
@@ -90,10 +90,10 @@ async fn another_node_at_the_address_is_named() {
     let server = serving(&cluster.member(3), ExpiredPeers::Refuse);
     let client = dialling(&cluster.member(1), ExpectedPeer::Node(2));
     let Failure { server, client } = dial(server, client, ADDRESS).await.unwrap_err();
-    assert_eq!(explained(client), "expected node 2, but node 3 (`node-3`) answers there");
+    assert_eq!(explained(client), "expected node 2 at this address, but found node 3 (`node-3`)");
     assert_eq!(
         explained(server),
-        "the other side does not take our certificate for what is done at this address"
+        "the peer does not accept our certificate for the service at this address"
     );
 }
 
@@ -115,10 +115,10 @@ async fn a_member_that_missed_a_new_authority_is_known_by_its_key_and_by_no_othe
         dial(server, client, ADDRESS).await.is_ok()
     };
     assert!(meet(&one, &two).await);
-    // The same id with another key is somebody who has the old authority's.
+    // The same ID with another key is an impostor that holds the old CA key.
     assert!(!meet(&one, &old.member(2)).await);
     assert!(!meet(&new.member(1), &two).await);
-    // Users are never known by a key.
+    // The user-facing API never accepts a client by its key alone.
     let server = material(&two).with_members(keys(&one)).server_config().unwrap();
     let client = material(&one).with_members(keys(&two));
     let client = client.peer_client_config(ExpectedPeer::Node(2)).unwrap();
@@ -132,19 +132,19 @@ async fn nobody_but_members_gets_in_between_nodes() {
     let old = cluster.authority.issue(&node, DAY, now()).unwrap();
     let token = cluster.token();
     let not_a_node = |name: &str, role: &str| {
-        format!("`{name}` has the role `{role}`, only nodes of the cluster may talk here")
+        format!("`{name}` has the role `{role}`, but only cluster nodes may connect here")
     };
     let refused = [
         (
             old,
-            "the certificate of node `old` carries no node id; let it join the cluster again"
+            "the certificate of node `old` has no node ID; rejoin the node to the cluster"
                 .to_owned(),
         ),
         (cluster.user(Role::Admin), not_a_node("kim", "admin")),
         (token.credentials().clone(), not_a_node(&format!("join-{}", token.id()), "join")),
         (
             Cluster::new().member(2),
-            "the certificate of the other side was not signed by an authority of this cluster"
+            "the peer's certificate was not signed by a CA of this cluster"
                 .to_owned(),
         ),
     ];
@@ -157,7 +157,7 @@ async fn nobody_but_members_gets_in_between_nodes() {
             assert_eq!(explained(failure.server), *reason);
         }
     }
-    // Nor does a user pass for a node as a server: only nodes' certificates are for servers.
+    // A user cannot act as a server either: only node certificates allow server authentication.
     let server = serving(&cluster.user(Role::Admin), ExpiredPeers::Refuse);
     let client = dialling(&cluster.member(1), ExpectedPeer::Any);
     assert!(dial(server, client, ADDRESS).await.unwrap_err().client.is_some());
@@ -181,11 +181,11 @@ async fn revoked_certificates_are_refused_by_both_sides_and_on_open_connections(
         (api, client_config(&two, Alpn::Http).unwrap()),
     ] {
         let Failure { server, client } = dial(server, client, "127.0.0.1").await.unwrap_err();
-        assert_eq!(explained(server), "the certificate of the other side was revoked");
+        assert_eq!(explained(server), "the peer's certificate was revoked");
         assert_eq!(
             explained(client),
-            "the other side says that our certificate was revoked: this node, user or join token \
-             was removed from the cluster"
+            "the peer reports that our certificate was revoked: this node, user or join token was \
+             removed from the cluster"
         );
     }
     // As a server.
@@ -193,13 +193,13 @@ async fn revoked_certificates_are_refused_by_both_sides_and_on_open_connections(
     let failure = dial(two_serves, one_tls.client_config(Alpn::Http).unwrap(), "localhost")
         .await
         .unwrap_err();
-    assert_eq!(explained(failure.client), "the certificate of the other side was revoked");
+    assert_eq!(explained(failure.client), "the peer's certificate was revoked");
     let two_serves = serving(&two, ExpiredPeers::Refuse);
     let client = one_tls.peer_client_config(ExpectedPeer::Node(2)).unwrap();
     let failure = dial(two_serves, client, ADDRESS).await.unwrap_err();
-    assert_eq!(explained(failure.client), "the certificate of the other side was revoked");
+    assert_eq!(explained(failure.client), "the peer's certificate was revoked");
 
-    // A list from the store takes the place of what was there.
+    // A list loaded from the store replaces the previous one.
     list.replace([]);
     let server = one_tls.peer_server_config(ExpiredPeers::Refuse).unwrap();
     dial(server, dialling(&two, ExpectedPeer::Any), ADDRESS).await.unwrap();
@@ -215,7 +215,7 @@ async fn a_node_that_was_away_for_long_is_let_in_only_where_it_can_enrol() {
     let reason = explained(failure.server);
     let end = expired.validity().not_after;
     assert!(
-        reason.starts_with(&format!("the certificate of the other side expired at {end}, and")),
+        reason.starts_with(&format!("the peer's certificate expired at {end}, and")),
         "{reason}"
     );
 
@@ -229,7 +229,7 @@ async fn a_node_that_was_away_for_long_is_let_in_only_where_it_can_enrol() {
     let der = &fresh.0.get_ref().1.peer_certificates().unwrap()[0];
     assert!(!PeerIdentity::from_der(der, now()).unwrap().expired);
 
-    // Expired and otherwise wrong is wrong.
+    // An expired certificate must still pass all other checks.
     let kim = Subject::user("kim", Role::Admin).unwrap();
     let user = cluster.authority.issue(&kim, DAY, ago(DAY * 3)).unwrap();
     let stranger =
@@ -243,7 +243,7 @@ async fn a_node_that_was_away_for_long_is_let_in_only_where_it_can_enrol() {
     let server = material(&one).with_revocation(list);
     let server = server.peer_server_config(ExpiredPeers::Admit).unwrap();
     dial(server, client(), ADDRESS).await.unwrap_err();
-    // The usual API knows no such exception, and no server may be expired.
+    // The control API makes no such exception, and an expired server is never accepted.
     let api = server_config(&one).unwrap();
     dial(api, client_config(&expired, Alpn::Http).unwrap(), "localhost").await.unwrap_err();
     let server = serving(&expired, ExpiredPeers::Admit);
@@ -272,7 +272,7 @@ async fn a_node_enrols_again_with_the_key_it_is_known_by() {
     let text = format!("{:?}", names.value.general_names);
     assert!(text.contains("smr://node/2") && !text.contains("evil"), "{text}");
 
-    // After a crash it is the same key, and the certificate that comes back is for that one.
+    // After a crash the same key is loaded, and the new certificate is issued for it.
     let again = NodeKey::load_or_create(&path).unwrap();
     assert_eq!((again.id(), NodeKey::of(&credentials).id()), (key.id(), key.id()));
     let renewed =
@@ -282,7 +282,7 @@ async fn a_node_enrols_again_with_the_key_it_is_known_by() {
     let error = other.complete(&issued.pem, &cluster.authority.certificate_pem()).unwrap_err();
     assert_eq!(
         error.to_string(),
-        "the private key in the answer to the signing request does not belong to its certificate"
+        "the private key in the response to the signing request does not match its certificate"
     );
 
     let server = serving(&cluster.member(1), ExpiredPeers::Refuse);
@@ -303,14 +303,14 @@ fn only_members_are_signed_and_only_what_is_signed_by_its_key() {
     for subject in [node, Subject::user("kim", Role::Admin).unwrap()] {
         assert_eq!(
             refused(&request, &subject),
-            format!("`{}` cannot get a member's certificate without a node id", subject.name())
+            format!("cannot issue a member certificate to `{}` without a node ID", subject.name())
         );
     }
     let member = Subject::member("node-2", 2, &[], &[]).unwrap();
-    let damaged = "the certificate signing request of `node-2` is damaged or not signed by its own \
-                   key";
+    let damaged = "the certificate signing request of `node-2` is malformed or not signed by its \
+                   own key";
     assert_eq!(refused("nonsense", &member), damaged);
-    // Another key's signature under the request.
+    // A request with another key's signature.
     let other = NodeKey::load_or_create(&dir.path().join("other.key")).unwrap();
     let der = |pem: &str| x509_parser::pem::parse_x509_pem(pem.as_bytes()).unwrap().1.contents;
     let (mine, theirs) = (der(&request), der(&other.request(&member).unwrap()));
@@ -341,11 +341,11 @@ async fn a_joiner_finds_the_cluster_of_its_token_and_no_other() {
     let failure = dial(other, client(), ADDRESS).await.unwrap_err();
     assert_eq!(
         explained(failure.client),
-        "the certificate of the other side was not signed by an authority of this cluster"
+        "the peer's certificate was not signed by a CA of this cluster"
     );
     let pretender = server_config(&cluster.user(Role::Admin)).unwrap();
     dial(pretender, client(), ADDRESS).await.unwrap_err();
-    // A token that was taken back.
+    // A revoked token.
     let list = RevocationList::new();
     list.revoke(&token.credentials().identity().serial);
     let server = material(&one).with_revocation(list).server_config().unwrap();
@@ -372,14 +372,13 @@ async fn clocks_that_differ_are_both_named() {
             dial(serving(&one, expired), client, ADDRESS).await.unwrap_err();
         let reason = explained(server);
         let begins = format!(
-            "the certificate of the other side is not valid before {start}, and this machine's \
-             clock says "
+            "the peer's certificate is not valid before {start}, and this machine's clock says "
         );
         assert!(reason.starts_with(&begins), "{reason}");
         assert_eq!(
             explained(client),
-            "the other side says that our certificate has expired or is not valid yet; compare \
-             the clocks of both machines"
+            "the peer reports that our certificate has expired or is not valid yet; compare the \
+             clocks of both machines"
         );
     }
 }
@@ -389,7 +388,7 @@ trait RoundToSecond {
 }
 
 impl RoundToSecond for Timestamp {
-    /// Certificates have no fractions.
+    /// Truncates to whole seconds, the precision of certificates.
     fn round_to_second(self) -> Self {
         Self::from_second(self.as_second()).unwrap()
     }

@@ -40,7 +40,7 @@ fn node(authority: &Authority) -> Credentials {
     authority.issue(&subject, DAY, now()).unwrap()
 }
 
-/// Shakes hands; the texts of the errors of server and client.
+/// Performs a handshake. On failure, returns the server's and the client's error messages.
 async fn connect(
     server: Arc<ServerConfig>,
     client: ClientConfig,
@@ -95,7 +95,7 @@ async fn certificates_of_another_authority_are_refused_by_both_sides() {
     let client = client_config(&stranger, Alpn::Http).unwrap();
     let (_, error) = connect(ours.server.clone(), client, "localhost").await.unwrap_err();
     assert!(error.contains("invalid peer certificate"), "{error}");
-    // A stranger that trusts our server still gets nothing from it.
+    // A client from another CA is rejected even if it trusts our server.
     let mixed = format!(
         "{}{}{}",
         smr_pki::ExposeSecret::expose_secret(&stranger.key().to_pem()),
@@ -105,7 +105,7 @@ async fn certificates_of_another_authority_are_refused_by_both_sides() {
     let mixed = Credentials::from_bundle(&mixed, "the test").unwrap();
     assert_eq!(
         mixed.check("the test", now()).unwrap_err().to_string(),
-        "the certificate in the test was not signed by this cluster's authority"
+        "the certificate in the test was not signed by this cluster's CA"
     );
     let client = client_config(&mixed, Alpn::Http).unwrap();
     let (error, _) = connect(ours.server, client, "localhost").await.unwrap_err();
@@ -184,7 +184,7 @@ async fn a_signing_request_decides_nothing_but_the_key() {
     let (server, _) = connect(cluster.server, client, "localhost").await.unwrap();
     assert_eq!(peer(&server).role, Role::Viewer);
 
-    // A request that asks to be an authority named root gets what the signer says.
+    // A request for a CA certificate named root gets only the subject that the signer chose.
     let key = rcgen::KeyPair::generate().unwrap();
     let mut params = rcgen::CertificateParams::new(["evil.example.com".to_owned()]).unwrap();
     params.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
@@ -203,12 +203,12 @@ async fn a_signing_request_decides_nothing_but_the_key() {
     let error = other.complete(&signed, &cluster.authority.certificate_pem()).unwrap_err();
     assert_eq!(
         error.to_string(),
-        "the private key in the answer to the signing request does not belong to its certificate"
+        "the private key in the response to the signing request does not match its certificate"
     );
     let error = cluster.authority.sign_request("nonsense", &subject, DAY, now()).unwrap_err();
     assert_eq!(
         error.to_string(),
-        "the certificate signing request of `kim` is damaged or not signed by its own key"
+        "the certificate signing request of `kim` is malformed or not signed by its own key"
     );
 }
 

@@ -1,4 +1,4 @@
-//! What one node is to do for one replica: run it, keep what it has, or have nothing of it.
+//! The desired state of one replica on one node: present, unchanged or absent.
 
 use smr_model::{
     Assignment, Definition, Reason, ReplicaKey, ReplicaVolumes, Spec,
@@ -11,52 +11,52 @@ use crate::{
     volumes::{Located, keeps},
 };
 
-/// What the cluster has agreed on about a replica, and what its nodes say of it.
+/// The committed cluster state of a replica and the statuses that nodes report for it.
 pub struct ReplicaView<'a> {
-    /// The node that asks.
+    /// The local node's id.
     pub me: u64,
     /// The replica.
     pub key: &'a ReplicaKey,
-    /// The present definition of its object.
+    /// The current definition of its object.
     pub present: &'a ContainersSpec,
-    /// Its assignment, unless that is one of an earlier object of the same name.
+    /// Its assignment, unless that belongs to an earlier object with the same name.
     pub assignment: Option<&'a Assignment>,
-    /// The definition it is assigned at, as far as that is known.
+    /// The definition of the assigned generation, if known.
     pub assigned: Option<&'a ContainersSpec>,
-    /// What other nodes say of it.
+    /// Statuses reported by other nodes.
     pub others: &'a [OtherNode],
-    /// Where its data are.
+    /// The locations of its volumes.
     pub volumes: &'a ReplicaVolumes,
-    /// A container of it runs here.
+    /// Whether one of its containers runs on this node.
     pub runs_here: bool,
 }
 
-/// What a node is to do for a replica.
+/// The desired state of a replica on a node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Desired {
-    /// Have no container of it.
+    /// The node should have no container of the replica.
     Absent,
-    /// Leave what it has as it is, because of this.
+    /// The node should leave its containers untouched, for the given reason.
     Unchanged(Reason),
-    /// Have a container from the definition of that generation.
+    /// The node should have a container of the given generation.
     Present {
         /// The generation.
         generation: u64,
-        /// How a container from another definition is replaced.
+        /// The order in which an outdated container is replaced.
         order: UpdateOrder,
-        /// Set while another node has to stop it first.
+        /// Set while another node must stop the replica first.
         transfer: Option<Reason>,
     },
 }
 
 impl Desired {
-    /// Decides it. `name` is how messages name a node.
+    /// Computes the desired state. `name` returns a node's display name.
     pub fn of(view: &ReplicaView<'_>, name: impl Fn(u64) -> String) -> Self {
         let ReplicaView { me, key, present, assigned, others, volumes, runs_here, .. } = *view;
         let Some(assignment) = view.assignment else {
-            // An object that has just been made, or is from a time before there were assignments.
+            // The object was just created, or was stored by a version without assignments.
             return if runs_here && !present.is_global() && key.index <= present.replica_count() {
-                Self::Unchanged(Reason::new("Unassigned", "no node has been chosen for it yet"))
+                Self::Unchanged(Reason::new("Unassigned", "not scheduled on a node yet"))
             } else {
                 Self::Absent
             };
@@ -67,10 +67,10 @@ impl Desired {
             ReplicaRole::Leave => return Self::Absent,
             ReplicaRole::Run => None,
             ReplicaRole::Wait(node) => {
-                Some(transfering(format!("waits until {} has stopped it", name(node))))
+                Some(transfering(format!("waiting for {} to stop it", name(node))))
             }
             ReplicaRole::Keep(node) => {
-                return Self::Unchanged(transfering(format!("{} takes it over", name(node))));
+                return Self::Unchanged(transfering(format!("moving to {}", name(node))));
             }
         };
         let generation = assignment.generation;
@@ -79,7 +79,7 @@ impl Desired {
                 Self::Present { generation, order: replacement_mode(spec, volumes), transfer }
             }
             None => {
-                let message = format!("the definition of generation {generation} is not known");
+                let message = format!("the definition of generation {generation} was not found");
                 Self::Unchanged(Reason::new("UnknownGeneration", message))
             }
         }
@@ -87,8 +87,8 @@ impl Desired {
 }
 
 impl Located {
-    /// What node `me` has to know of the data of a replica with this definition; none when its object does
-    /// not exist any more.
+    /// Builds node `me`'s view of a replica's volumes. `definition` is `None` if the object was
+    /// deleted.
     pub fn new(
         me: u64,
         volumes: ReplicaVolumes,
@@ -100,7 +100,7 @@ impl Located {
             _ => None,
         });
         let elsewhere = kept.filter(|volume| volume.node != me).map(|volume| {
-            let message = format!("its data (`{}`) are on {}", volume.source, name(volume.node));
+            let message = format!("its data (`{}`) is on {}", volume.source, name(volume.node));
             Reason::new(DATA_ELSEWHERE, message)
         });
         Self { node: me, volumes, elsewhere, is_removed: definition.is_none() }
@@ -159,13 +159,13 @@ mod tests {
 
     #[test]
     fn what_runs_stays_until_it_is_known_what_is_to_become_of_it() {
-        check(None, true, true, &[], "unchanged: no node has been chosen for it yet");
+        check(None, true, true, &[], "unchanged: not scheduled on a node yet");
         check(None, true, false, &[], "absent");
         let here = assigned(1);
         check(Some(&here), true, false, &[], "generation 2");
-        let unknown = "unchanged: the definition of generation 2 is not known";
+        let unknown = "unchanged: the definition of generation 2 was not found";
         check(Some(&here), false, true, &[], unknown);
-        check(Some(&assigned(2)), true, true, &[], "unchanged: n2 takes it over");
+        check(Some(&assigned(2)), true, true, &[], "unchanged: moving to n2");
         check(Some(&assigned(2)), true, false, &[], "absent");
         check(Some(&assigned(2)), false, true, &[], "absent");
     }
@@ -179,7 +179,7 @@ mod tests {
             container: true,
         };
         let others = [OtherNode { node: 3, down: false, status }];
-        let unknown = "unchanged: the definition of generation 2 is not known";
+        let unknown = "unchanged: the definition of generation 2 was not found";
         check(Some(&assigned(1)), false, false, &others, unknown);
         check(Some(&assigned(1)), true, false, &others, "generation 2");
     }

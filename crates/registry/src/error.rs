@@ -1,211 +1,212 @@
-//! What can go wrong between this machine and a registry, and what to do about it.
+//! Errors of pack and registry operations, and their hints.
 
 use std::{error::Error as StdError, fmt, io, path::PathBuf, process::ExitStatus, time::Duration};
 
 use crate::{archive::BadArchive, digest::Digest, key::KeyError, reference::ReferenceError};
 
-/// Why something about packs or registries did not work.
+/// An error from a pack or registry operation.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
-    /// A text that names no pack.
+    /// The reference is invalid.
     #[error(transparent)]
     Reference(#[from] ReferenceError),
-    /// A reference to all versions where one is needed.
-    #[error("`{reference}` does not say which version")]
+    /// The reference lacks a required version.
+    #[error("`{reference}` does not specify a version")]
     NoVersion {
-        /// What was given.
+        /// The given reference.
         reference: String,
     },
-    /// A push to a digest, which the contents decide.
-    #[error("a pack cannot be pushed as `{reference}`: its digest follows from its files")]
+    /// The push target is a digest, which only the contents can determine.
+    #[error("cannot push a pack as `{reference}`: the digest is computed from its files")]
     PushToDigest {
-        /// What was given.
+        /// The given reference.
         reference: String,
     },
-    /// No connection.
+    /// The connection could not be established.
     #[error("cannot reach the registry `{registry}`")]
     Unreachable {
         /// The registry.
         registry: String,
-        /// Why.
+        /// The cause.
         source: Cause,
     },
-    /// No secure connection.
-    #[error("no secure connection to the registry `{registry}`")]
+    /// The TLS handshake failed.
+    #[error("TLS connection to the registry `{registry}` failed")]
     Tls {
         /// The registry.
         registry: String,
-        /// Why.
+        /// The cause.
         source: Cause,
     },
-    /// The connection broke before the answer was complete.
+    /// The connection broke before the response was complete.
     #[error("the connection to the registry `{registry}` was lost")]
     Lost {
         /// The registry.
         registry: String,
-        /// Why.
+        /// The cause.
         source: Cause,
     },
-    /// No answer in time.
-    #[error("the registry `{registry}` did not answer within {} s", after.as_secs())]
+    /// The request timed out.
+    #[error("the registry `{registry}` did not respond within {} s", after.as_secs())]
     Timeout {
         /// The registry.
         registry: String,
-        /// How long was waited.
+        /// The time waited.
         after: Duration,
     },
-    /// Sent on to where nobody should follow, such as where contents could be read on their way.
-    #[error("the registry `{registry}` sends on to an address that is not asked")]
+    /// The registry redirected to an unacceptable URL, such as an unencrypted one.
+    #[error("refused to follow a redirect from the registry `{registry}`")]
     Redirect {
         /// The registry.
         registry: String,
-        /// Why not.
+        /// The reason for not following it.
         source: Cause,
     },
-    /// The registry does not know who asks.
+    /// Credentials are missing or were rejected.
     #[error("the registry `{registry}` refused {}", match user {
         Some(user) => format!("the password of `{user}`"),
-        None => "to answer without a password".to_owned(),
+        None => "anonymous access".to_owned(),
     })]
     Unauthorized {
         /// The registry.
         registry: String,
-        /// Who was said to ask.
+        /// The user name that was sent, if any.
         user: Option<String>,
     },
-    /// The registry knows who asks, and that it is not for them.
-    #[error("the registry `{registry}` does not allow that{}", said(message))]
+    /// The user lacks permission.
+    #[error("the registry `{registry}` denied access{}", said(message))]
     Forbidden {
         /// The registry.
         registry: String,
-        /// Its words.
+        /// The registry's message.
         message: String,
     },
-    /// There is no such repository, or no such version in it.
+    /// The repository or version does not exist.
     #[error("`{what}` was not found in the registry")]
     NotFound {
-        /// What was asked for.
+        /// The requested reference.
         what: String,
     },
-    /// Too many requests, or the registry is out of order for now.
-    #[error("the registry `{registry}` cannot answer now: status {status}{}", said(message))]
+    /// The registry rate-limits requests or has a server error.
+    #[error("the registry `{registry}` is temporarily unavailable: status {status}{}", said(message))]
     Busy {
         /// The registry.
         registry: String,
-        /// Its status.
+        /// The HTTP status.
         status: u16,
-        /// Its words.
+        /// The registry's message.
         message: String,
     },
-    /// Any other refusal.
-    #[error("the registry `{registry}` refused: status {status}{}", said(message))]
+    /// Any other error response.
+    #[error("the registry `{registry}` rejected the request: status {status}{}", said(message))]
     Refused {
         /// The registry.
         registry: String,
-        /// Its status.
+        /// The HTTP status.
         status: u16,
-        /// Its words.
+        /// The registry's message.
         message: String,
     },
-    /// An answer that no registry gives.
-    #[error("`{registry}` does not answer as a registry does: {what}")]
+    /// The response violates the registry protocol.
+    #[error("unexpected response from the registry `{registry}`: {what}")]
     Protocol {
         /// The registry.
         registry: String,
-        /// What is wrong with the answer.
+        /// The problem with the response.
         what: &'static str,
     },
-    /// More than is accepted.
+    /// A size limit was exceeded.
     #[error("{what} is larger than {} MiB", limit >> 20)]
     TooLarge {
-        /// What is.
+        /// A description of the oversized item.
         what: String,
-        /// The most that is accepted, in bytes.
+        /// The limit in bytes.
         limit: u64,
     },
-    /// Contents that are not what their digest says.
-    #[error("what the registry `{registry}` has as `{digest}` was altered")]
+    /// The contents do not match their digest.
+    #[error("content from the registry `{registry}` does not match its digest `{digest}`")]
     Altered {
         /// The registry.
         registry: String,
-        /// What it should be.
+        /// The expected digest.
         digest: Digest,
     },
-    /// Something else than a pack.
-    #[error("`{reference}` is no pack: {why}")]
+    /// The artifact is not a pack.
+    #[error("`{reference}` is not a pack: {why}")]
     NotAPack {
-        /// What was asked for.
+        /// The requested reference.
         reference: String,
-        /// What is wrong with it.
+        /// The reason.
         why: &'static str,
     },
-    /// The archive of a pack is not as it should be.
+    /// The pack's archive is invalid.
     #[error(transparent)]
     Archive(#[from] BadArchive),
-    /// A directory that is no pack.
-    #[error("`{}` is no pack: it has no `Pack.yaml`", dir.display())]
+    /// The directory has no `Pack.yaml`.
+    #[error("`{}` is not a pack: it has no `Pack.yaml`", dir.display())]
     NoPackFile {
         /// The directory.
         dir: PathBuf,
     },
-    /// A pack that does not say what it is.
-    #[error("`{}` does not say the {field} of the pack", path.display())]
+    /// `Pack.yaml` lacks a required field.
+    #[error("`{}` does not specify the {field} of the pack", path.display())]
     PackField {
         /// The file.
         path: PathBuf,
-        /// What is missing.
+        /// The missing field.
         field: &'static str,
     },
-    /// A file that is no YAML, or not of the right shape.
-    #[error("`{}` cannot be understood", path.display())]
+    /// A file is not valid YAML or has the wrong structure.
+    #[error("cannot parse `{}`", path.display())]
     Yaml {
         /// The file.
         path: PathBuf,
-        /// Why.
+        /// The cause.
         source: Cause,
     },
-    /// What packs do not hold.
+    /// A pack contains a link or special file.
     #[error("`{}` is neither a file nor a directory", path.display())]
     NotAFile {
-        /// Where it is.
+        /// Its path.
         path: PathBuf,
     },
-    /// More files than a pack may have.
+    /// A pack has too many files.
     #[error("`{}` has more than {} files", dir.display(), crate::FILE_LIMIT)]
     TooManyFiles {
         /// The directory.
         dir: PathBuf,
     },
-    /// Something is where a pack should go.
-    #[error("`{}` exists and is not the same", path.display())]
+    /// The target of a pull exists and has different contents.
+    #[error("`{}` already exists with different contents", path.display())]
     Exists {
-        /// Where it is.
+        /// The target path.
         path: PathBuf,
     },
-    /// A file that cannot be read.
+    /// A file cannot be read.
     #[error("cannot read `{}`", path.display())]
     Read {
         /// The file.
         path: PathBuf,
-        /// Why.
+        /// The cause.
         source: io::Error,
     },
-    /// A file that cannot be written.
+    /// A file cannot be written.
     #[error("cannot write `{}`", path.display())]
     Write {
         /// The file.
         path: PathBuf,
-        /// Why.
+        /// The cause.
         source: io::Error,
     },
-    /// A file with credentials that is damaged. No line of it is shown.
-    #[error("the credentials in `{}` cannot be understood", path.display())]
+    /// A credentials file is malformed. Its contents are never quoted.
+    #[error("cannot parse the credentials in `{}`", path.display())]
     Credentials {
         /// The file.
         path: PathBuf,
     },
-    /// Docker's configuration has a token that must be exchanged for others, and no password.
+    /// Docker's configuration has an identity token, which requires a token exchange, and no
+    /// password.
     #[error("`{}` has an identity token for `{registry}`, which is not supported", path.display())]
     IdentityToken {
         /// The file.
@@ -213,50 +214,50 @@ pub enum Error {
         /// The registry.
         registry: String,
     },
-    /// A program that keeps passwords did not give one.
-    #[error("`{program}` did not give the password for `{registry}`: {why}")]
+    /// A credential helper failed.
+    #[error("`{program}` did not return credentials for `{registry}`: {why}")]
     Helper {
-        /// The program.
+        /// The helper binary.
         program: String,
         /// The registry.
         registry: String,
-        /// What it did.
+        /// The failure.
         why: HelperFailure,
     },
-    /// A key that cannot be used.
+    /// A key is unusable.
     #[error(transparent)]
     Key(#[from] KeyError),
-    /// Certificates that cannot be used.
-    #[error("the certificates to trust cannot be used")]
+    /// The CA certificates are unusable.
+    #[error("invalid CA certificates")]
     Authorities {
-        /// Why.
+        /// The cause.
         source: Cause,
     },
 }
 
-/// What a program that keeps passwords did instead of giving one.
+/// A failure of a credential helper.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum HelperFailure {
-    /// It could not be run.
-    #[error("it cannot be run: {0}")]
+    /// The helper could not be started.
+    #[error("failed to run it: {0}")]
     Run(io::Error),
-    /// It failed. What it said is not repeated, as it may be confidential.
-    #[error("it ended with {0}")]
+    /// The helper exited with an error. Its output is omitted because it may be confidential.
+    #[error("it failed with {0}")]
     Ended(ExitStatus),
-    /// It went on for too long.
-    #[error("it did not end within {} s", .0.as_secs())]
+    /// The helper timed out.
+    #[error("it timed out after {} s", .0.as_secs())]
     Timeout(Duration),
-    /// It said something else than its protocol allows.
-    #[error("its answer cannot be understood")]
+    /// The helper's output violates the protocol.
+    #[error("its output is invalid")]
     Answer,
-    /// It has a token of a kind that is exchanged for others.
-    #[error("it has an identity token, which is not supported")]
+    /// The helper returned an identity token, which requires a token exchange.
+    #[error("it returned an identity token, which is not supported")]
     IdentityToken,
 }
 
 impl Error {
-    /// Whether the registry could not be reached, as opposed to having refused.
+    /// Returns whether the registry was unreachable, as opposed to rejecting the request.
     pub fn is_unreachable(&self) -> bool {
         matches!(
             self,
@@ -264,84 +265,84 @@ impl Error {
         )
     }
 
-    /// What to do next.
+    /// Returns a hint for fixing the error.
     pub fn hint(&self) -> Option<String> {
         let hint = match self {
             Self::Reference(err) => return Some(err.hint()),
             Self::Key(err) => return Some(err.hint().to_owned()),
             Self::NoVersion { reference } => {
-                return Some(format!("`smrctl pack ls {reference}` shows the versions there are"));
+                return Some(format!("`smrctl pack ls {reference}` lists the available versions"));
             }
-            Self::PushToDigest { .. } => "leave the digest out",
+            Self::PushToDigest { .. } => "omit the digest",
             Self::Unreachable { .. } | Self::Lost { .. } | Self::Timeout { .. } => {
-                "check its name and the network, then try again"
+                "check the registry name and the network, then try again"
             }
             Self::Tls { .. } => {
-                "if its certificate is from an authority of your own, name that with `--ca FILE`; if it has none, \
-                 allow a connection without encryption with `--plain-http`"
+                "if the registry uses a private CA, pass its certificate with `--ca FILE`; if it does not use TLS, \
+                 allow an unencrypted connection with `--plain-http`"
             }
-            Self::Redirect { .. } => "whoever runs it has to correct the addresses that it gives",
+            Self::Redirect { .. } => "ask the registry administrator to correct the URLs that it returns",
             Self::Unauthorized { registry, .. } => {
                 return Some(format!("log in with `smrctl pack login {registry}`"));
             }
             Self::Forbidden { .. } => {
-                "log in as a user who may, or ask whoever runs the registry for the permission"
+                "log in as a user with permission, or ask the registry administrator for access"
             }
             Self::NotFound { .. } => {
-                "`smrctl pack ls REPOSITORY` shows the versions there are; some registries say this also of what a \
-                 user may not see"
+                "`smrctl pack ls REPOSITORY` lists the available versions; some registries also return this error \
+                 when the user lacks access"
             }
             Self::Busy { .. } => "try again in a moment",
-            Self::Refused { .. } => "the log of the registry says more",
+            Self::Refused { .. } => "see the registry's log for details",
             Self::Protocol { .. } => "check that this is the address of a registry",
             Self::TooLarge { .. } | Self::TooManyFiles { .. } => {
-                "a pack has at most 10000 files of 256 MiB together, compressed to 64 MiB; large files belong in \
-                 images or volumes"
+                "a pack is limited to 10000 files, 256 MiB in total and 64 MiB compressed; put large files in images \
+                 or volumes"
             }
             Self::Altered { .. } => {
-                "do not use it; whoever runs the registry has to remove it before it can be pushed again"
+                "do not use it; the registry administrator must remove it before it can be pushed again"
             }
             Self::NotAPack { .. } => {
                 "packs are pushed with `smrctl pack push`; images are pulled by nodes"
             }
-            Self::Archive(_) => "do not use it; get it again from whoever made it",
-            Self::NoPackFile { .. } => "`smrctl pack init NAME` makes a pack to begin with",
-            Self::PackField { .. } => "write `name: NAME` and `version: 1.2.3` into it",
-            Self::Yaml { .. } | Self::Credentials { .. } => "repair the file, or move it away",
+            Self::Archive(_) => "do not use it; get a new copy from its publisher",
+            Self::NoPackFile { .. } => "create a pack with `smrctl pack init NAME`",
+            Self::PackField { .. } => "add `name: NAME` and `version: 1.2.3` to the file",
+            Self::Yaml { .. } | Self::Credentials { .. } => "fix the file, or move it elsewhere",
             Self::NotAFile { .. } => {
-                "put a copy of what it means in its place, or take it out of the pack"
+                "replace it with a copy of its target, or remove it from the pack"
             }
-            Self::Exists { .. } => "move it away first",
+            Self::Exists { .. } => "move or remove it first",
             Self::IdentityToken { .. } | Self::Helper { why: HelperFailure::IdentityToken, .. } => {
-                "log in with a name and password: `smrctl registry login REGISTRY --username NAME` for images, \
+                "log in with a username and password: `smrctl registry login REGISTRY --username NAME` for images, \
                  `smrctl pack login REGISTRY` for packs"
             }
             Self::Helper { .. } => {
-                "log in with `smrctl pack login REGISTRY`, which needs no such program"
+                "log in with `smrctl pack login REGISTRY`, which needs no credential helper"
             }
-            Self::Authorities { .. } => "the file has to hold certificates in PEM form",
+            Self::Authorities { .. } => "the file must contain PEM-encoded certificates",
             Self::Read { .. } | Self::Write { .. } => return None,
         };
         Some(hint.to_owned())
     }
 }
 
-/// What a registry said, after a colon.
+/// Formats a registry's message as a suffix that starts with a colon.
 fn said(message: &str) -> String {
     if message.is_empty() { String::new() } else { format!(": {message}") }
 }
 
-/// The innermost cause of a failure in a library: the layers above it only repeat that something failed.
+/// The root cause of a library error. The outer layers only repeat that something failed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Cause(String);
 
 impl Cause {
-    /// A cause in our own words.
+    /// Creates a cause from a message.
     pub(crate) fn new(text: &str) -> Self {
         Self(text.to_owned())
     }
 
-    /// What is below all that wraps it.
+    /// Extracts the root cause of an error.
     pub(crate) fn of(err: &(dyn StdError + 'static)) -> Self {
         let mut last = err;
         while let Some(cause) = last.source() {

@@ -18,40 +18,40 @@ use smr_wire::{
 };
 use tokio::sync::Semaphore;
 
-/// Images that are sent at a time: each costs the engine a copy on its disk.
+/// Maximum concurrent image exports. Each makes the engine write a copy to disk.
 const SENT: usize = 2;
-/// Longest silence within an image.
+/// Idle timeout while receiving an image.
 const SILENCE: Duration = Duration::from_mins(5);
-/// Largest image that is taken.
+/// Maximum size of a pushed image.
 const LARGEST: u64 = 64 << 30;
 
-/// The images of this node, for other nodes.
+/// This node's images, as served to other nodes.
 pub struct OwnImages {
     engine: Arc<dyn ContainerEngine>,
     turns: Arc<Semaphore>,
 }
 
 impl OwnImages {
-    /// Those that the engine has.
+    /// Creates a source for the images in `engine`.
     pub fn new(engine: Arc<dyn ContainerEngine>) -> Self {
         Self { engine, turns: Arc::new(Semaphore::new(SENT)) }
     }
 
-    /// The images that a question is about.
+    /// Returns the images that match a query.
     ///
     /// # Errors
-    /// An engine that does not answer.
+    /// Fails if the engine is unreachable.
     pub async fn offers(&self, question: &ImageQuestion) -> Result<Vec<ImageOffer>, ServiceError> {
         image_offers(&*self.engine, question).await.map_err(failed)
     }
 
-    /// An image; who comes late waits for a turn.
+    /// Streams an image, first waiting for a free export slot.
     ///
     /// # Errors
-    /// An image that is not here, an engine that does not answer, a node that stops.
+    /// Fails if the image is missing, the engine is unreachable or the node is stopping.
     pub async fn open(&self, request: &ImageRequest) -> Result<ImageStream, ServiceError> {
         let turn = Arc::clone(&self.turns).acquire_owned().await;
-        let turn = turn.map_err(|_| ServiceError("the node is being stopped".to_owned()))?;
+        let turn = turn.map_err(|_| ServiceError("the node is stopping".to_owned()))?;
         let without = usize::try_from(request.without).unwrap_or(0);
         let pieces = self.engine.save_image(&request.id, without).await.map_err(failed)?;
         Ok(pieces
@@ -67,16 +67,16 @@ fn failed(error: smr_engine::Error) -> ServiceError {
     ServiceError(error.full_message())
 }
 
-/// The images of other nodes, for this one.
+/// Access to the images of other nodes.
 pub struct PeerImages {
-    /// What is known of the cluster.
+    /// The cluster state.
     pub control: Control,
     /// The connections to other nodes.
     pub peers: Peers,
 }
 
 impl PeerImages {
-    /// What every other member says, if it says anything.
+    /// Queries every other member. A member that does not respond gives `None`.
     async fn ask(&self, question: &ImageQuestion) -> Vec<(Holder, Option<Vec<ImageOffer>>)> {
         let members = self.control.members().unwrap_or_default();
         let others = members.into_iter().filter(|member| member.id != self.control.node_id());
@@ -84,10 +84,10 @@ impl PeerImages {
             let holder = Holder { id: member.id, name: member.name };
             let offers = match self.peers.images(holder.id, question).await {
                 Ok(offers) => Some(offers),
-                // One of the release before has none to give.
+                // A node of the previous release cannot serve images.
                 Err(PeerError::Refused { refusal: Refusal::Path, .. }) => Some(Vec::new()),
                 Err(error) => {
-                    tracing::debug!(node = %holder.name, error = error.report(), "does not tell its images");
+                    tracing::debug!(node = %holder.name, error = error.report(), "failed to list the node's images");
                     None
                 }
             };
@@ -110,14 +110,14 @@ impl OtherNodesImages for PeerImages {
     }
 }
 
-/// The same pieces, and an error when none comes for too long.
+/// Wraps a stream with an idle timeout.
 fn lively(pieces: ImageStream) -> Archive<io::Error> {
     let next = |pieces: Option<ImageStream>| async move {
         let mut pieces = pieces?;
         match tokio::time::timeout(SILENCE, pieces.next()).await {
             Ok(piece) => Some((piece?, Some(pieces))),
             Err(_) => {
-                let text = format!("nothing came for {} s", SILENCE.as_secs());
+                let text = format!("no data received for {} s", SILENCE.as_secs());
                 Some((Err(io::Error::new(io::ErrorKind::TimedOut, text)), None))
             }
         }
@@ -125,11 +125,11 @@ fn lively(pieces: ImageStream) -> Archive<io::Error> {
     stream::unfold(Some(pieces), next).boxed()
 }
 
-/// Images, for users.
+/// The image operations of the control API.
 pub struct NodeImages {
-    /// What is known of the cluster.
+    /// The cluster state.
     pub control: Control,
-    /// Has the images of this node.
+    /// The engine that holds this node's images.
     pub engine: Arc<dyn ContainerEngine>,
     /// The images of other nodes.
     pub others: PeerImages,
@@ -143,7 +143,7 @@ impl Images for NodeImages {
             tokio::join!(image_offers(&*self.engine, &question), self.others.ask(&question));
         let name = self.control.node_name().to_owned();
         let own =
-            own.map_err(|error| tracing::warn!(%error, "the engine does not tell its images"));
+            own.map_err(|error| tracing::warn!(%error, "failed to list the engine's images"));
         let nodes = std::iter::once((name, own.ok()));
         let nodes = nodes.chain(others.into_iter().map(|(node, offers)| (node.name, offers)));
         let pushed = self.control.pushed_images()?;
@@ -154,7 +154,7 @@ impl Images for NodeImages {
         check_name(&push.image)?;
         if push.size > LARGEST {
             let message = format!(
-                "`{}` has {} GB, and {} GB is the most that is taken",
+                "`{}` is {} GB, which exceeds the limit of {} GB",
                 push.image,
                 push.size / 1_000_000_000,
                 LARGEST / 1_000_000_000
@@ -189,7 +189,7 @@ impl Images for NodeImages {
             Some(id) => {
                 let found = self.engine.image_content(id).await.map_err(unavailable)?;
                 let gone = || {
-                    let message = format!("`{id}` is not on this node any more");
+                    let message = format!("`{id}` is no longer on this node");
                     ApiError::new(Code::Conflict, message).hint("push it again")
                 };
                 found.ok_or_else(gone)?.id
@@ -221,24 +221,25 @@ impl Images for NodeImages {
 
 fn unavailable(error: smr_engine::Error) -> ApiError {
     ApiError::new(Code::Unavailable, error.full_message())
-        .hint("`smrctl health` shows whether the container engine of the node answers")
+        .hint("`smrctl health` shows whether the node's container engine is responding")
 }
 
 fn refused(error: smr_engine::Error) -> ApiError {
-    ApiError::new(Code::Unavailable, format!("the image was not taken: {}", error.full_message()))
+    ApiError::new(Code::Unavailable, format!("failed to load the image: {}", error.full_message()))
 }
 
-/// Only a tag can be given a meaning.
+/// Rejects anything but an image name with a tag, such as a digest or an ID.
 fn check_name(image: &str) -> Result<(), ApiError> {
     let hint = "write it as `smrctl ps` shows it: `web:dev` or `registry.example.com/web:dev`";
     if image.is_empty() || image.contains('@') || image.starts_with("sha256:") {
-        let message = format!("`{image}` is not a name with a tag");
+        let message = format!("`{image}` is not an image name with a tag");
         return Err(ApiError::new(Code::Invalid, message).hint(hint));
     }
     Ok(())
 }
 
-/// What to say of an image that is not for this node's processor; `machine` is in the words of the kernel.
+/// Returns a warning if an image's architecture does not match the node's. `machine` is the
+/// kernel's name for it.
 fn other_processor(image: &str, arch: &str, machine: &str) -> Option<String> {
     let own = match machine {
         "x86_64" => "amd64",
@@ -249,13 +250,13 @@ fn other_processor(image: &str, arch: &str, machine: &str) -> Option<String> {
     };
     (!arch.is_empty() && arch != own).then(|| {
         format!(
-            "`{image}` is made for {arch}, and the node is {own}: it may not run there; \
-             `docker build --platform linux/{own}` makes one that does"
+            "`{image}` is built for {arch}, but the node is {own}, so it may not run; rebuild it with `docker build \
+             --platform linux/{own}`"
         )
     })
 }
 
-/// Which image is where, by name.
+/// Lists the images by name, each with the nodes that have it.
 fn stored(
     nodes: Vec<(String, Option<Vec<ImageOffer>>)>,
     pushed: &BTreeMap<String, PushedImage>,
@@ -268,7 +269,7 @@ fn stored(
             continue;
         };
         for offer in offers {
-            // Names for copies are nobody's business.
+            // Hide the internal tags of copied images.
             let named = offer.references.iter().filter(|name| copied_digest(name).is_none());
             for name in named {
                 let item = items.entry((name.clone(), offer.digest.clone())).or_insert_with(|| {

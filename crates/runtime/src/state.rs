@@ -1,4 +1,4 @@
-//! Whether this node works, how far it is, and who leads.
+//! This node's health and progress, and leadership transfer.
 
 use std::collections::BTreeMap;
 
@@ -17,22 +17,22 @@ use crate::other_nodes::OtherNodes;
 
 /// The state of the running node.
 pub struct RunningNode {
-    /// What is known of the cluster.
+    /// The cluster state.
     pub control: Control,
-    /// The way to other nodes.
+    /// Clients for other nodes.
     pub others: OtherNodes,
     /// The connections between nodes.
     pub peers: Peers,
-    /// Whether the container engine answers.
+    /// Whether the container engine is reachable.
     pub engine_status: watch::Receiver<EngineStatus>,
-    /// What the engine says of itself.
+    /// The engine's system information.
     pub engine_info: watch::Receiver<EngineInfo>,
-    /// The revision up to which the agent has done everything.
+    /// The revision up to which the agent has processed all changes.
     pub settled: watch::Receiver<u64>,
 }
 
 impl RunningNode {
-    /// Hands the lead over, which this node has.
+    /// Transfers leadership from this node.
     async fn hand_over(&self, to: Option<u64>) -> Result<(), ApiError> {
         use smr_store::Error;
         let store = self.control.store();
@@ -50,29 +50,29 @@ impl RunningNode {
         match handed {
             Ok(()) => {}
             Err(Error::Membership) => {
-                let message = format!("{} has no vote", named(to.unwrap_or_default()));
+                let message = format!("{} is not a voter", named(to.unwrap_or_default()));
                 return refused(Code::Conflict, message);
             }
             Err(Error::Unreachable { id }) => {
-                let message = format!("{} does not answer, or lags too far behind", named(id));
+                let message = format!("{} is unreachable or lags too far behind", named(id));
                 return refused(Code::Unavailable, message);
             }
             Err(Error::NotTransferred) => {
-                let message = "the other node did not take the lead in time".to_owned();
+                let message = "the leadership transfer timed out".to_owned();
                 return refused(Code::Unavailable, message);
             }
             Err(error) => return Err(smr_control::Error::from(error).into()),
         }
         if to.is_none() && store.status().leader == Some(self.control.node_id()) {
-            return refused(Code::Conflict, "no other voter could take the lead".to_owned());
+            return refused(Code::Conflict, "no other voter could take over leadership".to_owned());
         }
         Ok(())
     }
 
-    /// Asks the leader to hand the lead over.
+    /// Asks the leader to transfer leadership.
     async fn ask_to_hand_over(&self, leader: u64, to: Option<u64>) -> Result<(), ApiError> {
         let (client, member) = self.others.client(leader)?;
-        // By name: a node may be called as another one is numbered.
+        // Send the name, because an ID could be mistaken for another node's numeric name.
         let to = match to {
             Some(to) => self.control.member(to)?.map(|to| to.name),
             None => None,
@@ -81,9 +81,9 @@ impl RunningNode {
             Ok(_) => Ok(()),
             Err(smr_client::Error::Api(error)) => Err(*error),
             Err(error) => {
-                let message = format!("the leader, `{}`, does not answer: {error}", member.name);
+                let message = format!("the leader, `{}`, is not responding: {error}", member.name);
                 Err(ApiError::new(Code::Unavailable, message)
-                    .hint(format!("ask it at `{}`", member.api)))
+                    .hint(format!("contact it directly at `{}`", member.api)))
             }
         }
     }
@@ -92,7 +92,7 @@ impl RunningNode {
 #[async_trait]
 impl NodeState for RunningNode {
     async fn settled(&self, revision: u64) {
-        // An agent that is gone settles nothing any more; the node is ending then.
+        // Fails only if the agent has stopped, in which case the node is shutting down.
         let _ = self.settled.clone().wait_for(|settled| *settled >= revision).await;
     }
 
@@ -100,8 +100,8 @@ impl NodeState for RunningNode {
         match self.control.store().status().leader {
             Some(leader) if leader == self.control.node_id() => self.hand_over(to).await,
             Some(leader) => self.ask_to_hand_over(leader, to).await,
-            None => Err(ApiError::new(Code::NoLeader, "no node leads the cluster just now")
-                .hint("`smrctl cluster status --stale` shows which voters answer")),
+            None => Err(ApiError::new(Code::NoLeader, "the cluster currently has no leader")
+                .hint("`smrctl cluster status --stale` shows which voters are reachable")),
         }
     }
 
@@ -109,7 +109,7 @@ impl NodeState for RunningNode {
         let status = self.control.store().status();
         let engine = match self.engine_status.borrow().clone() {
             EngineStatus::Ready => (true, String::new()),
-            EngineStatus::Unknown => (false, "not asked yet".to_owned()),
+            EngineStatus::Unknown => (false, "not checked yet".to_owned()),
             EngineStatus::Down(why) => (false, why),
         };
         let store = match self.control.store().barrier().await {

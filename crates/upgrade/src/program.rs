@@ -1,4 +1,4 @@
-//! The program of this node, and how it gets another one.
+//! This node's binary and its replacement.
 
 use std::{
     path::{Path, PathBuf},
@@ -22,24 +22,24 @@ use crate::{
     trial::{self, Mark, Trial},
 };
 
-/// Largest program.
+/// Maximum size of a binary.
 const MOST_BYTES: u64 = 512 << 20;
-/// Seconds a program is on trial when nobody says how long.
+/// Default length of a trial in seconds.
 const CONFIRM: u64 = 120;
 
-/// The program of this node.
+/// This node's binary.
 pub struct Program {
     place: PathBuf,
     data: PathBuf,
     sha256: OnceCell<String>,
     restart: watch::Sender<bool>,
-    /// Held while a program is being taken.
+    /// Held while a new binary is being received and installed.
     taking: AsyncMutex<()>,
-    /// What became of the last one.
+    /// The reason the last upgrade was rolled back, if it was.
     undone: Mutex<Option<String>>,
 }
 
-/// What a request is refused with.
+/// Builds the error for a rejected request.
 fn refused(code: Code, message: impl Into<String>) -> ApiError {
     ApiError::new(code, message)
 }
@@ -49,8 +49,8 @@ fn internal(what: &str, error: impl std::fmt::Display) -> ApiError {
 }
 
 impl Program {
-    /// The running program, for a node whose data are there. A program that was on trial when the node
-    /// ended is taken back, and this process goes on with the former one.
+    /// Locates the running binary of the node with data directory `data`. If the node died during a
+    /// trial, rolls back and `exec`s the previous binary.
     pub fn find(data: &Path) -> anyhow::Result<Arc<Self>> {
         let (restart, _) = watch::channel(false);
         let undone = match (Mark::load(data)?, Trial::current()) {
@@ -60,11 +60,11 @@ impl Program {
             }
             (Some(mark), None) => {
                 if place::sha256_of(&mark.program).is_ok_and(|found| found == mark.sha256) {
-                    let why = "the node ended before it was confirmed".to_owned();
+                    let why = "the node exited before the upgrade was confirmed".to_owned();
                     let program = mark.take_back(data, why)?;
-                    tracing::warn!(program = %program.display(), "going back to the former program");
+                    tracing::warn!(program = %program.display(), "rolling back to the previous binary");
                     let error = trial::run_instead(&program, None);
-                    return Err(error).context("cannot run the former program");
+                    return Err(error).context("cannot run the previous binary");
                 }
                 Mark::remove(data)?;
                 None
@@ -76,7 +76,7 @@ impl Program {
             (None, None) => None,
         };
         Ok(Arc::new(Self {
-            place: place::own().context("cannot find the node's own program")?,
+            place: place::own().context("cannot find the node's own binary")?,
             data: data.to_owned(),
             sha256: OnceCell::new(),
             restart,
@@ -85,24 +85,23 @@ impl Program {
         }))
     }
 
-    /// Waits until the node is to go on with another program, which is in the place of this one.
+    /// Waits until the binary has been replaced and the node must re-execute.
     pub async fn replaced(&self) {
-        // It cannot fail: this holds the other end.
+        // Cannot fail, because `self` holds the sender.
         let _ = self.restart.subscribe().wait_for(|restart| *restart).await;
     }
 
-    /// Whether the node is to go on with another program.
+    /// Returns whether the binary has been replaced and the node must re-execute.
     pub fn is_replaced(&self) -> bool {
         *self.restart.borrow()
     }
 
-    /// What became of the program the node was given last, if it went back from it.
+    /// Returns the reason the last upgrade was rolled back, if it was.
     pub fn undone(&self) -> Option<String> {
         self.undone.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// Goes on with the program in the place of this one, in the same process; returns only when that
-    /// fails.
+    /// `exec`s the binary now installed at this one's path. Returns only on failure.
     pub fn run_again(&self) -> anyhow::Error {
         let mark = Mark::load(&self.data).ok().flatten().filter(|mark| mark.undone.is_none());
         let mark = mark.map(|_| Mark::path(&self.data));
@@ -110,15 +109,15 @@ impl Program {
         anyhow::Error::new(error).context(format!("cannot run `{}`", self.place.display()))
     }
 
-    /// Which program this is.
+    /// Returns information about the running binary.
     pub async fn info(&self, node: &str) -> Result<ProgramInfo, ApiError> {
         let sha256 = self.sha256.get_or_try_init(|| async {
-            // What runs, not what is in its place now.
+            // Hash the running binary, not the file now at its path.
             let read = || place::sha256_of(Path::new("/proc/self/exe"));
             let read = tokio::task::spawn_blocking(read).await;
             read.map_err(std::io::Error::other)
                 .and_then(|read| read)
-                .map_err(|error| internal("the running program cannot be read", error))
+                .map_err(|error| internal("cannot read the running binary", error))
         });
         let trial = Trial::current().filter(|trial| trial.is_running());
         let own = i32::try_from(std::process::id()).ok();
@@ -131,8 +130,7 @@ impl Program {
             sha256: sha256.await?.clone(),
             refused: place::refused(&self.place),
             note: is_contained.then(|| {
-                "the node runs in a container: another program lasts until the container is made \
-                 anew from its image"
+                "the node runs in a container: the upgrade lasts only until the container is recreated from its image"
                     .to_owned()
             }),
             former: trial.map(|trial| trial.former().to_owned()),
@@ -140,7 +138,8 @@ impl Program {
         })
     }
 
-    /// Takes another program, tries it, puts it in the place of the running one and asks for a restart.
+    /// Receives a new binary, verifies it, installs it in place of the running one and requests a
+    /// restart.
     pub async fn exchange(
         &self,
         node: &str,
@@ -150,26 +149,26 @@ impl Program {
         let is_digest =
             query.sha256.len() == 64 && query.sha256.bytes().all(|byte| byte.is_ascii_hexdigit());
         if !is_digest {
-            let message = "parameter `sha256` is not the SHA-256 of a file";
-            return Err(refused(Code::BadRequest, message).hint("64 hexadecimal digits"));
+            let message = "parameter `sha256` is not a valid SHA-256 digest";
+            return Err(refused(Code::BadRequest, message).hint("expected 64 hexadecimal digits"));
         }
         let confirm = query.confirm.unwrap_or(CONFIRM);
         if !(10..=3600).contains(&confirm) {
             let message = format!("parameter `confirm` cannot be `{confirm}`");
-            return Err(refused(Code::BadRequest, message).hint("10 to 3600 seconds"));
+            return Err(refused(Code::BadRequest, message).hint("expected 10 to 3600 seconds"));
         }
         let Ok(_taking) = self.taking.try_lock() else {
-            return Err(refused(Code::Conflict, "the node is being given a program just now"));
+            return Err(refused(Code::Conflict, "the node is already receiving a new binary"));
         };
         let running = self.info(node).await?;
         if let Some(why) = running.refused {
             return Err(refused(Code::Conflict, why)
-                .hint("install the new version on that machine as the old one was installed"));
+                .hint("install the new version on that machine the same way as the current one"));
         }
         if running.former.is_some() || self.is_replaced() {
-            let message = "the node was given a program that is still on trial";
+            let message = "the node's previous upgrade is not confirmed yet";
             return Err(refused(Code::Conflict, message)
-                .hint("it is confirmed by who gave it, or the node goes back by itself"));
+                .hint("wait until the client that started it confirms it, or the node rolls back automatically"));
         }
         let new = place::beside(&self.place, ".new");
         let taken = self.take(&new, query, body).await;
@@ -181,21 +180,21 @@ impl Program {
             let _ = std::fs::remove_file(&new);
         }
         let version = exchanged?;
-        tracing::info!(%version, program = %self.place.display(), "another program, on trial");
+        tracing::info!(%version, program = %self.place.display(), "installed a new binary, pending confirmation");
         self.restart.send_replace(true);
         let former = Some(program_version().to_owned());
         let sha256 = query.sha256.to_ascii_lowercase();
         Ok(ProgramInfo { version, sha256, former, undone: None, ..running })
     }
 
-    /// Writes the file, checks it and has it tell its version.
+    /// Writes the file, verifies it and returns the version it reports.
     async fn take(
         &self,
         new: &Path,
         query: &ProgramQuery,
         mut body: BoxStream<'static, Result<Bytes, ApiError>>,
     ) -> Result<String, ApiError> {
-        let failed = |error| internal("the program cannot be written", error);
+        let failed = |error| internal("cannot write the binary", error);
         let _ = std::fs::remove_file(new);
         let mut file = tokio::fs::File::create(new).await.map_err(failed)?;
         let (mut digest, mut length) = (Digest::new(&SHA256), 0_u64);
@@ -203,7 +202,7 @@ impl Program {
             let piece = piece?;
             length += piece.len() as u64;
             if length > MOST_BYTES {
-                let message = format!("a program has at most {} MiB", MOST_BYTES >> 20);
+                let message = format!("the binary exceeds the limit of {} MiB", MOST_BYTES >> 20);
                 return Err(refused(Code::TooLarge, message));
             }
             digest.update(&piece);
@@ -211,10 +210,10 @@ impl Program {
         }
         file.flush().await.map_err(failed)?;
         file.sync_all().await.map_err(failed)?;
-        // Closed: a file that is written cannot be run.
+        // Close the file: it cannot be executed while open for writing.
         drop(file.into_std().await);
         if !place::hex(digest.finish().as_ref()).eq_ignore_ascii_case(&query.sha256) {
-            let message = format!("what arrived, {length} bytes, has another SHA-256");
+            let message = format!("SHA-256 mismatch in the uploaded file ({length} bytes)");
             return Err(refused(Code::BadRequest, message).hint("send the file again"));
         }
         let mut head = [0; 20];
@@ -222,8 +221,8 @@ impl Program {
         let is_long = file.read_exact(&mut head).await.is_ok();
         drop(file);
         let not_ours = |why: String| {
-            refused(Code::Invalid, format!("the file is not a program for this node: {why}"))
-                .hint("download the file for this kind of machine again")
+            refused(Code::Invalid, format!("the file is not a valid binary for this node: {why}"))
+                .hint("download the binary for this machine's architecture again")
         };
         if !is_long {
             return Err(not_ours("it is too short".to_owned()));
@@ -233,7 +232,7 @@ impl Program {
         place::version(new).await.map_err(not_ours)
     }
 
-    /// Puts the file into the place of the running program.
+    /// Records the trial and installs the file in place of the running binary.
     fn put(
         &self,
         new: &Path,
@@ -241,7 +240,7 @@ impl Program {
         version: String,
         confirm: u64,
     ) -> Result<String, ApiError> {
-        let failed = |error: std::io::Error| internal("the program cannot be exchanged", error);
+        let failed = |error: std::io::Error| internal("cannot replace the binary", error);
         let former = place::beside(&self.place, ".before");
         let mark = Mark {
             program: self.place.clone(),
@@ -253,7 +252,7 @@ impl Program {
             undone: None,
         };
         mark.save(&self.data)
-            .map_err(|error| internal("the trial cannot be noted", format!("{error:#}")))?;
+            .map_err(|error| internal("cannot record the pending upgrade", format!("{error:#}")))?;
         place::exchange(new, &self.place, &former).map_err(|error| {
             let _ = Mark::remove(&self.data);
             failed(error)
@@ -261,18 +260,18 @@ impl Program {
         Ok(version)
     }
 
-    /// Keeps the program on trial, or goes back to the former one.
+    /// Ends the trial: confirms the new binary or rolls back to the previous one.
     pub async fn end(&self, node: &str, end: TrialEnd) -> Result<ProgramInfo, ApiError> {
         let Some(trial) = Trial::current().filter(|trial| trial.is_running()) else {
-            let message = "no program is on trial on this node";
+            let message = "no upgrade is awaiting confirmation on this node";
             return Err(refused(Code::Conflict, message)
-                .hint("it was confirmed, or the node has gone back already"));
+                .hint("it was already confirmed or rolled back"));
         };
         match end {
             TrialEnd::Confirm => trial.confirm(),
-            TrialEnd::Undo => trial.undo("who gave it took it back".to_owned()),
+            TrialEnd::Undo => trial.undo("the client requested a rollback".to_owned()),
         }
-        .map_err(|error| internal("the trial cannot be ended", format!("{error:#}")))?;
+        .map_err(|error| internal("cannot confirm or roll back the upgrade", format!("{error:#}")))?;
         let mut info = self.info(node).await?;
         if end == TrialEnd::Undo {
             info.former = Some(trial.former().to_owned());
@@ -282,7 +281,7 @@ impl Program {
     }
 }
 
-/// How long a node that goes back may take to stop in order.
+/// Grace period for a node to stop during a rollback.
 pub(crate) const STOP: Duration = Duration::from_secs(20);
 
 #[cfg(test)]

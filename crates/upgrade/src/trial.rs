@@ -1,4 +1,4 @@
-//! The time between a new program and its confirmation.
+//! The trial period between starting a new binary and confirming it.
 
 use std::{
     ffi::OsString,
@@ -17,29 +17,30 @@ use tokio::sync::watch;
 
 use crate::{place, program::STOP};
 
-/// Name of the mark in the data directory.
+/// Name of the marker file in the data directory.
 const FILE: &str = "upgrade.json";
-/// Tells a process that its program is on trial: its own id, and where the mark is.
+/// Environment variable that puts a process on trial. It holds the process ID and the marker's
+/// path.
 const VARIABLE: &str = "SMR_TRIAL";
 
 static TRIAL: OnceLock<Trial> = OnceLock::new();
 
-/// What is remembered of a program on trial, outside the process.
+/// The marker file: the persistent state of a trial.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Mark {
-    /// Where it is.
+    /// Path of the new binary.
     pub(crate) program: PathBuf,
-    /// Where the former one is kept.
+    /// Path at which the previous binary is kept.
     pub(crate) former: PathBuf,
-    /// Its SHA-256.
+    /// SHA-256 of the new binary.
     pub(crate) sha256: String,
-    /// The former version.
+    /// The previous version.
     pub(crate) from: String,
-    /// Its version.
+    /// The new version.
     pub(crate) to: String,
-    /// Seconds until it has to be confirmed.
+    /// Seconds within which it must be confirmed.
     pub(crate) confirm: u64,
-    /// Why it was taken back; told once by the former one.
+    /// The reason for a rollback, which the previous binary reports once.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) undone: Option<String>,
 }
@@ -72,14 +73,14 @@ impl Mark {
         remove(&Self::path(data))
     }
 
-    /// Puts the former program back and notes why; gives where it is.
+    /// Restores the previous binary, records the reason and returns the binary's path.
     pub(crate) fn take_back(self, data: &Path, why: String) -> anyhow::Result<PathBuf> {
         self.undo(&Self::path(data), why)
     }
 
     fn undo(&self, path: &Path, why: String) -> anyhow::Result<PathBuf> {
         place::take_back(&self.program, &self.former).with_context(|| {
-            format!("cannot put `{}` back as `{}`", self.former.display(), self.program.display())
+            format!("cannot restore `{}` as `{}`", self.former.display(), self.program.display())
         })?;
         let undone = Some(format!("v{}: {why}", self.to));
         Self { undone, ..self.clone() }.write(path)?;
@@ -103,24 +104,24 @@ enum State {
     Undone,
 }
 
-/// The trial of the program that runs. It ends well only when it is confirmed.
+/// The trial of the running binary. It succeeds only if it is confirmed.
 #[derive(Debug)]
 pub struct Trial {
     path: PathBuf,
     mark: Mark,
     state: Mutex<State>,
     changed: Condvar,
-    /// Restarts the node in order, once there is one.
+    /// Triggers a graceful restart; set once the node is running.
     restart: OnceLock<watch::Sender<bool>>,
 }
 
 impl Trial {
-    /// Begins the trial of this program, if it is on trial. To be called first of all, so that whatever
-    /// goes wrong later leads back.
+    /// Starts the trial if this binary is on one. Call it first in `main`, so that any later
+    /// failure rolls back.
     pub fn begin() -> Option<&'static Self> {
         let value = std::env::var_os(VARIABLE)?.into_string().ok()?;
         let (pid, path) = value.split_once(':')?;
-        // A child of the process that is on trial is not.
+        // A child process inherits the variable but is not on trial.
         if pid != std::process::id().to_string() {
             return None;
         }
@@ -136,32 +137,32 @@ impl Trial {
         });
         let watch = std::thread::Builder::new().name("trial".to_owned());
         if let Err(error) = watch.spawn(move || trial.watch(limit)) {
-            tracing::error!(%error, "nobody watches over the trial of this program");
+            tracing::error!(%error, "cannot start the rollback timer for this upgrade");
         }
         Some(trial)
     }
 
-    /// The trial this process is on, or was.
+    /// Returns this process's trial, whether running or finished.
     pub(crate) fn current() -> Option<&'static Self> {
         TRIAL.get()
     }
 
-    /// To be called when the program ends, with whether it was told to. A program that ends by itself
-    /// before it was confirmed is taken back, and this process goes on with the former one.
+    /// Handles the end of the program; `was_told` is whether it was asked to stop. If it exits on
+    /// its own before confirmation, rolls back and `exec`s the previous binary.
     pub fn ended(&self, was_told: bool) {
         if was_told || !self.is_running() {
             return;
         }
-        let why = "it ended with an error; the node's log says more".to_owned();
+        let why = "the new binary exited with an error; see the node's log for details".to_owned();
         if let Err(error) = self.undo(why) {
-            tracing::error!(error = format!("{error:#}"), "the former program stays away");
+            tracing::error!(error = format!("{error:#}"), "failed to restore the previous binary");
             return;
         }
         let error = run_instead(&self.mark.program, None);
-        tracing::error!(%error, "cannot run the former program");
+        tracing::error!(%error, "cannot run the previous binary");
     }
 
-    /// The version before.
+    /// Returns the previous version.
     pub(crate) fn former(&self) -> &str {
         &self.mark.from
     }
@@ -170,32 +171,33 @@ impl Trial {
         *self.state.lock().unwrap_or_else(PoisonError::into_inner) == State::Running
     }
 
-    /// From now on the node can be stopped in order.
+    /// Registers the channel for restarting the node gracefully.
     pub(crate) fn serve(&self, restart: watch::Sender<bool>) {
         let _ = self.restart.set(restart);
     }
 
-    /// The program stays.
+    /// Confirms the new binary.
     pub(crate) fn confirm(&self) -> anyhow::Result<()> {
         let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
-        anyhow::ensure!(*state == State::Running, "the node is going back already");
+        anyhow::ensure!(*state == State::Running, "the node is already rolling back");
         remove(&self.path)?;
         *state = State::Confirmed;
         self.changed.notify_all();
         Ok(())
     }
 
-    /// Puts the former program back into its place; it runs from the next restart on.
+    /// Restores the previous binary, which runs from the next restart on.
     pub(crate) fn undo(&self, why: String) -> anyhow::Result<()> {
         let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
-        anyhow::ensure!(*state == State::Running, "the trial is over");
+        anyhow::ensure!(*state == State::Running, "the upgrade was already confirmed or rolled back");
         self.mark.undo(&self.path, why)?;
         *state = State::Undone;
         self.changed.notify_all();
         Ok(())
     }
 
-    /// Goes back when nobody confirms in time, and when a node that goes back does not stop.
+    /// Rolls back if the trial is not confirmed in time, and forces the restart if the node does
+    /// not stop for a rollback.
     fn watch(&self, limit: Duration) {
         let state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
         let waited =
@@ -205,26 +207,25 @@ impl Trial {
             return;
         }
         if state == State::Running {
-            let why = format!("nobody confirmed it within {} s", limit.as_secs());
-            tracing::error!(why, "going back to the former program");
+            let why = format!("the upgrade was not confirmed within {} s", limit.as_secs());
+            tracing::error!(why, "rolling back to the previous binary");
             if let Err(error) = self.undo(why) {
-                tracing::error!(error = format!("{error:#}"), "the former program stays away");
+                tracing::error!(error = format!("{error:#}"), "failed to restore the previous binary");
                 return;
             }
         }
         if let Some(restart) = self.restart.get() {
             restart.send_replace(true);
-            // The process goes on with another program meanwhile, which ends this thread.
+            // Normally the process calls `exec` during this sleep, which ends this thread.
             std::thread::sleep(STOP);
             tracing::error!("the node did not stop in time");
         }
         let error = run_instead(&self.mark.program, None);
-        tracing::error!(%error, "cannot run the former program");
+        tracing::error!(%error, "cannot run the previous binary");
     }
 }
 
-/// Runs a program in this process instead of the present one, with the same arguments; returns only when
-/// that fails. With a mark it is on trial.
+/// `exec`s `program` with the same arguments, on trial if `mark` is given. Returns only on failure.
 pub(crate) fn run_instead(program: &Path, mark: Option<&Path>) -> io::Error {
     let mut arguments = std::env::args_os();
     let name = arguments.next().unwrap_or_else(|| "smr".into());
@@ -238,7 +239,7 @@ pub(crate) fn run_instead(program: &Path, mark: Option<&Path>) -> io::Error {
     command.exec()
 }
 
-/// Without a token by standard input, which was needed once only.
+/// Removes `--token-file -` from the arguments; the token on standard input is needed only once.
 pub(crate) fn kept(arguments: impl Iterator<Item = OsString>) -> Vec<OsString> {
     let mut words: Vec<OsString> = arguments.collect();
     if let Some(at) = words.windows(2).position(|pair| pair == ["--token-file", "-"]) {

@@ -1,4 +1,4 @@
-//! Which image a tag means when nodes have different ones under it.
+//! Chooses an image when nodes have different images under the same tag.
 
 use jiff::Timestamp;
 use smr_model::ImageOffer;
@@ -9,18 +9,18 @@ use super::Holder;
 #[derive(Debug, PartialEq)]
 pub(super) struct Choice {
     pub(super) holders: Vec<(Holder, ImageOffer)>,
-    /// What people should know.
+    /// A warning for the user if the tag is ambiguous.
     pub(super) warning: Option<String>,
 }
 
-/// The same image on some nodes.
+/// The nodes that have the same image.
 struct Group<'a> {
     holders: Vec<(&'a Holder, &'a ImageOffer)>,
 }
 
 impl Group<'_> {
     fn is_of(&self, offer: &ImageOffer) -> bool {
-        // Engines of two kinds have two ids for one image.
+        // Different kinds of engine assign different ids to the same image.
         self.holders.iter().any(|(_, it)| it.id == offer.id || it.digest == offer.digest)
     }
 
@@ -45,7 +45,8 @@ impl Group<'_> {
     }
 }
 
-/// What the replicas of the object run already, then what was pushed last, then what was built last.
+/// Chooses the image that most of the object's replicas already run, then the last pushed, then the
+/// last built.
 pub(super) fn choose(
     image: &str,
     found: &[(Holder, Vec<ImageOffer>)],
@@ -66,14 +67,14 @@ pub(super) fn choose(
     let chosen = groups.pop()?;
     let warning = (!groups.is_empty() && !image.contains('@')).then(|| {
         let why = match () {
-            () if chosen.replicas() > 0 => "replicas run already",
+            () if chosen.replicas() > 0 => "other replicas already run",
             () if is_pushed(&chosen) => "was pushed last",
             () => "was built last",
         };
         let others: Vec<String> = groups.iter().rev().map(Group::told).collect();
         format!(
-            "`{image}` is not the same image on all nodes: this replica has the one that {why} ({}), there is also {}; \
-             `smrctl image push {image}` settles what it means",
+            "image `{image}` differs between nodes: this replica uses the one that {why} ({}), but there is also {}; \
+             run `smrctl image push {image}` to choose one for all nodes",
             chosen.told(),
             others.join(" and ")
         )
@@ -92,7 +93,7 @@ mod tests {
         ImageOffer { id, digest, replicas, created, ..ImageOffer::default() }
     }
 
-    /// The first holder of what is chosen, how many there are, and the warning.
+    /// Returns the first holder of the chosen image, the number of holders, and the warning.
     fn chosen(offers: &[ImageOffer], pushed: Option<&str>) -> (String, usize, String) {
         let found: Vec<_> = offers
             .iter()
@@ -121,7 +122,7 @@ mod tests {
         let (node, _, warning) = chosen(&[new.clone(), offer("a", 2, 1)], Some("sha256:b"));
         assert_eq!(node, "n2");
         assert!(
-            warning.contains("replicas run already (a on `n2`), there is also b on `n1`"),
+            warning.contains("other replicas already run (a on `n2`), but there is also b on `n1`"),
             "{warning}"
         );
         let (node, _, warning) = chosen(&[old.clone(), new.clone()], Some("sha256:a"));

@@ -1,4 +1,4 @@
-//! Asks the engine for one network or volume, and says what came of it.
+//! Creates or verifies one network or volume and returns the outcome.
 
 use ipnet::IpNet;
 use smr_engine::{
@@ -14,7 +14,7 @@ use crate::{
     seen::chain,
 };
 
-/// Who is asked.
+/// The engine and host handles for creating networks and volumes.
 #[derive(Clone, Copy)]
 pub(super) struct Maker<'a> {
     pub(super) engine: &'a dyn ContainerEngine,
@@ -50,7 +50,7 @@ impl Maker<'_> {
         }
     }
 
-    /// A network of this node.
+    /// Ensures a node-local network.
     async fn network(self, request: &NetworkRequest) -> Outcome {
         match self.objection(request).await {
             Ok(None) => {}
@@ -64,14 +64,15 @@ impl Maker<'_> {
             let message = differences.join("; ");
             if !found.ours {
                 let message = format!(
-                    "the engine has a network `{}` that smr has not made, which is used as it is: {message}",
+                    "network `{}` already exists on the engine and was not created by smr, so it is used as is: \
+                     {message}",
                     request.name
                 );
                 return Outcome::new(MadeState::Differs, message);
             }
             if let Err(error) = self.engine.remove_network(&request.name).await {
                 let why = if error.class() == ErrorClass::Conflict {
-                    "it is made anew as soon as no container is on it".to_owned()
+                    "it will be recreated once no containers are connected to it".to_owned()
                 } else {
                     chain(&error)
                 };
@@ -88,7 +89,8 @@ impl Maker<'_> {
         }
     }
 
-    /// Why the host cannot have the network, unless it has it already.
+    /// Returns the reason that the network's range conflicts with the host. A network that already
+    /// has this range is accepted.
     async fn objection(self, request: &NetworkRequest) -> Result<Option<String>, Error> {
         let (Some(host), Ok(range)) = (self.host, request.subnet.parse::<IpNet>()) else {
             return Ok(None);
@@ -104,7 +106,8 @@ impl Maker<'_> {
         Ok(host.objection(range, bridge.as_deref()).await)
     }
 
-    /// The engine knows the host's own networks, and not who is behind a router.
+    /// Checks a range that the engine chose. The engine avoids directly attached networks, but not
+    /// routed ones.
     async fn check_chosen(self, request: &NetworkRequest) -> Outcome {
         let (Some(host), Ok(Some(made))) = (self.host, self.engine.network(&request.name).await)
         else {
@@ -120,14 +123,14 @@ impl Maker<'_> {
                 return Outcome::failed(&error);
             }
             let message =
-                format!("the engine chose a range for it: {why}; give it an `ipv4AddressPool`");
+                format!("the engine chose its address range: {why}; set `ipv4AddressPool`");
             return Outcome::new(MadeState::Failed, message);
         }
         Outcome::ready()
     }
 
-    /// A network that spans nodes is never made anew for anything but another subnet, and addresses of another subnet
-    /// than the node's are given to nobody.
+    /// Ensures a network that spans nodes. It is recreated only if its subnet or driver changed,
+    /// and containers never get addresses outside the node's subnet.
     async fn spanning(self, key: &ObjectKey, request: &NetworkRequest, is_lost: bool) -> Outcome {
         let (differences, ours) = match self.engine.ensure_network(request).await {
             Ok(NetworkOutcome { ensured: Ensured::Differs(differences), ours, .. }) => {
@@ -155,12 +158,12 @@ impl Maker<'_> {
             let project = there.and_then(|there| there.labels.get(COMPOSE_PROJECT).cloned());
             let message = match project {
                 Some(project) => format!(
-                    "there is a network `{name}` of the Compose project `{project}`; stop that with \
-                     `docker compose -p {project} down`, which keeps volumes"
+                    "network `{name}` already exists and belongs to the Compose project `{project}`; stop the project \
+                     with `docker compose -p {project} down`, which keeps volumes"
                 ),
                 None => {
                     format!(
-                        "there is a network `{name}` that smr has not made; rename or remove it"
+                        "network `{name}` already exists and was not created by smr; rename or remove it"
                     )
                 }
             };
@@ -168,30 +171,30 @@ impl Maker<'_> {
         }
         if !differences.iter().any(|it| it.starts_with("address range") || it.starts_with("driver"))
         {
-            tracing::debug!(network = %request.name, differs = %message, "the network stays as it is");
+            tracing::debug!(network = %request.name, differs = %message, "leaving the network unchanged");
             return if is_lost { self.restore(request).await } else { Outcome::ready() };
         }
         if self.engine.remove_network(&request.name).await.is_ok() {
-            tracing::info!(network = %request.name, differs = %message, "the network is made anew");
+            tracing::info!(network = %request.name, differs = %message, "recreating the network");
             return match self.engine.ensure_network(request).await {
                 Ok(_) => Outcome::ready(),
                 Err(error) => Outcome::failed(&error),
             };
         }
         let message = format!(
-            "the network `{}` on the engine is of another subnet than this node has now ({message}), and \
-             containers are on it; it is made anew as soon as they are gone",
+            "network `{}` on the engine does not match this node's current subnet ({message}); it will be recreated \
+             once no containers are connected to it",
             request.name
         );
         Outcome::new(MadeState::Waiting, message)
     }
 
-    /// Somebody deleted the bridge of a network that the engine still has.
+    /// Recreates the deleted bridge of a network that still exists in the engine.
     async fn restore(self, request: &NetworkRequest) -> Outcome {
         let Some(host) = self.host else { return Outcome::ready() };
         let network = match self.engine.network(&request.name).await {
             Ok(Some(network)) => network,
-            Ok(None) => return Outcome::new(MadeState::Waiting, "the engine has lost it"),
+            Ok(None) => return Outcome::new(MadeState::Waiting, "it no longer exists on the engine"),
             Err(error) => return Outcome::failed(&error),
         };
         let range = request.subnet.parse::<IpNet>().ok();
@@ -202,19 +205,19 @@ impl Maker<'_> {
         let Some(gateway) = gateway else { return Outcome::ready() };
         match host.restore_bridge(&bridge_of(&network), gateway).await {
             Ok(()) => Outcome::ready(),
-            Err(why) => Outcome::new(MadeState::Failed, format!("its bridge is gone: {why}")),
+            Err(why) => Outcome::new(MadeState::Failed, format!("its bridge is missing: {why}")),
         }
     }
 
-    /// The node has no subnet for the network of all yet. Perhaps because another program has left a network in its
-    /// place.
+    /// Handles the `cluster` network while the node has no subnet for it. The cause may be another
+    /// program's network with the same name.
     async fn without_subnet(self, why: &str) -> Outcome {
         let waiting = |message: &str| Outcome::new(MadeState::Waiting, message);
         match self.engine.network(CLUSTER).await {
             Ok(Some(there)) if !self.engine.owner().owns(&there.labels) => {
                 match self.remove_foreign_cluster().await {
                     Ok(()) => {
-                        waiting("a network of another program was in its place, and is removed")
+                        waiting("removed a network with the same name that another program created")
                     }
                     Err(outcome) => outcome,
                 }
@@ -224,19 +227,19 @@ impl Maker<'_> {
         }
     }
 
-    /// Removes another program's network from the place of that of all, unless somebody is on it.
+    /// Removes another program's network named `cluster`, unless containers use it.
     async fn remove_foreign_cluster(self) -> Result<(), Outcome> {
         match self.engine.take_network_away(CLUSTER).await {
             Ok(users) if users.is_empty() => {
                 tracing::info!(
-                    "removed a network `{CLUSTER}` of another program, which no container was on"
+                    "removed an unused network `{CLUSTER}` that another program created"
                 );
                 Ok(())
             }
             Ok(users) => {
                 let message = format!(
-                    "there is a network `{CLUSTER}` that smr has not made, with containers on it ({}); remove them, \
-                     or turn smr's network off (`overlay.enabled`)",
+                    "network `{CLUSTER}` was not created by smr and has containers connected ({}); remove them, or \
+                     disable the overlay network (`overlay.enabled`)",
                     users.join(", ")
                 );
                 Err(Outcome::new(MadeState::Failed, message))
@@ -245,7 +248,8 @@ impl Maker<'_> {
         }
     }
 
-    /// A volume is made only where a replica uses it: an empty one elsewhere would be taken for a place with data.
+    /// Ensures a volume. It is created only if a local replica uses it, because an empty copy on
+    /// another node could be mistaken for the data.
     async fn volume(self, request: &VolumeRequest, is_used: bool) -> Outcome {
         if !is_used {
             match self.engine.volume_exists(&request.name).await {
@@ -258,19 +262,19 @@ impl Maker<'_> {
             Ok(found) => match found.ensured {
                 Ensured::Differs(differences) => {
                     let message = format!(
-                        "{}; a volume stays as it was made, for it holds data: remove the object and apply it again, \
-                         which deletes them, or give it another name",
+                        "{}; an existing volume cannot be changed because it holds data: remove the object and apply \
+                         it again, which deletes the data, or use a different name",
                         differences.join("; ")
                     );
                     Outcome { state: MadeState::Differs, message, again: false }
                 }
                 Ensured::Created | Ensured::Existed => Outcome::ready(),
             },
-            // It is the driver that is not there.
+            // Here `NotFound` means that the driver is missing.
             Err(error) if error.class() == ErrorClass::NotFound => {
                 let why = std::error::Error::source(&error).map_or_else(|| chain(&error), chain);
                 let driver = if request.driver.is_empty() { "local" } else { &request.driver };
-                let message = format!("the engine has no driver `{driver}` for it: {why}");
+                let message = format!("volume driver `{driver}` not found on the engine: {why}");
                 Outcome::new(MadeState::Failed, message)
             }
             Err(error) => Outcome::failed(&error),
@@ -278,7 +282,7 @@ impl Maker<'_> {
     }
 }
 
-/// The interface that the engine's containers of a network are on.
+/// Returns the name of a network's bridge interface.
 fn bridge_of(network: &Network) -> String {
     let short = || format!("br-{}", network.id.get(..12).unwrap_or(&network.id));
     network.options.get(INTERFACE).cloned().unwrap_or_else(short)

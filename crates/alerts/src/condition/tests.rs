@@ -1,4 +1,4 @@
-//! What is trouble, and what is not.
+//! Tests of which states cause alerts.
 
 use serde_json::json;
 use smr_model::{ObjectKey, Reason, ReplicaKey, Rollout};
@@ -26,7 +26,7 @@ fn node(id: u64, change: impl FnOnce(&mut NodeView)) -> NodeView {
 }
 
 fn down(view: &mut NodeView) {
-    let message = "no answer for 5 s".to_owned();
+    let message = "no response for 5 s".to_owned();
     view.health = Some(NodeHealth { state: Health::Down, since: now(), cause: None, message });
 }
 
@@ -90,7 +90,7 @@ fn a_node_that_is_down_is_one_alert_with_what_runs_there() {
     assert_eq!(found.len(), 1);
     assert_eq!(
         found["node/node-2"].reason,
-        "no answer for 5 s; 2 replicas wait for it: shop-web-1, shop-web-2"
+        "no response for 5 s; 2 replicas are waiting for it: shop-web-1, shop-web-2"
     );
     view.nodes[1].availability = Availability::Drain;
     assert_eq!(objects(&view), [""; 0], "somebody works on it");
@@ -175,7 +175,8 @@ fn at(second: i64) -> Timestamp {
     now() + jiff::SignedDuration::from_secs(second)
 }
 
-/// The messages of 20 minutes with the default timing, given the cluster at each second.
+/// Returns the messages sent during 20 minutes with the default timing, given the cluster state at
+/// each second.
 fn messages(cluster: impl Fn(i64) -> View) -> Vec<String> {
     let [after, waiting, quiet] = [10, 60, 60].map(std::time::Duration::from_secs);
     let timing = Timing { after, waiting, quiet };
@@ -190,7 +191,7 @@ fn messages(cluster: impl Fn(i64) -> View) -> Vec<String> {
     sent
 }
 
-/// A rollout of `shop/web` to generation 2, and crashing replicas of these generations.
+/// Returns a rollout of `shop/web` to generation 2, with crashing replicas of these generations.
 fn changing(state: RolloutState, generations: &[u64]) -> View {
     let crashing = |(index, &generation)| ReplicaStatus {
         generation,

@@ -1,4 +1,5 @@
-//! A leader tells what begins and what ends, and the next one goes on.
+//! Tests that a leader sends notifications for fired and resolved alerts, and that its successor
+//! continues.
 
 use std::sync::{
     Arc,
@@ -14,7 +15,7 @@ use tokio::task::JoinHandle;
 
 use crate::servers::{Node, answer, web};
 
-/// Replicas of `shop/web` are in a state.
+/// Reports replicas of `shop/web` in a state.
 async fn report(node: &Node, replicas: u32, state: ReplicaState) {
     let status = |index| {
         let key = ReplicaKey::new("shop", "web", index);
@@ -65,7 +66,7 @@ async fn the_next_leader_neither_repeats_the_begin_nor_forgets_the_end() {
     let second = lead(&node, &alerting);
     report(&node, 30, ReplicaState::Running).await;
     let ended = received.next().await;
-    assert!(ended.contains("\"title\":\"30 alerts are over\""), "{ended}");
+    assert!(ended.contains("\"title\":\"30 alerts resolved\""), "{ended}");
     told(&node, "ops", ToldState::End).await;
     let list = node.control.alerts().await.unwrap();
     assert!(list.items.is_empty() && received.is_empty());
@@ -118,7 +119,7 @@ async fn an_alert_ends_as_soon_as_its_replica_is_removed() {
     report(&node, 1, ReplicaState::Delete).await;
     let ended = received.next().await;
     assert!(ended.contains("\"title\":\"containers/shop/shop-web-1: removed\""), "{ended}");
-    assert!(ended.contains("\"removed\":true") && !ended.contains("well again"), "{ended}");
+    assert!(ended.contains("\"removed\":true") && !ended.contains("resolved"), "{ended}");
     assert!(node.control.alerts().await.unwrap().items.is_empty());
     second.abort();
 }

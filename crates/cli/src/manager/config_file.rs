@@ -1,4 +1,4 @@
-//! `smr.toml` as `smrmgr` writes it: what was said once holds at the next start, too.
+//! Persists `smrmgr` flags in `smr.toml`, so that they also apply to later starts.
 
 use std::{
     fs, io,
@@ -14,7 +14,8 @@ use crate::node;
 const HEADER: &str =
     "# Written by `smrmgr start`. `smr config init -` prints every key with what it means.\n";
 
-/// Writes into the configuration what flags said. Returns the file, if there is one, and the keys that are not in it.
+/// Writes the overrides into the configuration file. Returns the file, if any, and the overrides
+/// that could not be persisted.
 pub(super) fn write(
     settings: &Settings,
     named: Option<&Path>,
@@ -29,7 +30,7 @@ pub(super) fn write(
     let text = match fs::read_to_string(&read_from) {
         Ok(text) => Some(text),
         Err(err) if err.kind() == io::ErrorKind::NotFound => Some(HEADER.to_owned()),
-        // In another encoding: read as it is, and not written.
+        // A file that is not UTF-8 is used as is and never rewritten.
         Err(err) if err.kind() == io::ErrorKind::InvalidData => None,
         Err(source) => return Err(Error::Read { path: read_from, source }),
     };
@@ -37,8 +38,7 @@ pub(super) fn write(
     let written = text.as_ref().and_then(|text| config.written_into(text, &overrides, &host));
     let Some(written) = written else {
         settings.printer.note(format_args!(
-            "note: `{}` says otherwise in a way that only its author can change; the flags hold for \
-             this start",
+            "note: `{}` has conflicting settings that must be edited manually; the flags apply to this start only",
             read_from.display()
         ));
         return Ok((Some(read_from), overrides));
@@ -46,7 +46,7 @@ pub(super) fn write(
     if place != read_from || text.as_ref() != Some(&written) {
         if let Err(error) = replace(&place, &written) {
             settings.printer.note(format_args!(
-                "note: `{}` cannot be written ({error}); the flags hold for this start",
+                "note: cannot write `{}` ({error}); the flags apply to this start only",
                 place.display()
             ));
             return Ok((read_from.exists().then_some(read_from), overrides));
@@ -56,9 +56,9 @@ pub(super) fn write(
     Ok((Some(place), Vec::new()))
 }
 
-/// Readers see the old or the new text, never a part.
+/// Replaces a file atomically.
 fn replace(path: &Path, text: &str) -> io::Result<()> {
-    // What the name leads to, not the link.
+    // Replace the target of a symlink, not the link itself.
     let path = fs::canonicalize(path).unwrap_or_else(|_| path.to_owned());
     let dir = path.parent().unwrap_or(Path::new("/"));
     fs::create_dir_all(dir)?;

@@ -1,4 +1,4 @@
-//! `smrctl upgrade`, against a control API that answers what the test says.
+//! `smrctl upgrade`, tested against a fake control API.
 
 use serde_json::{Value, json};
 
@@ -18,7 +18,8 @@ fn node(id: u64, leader: bool, health: &str) -> Value {
     })
 }
 
-/// A cluster of three whose leader is the first one; `change` is what its programs say besides.
+/// Responds as a three-node cluster led by the first node. `change` adds fields to each node's
+/// binary info.
 fn answer(request: &Request, down: &str, change: impl Fn(&str) -> Value) -> crate::fake::Answer {
     let health = |name: &str| if name == down { "down" } else { "ready" };
     let nodes: Vec<Value> =
@@ -38,7 +39,7 @@ fn answer(request: &Request, down: &str, change: impl Fn(&str) -> Value) -> crat
     }
 }
 
-/// A program, as far as can be seen from outside.
+/// Writes a file that looks like an ELF binary.
 fn program(place: &Place) -> String {
     let path = place.home().join("smr-next");
     std::fs::write(&path, b"\x7fELF and more").unwrap();
@@ -54,7 +55,7 @@ fn who_leads_comes_last_and_a_dry_run_only_looks() {
     assert_eq!(ran.stdout, "node-2\nnode-3\nnode-1\n", "{ran:?}");
     let ran = place.run(&["smrctl", "upgrade", &file, "--dry-run"]);
     let last = ran.stdout.lines().last().unwrap();
-    assert!(last.starts_with("node-1  v0.1.0   upgrade, lead handed over"), "{ran:?}");
+    assert!(last.starts_with("node-1  v0.1.0   upgrade, transfer leadership"), "{ran:?}");
     let ran =
         place.run(&["smrctl", "upgrade", &file, "--dry-run", "--node", "node-3", "-o", "json"]);
     let report: Value = serde_json::from_str(&ran.stdout).unwrap();
@@ -77,9 +78,9 @@ fn nothing_is_begun_that_cannot_be_ended() {
     assert_eq!(ran.code, 1);
     assert_eq!(
         ran.stderr,
-        "error: nothing was done: 2 nodes cannot be upgraded now\n  \
-         node-2: its program is in the Nix store\n  node-3: it is down\n\
-         hint: `smrctl upgrade FILE --node NODE` upgrades the others\n"
+        "error: upgrade not started: 2 nodes cannot be upgraded now\n  \
+         node-2: its program is in the Nix store\n  node-3: the node is down\n\
+         hint: upgrade the other nodes with `smrctl upgrade FILE --node NODE`\n"
     );
     assert!(fake.lines().iter().all(|line| line.starts_with("GET ")));
 }
@@ -104,7 +105,7 @@ fn what_is_no_program_is_not_sent_and_images_are_explained() {
     let text = place.home().join("text");
     std::fs::write(&text, "hello").unwrap();
     let ran = place.run(&["smrctl", "upgrade", text.to_str().unwrap()]);
-    assert!(ran.code == 1 && ran.stderr.contains("it is no Linux program"), "{ran:?}");
+    assert!(ran.code == 1 && ran.stderr.contains("not a Linux binary"), "{ran:?}");
     let ran = place.run(&["smrctl", "upgrade", "--image", "example.com/smr:2"]);
     assert!(ran.code == 2 && ran.stderr.contains("`example.com/smr:2`"), "{ran:?}");
     assert!(ran.stderr.contains("smr agent drain --wait"), "{ran:?}");

@@ -1,10 +1,10 @@
-//! Why a request about members, tokens, certificates or settings could not be met.
+//! Errors of requests about members, tokens, certificates and settings.
 
 use jiff::Timestamp;
 use smr_pki::{AuthoritiesError, JoinTokenError, PkiError, Role, RotationError};
 use smr_wire::Code;
 
-/// A request about the cluster itself that could not be met. Nothing was changed.
+/// A failed cluster administration request. Nothing was changed.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum ClusterError {
@@ -13,21 +13,21 @@ pub enum ClusterError {
     NoNode {
         /// Id or name, as given.
         node: String,
-        /// Names of the nodes there are.
+        /// Names of the existing nodes.
         known: Vec<String>,
     },
     /// Another member has the name.
-    #[error("the name `{name}` belongs to node `{id}` of the cluster, reached at `{peer}`")]
+    #[error("the name `{name}` is already in use by node `{id}` at `{peer}`")]
     NodeNameTaken {
         /// The name.
         name: String,
         /// Id of the member that has it.
         id: u64,
-        /// Where that one is reached.
+        /// Peer address of that member.
         peer: String,
     },
-    /// The key is that of a member that has been started since it joined.
-    #[error("this machine's key is that of node `{id}` (`{name}`), which has joined and started")]
+    /// The key belongs to a member that has already joined and started.
+    #[error("this machine's key belongs to node `{id}` (`{name}`), which has already joined and started")]
     AlreadyMember {
         /// Id of the member.
         id: u64,
@@ -35,27 +35,27 @@ pub enum ClusterError {
         name: String,
     },
     /// A member that other machines cannot reach.
-    #[error("node `{name}` is reached at `{peer}` only, which is no address for other machines")]
+    #[error("node `{name}` advertises only `{peer}`, which is unreachable from other machines")]
     NodeHidden {
         /// Its name.
         name: String,
-        /// Where it says that it is reached.
+        /// Its advertised peer address.
         peer: String,
     },
-    /// The role allows no joining.
-    #[error("`{name}` has the role `{role}`, which cannot admit a node")]
+    /// The caller's role does not permit joining.
+    #[error("`{name}` has the role `{role}`, which is not allowed to add nodes")]
     MayNotJoin {
         /// Name in the certificate.
         name: String,
         /// Role in the certificate.
         role: Role,
     },
-    /// A join token that lets nobody in.
+    /// The join token was rejected.
     #[error("join token `{id}` {problem}")]
     TokenRefused {
         /// Id of the token.
         id: String,
-        /// Why not.
+        /// The reason.
         problem: TokenProblem,
     },
     /// No such token.
@@ -64,19 +64,19 @@ pub enum ClusterError {
         /// As given.
         id: String,
     },
-    /// Nobody has said where the control API is reached.
-    #[error("no member says where other machines reach its control API")]
+    /// No member advertises a control API address.
+    #[error("no member advertises a control API address that other machines can reach")]
     NoEndpoints,
-    /// A token cannot be made so.
+    /// The token cannot be created with these parameters.
     #[error(transparent)]
     JoinToken(#[from] JoinTokenError),
-    /// A certificate for somebody who is no member.
-    #[error("`{name}` is no member of the cluster, or its certificate is not good any more")]
+    /// A certificate was requested by a non-member.
+    #[error("`{name}` is not a member of the cluster, or its certificate is no longer valid")]
     NotAMember {
         /// Name in the certificate.
         name: String,
     },
-    /// Neither a serial number nor a name.
+    /// No certificate matches the serial number or name.
     #[error("no certificate has the serial number or name `{wanted}`")]
     NoCertificate {
         /// As given.
@@ -85,23 +85,23 @@ pub enum ClusterError {
     /// The authorities are not in the keyspace yet.
     #[error("the cluster has no certificate authority yet")]
     NoAuthorities,
-    /// The authorities in the keyspace cannot be used.
-    #[error("the cluster's certificate authorities cannot be opened")]
+    /// The stored CAs cannot be loaded.
+    #[error("failed to load the cluster's certificate authorities")]
     Authorities {
-        /// Why.
+        /// The underlying error.
         source: Box<AuthoritiesError>,
     },
-    /// A step of replacing the authority out of turn.
+    /// A CA rotation step is out of order.
     #[error(transparent)]
     Rotation(#[from] RotationError),
     /// Nodes that do not trust the new authority yet.
-    #[error("{} not trust the new authority yet", list(nodes, "does", "do"))]
+    #[error("{} not trust the new CA yet", list(nodes, "does", "do"))]
     NotReloaded {
         /// Their names.
         nodes: Vec<String>,
     },
-    /// A node that encrypts nothing.
-    #[error("node `{name}` has no WireGuard key: its overlay is off, or does not encrypt")]
+    /// The node has no WireGuard key because it does not encrypt overlay traffic.
+    #[error("node `{name}` has no WireGuard key: its overlay is disabled or unencrypted")]
     NoKey {
         /// Its name.
         name: String,
@@ -110,87 +110,86 @@ pub enum ClusterError {
     #[error(transparent)]
     NetworkStays(#[from] smr_mesh::Refused),
     /// There is no overlay.
-    #[error("the cluster has no network yet: no node with `overlay.enabled` has started")]
+    #[error("the cluster has no overlay network yet: no node with `overlay.enabled` has started")]
     NoNetwork,
     /// Certificates that would stop working.
     #[error("{}", old_certificates(nodes, users))]
     OldCertificates {
-        /// Names of nodes that present a certificate of the old authority.
+        /// Names of nodes that present a certificate from the old CA.
         nodes: Vec<String>,
         /// Names of users that have one.
         users: Vec<String>,
     },
-    /// A key, name or address that cannot be in a certificate, or the signing failed.
+    /// A key, name or address is invalid in a certificate, or signing failed.
     #[error(transparent)]
     Pki(#[from] PkiError),
-    /// No such pages.
+    /// The target serves no dashboard.
     #[error("{}", no_pages(node.as_deref()))]
     NoDashboard {
-        /// The node that was asked for, if others do.
+        /// The requested node, if other nodes serve one.
         node: Option<String>,
-        /// Where others serve them.
+        /// Nodes that serve a dashboard.
         others: Vec<String>,
     },
-    /// More rights than whoever hands them on has.
-    #[error("`{name}` has the role `{role}`, and cannot give a browser the role `{wanted}`")]
+    /// The requested role exceeds the caller's.
+    #[error("`{name}` has the role `{role}` and cannot grant the role `{wanted}` to a browser")]
     RoleTooHigh {
         /// Name in the certificate.
         name: String,
         /// Role in the certificate.
         role: Role,
-        /// What was asked for.
+        /// The requested role.
         wanted: Role,
     },
-    /// A link that signs no browser in.
+    /// The dashboard link was rejected.
     #[error("this link {problem}")]
     LinkRefused {
-        /// Why not.
+        /// The reason.
         problem: LinkProblem,
     },
-    /// A node that is ready.
-    #[error("node `{name}` is ready: removing it takes it from the cluster while it works")]
+    /// The node to remove is still ready.
+    #[error("cannot remove node `{name}`: it is still running and ready")]
     NodeReady {
         /// Its name.
         name: String,
     },
-    /// The cluster cannot be without a voter.
-    #[error("node `{name}` is the last one with a vote: without it there is no cluster")]
+    /// The node is the last voter.
+    #[error("node `{name}` is the last voter: the cluster cannot run without it")]
     LastVoter {
         /// Its name.
         name: String,
     },
-    /// What is left could not agree on anything any more.
+    /// Removing the voter would lose the quorum.
     #[error(
-        "node `{name}` has a vote that is needed: without it {left} of {voters} voters answer, too few \
-         to agree on anything"
+        "node `{name}` is needed for quorum: without it only {left} of {voters} voters are reachable"
     )]
     VoterNeeded {
         /// Its name.
         name: String,
-        /// Voters besides it that answer.
+        /// Number of other voters that are up.
         left: usize,
-        /// Voters there are.
+        /// Total number of voters.
         voters: usize,
     },
 }
 
-/// Why a join token lets nobody in.
+/// Why a join token was rejected.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum TokenProblem {
     /// The cluster does not know it.
-    #[error("is not known to this cluster: it is of another cluster, or was deleted")]
+    #[error("is unknown to this cluster: it belongs to another cluster or was deleted")]
     Unknown,
-    /// Its time is over.
+    /// It has expired.
     #[error("expired at {at}")]
     Expired {
-        /// Its end.
+        /// Expiry time.
         at: Timestamp,
     },
-    /// As many nodes joined as may.
-    #[error("was used {uses} times, which is as often as it may")]
+    /// It has reached its usage limit.
+    #[error("has reached its usage limit ({uses})")]
     UsedUp {
-        /// How often it may be used.
+        /// The usage limit.
         uses: u32,
     },
     /// Its certificate was revoked.
@@ -198,18 +197,18 @@ pub enum TokenProblem {
     Revoked,
 }
 
-/// Why a link signs no browser in.
+/// Why a dashboard link was rejected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum LinkProblem {
     /// The cluster does not know it.
     #[error("is not known to this cluster")]
     Unknown,
-    /// Another browser was faster.
-    #[error("was used before, and is good only once")]
+    /// Another browser already used it.
+    #[error("has already been used and is valid only once")]
     Used,
-    /// Its time is over.
-    #[error("is older than 5 minutes")]
+    /// It has expired.
+    #[error("has expired: it is older than 5 minutes")]
     Late,
 }
 
@@ -260,14 +259,14 @@ impl ClusterError {
             Self::NoNode { known, .. } if known.is_empty() => {
                 "`smrctl node ls` shows the nodes".into()
             }
-            Self::NoNode { known, .. } => format!("there are {}", known.join(", ")),
+            Self::NoNode { known, .. } => format!("available nodes: {}", known.join(", ")),
             Self::NodeNameTaken { name, .. } => format!(
-                "give another `node.name`, or none to be named by the cluster; if that node is \
-                 gone for good, `smrctl node rm {name}` frees its name"
+                "set a different `node.name`, or omit it to have the cluster assign one; if that node is permanently \
+                 gone, `smrctl node rm {name}` frees its name"
             ),
             Self::AlreadyMember { name, .. } => format!(
-                "start it with the data directory it had; if that is lost, `smrctl node rm {name}`, \
-                 empty the directory and join as a new node"
+                "start it with its original data directory; if that is lost, run `smrctl node rm {name}`, empty the \
+                 directory and join as a new node"
             ),
             Self::NodeHidden { name, .. } => format!(
                 "set `cluster.listen`, and `cluster.address` or `node.domains` or `node.ips`, in \
@@ -278,15 +277,15 @@ impl ClusterError {
                     .into()
             }
             Self::TokenRefused { problem: TokenProblem::Unknown, .. } => {
-                "check that the address is that of the cluster the token is of; `smrctl token \
-                 create` makes a new one there"
+                "check that the address belongs to the cluster that issued the token, or create a new token there \
+                 with `smrctl token create`"
                     .into()
             }
-            Self::TokenRefused { .. } => "`smrctl token create` makes a new one".into(),
-            Self::NoToken { .. } => "`smrctl token ls` shows the tokens there are".into(),
+            Self::TokenRefused { .. } => "create a new token with `smrctl token create`".into(),
+            Self::NoToken { .. } => "`smrctl token ls` lists the tokens".into(),
             Self::NoEndpoints => {
-                "give the address with the token (`--endpoint https://HOST:1443`), or let \
-                 `api.listen` and `node.domains` of the members be reachable from other machines"
+                "specify the address when creating the token (`--endpoint https://HOST:1443`), or set the members' \
+                 `api.listen` and `node.domains` to addresses that other machines can reach"
                     .into()
             }
             Self::NotAMember { .. } => {
@@ -296,51 +295,51 @@ impl ClusterError {
                 "`smrctl cert ls` shows the certificates that were issued".into()
             }
             Self::NoAuthorities => {
-                "the first node puts it there when it starts; try again in a moment".into()
+                "the first node creates it at startup; try again in a moment".into()
             }
             Self::Authorities { .. } => {
                 "restore the data key of the cluster (`data.key`) on this node".into()
             }
-            Self::Rotation(_) => "`smrctl cert rotate-ca status` shows how far it is".into(),
+            Self::Rotation(_) => "`smrctl cert rotate-ca status` shows the progress".into(),
             Self::NoKey { .. } => {
-                "`smrctl net status` shows the backend, `overlay.backend` says which it is".into()
+                "`smrctl net status` shows the backend, which is set by `overlay.backend`".into()
             }
             Self::NetworkStays(_) => {
-                "`smrctl net set --dry-run` shows what is in the way without a change".into()
+                "`smrctl net set --dry-run` shows the conflicts without changing anything".into()
             }
             Self::NoNetwork => "`smrctl net status` shows what is missing".into(),
             Self::NotReloaded { .. } => {
-                "wait until they do; nodes that are down for good are removed with `smrctl node \
-                 rm`, or left behind with `--force`"
+                "wait for all nodes to trust it; remove nodes that are permanently down with `smrctl node rm`, or \
+                 skip them with `--force`"
                     .into()
             }
             Self::OldCertificates { .. } => {
-                "nodes renew theirs by themselves; give users new contexts, or cut them off with \
-                 `--force`"
+                "nodes renew their certificates automatically; issue new contexts to users, or use `--force` to end \
+                 their access"
                     .into()
             }
             Self::NoDashboard { others, .. } if others.is_empty() => {
-                "set `dashboard.listen` in the `smr.toml` of a node and restart it; `smrctl \
-                 dashboard` without `--at` needs no such node"
+                "set `dashboard.listen` in a node's `smr.toml` and restart it, or run `smrctl dashboard` without \
+                 `--at`"
                     .into()
             }
             Self::NoDashboard { others, .. } => format!(
                 "set `dashboard.listen` in its `smr.toml` and restart it, or use {}",
                 others.join(" or ")
             ),
-            Self::RoleTooHigh { .. } => "ask for that role or a lesser one".into(),
+            Self::RoleTooHigh { .. } => "request your own role or a lower one".into(),
             Self::LinkRefused { .. } => {
-                "make another one with `smrctl dashboard --at` and open that".into()
+                "create a new link with `smrctl dashboard --at`".into()
             }
             Self::NodeReady { name } => {
-                format!("`smrctl node drain {name}` and stop it first, or use `--force`")
+                format!("run `smrctl node drain {name}` and stop the node first, or use `--force`")
             }
             Self::LastVoter { .. } => {
-                "let another node join as a voter, or promote one, first".into()
+                "join another node as a voter or promote one first".into()
             }
             Self::VoterNeeded { .. } => {
-                "bring a node that is down back first, or remove that one and wait until the voters \
-                 are others (`smrctl cluster status`)"
+                "restore a node that is down first, or remove that node and wait for the voters to change (`smrctl \
+                 cluster status`)"
                     .into()
             }
             Self::Pki(_) | Self::JoinToken(_) => return None,
@@ -358,8 +357,8 @@ fn list(names: &[String], one: &str, more: &str) -> String {
 
 fn no_pages(node: Option<&str>) -> String {
     match node {
-        Some(node) => format!("node `{node}` serves no dashboard"),
-        None => "no node of the cluster serves a dashboard".to_owned(),
+        Some(node) => format!("node `{node}` does not serve a dashboard"),
+        None => "no node in the cluster serves a dashboard".to_owned(),
     }
 }
 
@@ -372,5 +371,5 @@ fn old_certificates(nodes: &[String], users: &[String]) -> String {
         let users: Vec<String> = users.iter().map(|user| format!("`{user}`")).collect();
         parts.push(format!("users {} still have certificates", users.join(", ")));
     }
-    format!("{} of the old authority", parts.join("; "))
+    format!("{} from the old CA", parts.join("; "))
 }

@@ -1,4 +1,4 @@
-//! `cert rotate-ca`: a new authority, step by step or in one go.
+//! `cert rotate-ca`: CA rotation, one step or all steps at once.
 
 use std::time::Duration;
 
@@ -14,10 +14,10 @@ use tokio::time::Instant;
 
 use crate::{DONE, Outcome, patiently};
 
-/// How often nodes are looked at; nothing tells of a change.
+/// Poll interval for the nodes' progress, which cannot be watched.
 const PAUSE: Duration = Duration::from_millis(500);
 
-/// `cert rotate-ca`.
+/// Runs `cert rotate-ca`.
 pub(super) async fn run(settings: &Settings, args: &RotateArgs) -> Outcome {
     let client = settings.client()?;
     let info = match args.step {
@@ -45,10 +45,10 @@ async fn step(
     force: bool,
 ) -> Result<AuthoritiesInfo, Error> {
     let request = RotateRequest { action, force };
-    Ok(patiently(settings, "changing the authorities", client.rotate(&request)).await?)
+    Ok(patiently(settings, "rotating the CA", client.rotate(&request)).await?)
 }
 
-/// All steps from where it is, waiting for the nodes between them.
+/// Runs all remaining steps, waiting for the nodes between them.
 async fn all(
     settings: &Settings,
     client: &Client,
@@ -57,27 +57,27 @@ async fn all(
     let note = |text: &str| settings.printer.note(text);
     let mut info = client.authorities().await?;
     if info.state == RotationState::Stable {
-        note("making a new authority");
+        note("creating a new CA");
         info = step(settings, client, RotateAction::Begin, args.force).await?;
     }
     if info.state == RotationState::Begun {
-        note("waiting until every node trusts it");
+        note("waiting for every node to trust the new CA");
         wait(settings, client, args, |node| node.current, "trusted by every node").await?;
-        note("letting it sign");
+        note("switching signing to the new CA");
         step(settings, client, RotateAction::Switch, args.force).await?;
     }
-    note("waiting until every node has a certificate of it");
+    note("waiting for every node to get a certificate from the new CA");
     let renewed = |node: &TrustInfo| node.renewed;
     info = wait(settings, client, args, renewed, "in use by every node").await?;
     if !info.old_users.is_empty() && !args.force {
-        // The one who asks is among them: finishing would lock them out.
+        // The caller is one of these users, and finishing would lock them out.
         return Err(Error::OldUsers { users: info.old_users });
     }
-    note("trusting the old one no more");
+    note("removing trust in the old CA");
     step(settings, client, RotateAction::Finish, args.force).await
 }
 
-/// Waits until `done` of every node; of those that do not answer only without `--force`.
+/// Waits until `done` holds for every node. With `--force`, nodes that are down are skipped.
 async fn wait(
     settings: &Settings,
     client: &Client,
@@ -108,7 +108,7 @@ async fn wait(
     }
 }
 
-/// Nodes that still are to do something.
+/// Returns the nodes that have not completed the step.
 fn behind(info: &AuthoritiesInfo, force: bool, done: impl Fn(&TrustInfo) -> bool) -> Vec<String> {
     let left = info.nodes.iter().filter(|node| !done(node) && (node.ready || !force));
     let named = left.map(|node| match node.ready {
@@ -134,9 +134,9 @@ fn show(settings: &Settings, info: &AuthoritiesInfo, output: Output) -> Result<(
 
 fn summary(info: &AuthoritiesInfo) -> Vec<String> {
     let state = match info.state {
-        RotationState::Stable => "there is one authority",
-        RotationState::Begun => "begun: the old authority signs, both are trusted",
-        RotationState::Switched => "switched: the new authority signs, both are trusted",
+        RotationState::Stable => "no rotation in progress",
+        RotationState::Begun => "begun: the old CA signs, both are trusted",
+        RotationState::Switched => "switched: the new CA signs, both are trusted",
     };
     let mut lines = vec![state.to_owned()];
     for found in &info.authorities {
@@ -147,7 +147,7 @@ fn summary(info: &AuthoritiesInfo) -> Vec<String> {
     }
     if !info.old_users.is_empty() {
         let users = info.old_users.join(", ");
-        lines.push(format!("users with certificates of another one: {users}"));
+        lines.push(format!("users with certificates from another CA: {users}"));
     }
     lines
 }

@@ -1,4 +1,4 @@
-//! The clusters of the user's contexts, as the dashboard wants them.
+//! An adapter that gives the dashboard access to the user's contexts.
 
 use std::sync::Arc;
 
@@ -8,7 +8,7 @@ use smr_dashboard::{Contexts, Opened, Reached, answered};
 use smr_pki::ContextStore;
 use smr_wire::{ApiError, Code};
 
-/// All contexts of a user, the chosen one first.
+/// All of the user's contexts, with the selected one first.
 pub(super) struct UserContexts {
     store: ContextStore,
     first: String,
@@ -44,6 +44,6 @@ impl Contexts for UserContexts {
 }
 
 fn context_error(error: &smr_pki::ContextError) -> ApiError {
-    let hint = "`smrctl context` lists the contexts there are";
+    let hint = "`smrctl context` lists the available contexts";
     ApiError::new(Code::NotFound, error.to_string()).hint(hint)
 }

@@ -1,4 +1,4 @@
-//! `net rotate-key` and `net set`: another key for nodes, another range for the network.
+//! `net rotate-key` and `net set`: rotate node keys and change the network range.
 
 use std::{
     io::{self, IsTerminal as _},
@@ -18,40 +18,40 @@ use smr_wire::{
 
 use super::super::{DONE, Outcome, patiently};
 
-/// How long it is shown how nodes move to another range.
+/// Maximum time to wait for the nodes to move to a new range.
 const MOVE: Duration = Duration::from_secs(30);
-/// Pause between looks.
+/// Poll interval.
 const LOOK: Duration = Duration::from_millis(200);
 
-/// `net rotate-key`.
+/// Runs `net rotate-key`.
 pub(super) async fn rotate_key(settings: &Settings, args: NetRotateKeyArgs) -> Outcome {
     let client = settings.client()?;
     let request = KeyRotationRequest { nodes: args.nodes, all: args.all };
     let asked = client.rotate_keys(&request);
-    let asked = patiently(settings, "asking for other keys", asked).await?;
+    let asked = patiently(settings, "requesting key rotation", asked).await?;
     settings.printer.lines(told(&asked))?;
     if !asked.nodes.is_empty() {
-        settings.printer.note("note: `smrctl net status` shows how far a node is");
+        settings.printer.note("note: `smrctl net status` shows a node's progress");
     }
     Ok(DONE)
 }
 
 fn told(asked: &KeyRotation) -> Vec<String> {
-    let now = asked.nodes.iter().map(|name| format!("node {name} changes its WireGuard key"));
+    let now = asked.nodes.iter().map(|name| format!("node {name} is rotating its WireGuard key"));
     let later = asked.down.iter().map(|name| {
-        format!("node {name} is down and changes its WireGuard key as soon as it is back")
+        format!("node {name} is down and will rotate its WireGuard key when it is back")
     });
     now.chain(later).collect()
 }
 
-/// `net set`.
+/// Runs `net set`.
 pub(super) async fn set(settings: &Settings, args: NetSetArgs) -> Outcome {
     let client = settings.client()?;
     let to = NetworkRange { cidr: args.cidr, subnet_len: args.subnet_len };
     let mut change = NetworkChange { to, dry_run: true };
     let printer = settings.printer;
     let found = client.change_network(&change);
-    let found = patiently(settings, "asking the nodes what is in the way", found).await?;
+    let found = patiently(settings, "checking the nodes for conflicts", found).await?;
     if !found.refusals.is_empty() {
         let network = found.from.cidr;
         return Err(Error::NetworkStays { network, reasons: found.refusals });
@@ -83,23 +83,23 @@ fn range(range: &NetworkRange) -> String {
 
 fn summary(found: &NetworkChanged) -> Vec<String> {
     let moves = match found.moves.as_slice() {
-        [] => "no node gets another subnet".to_owned(),
-        moves => format!("nodes that get another subnet: {}", moves.join(", ")),
+        [] => "no node gets a new subnet".to_owned(),
+        moves => format!("nodes that get a new subnet: {}", moves.join(", ")),
     };
-    vec![format!("the network {} becomes {}", range(&found.from), range(&found.to)), moves]
+    vec![format!("the network changes from {} to {}", range(&found.from), range(&found.to)), moves]
 }
 
 fn confirm(settings: &Settings, found: &NetworkChanged) -> Result<(), Error> {
     if !io::stdin().is_terminal() {
         return Err(Error::usage(
-            format!("the network stays `{}`", found.from.cidr),
-            "to change it without being asked, add `--yes`",
+            format!("the network was not changed from `{}`", found.from.cidr),
+            "add `--yes` to change it without confirmation",
         ));
     }
     prompt::confirm(settings.printer, "Change the network of the whole cluster?")
 }
 
-/// Shows the subnets that the nodes get.
+/// Waits for the nodes' new subnets and prints them.
 async fn follow(settings: &Settings, client: &Client, changed: &NetworkChanged) -> Outcome {
     let started = Instant::now();
     let printer = settings.printer;
@@ -110,7 +110,7 @@ async fn follow(settings: &Settings, client: &Client, changed: &NetworkChanged) 
             printer.lines(there)?;
             if !missing.is_empty() {
                 printer.note(format_args!(
-                    "warning: no subnet of it yet: {}; `smrctl net status` there says why",
+                    "warning: no subnet in the new range yet on: {}; run `smrctl net status` there for the reason",
                     missing.join(", ")
                 ));
             }
@@ -120,7 +120,7 @@ async fn follow(settings: &Settings, client: &Client, changed: &NetworkChanged) 
     }
 }
 
-/// The subnets of the nodes that move, and the names of those that have none of the new range yet.
+/// Returns a line for each node that has its new subnet, and the names of those that do not yet.
 fn moved(status: &NetworkStatus, changed: &NetworkChanged) -> (Vec<String>, Vec<String>) {
     let (mut there, mut missing) = (Vec::new(), Vec::new());
     for name in &changed.moves {
@@ -137,7 +137,7 @@ fn moved(status: &NetworkStatus, changed: &NetworkChanged) -> (Vec<String>, Vec<
     (there, missing)
 }
 
-/// Whether a subnet is one of the range.
+/// Returns whether a subnet belongs to the range.
 fn is_part(subnet: &str, range: &NetworkRange) -> bool {
     let read = |text: &str| {
         let (address, len) = text.split_once('/')?;
@@ -172,12 +172,12 @@ mod tests {
         assert_eq!(
             summary(&changed()),
             [
-                "the network 10.10.0.0/16 in subnets of /24 becomes 10.20.0.0/16 in subnets of /25",
-                "nodes that get another subnet: n1, n2"
+                "the network changes from 10.10.0.0/16 in subnets of /24 to 10.20.0.0/16 in subnets of /25",
+                "nodes that get a new subnet: n1, n2"
             ]
         );
         let none = NetworkChanged { moves: Vec::new(), ..changed() };
-        assert_eq!(summary(&none)[1], "no node gets another subnet");
+        assert_eq!(summary(&none)[1], "no node gets a new subnet");
     }
 
     #[test]
@@ -205,8 +205,8 @@ mod tests {
         assert_eq!(
             told(&asked),
             [
-                "node n1 changes its WireGuard key",
-                "node n3 is down and changes its WireGuard key as soon as it is back"
+                "node n1 is rotating its WireGuard key",
+                "node n3 is down and will rotate its WireGuard key when it is back"
             ]
         );
     }

@@ -1,4 +1,5 @@
-//! `gitops` objects: with one goes all that came from its repository, which its name does not say.
+//! Removal of `gitops` objects. This also removes everything synced from the repository, which
+//! users may not expect.
 
 use std::io::{self, IsTerminal as _};
 
@@ -9,10 +10,11 @@ use smr_wire::{ObjectQuery, PRUNE_LABEL};
 
 use super::super::{DONE, Outcome};
 
-/// Objects that are listed before a question.
+/// Maximum number of objects listed before the confirmation prompt.
 const LISTED: usize = 20;
 
-/// On a terminal, says what goes with these objects and asks. Scripts are not asked.
+/// Lists the objects that would also be removed and asks for confirmation. Does nothing without a
+/// terminal.
 pub(super) async fn ask(settings: &Settings, applications: &[ObjectKey]) -> Result<(), Error> {
     if applications.is_empty() || !io::stdin().is_terminal() {
         return Ok(());
@@ -34,18 +36,18 @@ pub(super) async fn ask(settings: &Settings, applications: &[ObjectKey]) -> Resu
         return Ok(());
     }
     let printer = settings.printer;
-    printer.note(format_args!("These are removed, too, and their containers stop:"));
+    printer.note(format_args!("These objects will also be removed and their containers stopped:"));
     for key in goes.iter().take(LISTED) {
         printer.note(format_args!("  {key}"));
     }
     if goes.len() > LISTED {
         printer.note(format_args!("  and {} more", goes.len() - LISTED));
     }
-    printer.note(format_args!("`--keep` ends the syncing only, and leaves them running."));
+    printer.note(format_args!("Use `--keep` to stop syncing but leave them running."));
     prompt::confirm(printer, "Remove the application?")
 }
 
-/// Removes these objects and leaves what came from their repositories.
+/// Removes `gitops` objects but keeps the objects synced from their repositories.
 pub(super) async fn release(settings: &Settings, applications: &[ObjectKey]) -> Outcome {
     let client = settings.client()?;
     for key in applications {

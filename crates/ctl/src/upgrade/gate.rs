@@ -1,18 +1,18 @@
-//! Whether a node works with its new program as it did before, as a function of what was seen.
+//! The health gate of an upgrade: pure functions that compare a node's state before and after.
 
 use smr_model::{Health, ReplicaStatus};
 use smr_wire::{ClusterStatus, NodeView, ProgramInfo};
 
-/// A node and its cluster before.
+/// The state of a node and its cluster before the upgrade.
 pub(super) struct Before {
     pub(super) node: NodeView,
     pub(super) program: ProgramInfo,
     pub(super) cluster: ClusterStatus,
-    /// On this node.
+    /// The replicas on this node.
     pub(super) replicas: Vec<ReplicaStatus>,
 }
 
-/// The same later.
+/// The current state of the node and its cluster.
 pub(super) struct Now {
     pub(super) program: ProgramInfo,
     pub(super) nodes: Vec<NodeView>,
@@ -20,17 +20,17 @@ pub(super) struct Now {
     pub(super) replicas: Vec<ReplicaStatus>,
 }
 
-/// What is said of it.
+/// The result of the health gate.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Verdict {
-    /// As good as before; so many containers are the same.
+    /// The node is as healthy as before.
     Works {
-        /// Containers.
+        /// The number of untouched containers.
         kept: usize,
     },
-    /// It went back by itself, because of this.
+    /// The node rolled back on its own, for this reason.
     GoneBack(String),
-    /// Not yet, because of these.
+    /// These conditions are not met yet.
     Waiting(Vec<String>),
 }
 
@@ -39,7 +39,7 @@ fn is_ready(node: &NodeView) -> bool {
 }
 
 impl Before {
-    /// Why the node must not be restarted now.
+    /// Returns the reasons why the node must not be restarted now.
     pub(super) fn refused(&self) -> Vec<String> {
         let voters = &self.cluster.voters;
         let is_up = |id: &&u64| {
@@ -53,7 +53,7 @@ impl Before {
             && others < self.cluster.quorum;
         if is_needed {
             return vec![format!(
-                "without it {others} of {} voters answer, and {} have to agree",
+                "without this node, only {others} of {} voters are available, and a quorum requires {}",
                 voters.len(),
                 self.cluster.quorum
             )];
@@ -61,7 +61,7 @@ impl Before {
         Vec::new()
     }
 
-    /// Whether it runs what it ran, and answers.
+    /// Returns whether the node has restarted with its previous binary and is ready.
     pub(super) fn is_back(&self, now: &Now) -> bool {
         now.program.sha256 == self.program.sha256
             && now.nodes.iter().any(|node| {
@@ -72,36 +72,36 @@ impl Before {
             })
     }
 
-    /// What is to be said of the node, which was given the program with this digest.
+    /// Evaluates the node after it was sent the binary with digest `sha256`.
     pub(super) fn verdict(&self, now: &Now, sha256: &str) -> Verdict {
         let id = self.node.status.id;
         let found = now.nodes.iter().find(|node| node.status.id == id);
         let again = found.is_some_and(|node| node.status.started_at > self.node.status.started_at);
         if now.program.sha256 == self.program.sha256 && sha256 != self.program.sha256 && again {
             let why = now.program.undone.clone();
-            return Verdict::GoneBack(why.unwrap_or_else(|| "it runs the former one".to_owned()));
+            return Verdict::GoneBack(why.unwrap_or_else(|| "the node is running the previous binary".to_owned()));
         }
         let mut missing = Vec::new();
         if now.program.sha256 != sha256 {
-            missing.push("it has not been restarted yet".to_owned());
+            missing.push("the node has not restarted yet".to_owned());
         }
         match found {
-            None => missing.push("it is no member any more".to_owned()),
+            None => missing.push("the node is no longer a member".to_owned()),
             Some(node) => {
                 if !again || node.status.version != now.program.version {
-                    missing.push("it has not said yet that it has started".to_owned());
+                    missing.push("the node has not reported its restart yet".to_owned());
                 }
                 if !is_ready(node) {
-                    missing.push("it is down".to_owned());
+                    missing.push("the node is down".to_owned());
                 }
                 if self.node.status.engine_ready && !node.status.engine_ready {
                     let why = &node.status.engine_message;
-                    missing.push(format!("its engine does not answer: {why}"));
+                    missing.push(format!("the node's engine is not responding: {why}"));
                 }
             }
         }
         if now.cluster.leader.is_none() {
-            missing.push("no node leads".to_owned());
+            missing.push("the cluster has no leader".to_owned());
         }
         for voter in &self.cluster.voters {
             let node = now.nodes.iter().find(|node| node.status.id == *voter);
@@ -126,7 +126,7 @@ impl Before {
                 {
                     kept += 1;
                 }
-                // Deleted, or moved by somebody, meanwhile.
+                // The replica was deleted or moved in the meantime.
                 _ => {}
             }
         }
@@ -227,17 +227,17 @@ mod tests {
                     Some(NodeHealth { state: Health::Down, since: time, cause: None, message });
             }
         };
-        assert_eq!(waits(down(1)), "it is down; voter `2` is down");
+        assert_eq!(waits(down(1)), "the node is down; voter `2` is down");
         assert_eq!(waits(down(2)), "voter `3` is down");
-        assert_eq!(waits(|now| now.cluster.leader = None), "no node leads");
+        assert_eq!(waits(|now| now.cluster.leader = None), "the cluster has no leader");
         assert_eq!(
             waits(|now| now.nodes[1].status.engine_ready = false),
-            "its engine does not answer: "
+            "the node's engine is not responding: "
         );
         let unready = waits(|now| now.replicas[0].ready = false);
         assert_eq!(unready, "containers/shop/shop-web-1: running, was ready");
         let same = waits(|now| now.nodes[1].status.started_at = Timestamp::UNIX_EPOCH);
-        assert_eq!(same, "it has not said yet that it has started");
+        assert_eq!(same, "the node has not reported its restart yet");
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! Input and output of the main process of a container.
+//! Attaching to the standard streams of a container's main process.
 
 use std::{sync::Arc, time::Duration};
 
@@ -30,7 +30,7 @@ impl DockerEngine {
     ) -> Result<ExecSession, Error> {
         let task = Task::container("attach to", id);
         if !is_name(id) {
-            return Err(task.refused("not a container name"));
+            return Err(task.refused("invalid container name"));
         }
         let (api, limit) = (self.connection.api().await?, self.connection.limits.read);
         let options = AttachContainerOptionsBuilder::new().stream(true).stdout(true).stderr(true);
@@ -78,7 +78,7 @@ impl ExecControl for Control {
         .boxed()
     }
 
-    /// Without a limit: a process may close its output long before it exits.
+    /// Waits without a timeout, because a process may close its output long before it exits.
     fn exit_code(&self) -> BoxFuture<'_, Result<i64, Error>> {
         async move {
             let mut answers = Box::pin(self.api.docker.wait_container(&self.id, None));

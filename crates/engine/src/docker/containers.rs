@@ -37,12 +37,12 @@ use crate::{
     types::Container,
 };
 
-/// Enough of an archive to tell whether there is more than the directory itself in it.
+/// Number of archive bytes that suffices to tell whether a directory is empty.
 const BEGINNING: usize = 16 << 10;
-/// How many inspections run at once while listing.
+/// Maximum number of concurrent inspections while listing.
 const PARALLEL: usize = 16;
 
-/// What is known of a container of ours.
+/// A cached inspection result, valid while the container's start mark is unchanged.
 #[derive(Debug, Clone)]
 pub(super) struct Known {
     mark: Vec<String>,
@@ -77,8 +77,8 @@ impl DockerEngine {
         Ok(containers)
     }
 
-    /// Adds what the list call does not tell. Only containers that were started since they were
-    /// last looked at, or have ended, cost a call.
+    /// Adds the fields that the list call omits. Only containers that have exited, or were started
+    /// since the last inspection, need an extra call.
     async fn complete(&self, summary: &ContainerSummary) -> Result<Option<Container>, Error> {
         let brief = from_summary(summary);
         if brief.state == EngineState::Created {
@@ -104,7 +104,7 @@ impl DockerEngine {
     pub(super) async fn inspect_container(&self, id: &str) -> Result<Option<Container>, Error> {
         let task = Task::container("inspect", id);
         if !is_name(id) {
-            return Err(task.refused("not a container name"));
+            return Err(task.refused("invalid container name"));
         }
         let result = self
             .connection
@@ -126,8 +126,8 @@ impl DockerEngine {
         }
     }
 
-    /// The id of the container if it is there; an error when it is somebody else's. Labels never
-    /// change, so an id once known to be ours is not asked about again.
+    /// Returns the container's id if it exists, or an error if it has another owner. Labels are
+    /// immutable, so verified ids are cached.
     async fn our_id(&self, task: &Task, id: &str) -> Result<Option<String>, Error> {
         if self.with_owned(|owned| owned.contains(id)) {
             return Ok(Some(id.to_owned()));
@@ -149,10 +149,10 @@ impl DockerEngine {
             return Err(task.not_ours());
         }
         if !is_name(&spec.name) {
-            return Err(task.refused("letters, digits, `.`, `_` and `-` make a container name"));
+            return Err(task.refused("a container name may contain only letters, digits, `.`, `_` and `-`"));
         }
         if !is_image_reference(&spec.image) {
-            return Err(task.refused(format!("`{}` is not an image reference", spec.image)));
+            return Err(task.refused(format!("invalid image reference `{}`", spec.image)));
         }
         if let Some(reason) = spec.files.iter().find_map(files::path_error) {
             return Err(task.refused(reason));
@@ -168,16 +168,17 @@ impl DockerEngine {
             let created = self.create_with_files(&task, &mounted, own).await;
             let Err(Error::NoDirectory { path, .. }) = &created else { return created };
             let count = spec.originals.len();
-            // It was moved or removed after the definition was applied: the container gets the copy.
+            // The original was moved or deleted after the definition was applied: fall back to the
+            // copy.
             spec.originals.retain(|_, original| original.path.trim_end_matches('/') != path);
             if spec.originals.len() == count {
                 return created;
             }
-            tracing::info!(container = %spec.name, path, "is not there any more; its copy is used");
+            tracing::info!(container = %spec.name, path, "bind mount source no longer exists; using the stored copy");
         }
     }
 
-    /// Makes a container with its files: copied into it, or mounted from a volume of their own.
+    /// Creates a container with its files, which are copied in or mounted from a dedicated volume.
     async fn create_with_files(
         &self,
         task: &Task,
@@ -198,7 +199,7 @@ impl DockerEngine {
         created
     }
 
-    /// Makes a container whose files can all be copied.
+    /// Creates a container whose files can all be copied in.
     async fn create_from(
         &self,
         task: &Task,
@@ -238,7 +239,7 @@ impl DockerEngine {
         let finished = self.finish_creation(task, &id, spec, afterwards).await;
         if let Err(error) = finished {
             if let Err(left) = self.remove_container(&id, false).await {
-                tracing::warn!(container = %spec.name, error = %left, "half-made container is left");
+                tracing::warn!(container = %spec.name, error = %left, "failed to remove a partially created container");
             }
             return Err(error);
         }
@@ -249,12 +250,12 @@ impl DockerEngine {
         Ok(id)
     }
 
-    /// The engine itself would notice a missing network at the start only. Plain containers cost
-    /// no call.
+    /// Verifies that the user-defined networks exist, which the engine would check only at start.
+    /// Makes no call if there are none.
     async fn check_networks(&self, task: &Task, spec: &EngineSpec) -> Result<(), Error> {
         let wanted = user_networks(spec);
         if let Some(bad) = wanted.iter().find(|name| !is_name(name)) {
-            return Err(task.refused(format!("`{bad}` is not a network name")));
+            return Err(task.refused(format!("invalid network name `{bad}`")));
         }
         if wanted.is_empty() {
             return Ok(());
@@ -298,7 +299,7 @@ impl DockerEngine {
                 continue;
             }
             if mount.read_only {
-                // Nothing can be copied into this container there.
+                // The mount is read-only in this container, so write through a helper container.
                 self.write_volume_files(&mount.source, &spec.image, &seed.files).await?;
             } else {
                 let target = seed.target.trim_end_matches('/');
@@ -315,7 +316,7 @@ impl DockerEngine {
         self.upload(task, id, "/", archive).await
     }
 
-    /// Whether a directory of a container, or what is mounted there, has nothing in it.
+    /// Returns whether a directory or mount in a container is empty.
     pub(super) async fn is_empty(&self, task: &Task, id: &str, path: &str) -> Result<bool, Error> {
         let options = DownloadFromContainerOptionsBuilder::new().path(path).build();
         self.connection
@@ -338,7 +339,7 @@ impl DockerEngine {
     pub(super) async fn start_container(&self, id: &str) -> Result<(), Error> {
         let task = Task::container("start", id);
         if !is_name(id) {
-            return Err(task.refused("not a container name"));
+            return Err(task.refused("invalid container name"));
         }
         self.forget_start(id);
         self.connection
@@ -387,7 +388,8 @@ impl DockerEngine {
         }
     }
 
-    /// For engines whose stop call takes no signal; tells whether the container has ended.
+    /// Sends `signal` and waits, for engines whose stop call accepts no signal. Returns whether the
+    /// container has exited.
     async fn signal_and_wait(
         &self,
         task: &Task,
@@ -418,7 +420,7 @@ impl DockerEngine {
     pub(super) async fn rename_container(&self, id: &str, name: &str) -> Result<(), Error> {
         let task = Task { name: name.to_owned(), ..Task::container("rename", id) };
         if !is_name(name) {
-            return Err(task.refused(format!("`{name}` is not a container name")));
+            return Err(task.refused(format!("invalid container name `{name}`")));
         }
         let Some(id) = self.our_id(&task, id).await? else { return Err(task.not_found()) };
         let id = id.as_str();
@@ -453,12 +455,13 @@ impl DockerEngine {
         let gone = match result {
             Ok(()) => Ok(()),
             Err(error) if is_status(&error, 404) => Ok(()),
-            // Somebody is removing it already: it is gone when they are done.
+            // A removal is already in progress: wait for it.
             Err(error) if is_status(&error, 409) && error.to_string().contains("progress") => {
                 let wait = self.wait_for(id, "removed");
                 match tokio::time::timeout(limit, wait).await {
                     Ok(Ok(_) | Err(Error::NotFound { .. })) => Ok(()),
-                    // The error may be that of the last run, of a container that is gone.
+                    // The error may come from the container's last run. Ignore it if the container
+                    // is gone.
                     Ok(Err(_)) if matches!(self.inspect_container(id).await, Ok(None)) => Ok(()),
                     Ok(Err(error)) => Err(error),
                     Err(_) => Err(task.timeout(limit)),
@@ -474,11 +477,11 @@ impl DockerEngine {
         gone
     }
 
-    /// Waits without limit; tells the exit code.
+    /// Waits for `condition` without a timeout and returns the exit code.
     pub(super) async fn wait_for(&self, id: &str, condition: &str) -> Result<i64, Error> {
         let task = Task::container("wait for", id);
         if !is_name(id) {
-            return Err(task.refused("not a container name"));
+            return Err(task.refused("invalid container name"));
         }
         let api = self.connection.api().await?;
         let options = WaitContainerOptionsBuilder::new().condition(condition).build();

@@ -55,7 +55,7 @@ impl DockerEngine {
     }
 
     pub(super) async fn find_network(&self, name: &str) -> Result<Option<Network>, Error> {
-        let task = Task::network("look for", name);
+        let task = Task::network("inspect", name);
         Ok(self.networks_named(&task, &[name.to_owned()]).await?.into_iter().next())
     }
 
@@ -64,7 +64,7 @@ impl DockerEngine {
         task: &Task,
         names: &[String],
     ) -> Result<Vec<Network>, Error> {
-        // The engine's filter matches parts of names.
+        // The engine's name filter matches substrings.
         let found = self.networks_where(task, HashMap::from([("name", names.to_vec())])).await?;
         Ok(found.into_iter().filter(|network| names.contains(&network.name)).collect())
     }
@@ -75,7 +75,7 @@ impl DockerEngine {
     ) -> Result<NetworkOutcome, Error> {
         let task = Task::network("create", &request.name);
         if !is_name(&request.name) {
-            return Err(task.refused("letters, digits, `.`, `_` and `-` make a network name"));
+            return Err(task.refused("a network name may contain only letters, digits, `.`, `_` and `-`"));
         }
         let limit = self.connection.limits.change;
         let work = async {
@@ -145,7 +145,8 @@ impl DockerEngine {
     pub(super) async fn delete_unused_network(&self, name: &str) -> Result<Vec<String>, Error> {
         let task = Task::network("remove", name);
         let Some(network) = self.find_network(name).await? else { return Ok(Vec::new()) };
-        // The engine itself would take it away from those that do not run, which do not start any more then.
+        // Check stopped containers too. The engine would remove the network anyway, and they could
+        // no longer start.
         let filters = HashMap::from([("network", vec![network.id.clone()])]);
         let options = ListContainersOptionsBuilder::new().all(true).filters(&filters).build();
         let users = self
@@ -182,10 +183,10 @@ impl DockerEngine {
     ) -> Result<(), Error> {
         let task = Task::network("join", network);
         let Some(container) = self.inspect_container(id).await? else {
-            return Err(Task::container("join to a network", id).not_found());
+            return Err(Task::container("connect a network to", id).not_found());
         };
         if !self.owner.owns(&container.labels) {
-            return Err(Task::container("join to a network", id).not_ours());
+            return Err(Task::container("connect a network to", id).not_ours());
         }
         if container.addresses.contains_key(network) {
             return Ok(());

@@ -1,7 +1,7 @@
-//! Single files of a volume: read, written and removed.
+//! Reading, writing and removing single files in a volume.
 //!
-//! All by way of a container that has the volume mounted and nothing else. Who writes to the volume may have put links into it:
-//! they lead nowhere there.
+//! A container that writes to the volume may have planted symlinks in it. All access goes through a
+//! helper container that mounts only this volume, so such links cannot reach other data.
 
 use std::{collections::BTreeMap, io::Read as _};
 
@@ -19,7 +19,7 @@ use crate::{error::Error, types::VolumeFile};
 
 /// Larger files are not read.
 const LARGEST: usize = 1 << 20;
-/// What an archive of one file has besides, with a long name.
+/// Allowance for the tar overhead of one file with a long name.
 const OVERHEAD: usize = 64 << 10;
 
 fn inside(path: &str) -> String {
@@ -27,7 +27,7 @@ fn inside(path: &str) -> String {
 }
 
 impl DockerEngine {
-    /// The engine would make a volume that is not there.
+    /// Fails if the volume does not exist, because mounting it would create it.
     async fn look_for_volume(&self, task: &Task, name: &str) -> Result<(), Error> {
         self.find_volume(name).await?.map(|_| ()).ok_or_else(|| task.not_found())
     }
@@ -38,7 +38,7 @@ impl DockerEngine {
         image: &str,
         paths: &[String],
     ) -> Result<BTreeMap<String, VolumeFile>, Error> {
-        let task = Task::volume("read files of", volume);
+        let task = Task::volume("read files from", volume);
         self.look_for_volume(&task, volume).await?;
         let helper = self.lend_volume(&task, volume, image).await?;
         let read = async {
@@ -99,14 +99,14 @@ impl DockerEngine {
         written
     }
 
-    /// The engine's API removes no files: the `rm` of the image does it.
+    /// Removes files by running the image's `rm`, because the engine's API cannot delete files.
     pub(super) async fn remove_volume_files(
         &self,
         volume: &str,
         image: &str,
         paths: &[String],
     ) -> Result<(), Error> {
-        let task = Task::volume("remove files of", volume);
+        let task = Task::volume("remove files from", volume);
         self.look_for_volume(&task, volume).await?;
         let words = ["rm", "-f", "--"].map(str::to_owned).into_iter();
         let command = words.chain(paths.iter().map(|path| inside(path))).collect();
@@ -117,7 +117,7 @@ impl DockerEngine {
             self.start_container(&helper).await?;
             match tokio::time::timeout(limit, self.wait_for(&helper, "not-running")).await {
                 Ok(Ok(0)) => Ok(()),
-                Ok(Ok(code)) => Err(task.refused(format!("`rm` ended with code {code}"))),
+                Ok(Ok(code)) => Err(task.refused(format!("`rm` exited with code {code}"))),
                 Ok(Err(error)) => Err(error),
                 Err(_) => Err(task.timeout(limit)),
             }
@@ -128,7 +128,7 @@ impl DockerEngine {
     }
 }
 
-/// The file that an archive begins with.
+/// Returns the first entry of an archive.
 fn only_file(archive: &[u8]) -> VolumeFile {
     let read = || {
         let mut archive = tar::Archive::new(archive);

@@ -1,26 +1,26 @@
-//! Why a controller cannot go on.
+//! The error type of the leader's controllers.
 
-/// Why a controller cannot go on for the moment.
+/// An error that makes a controller start over.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Failure {
     /// The keyspace could not be read or written.
-    #[error("the keyspace cannot be used")]
+    #[error("failed to access the keyspace")]
     Store {
-        /// What the store said.
+        /// The underlying error.
         #[from]
         source: smr_store::Error,
     },
-    /// The object API refused.
-    #[error("what was decided cannot be written")]
+    /// The object API returned an error.
+    #[error("failed to write the controller's changes")]
     Control {
-        /// What it said.
+        /// The underlying error.
         #[from]
         source: smr_control::Error,
     },
     /// Changes were missed.
-    #[error("what is known of the keyspace is behind")]
+    #[error("the cached keyspace is out of date")]
     Behind,
     /// A record cannot be encoded.
-    #[error("a record cannot be encoded")]
+    #[error("failed to encode a record")]
     Encode(#[source] serde_json::Error),
 }

@@ -39,7 +39,7 @@ impl Bridges {
         knows_kinds: &mut Option<bool>,
     ) -> Result<Self, HostError> {
         if plan.bridges.iter().all(|bridge| bridge.only.is_empty()) {
-            return Ok(Self::ByKind(BTreeSet::new())); // no rule asks
+            return Ok(Self::ByKind(BTreeSet::new())); // no rule uses it
         }
         let knows = match *knows_kinds {
             Some(knows) => knows,
@@ -93,6 +93,6 @@ fn ask(socket: &mut Netlink) -> Result<bool, HostError> {
         // The rule was rejected, normally with EOPNOTSUPP. Whatever the reason, matching by name
         // works on every kernel.
         Err((2, _)) => Ok(false),
-        Err((_, source)) => Err(refused("ask what the kernel's nf_tables knows", source)),
+        Err((_, source)) => Err(refused("detect the kernel's nf_tables features", source)),
     }
 }

@@ -1,4 +1,4 @@
-//! What is asked, by whom, and whether that node is talked to at all.
+//! Authorizes and routes requests from other nodes.
 
 use std::{
     sync::atomic::{AtomicBool, Ordering::Relaxed},
@@ -18,13 +18,13 @@ use crate::{
     protocol,
 };
 
-/// Most bytes of a message that is not the store's.
+/// Maximum size of a message other than a store RPC.
 const SMALL: usize = 256 << 10;
 
-/// A refusal with its sentence.
+/// A rejection with its explanation.
 struct Refused(Refusal, String);
 
-/// Why there is no answer.
+/// The reason a request was not served.
 enum Failure {
     Refused(Refused),
     Failed(ServiceError),
@@ -42,15 +42,15 @@ impl From<ServiceError> for Failure {
     }
 }
 
-/// The other end of a connection.
+/// The client of a connection.
 pub(super) struct Guest {
-    /// Who it is, or why it is nobody.
+    /// Its identity, or the reason it has none.
     pub(super) caller: Result<Caller, String>,
-    /// Whether it was let in before.
+    /// Whether an earlier request on this connection was admitted.
     pub(super) is_known: AtomicBool,
 }
 
-/// Answers one request.
+/// Handles one request.
 pub(super) async fn answer(
     shared: &Shared,
     guest: &Guest,
@@ -70,7 +70,7 @@ pub(super) async fn answer(
     match answered {
         Ok(response) => response,
         Err(Failure::Refused(Refused(refusal, text))) => {
-            tracing::debug!(refusal = refusal.as_str(), %text, "a peer is refused");
+            tracing::debug!(refusal = refusal.as_str(), %text, "rejected a peer request");
             let mut response = Response::new(body::full(text));
             *response.status_mut() = refusal.status();
             let word = HeaderValue::from_static(refusal.as_str());
@@ -85,7 +85,7 @@ pub(super) async fn answer(
     }
 }
 
-/// The caller, if it is one that this node talks to.
+/// Checks the headers and the caller's membership, and returns the caller if it is admitted.
 fn admit<'a>(
     shared: &Shared,
     caller: &'a Result<Caller, String>,
@@ -97,8 +97,8 @@ fn admit<'a>(
     let version = text(headers, &protocol::VERSION);
     if protocol::version(version).is_none_or(|(theirs, _)| theirs != major) {
         let text = format!(
-            "node `{}` speaks version {major}.{minor} of the protocol between nodes, and does not \
-             understand version `{version}`; upgrade the older node",
+            "node `{}` uses peer protocol version {major}.{minor} and does not support version `{version}`; upgrade \
+             the older node",
             shared.peers.id(),
         );
         return Err(Refused(Refusal::Protocol, text));
@@ -115,7 +115,7 @@ fn admit<'a>(
     let (sender, target) = (text(headers, &protocol::SENDER), text(headers, &protocol::TARGET));
     if sender.parse() != Ok(caller.id) {
         let text = format!(
-            "the certificate is of node `{}`, the request says it is from node `{sender}`",
+            "the certificate belongs to node `{}`, but the request claims to be from node `{sender}`",
             caller.id
         );
         return Err(Refused(Refusal::Node, text));
@@ -128,7 +128,7 @@ fn admit<'a>(
     judge(shared, caller, shared.service.membership(caller, run.as_ref()))?;
     if request.uri().path() != protocol::ENROL && caller.is_expired() {
         let text = format!(
-            "the certificate of node `{}` was valid until {}; it has to ask for a new one",
+            "the certificate of node `{}` expired at {}; the node must request a new one",
             caller.id, caller.identity.not_after
         );
         return Err(Refused(Refusal::Expired, text));
@@ -136,7 +136,7 @@ fn admit<'a>(
     Ok(caller)
 }
 
-/// Refuses who is no member.
+/// Rejects a caller that is not a member.
 fn judge(shared: &Shared, caller: &Caller, membership: Membership) -> Result<(), Refused> {
     match membership {
         Membership::Member => Ok(()),
@@ -146,7 +146,7 @@ fn judge(shared: &Shared, caller: &Caller, membership: Membership) -> Result<(),
         Membership::Copy(text) => Err(Refused(Refusal::Copy, text)),
         Membership::Unknown => {
             let text = format!(
-                "node `{}` does not know node `{}` as a member",
+                "node `{}` does not recognize node `{}` as a member",
                 shared.peers.id(),
                 caller.id
             );
@@ -169,7 +169,7 @@ async fn route(
     }
     if let Some(target) = path.strip_prefix(protocol::PROBE) {
         let target = target.parse().map_err(|_| {
-            Refused(Refusal::Message, format!("`{target}` is not the id of a node"))
+            Refused(Refusal::Message, format!("invalid node ID `{target}`"))
         })?;
         return json(&shared.service.probe(caller.id, target).await);
     }
@@ -207,13 +207,13 @@ async fn route(
             pass_on(shared, caller, request).await
         }
         path => {
-            let text = format!("there is no `{path}` between nodes; upgrade the older node");
+            let text = format!("unknown peer API path `{path}`; upgrade the older node");
             Err(Refused(Refusal::Path, text).into())
         }
     }
 }
 
-/// A request of a user, which another node has authenticated.
+/// Passes a user request that another node has authenticated to the control API.
 async fn pass_on(
     shared: &Shared,
     caller: &Caller,
@@ -225,11 +225,11 @@ async fn pass_on(
     };
     let user = text(request.headers(), &protocol::USER).to_owned();
     let Ok(role) = text(request.headers(), &protocol::ROLE).parse::<Role>() else {
-        let text = "the request does not say for which user it is passed on".to_owned();
+        let text = "the forwarded request does not identify a user".to_owned();
         return Err(Refused(Refusal::Message, text).into());
     };
     if user.is_empty() {
-        let text = "the request does not say for which user it is passed on".to_owned();
+        let text = "the forwarded request does not identify a user".to_owned();
         return Err(Refused(Refusal::Message, text).into());
     }
     let mut request = request.map(body::streamed);
@@ -252,7 +252,7 @@ async fn read(
         Ok(Err(ReadError::TooLarge)) => {
             refused(format!("the message is larger than {limit} bytes"))
         }
-        Ok(Err(ReadError::Broken(error))) => refused(format!("the message broke off: {error}")),
+        Ok(Err(ReadError::Broken(error))) => refused(format!("the message was interrupted: {error}")),
         Err(_) => refused(format!("the message did not arrive within {timeout:?}")),
     }
 }
@@ -263,7 +263,7 @@ async fn parse<T: DeserializeOwned>(
 ) -> Result<T, Refused> {
     let bytes = read(request, SMALL, timeout).await?;
     serde_json::from_slice(&bytes).map_err(|error| {
-        Refused(Refusal::Message, format!("the message is not understood: {error}"))
+        Refused(Refusal::Message, format!("cannot parse the message: {error}"))
     })
 }
 

@@ -1,4 +1,4 @@
-//! Tokens that are whole, and every way in which they are not.
+//! Valid, truncated and tampered tokens.
 
 use proptest::prelude::*;
 use secrecy::ExposeSecret as _;
@@ -24,7 +24,7 @@ fn refused(text: &str) -> String {
     JoinToken::parse(text, now()).unwrap_err().to_string()
 }
 
-/// The token with some of its contents exchanged and a checksum that fits.
+/// Returns the token with modified contents and a matching checksum.
 fn forged<'a>(token: &'a JoinToken, forge: impl FnOnce(&mut Payload<'a>)) -> String {
     let mut ca_hash = [0; 32];
     hex::decode_to_slice(token.ca_hash(), &mut ca_hash).unwrap();
@@ -79,7 +79,7 @@ fn debug_shows_nothing_that_lets_in() {
 
 #[test]
 fn other_texts_and_other_versions_are_told_apart() {
-    let not = "this is not a join token; it begins with `smrjoin1-`";
+    let not = "invalid join token: expected the prefix `smrjoin1-`";
     for text in ["", "hello", "smr", "smrjoinx-abc", "smrjoin-abc", "smrjoin1abc", "é"] {
         assert_eq!(refused(text), not, "{text}");
     }
@@ -93,11 +93,11 @@ fn a_token_without_its_end_is_cut_off_wherever_that_is() {
     let whole = BASE64.decode(&text[9..]).unwrap().len();
     for length in "smrjoin".len()..text.len() {
         let message = refused(&text[..length]);
-        assert!(message.starts_with("the join token is cut off: "), "{length}: {message}");
+        assert!(message.starts_with("the join token is truncated: "), "{length}: {message}");
     }
     assert_eq!(
         refused(&text[..text.len() - 4]),
-        format!("the join token is cut off: {} of {whole} bytes are there", whole - 3)
+        format!("the join token is truncated: found {} of {whole} bytes", whole - 3)
     );
 }
 
@@ -118,7 +118,7 @@ fn a_token_may_come_through_mails_and_chats() {
 #[test]
 fn a_token_that_was_changed_is_refused() {
     let text = token().to_string();
-    let changed = "the join token was changed on its way: its checksum does not fit";
+    let changed = "the join token is corrupt: checksum mismatch";
     for at in (12..text.len() - 1).step_by(7) {
         let mut bytes = text.clone().into_bytes();
         bytes[at] = if bytes[at] == b'A' { b'B' } else { b'A' };
@@ -154,7 +154,7 @@ fn what_is_inside_must_fit_together() {
             &forged(&token, |p| p.authority = other.credentials().authorities().split_first().0)
         ),
         format!(
-            "the authority's certificate in the join token has the hash `{}`, the token says `{}`",
+            "the CA certificate in the join token has hash `{}`, expected `{}`",
             other.ca_hash(),
             token.ca_hash()
         )
@@ -172,15 +172,15 @@ fn what_is_inside_must_fit_together() {
     );
     assert_eq!(
         refused(&forged(&token, |p| p.id = "0000000000")),
-        "the join token does not hold a certificate to join with"
+        "the join token does not contain a join certificate"
     );
     for apis in [vec![], vec!["https://a b"], vec!["x"; 17]] {
         assert_eq!(
             refused(&forged(&token, |p| p.apis = apis)),
-            "the join token does not hold addresses of a cluster"
+            "the join token does not contain valid cluster addresses"
         );
     }
-    // An administrator's certificate is no token, even if its authority is the right one.
+    // An admin certificate is not accepted as a token, even from the right CA.
     let authority = Authority::create(HOUR, now()).unwrap();
     let admin = Subject::user("kim", Role::Admin).unwrap();
     let admin = authority.issue(&admin, HOUR, now()).unwrap();
@@ -189,7 +189,7 @@ fn what_is_inside_must_fit_together() {
         p.key = admin.key().der();
         p.certificate = admin.certificate();
     });
-    assert_eq!(refused(&text), "the join token does not hold a certificate to join with");
+    assert_eq!(refused(&text), "the join token does not contain a join certificate");
 }
 
 #[test]
@@ -199,11 +199,11 @@ fn a_token_needs_addresses() {
         |apis: &[String]| JoinToken::issue(&authority, apis, HOUR, now()).unwrap_err().to_string();
     assert_eq!(
         refused(&[]),
-        "a join token needs at least one address of the cluster's API, and at most 16"
+        "a join token needs between 1 and 16 API addresses"
     );
     assert_eq!(
         refused(&["a b".to_owned()]),
-        "`a b` is not an API address; write `https://HOST:PORT`"
+        "invalid API address `a b`; expected `https://HOST:PORT`"
     );
     let most: Vec<String> =
         (0..16).map(|n| format!("{n}{}example", "abcdefgh.".repeat(25))).collect();
@@ -211,7 +211,7 @@ fn a_token_needs_addresses() {
     JoinToken::parse(&long.to_string(), now()).unwrap();
 }
 
-/// A token's frame with a checksum that fits around any contents.
+/// Wraps arbitrary contents in a token with a matching checksum.
 fn framed(plain: &[u8]) -> String {
     let deflated = deflate(plain);
     let mut bytes = u16::try_from(deflated.len()).unwrap().to_be_bytes().to_vec();
@@ -223,7 +223,7 @@ fn framed(plain: &[u8]) -> String {
 #[test]
 fn a_small_token_cannot_inflate_without_end() {
     let text = framed(&vec![0; 1 << 20]);
-    assert_eq!(refused(&text), "the join token does not hold what a token holds");
+    assert_eq!(refused(&text), "the join token does not contain a valid payload");
 }
 
 proptest! {
@@ -256,7 +256,7 @@ proptest! {
             let at = at % plain.len();
             plain[at] = byte;
         }
-        // Some bytes may change and still be a token, such as those of an address.
+        // Some mutations, such as in an address, still give a valid token.
         let _ = JoinToken::parse(&framed(&plain), now());
     }
 }

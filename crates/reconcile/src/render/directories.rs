@@ -8,7 +8,7 @@ use smr_model::{
 use super::DEFAULT_FILE_MODE;
 use crate::variables::Scope;
 
-/// Those that hold nothing else.
+/// Renders the directories of `files` volumes, which contain only the resource's files.
 pub(super) fn of(
     key: &ReplicaKey,
     at: &str,
@@ -23,7 +23,7 @@ pub(super) fn of(
         .collect()
 }
 
-/// What volumes begin with.
+/// Renders the seeds, which are the initial contents of volumes.
 pub(super) fn seeds(
     key: &ReplicaKey,
     at: &str,
@@ -57,12 +57,12 @@ fn directory(
     let file = |(path, text, base64): (&String, &String, bool)| {
         let leaves = |part: &str| matches!(part, "" | "." | "..") || part.contains('\0');
         if path.split('/').any(leaves) {
-            let message = format!("{field}: `{path}` of `{shown}` is no path of a file");
+            let message = format!("{field}: `{path}` in `{shown}` is not a valid file path");
             return Err(Reason::new("InvalidDefinition", message));
         }
         if base64 && text.contains("((") {
             let message = format!(
-                "{field}: `{path}` of `{shown}` is a template, which is rendered for `resources` only"
+                "{field}: `{path}` in `{shown}` is a template; templates are rendered only in `resources`"
             );
             return Err(Reason::new("InvalidDefinition", message));
         }

@@ -1,16 +1,17 @@
-//! Short-lived tokens of cloud registries, recognised by the fixed user names that they come with.
+//! Short-lived tokens of cloud registries, recognized by their fixed user names.
 
 use super::Credential;
 
 impl Credential {
-    /// If the password is a token that expires: a warning that says when, and what to use instead.
+    /// Returns a warning with the lifetime and an alternative if the password is a short-lived
+    /// token.
     pub fn expiry_warning(&self) -> Option<String> {
         let (issuer, lifetime, remedy) = match self.username.as_str() {
-            "AWS" => ("Amazon ECR", "12 hours", "repeat this login from a timer, every 6 hours"),
+            "AWS" => ("Amazon ECR", "12 hours", "schedule this login to repeat every 6 hours"),
             "oauth2accesstoken" | "_dcgcloud_token" => (
                 "Google Cloud",
                 "an hour",
-                "use the key of a service account, with `--username _json_key_base64`",
+                "use a service account key with `--username _json_key_base64`",
             ),
             "00000000-0000-0000-0000-000000000000" => (
                 "Azure",
@@ -20,7 +21,7 @@ impl Credential {
             _ => return None,
         };
         Some(format!(
-            "this token of {issuer} expires within {lifetime}, and pulls fail from then on; {remedy}"
+            "this {issuer} token expires within {lifetime}, after which pulls will fail; {remedy}"
         ))
     }
 }

@@ -34,12 +34,12 @@ pub(super) async fn push(
     request: Request,
 ) -> Result<Response, Failure> {
     let actor = caller.actor();
-    // Somebody who is shut out meanwhile pushes nothing any more: half an archive is none.
+    // Truncate the upload if the caller loses access; a partial archive is rejected.
     let shut_out = Box::pin(async move { caller.refused().await });
     let pieces = Body::into_data_stream(request.into_body());
     let pieces = pieces.take_until(shut_out).map(|piece| {
         piece.map_err(|error| {
-            ApiError::new(Code::BadRequest, format!("the image was not received: {error}"))
+            ApiError::new(Code::BadRequest, format!("failed to receive the image: {error}"))
         })
     });
     Ok(json(StatusCode::OK, &api.runtime.images.push(&query, &actor, pieces.boxed()).await?))

@@ -31,11 +31,12 @@ pub(super) async fn backup(
 ) -> Result<Response, Failure> {
     let lock = headers.get(routes::BACKUP_LOCK).map(HeaderValue::to_str).transpose();
     let lock = lock.map_err(|_| {
-        ApiError::new(Code::BadRequest, format!("the header `{}` is no text", routes::BACKUP_LOCK))
+        ApiError::new(Code::BadRequest, format!("header `{}` is not valid text", routes::BACKUP_LOCK))
     })?;
     let file = api.runtime.backups.backup(lock).await?;
     let size = file.metadata().await.map(|metadata| metadata.len());
-    // Cut short, which the announced length gives away, when the caller is shut out.
+    // Truncate the download if the caller loses access; the client detects this from
+    // `Content-Length`.
     let shut_out = async move { caller.refused().await };
     let pieces = ReaderStream::with_capacity(file, 64 * 1024).take_until(Box::pin(shut_out));
     let body = Body::from_stream(pieces);
@@ -46,7 +47,7 @@ pub(super) async fn backup(
     Ok(response)
 }
 
-/// What a packet is to get to.
+/// Path parameter with the destination of a network trace.
 #[derive(Debug, Deserialize)]
 pub(super) struct HostPath {
     host: String,

@@ -35,7 +35,7 @@ pub(super) const FUNCTIONS: &[Function] = &[
     exactly("uniq", 1, |_, a| {
         let mut seen = BTreeSet::new();
         let items = list(a, 0)?.iter();
-        // The debug form tells types apart, as equality does.
+        // The debug format distinguishes types, as equality does.
         Ok(made(items.filter(|item| seen.insert(format!("{item:?}"))).cloned().collect()))
     }),
     exactly("compact", 1, |_, a| {
@@ -78,7 +78,7 @@ fn dict(arguments: &[Value]) -> Result<&Dict, Failure> {
 
 fn new_dict(_: &Environment, arguments: &[Value]) -> Outcome {
     if !arguments.len().is_multiple_of(2) {
-        return Err(argument("takes pairs of key and value, the last key has no value"));
+        return Err(argument("expected key-value pairs, but the last key has no value"));
     }
     let mut entries = Dict::new();
     for (pair, item) in arguments.chunks_exact(2).enumerate() {

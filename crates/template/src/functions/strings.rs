@@ -94,7 +94,7 @@ fn replace(subject: &str, old: &str, new: &str, count: i64) -> Outcome {
     replaced.finish()
 }
 
-/// A Go string literal in double quotes.
+/// Quotes text as a Go string literal.
 pub(super) fn quote(subject: &str) -> String {
     let mut quoted = String::with_capacity(subject.len() + 2);
     quoted.push('"');
@@ -135,7 +135,7 @@ fn substr(_: &Environment, arguments: &[Value]) -> Outcome {
     subject
         .get(start..end)
         .map(Value::from)
-        .ok_or_else(|| argument("the offsets, which count bytes, split a character"))
+        .ok_or_else(|| argument("the byte offsets split a character"))
 }
 
 fn indent(before: &str, arguments: &[Value]) -> Outcome {

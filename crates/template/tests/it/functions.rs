@@ -3,7 +3,7 @@
 use super::render;
 use smr_template::{Delimiters, ErrorKind, check};
 
-/// Expression and what it prints.
+/// Asserts the output of each expression.
 fn table(rows: &[(&str, &str)]) {
     for (expression, expected) in rows {
         let text = format!("(( {expression} ))");
@@ -14,7 +14,7 @@ fn table(rows: &[(&str, &str)]) {
     }
 }
 
-/// Expression and part of the message of the error it causes.
+/// Asserts that each expression fails with a message that contains the given part.
 fn failures(rows: &[(&str, &str)]) {
     for (expression, part) in rows {
         let text = format!("(( {expression} ))");
@@ -213,7 +213,7 @@ fn regexes() {
         ("regexSplit `a*` \"baaac\" -1", "[b c]"),
         ("regexSplit `,` \"\" -1 | len", "1"),
     ]);
-    failures(&[("regexMatch `(secret` \"a\"", "not a regular expression")]);
+    failures(&[("regexMatch `(secret` \"a\"", "not a valid regular expression")]);
     let error = render("(( regexMatch `(secret` \"a\" ))").unwrap_err();
     assert!(!error.to_string().contains("(secret"));
 }
@@ -244,7 +244,7 @@ fn functions_of_go() {
     failures(&[
         ("index (list 1) 7", "index out of range"),
         ("eq 1 \"a\"", "incompatible types"),
-        ("len 7", "does not fit"),
+        ("len 7", "invalid arguments for this operation"),
         ("eq 1", "`eq`: takes at least 2"),
         ("call 1", "non-function"),
     ]);

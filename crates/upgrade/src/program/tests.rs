@@ -1,4 +1,4 @@
-//! Programs that are exchanged, on trial, and taken back.
+//! Binary replacement, trials and rollbacks.
 
 use std::{fs, os::unix::fs::PermissionsExt as _};
 
@@ -38,7 +38,7 @@ async fn a_program_is_exchanged_and_taken_back_and_the_reason_is_kept() {
     assert_eq!(place::version(&smr).await.unwrap(), "0.1.0");
     let undone = Mark::load(dir.path()).unwrap().unwrap().undone;
     assert_eq!(undone.as_deref(), Some("v0.2.0: it was no good"));
-    // The former program says so, once.
+    // The previous binary reports the rollback once.
     assert_eq!(Program::find(dir.path()).unwrap().undone(), undone);
     assert_eq!(Program::find(dir.path()).unwrap().undone(), None);
 }
@@ -66,7 +66,7 @@ async fn what_is_no_program_for_this_machine_is_refused() {
     head.copy_from_slice(&fs::read(&own).unwrap()[..20]);
     assert_eq!(place::check_machine(&head, &own), Ok(()));
     head[18] ^= 1;
-    assert!(place::check_machine(&head, &own).unwrap_err().contains("another kind of machine"));
+    assert!(place::check_machine(&head, &own).unwrap_err().contains("not built for this machine's architecture"));
     assert!(place::check_machine(b"#!/bin/sh\necho v0.1.", &own).is_err());
 }
 
@@ -93,7 +93,7 @@ async fn a_request_that_cannot_be_right_is_refused_before_anything_is_written() 
     }
     let query = ProgramQuery { sha256, confirm: None };
     let error = program.exchange("n1", &query, empty()).await.unwrap_err();
-    assert!(error.message.contains("another SHA-256"), "{error}");
+    assert!(error.message.contains("SHA-256 mismatch"), "{error}");
     assert!(!place::beside(&place::own().unwrap(), ".new").exists());
     assert!(!program.is_replaced());
     let error = program.end("n1", TrialEnd::Confirm).await.unwrap_err();

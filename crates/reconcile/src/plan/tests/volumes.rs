@@ -1,4 +1,4 @@
-//! Data stay where they are: what a replica has to do with its volumes.
+//! Volume handling that keeps a replica on the node with its data.
 
 use smr_model::{
     LocatedVolume, Mount, MountKind, ReplicaVolumes, VolumeOrigin,
@@ -81,7 +81,7 @@ fn a_container_does_not_start_while_that_cannot_be_written_down() {
 #[test]
 fn a_replica_whose_data_are_elsewhere_waits_and_says_so() {
     let mut story = Story::new(with_volume(MountKind::Volume, "data"));
-    let why = Reason::new(DATA_ELSEWHERE, "its data (`data`) are on node `b`");
+    let why = Reason::new(DATA_ELSEWHERE, "its data (`data`) is on node `b`");
     story.replica.located.elsewhere = Some(why.clone());
     assert!(story.plan().action.is_none());
     story.check(ReplicaState::Pending);
@@ -115,7 +115,7 @@ fn the_volume_an_image_declares_goes_on_to_the_next_container_and_ends_with_the_
     assert_eq!(name, "shop-db-1.data");
     let mut story = Story::new(image_only);
     let create = story.plan().action.unwrap();
-    // The engine's driver mounts what the image declares.
+    // The engine driver mounts image-declared volumes.
     let Outcome::Created(seen) = story.good_outcome(&create) else { panic!() };
     let mounts = vec![mount(MountKind::Volume, &name)];
     story.record_outcome(&create, Outcome::Created(ObservedContainer { mounts, ..seen }));
