@@ -50,7 +50,7 @@ fn wait_starts(rig: &Rig, cluster: &Cluster, container: &str, host: u32, starts:
     let found = wait(&what, LIMIT, || {
         let running = cluster.running(container).map_err(|error| format!("{error:#}"))?;
         if running != [(container.to_owned(), host)] {
-            let why = cluster[1].ok(&["ps", "--all-groups"]);
+            let why = cluster[1].ok(&["ps"]);
             return Err(format!("{running:?}\n{}", why.unwrap_or_default()));
         }
         let count = rig[host].docker().exec(container, &["grep", "-c", "start", "/data/starts"]);

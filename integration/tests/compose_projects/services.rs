@@ -26,7 +26,7 @@ fn jobs_run_once_and_external_networks_are_found() {
     for _ in 0..2 {
         apply("jobs", &jobs);
     }
-    let table = cluster[1].ok(&["ps", "--all-groups"]).unwrap();
+    let table = cluster[1].ok(&["ps"]).unwrap();
     assert!(table.contains("completed"), "{table}");
 
     let project = |network: &str| {

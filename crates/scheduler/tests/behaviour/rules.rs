@@ -575,7 +575,10 @@ fn a_replica_whose_data_are_searched_waits_and_says_so() {
 #[test]
 fn new_replicas_prefer_the_nodes_that_have_their_external_network() {
     let proxy = smr_model::spec::NetworkRef { group: String::new(), name: "proxy".to_owned() };
-    let spec = ContainersSpec { networks: vec![proxy], ..placed(2, |_| {}) };
+    let spec = ContainersSpec {
+        networks: vec![proxy],
+        ..placed(2, |it| it.strategy = Some(Strategy::Spread))
+    };
     let nodes =
         || vec![node(1), Node { external_networks: ["proxy".to_owned()].into(), ..node(2) }];
     assert_eq!(shown(&cluster(nodes(), vec![object("a", &spec)])), "a-1 2, a-2 2");
