@@ -379,7 +379,10 @@ impl DockerEngine {
             (gone, used, sweeps)
         });
         for container in gone {
-            self.clear_shelf_of(&container).await;
+            // A container that was created after `all` was listed is missing from it too.
+            if matches!(self.inspect_container(&container).await, Ok(None)) {
+                self.clear_shelf_of(&container).await;
+            }
         }
         if !sweeps {
             return;
