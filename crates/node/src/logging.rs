@@ -26,9 +26,8 @@ const TALKATIVE: [&str; 8] =
 /// election it does not take part in and so logs only errors.
 pub(crate) fn start(telemetry: &Telemetry) {
     let level = telemetry.log_level.as_str();
-    let ours = ["agent", "control", "engine", "node", "pki", "server", "store"]
-        .map(|part| format!("smr_{part}={level}"))
-        .join(",");
+    // Targets match by prefix, so this covers every crate of the product.
+    let ours = format!("smr_={level}");
     let mut filter = EnvFilter::try_from_env(LEVEL_VARIABLE)
         .unwrap_or_else(|_| EnvFilter::new(format!("warn,openraft=error,{ours}")));
     for library in TALKATIVE {
