@@ -124,8 +124,10 @@ impl Local {
                 Some(health) if health.state == Health::Ready => return,
                 Some(health) if health.is_down_by_engine() => break health.message,
                 health if Instant::now() + READY_PAUSE >= deadline => {
-                    break health
-                        .map_or_else(|| "the leader has not heard from it".to_owned(), |it| it.message);
+                    break health.map_or_else(
+                        || "the leader has not heard from it".to_owned(),
+                        |it| it.message,
+                    );
                 }
                 _ => tokio::time::sleep(READY_PAUSE).await,
             }
@@ -182,7 +184,7 @@ fn can_take_over(other: &NodeView, name: &str) -> bool {
 
 /// Returns the node's recorded name. The cluster may have assigned a name other than the configured
 /// one.
-fn recorded_name(config: &Config) -> String {
+pub(crate) fn recorded_name(config: &Config) -> String {
     #[derive(Deserialize)]
     struct Record {
         name: String,

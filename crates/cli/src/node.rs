@@ -194,7 +194,8 @@ fn stop_container(settings: &Settings, container: &NodeContainer, args: &StopArg
 
 /// Returns the API address from the context that the local node wrote.
 pub(crate) fn local_api(config: &Config) -> Option<String> {
-    let context = ContextStore::open(&config.contexts.dir).get(&config.node.name).ok()?;
+    let context =
+        ContextStore::open(&config.contexts.dir).get(&crate::local::recorded_name(config)).ok()?;
     Some(context.api_url().to_owned())
 }
 
@@ -203,7 +204,7 @@ pub(crate) fn local_api(config: &Config) -> Option<String> {
 pub(crate) fn local_client(settings: &Settings, config: &Config) -> Result<Client, Error> {
     if settings.context.is_none() {
         let contexts = ContextStore::open(&config.contexts.dir);
-        if let Ok(context) = contexts.get(&config.node.name) {
+        if let Ok(context) = contexts.get(&crate::local::recorded_name(config)) {
             return Ok(Client::new(&context, Options::default())?);
         }
     }
