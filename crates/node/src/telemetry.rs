@@ -89,10 +89,12 @@ fn facts(control: &Control, text: &mut String) {
     let Some(Ok((_, statuses))) = control.statuses().now_or_never() else { return };
     let mut states: BTreeMap<&str, u64> = BTreeMap::new();
     let _ = writeln!(text, "# TYPE containers gauge");
-    for status in &statuses {
-        *states.entry(status.state.as_str()).or_default() += 1;
-        let name = status.key.generated_name();
-        let _ = writeln!(text, "containers{{container=\"{name}\",status=\"{}\"}} 1", status.state);
+    // A moving replica has a status on two nodes, and a series must not appear twice.
+    let series: std::collections::BTreeSet<_> =
+        statuses.iter().map(|it| (it.key.generated_name(), it.state.as_str())).collect();
+    for (name, state) in series {
+        *states.entry(state).or_default() += 1;
+        let _ = writeln!(text, "containers{{container=\"{name}\",status=\"{state}\"}} 1");
     }
     let _ = writeln!(text, "# TYPE smr_replicas gauge");
     for (state, count) in states {
