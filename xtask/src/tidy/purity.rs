@@ -17,6 +17,8 @@ const PURE: &[&str] = &[
     "membership",
     "endpoints",
     "placement",
+    "mesh",
+    "replicas",
 ];
 
 /// Patterns that indicate a side effect, each with its description.
