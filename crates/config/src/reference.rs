@@ -11,13 +11,13 @@ use crate::{
 pub fn reference_markdown() -> String {
     let mut page = String::from(
         "# smr.toml\n\n\
-         <!-- Generated from the fields in crates/config/src/field.rs. To write it anew:\n     \
+         <!-- Generated from the fields in crates/config/src/field.rs. To regenerate it:\n     \
          SMR_REGENERATE=1 cargo test -p smr-config --test reference -->\n\n\
          The configuration of a node: `/etc/smr/smr.toml`, or the file given with `--config` or\n\
          `SMR_CONFIG`. Every key has a default; an empty file is a node that is reachable from its own\n\
          machine only. Unknown keys are errors.\n\n\
          - `smr config init` writes a file to start from.\n\
-         - `smr config check` reports every mistake with line, key, value and what is allowed.\n\
+         - `smr config check` reports every error with its line, key, value and the allowed values.\n\
          - `smr config show --defaults` prints the configuration in effect.\n\
          - `smr config schema` prints a JSON Schema for editors.\n",
     );

@@ -16,8 +16,8 @@ pub(crate) fn differences(request: &NetworkRequest, have: &Network) -> Vec<Strin
         found.push(format!("address range is `{}`, not `{wanted}`", have.subnets.join(", ")));
     }
     if have.internal != request.internal {
-        let says = |internal| if internal { "internal" } else { "not internal" };
-        found.push(format!("it is {}, not {}", says(have.internal), says(request.internal)));
+        let text = if have.internal { "it is internal" } else { "it is not internal" };
+        found.push(text.to_owned());
     }
     found.extend(option_differences(&request.options, &have.options));
     found
@@ -91,10 +91,7 @@ mod tests {
         have.internal = true;
         assert_eq!(
             differences(&request, &have),
-            [
-                "address range is `10.10.24.0/24`, not `10.10.23.7/24`",
-                "it is internal, not not internal"
-            ]
+            ["address range is `10.10.24.0/24`, not `10.10.23.7/24`", "it is internal"]
         );
     }
 }

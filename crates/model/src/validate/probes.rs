@@ -12,7 +12,11 @@ pub(super) fn all(spec: &ContainersSpec, root: &str, problems: &mut Problems) {
         {
             if given {
                 let message = "has no effect on readiness checks";
-                problems.warning(format!("{path}.{name}"), message, "it applies only to `liveness`");
+                problems.warning(
+                    format!("{path}.{name}"),
+                    message,
+                    "it applies only to `liveness`",
+                );
             }
         }
     }
@@ -21,8 +25,7 @@ pub(super) fn all(spec: &ContainersSpec, root: &str, problems: &mut Problems) {
         one(probe, &path, problems);
         if probe.healthcheck {
             let message = "applies only to `readiness`";
-            let hint =
-                "specify the health check's command here to restart replicas that fail it";
+            let hint = "specify the health check's command here to restart replicas that fail it";
             problems.error(format!("{path}.healthcheck"), message, hint);
         }
         if probe.interval.is_some_and(|i| i.0.is_zero()) {
@@ -56,14 +59,26 @@ fn one(probe: &Probe, path: &str, problems: &mut Problems) {
     let given: Vec<&str> = given.iter().filter(|(_, is)| *is).map(|(name, _)| *name).collect();
     match given.as_slice() {
         [_] => {}
-        [] => problems.error(path, "defines no check", "set one of `command`, `url` or `tcp`"),
+        [] => problems.error(
+            path,
+            "defines no check",
+            "set one of `command`, `url`, `tcp` or (for readiness) `healthcheck`",
+        ),
         // Upstream gives `command` precedence over `url`.
         ["command", "url"] => {
-            problems.warning(path, "`url` has no effect when `command` is set", "set only one of them");
+            problems.warning(
+                path,
+                "`url` has no effect when `command` is set",
+                "set only one of them",
+            );
         }
         many => {
             let message = format!("has {}", many.join(" and "));
-            problems.error(path, message, "set only one of `command`, `url` or `tcp`");
+            problems.error(
+                path,
+                message,
+                "set only one of `command`, `url`, `tcp` or (for readiness) `healthcheck`",
+            );
         }
     }
     if !probe.url.is_empty() && !is_template(&probe.url) && !is_url(&probe.url) {
