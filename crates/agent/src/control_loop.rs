@@ -245,7 +245,9 @@ impl ControlLoop {
             Some(revision) if revision > self.controller.revision() => self.reload(changes),
             Some(_) => {}
             None => {
-                tracing::warn!("the cluster is unreachable; this node continues with its last known state");
+                tracing::warn!(
+                    "the cluster is unreachable; this node continues with its last known state"
+                );
             }
         }
         self.controller.begin();

@@ -106,7 +106,8 @@ fn refusal(find: &str, error: &regex::Error) -> ApiError {
             place(wrong.kind().to_string(), character(find, wrong.span().start.offset))
         }
         _ if matches!(error, regex::Error::CompiledTooBig(_)) => {
-            "the expression needs too much memory; use a shorter one, or smaller counts in `{}`".to_owned()
+            "the expression needs too much memory; use a shorter one, or smaller counts in `{}`"
+                .to_owned()
         }
         _ => "use a regular expression".to_owned(),
     };

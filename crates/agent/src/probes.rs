@@ -209,7 +209,9 @@ async fn url_of_container(
     if matches!(host, "localhost" | "127.0.0.1" | "[::1]") || host.ends_with(".private") {
         let address = address(engine, id).await?;
         if url.set_ip_host(address).is_err() {
-            return Err(Miss::NotYet("cannot use the container's IP address in the check's `url`".to_owned()));
+            return Err(Miss::NotYet(
+                "cannot use the container's IP address in the check's `url`".to_owned(),
+            ));
         }
     }
     Ok(url)

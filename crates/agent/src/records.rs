@@ -61,8 +61,9 @@ impl smr_replicas::Records for Records {
     ) -> Result<BTreeMap<ObjectKey, Option<Definition>>, Reason> {
         self.0.lookups_at(object).map_err(|error| {
             let (key, generation) = (object.key(), object.generation);
-            let message =
-                format!("cannot read the objects that `{key}` references at generation {generation}");
+            let message = format!(
+                "cannot read the objects that `{key}` references at generation {generation}"
+            );
             tracing::error!(object = %key, generation, %error, "{message}");
             Reason::new("UnreadableObject", message)
         })

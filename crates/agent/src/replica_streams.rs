@@ -79,12 +79,16 @@ impl LocalReplicas {
             return self.engine.logs(&dead.id, request).await.map_err(|e| engine_error(&e));
         }
         let kept = self.past_logs.read(replica, &request).await.map_err(|error| {
-            ApiError::new(Code::Internal, format!("cannot read the previous container's logs: {error}"))
+            ApiError::new(
+                Code::Internal,
+                format!("cannot read the previous container's logs: {error}"),
+            )
         })?;
         let Some(chunks) = kept else {
             let message = format!("`{name}` has no previous container");
-            return Err(ApiError::new(Code::NotFound, message)
-                .hint("run `smrctl logs` without `--previous` to see the current container's logs"));
+            return Err(ApiError::new(Code::NotFound, message).hint(
+                "run `smrctl logs` without `--previous` to see the current container's logs",
+            ));
         };
         Ok(stream::iter(chunks.into_iter().map(Ok)).boxed())
     }

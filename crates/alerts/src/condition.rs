@@ -182,7 +182,8 @@ impl View {
                 .filter(|it| it.node_id == status.id && it.state != ReplicaState::Stopped);
             let left = stranded.clone().count();
             if left > 0 {
-                let replicas = if left == 1 { "replica is waiting" } else { "replicas are waiting" };
+                let replicas =
+                    if left == 1 { "replica is waiting" } else { "replicas are waiting" };
                 let names = stranded.take(NAMED).map(|replica| replica.key.generated_name());
                 let names = names.collect::<Vec<_>>().join(", ");
                 let more = if left > NAMED { ", ..." } else { "" };
@@ -236,7 +237,8 @@ impl View {
         for (_, it) in newest.into_iter().filter(|(id, _)| is_member(id)) {
             let left = seconds(now, it.not_after);
             if left * PART_LEFT < seconds(it.issued, it.not_after) {
-                let reason = format!("it expires at {} and has not been renewed", minute(it.not_after));
+                let reason =
+                    format!("it expires at {} and has not been renewed", minute(it.not_after));
                 let mut ends = condition("ends", reason, "smrctl cert ls");
                 ends.node.clone_from(&it.name);
                 found.insert(format!("certificate/{}", it.name), ends);

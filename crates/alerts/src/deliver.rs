@@ -88,8 +88,9 @@ async fn read(control: &Control, source: &Source) -> Result<String, Failure> {
 }
 
 async fn post(mut url: Url, authorities: Option<&[u8]>, post: Post) -> Result<String, Failure> {
-    let client = client(&url, authorities)
-        .map_err(|error| Failure::refused(format!("cannot load trusted certificates: {}", cause(&error))))?;
+    let client = client(&url, authorities).map_err(|error| {
+        Failure::refused(format!("cannot load trusted certificates: {}", cause(&error)))
+    })?;
     if !post.path.is_empty() && !url.path().ends_with(&format!("/{}", post.path)) {
         url.set_path(&format!("{}/{}", url.path().trim_end_matches('/'), post.path));
     }

@@ -67,7 +67,8 @@ impl Message {
     /// Builds a test message.
     pub(crate) fn test(receiver: &str, node: &str) -> Self {
         let title = "smr: test message".to_owned();
-        let text = format!("This is a test of the alert receiver `{receiver}`. No action is needed.\n");
+        let text =
+            format!("This is a test of the alert receiver `{receiver}`. No action is needed.\n");
         let data = json!({ "title": title, "node": node, "test": true, "begun": [], "ended": [] });
         Self { title, text, is_bad: false, data }.signed(node)
     }
@@ -90,7 +91,8 @@ fn place(alert: &Alert) -> String {
 
 fn more(text: &mut String, all: usize) {
     if all > SHOWN {
-        let _ = writeln!(text, "and {} more; run `smrctl alerts` to list active alerts", all - SHOWN);
+        let _ =
+            writeln!(text, "and {} more; run `smrctl alerts` to list active alerts", all - SHOWN);
     }
 }
 

@@ -433,7 +433,9 @@ pub enum Error {
         said: String,
     },
     /// The node is still a member of a multi-node cluster.
-    #[error("the node `{name}` is still in a cluster with {others} other node(s); nothing was changed")]
+    #[error(
+        "the node `{name}` is still in a cluster with {others} other node(s); nothing was changed"
+    )]
     StillMember {
         /// The node name.
         name: String,

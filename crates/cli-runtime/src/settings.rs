@@ -181,7 +181,9 @@ impl FromStr for Seconds {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        duration(text).map(Self).ok_or_else(|| "expected a duration such as `90s`, `5m` or `1h30m`".to_owned())
+        duration(text)
+            .map(Self)
+            .ok_or_else(|| "expected a duration such as `90s`, `5m` or `1h30m`".to_owned())
     }
 }
 

@@ -238,9 +238,7 @@ pub(crate) fn refusal(url: &str, status: u16, body: &[u8]) -> Error {
     let text = String::from_utf8_lossy(body);
     let said = text.lines().next().unwrap_or_default().chars().take(200).collect::<String>();
     match status {
-        401 => {
-            ApiError::new(Code::Unauthenticated, "the client certificate was rejected").into()
-        }
+        401 => ApiError::new(Code::Unauthenticated, "the client certificate was rejected").into(),
         413 => ApiError::new(Code::TooLarge, "the request is larger than the node accepts").into(),
         _ if said.is_empty() => {
             Error::Protocol { url: url.to_owned(), what: format!("status {status}") }

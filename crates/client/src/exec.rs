@@ -161,7 +161,9 @@ fn read(message: Message, url: &str) -> Option<Result<ExecOutput, Error>> {
             let source = match bytes.first() {
                 Some(1) => LogSource::Stdout,
                 Some(2) => LogSource::Stderr,
-                Some(other) => return Some(Err(protocol(format!("unknown output stream {other}")))),
+                Some(other) => {
+                    return Some(Err(protocol(format!("unknown output stream {other}"))));
+                }
                 None => return None,
             };
             Some(Ok(ExecOutput::Bytes(source, bytes.slice(1..))))

@@ -198,7 +198,9 @@ fn parse(line: &[u8], path: &str) -> Result<StreamItem, Error> {
     match serde_json::from_slice(line) {
         Ok(StreamItem::Error(err)) => Err(err.into()),
         Ok(item) => Ok(item),
-        Err(err) => Err(Error::Protocol { url: path.to_owned(), what: format!("invalid line: {err}") }),
+        Err(err) => {
+            Err(Error::Protocol { url: path.to_owned(), what: format!("invalid line: {err}") })
+        }
     }
 }
 

@@ -83,7 +83,8 @@ impl One<'_> {
         let service = self.service;
         if let (Some(mode), Some(networks)) = (&service.network_mode, &service.networks) {
             let hint = "remove one of the two";
-            let message = format!("`network_mode: {}` cannot be combined with `networks`", mode.value);
+            let message =
+                format!("`network_mode: {}` cannot be combined with `networks`", mode.value);
             self.error(&networks.place, "network_mode", &message, hint);
         }
         for (name, at) in service.networks.iter().flat_map(|it| &it.entries) {
@@ -159,8 +160,10 @@ impl One<'_> {
         if let (Some(scale), Some(replicas)) = (&service.scale, replicas)
             && scale.value != replicas.value
         {
-            let message =
-                format!("`{}` conflicts with `deploy.replicas`, which is `{}`", scale.value.0, replicas.value.0);
+            let message = format!(
+                "`{}` conflicts with `deploy.replicas`, which is `{}`",
+                scale.value.0, replicas.value.0
+            );
             self.error(&scale.place, "scale", &message, "remove one of the two");
         }
         let many = service.scale.as_ref().or(replicas).filter(|it| it.value.0 > 1);
@@ -251,7 +254,8 @@ fn shared_ports(project: &Project, report: &mut Report) {
             if other != name {
                 let message = format!("host port {} is also published by `{other}`", port.host());
                 let path = field_path(&field_path("services", name), "ports");
-                let hint = "the two services cannot run on the same node; give one of them another port";
+                let hint =
+                    "the two services cannot run on the same node; give one of them another port";
                 report.warning(&port.place, &path, &message, hint);
             }
         }

@@ -194,7 +194,10 @@ impl<T: Read> Read for Table<T> {
             let is_name = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '_' | '-');
             if entry.key.starts_with("x-") {
                 if is_service(&entry.value) {
-                    let message = format!("`{}` is an extension field and is not run as a service", entry.key);
+                    let message = format!(
+                        "`{}` is an extension field and is not run as a service",
+                        entry.key
+                    );
                     let hint = "rename it if it is a service, or move it to the top level";
                     reader.warning(&Node::text(entry.position, ""), &message, hint);
                 }

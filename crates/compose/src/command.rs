@@ -32,7 +32,8 @@ impl Read for Command {
             return words.ok().map(Self);
         };
         if let Some(operator) = operator {
-            let message = format!("the command is not run in a shell, so it is truncated at `{operator}`");
+            let message =
+                format!("the command is not run in a shell, so it is truncated at `{operator}`");
             let hint = "write `sh -c '...'`, or quote the character if it belongs to an argument";
             reader.warning(node, &message, hint);
         }

@@ -143,7 +143,8 @@ impl Converter<'_> {
             }
             let object = service_object_name(&self.group, name);
             if let Some(other) = names.insert(object.clone(), name) {
-                let message = format!("`{other}` and `{name}` both map to the object name `{object}`");
+                let message =
+                    format!("`{other}` and `{name}` both map to the object name `{object}`");
                 let path = format!("services.{name}");
                 self.report.error(&service.place, &path, &message, "rename one of them");
             }

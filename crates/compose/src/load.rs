@@ -252,7 +252,8 @@ impl<'a> Loader<'a> {
                 if !is_name(&name) {
                     self.report.error(&place, "name", &message(text), hint);
                 } else if name != *text {
-                    let message = format!("the project name is normalized to `{name}`, as in Compose");
+                    let message =
+                        format!("the project name is normalized to `{name}`, as in Compose");
                     self.report.note(&place, "name", &message, "");
                 }
                 return name;

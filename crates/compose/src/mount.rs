@@ -162,8 +162,7 @@ impl Mount {
                 }
                 "cached" | "delegated" | "consistent" => {}
                 _ => {
-                    let hint =
-                        "allowed: `ro`, `rw`, `z`, `Z`, `nocopy` and the propagation modes";
+                    let hint = "allowed: `ro`, `rw`, `z`, `Z`, `nocopy` and the propagation modes";
                     let message = format!("unknown mount option `{option}` is ignored");
                     reader.warning(node, &message, hint);
                 }

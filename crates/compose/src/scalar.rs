@@ -216,7 +216,8 @@ impl Read for Mode {
             return None;
         };
         if octal.is_none() && text.len() == 3 && text.chars().all(|c| ('0'..'8').contains(&c)) {
-            let message = format!("`{text}` has no leading 0, so it is decimal and means 0{mode:o}");
+            let message =
+                format!("`{text}` has no leading 0, so it is decimal and means 0{mode:o}");
             reader.warning(node, &message, &format!("write `0{text}`"));
         }
         Some(Self(mode))

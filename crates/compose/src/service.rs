@@ -212,7 +212,11 @@ impl Item for Grant {
         if let Content::Map(_) = node.content {
             let grant = Self::read(node, reader);
             if grant.as_ref().is_some_and(|grant| grant.source.is_none()) {
-                reader.error(node, "`source` is missing", "specify a config or secret of the project");
+                reader.error(
+                    node,
+                    "`source` is missing",
+                    "specify a config or secret of the project",
+                );
                 return Vec::new();
             }
             return grant.into_iter().collect();
@@ -329,8 +333,7 @@ impl Read for Test {
             items.iter().filter_map(|it| reader.text(it).map(str::to_owned)).collect();
         let first = words.first().map_or("", String::as_str);
         if !items.is_empty() && !matches!(first, "CMD" | "CMD-SHELL" | "NONE") {
-            let hint =
-                "start with `CMD` for a program, `CMD-SHELL` for a shell command, or `NONE`";
+            let hint = "start with `CMD` for a program, `CMD-SHELL` for a shell command, or `NONE`";
             reader.error(node, &format!("unknown health check type `{first}`"), hint);
             return None;
         }
@@ -506,7 +509,11 @@ impl Read for Ulimit {
         }
         let both = SoftAndHard::read_fields(node, reader, &[])?;
         let (Some(soft), Some(hard)) = (both.soft, both.hard) else {
-            reader.error(node, "`soft` and `hard` must be set together", "set both, or use a single number");
+            reader.error(
+                node,
+                "`soft` and `hard` must be set together",
+                "set both, or use a single number",
+            );
             return None;
         };
         Some(Self { soft: soft.0, hard: hard.0, single: false })

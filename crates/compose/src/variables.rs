@@ -47,8 +47,7 @@ impl Fault {
                 (format!("variable `{name}` is required{why}"), hint)
             }
             Self::Syntax(text) => {
-                let hint =
-                    "use `${NAME}` or `${NAME:-default}`; write `$$` for a literal `$`";
+                let hint = "use `${NAME}` or `${NAME:-default}`; write `$$` for a literal `$`";
                 (format!("invalid variable reference `{text}`"), hint.to_owned())
             }
             Self::Excess(Excess { message, hint }) => (message.clone(), (*hint).to_owned()),

@@ -337,7 +337,8 @@ fn complaint(kind: ReceiverType, key: &str, text: &str) -> Option<String> {
             let is_address = rest.is_some_and(|rest| {
                 !rest.starts_with(['/', ':', '?', '#']) && !rest.is_empty() && !rest.contains(' ')
             });
-            (!is_address).then(|| format!("is not a valid URL for this receiver; write e.g. \"{example}\""))
+            (!is_address)
+                .then(|| format!("is not a valid URL for this receiver; write e.g. \"{example}\""))
         }
         "from" if !is_mailbox(text) => {
             Some("is not an email address; write e.g. \"smr@example.com\"".to_owned())

@@ -83,8 +83,10 @@ pub(crate) fn value(
         Kind::Text => {
             let text = written.text("a text")?;
             if text.trim().is_empty() || text.contains(char::is_control) {
-                let message =
-                    format!("{} must be a single non-empty line; write e.g. {example}", quote(text));
+                let message = format!(
+                    "{} must be a single non-empty line; write e.g. {example}",
+                    quote(text)
+                );
                 return Err(whole(message));
             }
             Ok(Value::Text(text.trim().to_owned()))
@@ -270,9 +272,7 @@ fn peer(text: &str, example: &str) -> Result<String, String> {
     match host_and_port(text) {
         Some((host, Some(port))) => Ok(joined(&host, port)),
         Some((_, None)) => Err(format!("{} has no port; write e.g. {example}", quote(text))),
-        None => {
-            Err(format!("{} is not a valid host address; write e.g. {example}", quote(text)))
-        }
+        None => Err(format!("{} is not a valid host address; write e.g. {example}", quote(text))),
     }
 }
 
@@ -336,10 +336,9 @@ fn domain(text: &str) -> Result<String, String> {
 
 fn ip(text: &str) -> Result<String, String> {
     match text.parse::<IpAddr>() {
-        Ok(ip) if !is_machine(ip) => Err(format!(
-            "{} is not a valid host address; write e.g. \"192.0.2.10\"",
-            quote(text)
-        )),
+        Ok(ip) if !is_machine(ip) => {
+            Err(format!("{} is not a valid host address; write e.g. \"192.0.2.10\"", quote(text)))
+        }
         Ok(ip) => Ok(ip.to_string()),
         Err(_) => Err(format!(
             "{} is not an IP address; write e.g. \"192.0.2.10\" or \"2001:db8::10\"",
@@ -363,7 +362,9 @@ pub fn overlay_range(text: &str) -> Result<ipnet::Ipv4Net, String> {
 fn private_net(text: &str, example: &str) -> Result<String, String> {
     let shown = quote(text);
     if text.contains(':') {
-        return Err(format!("{shown} is IPv6, which the overlay does not support; write e.g. {example}"));
+        return Err(format!(
+            "{shown} is IPv6, which the overlay does not support; write e.g. {example}"
+        ));
     }
     let Ok(net) = text.parse::<ipnet::Ipv4Net>() else {
         return Err(format!(

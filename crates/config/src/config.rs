@@ -322,9 +322,11 @@ impl Config {
         let mut bytes = Vec::new();
         file.take(MAX_FILE + 1).read_to_end(&mut bytes).map_err(unreadable)?;
         if bytes.len() as u64 > MAX_FILE {
-            return Err(
-                Problem::new(&name, "is too large for a configuration file: it exceeds 1 MiB").into()
-            );
+            return Err(Problem::new(
+                &name,
+                "is too large for a configuration file: it exceeds 1 MiB",
+            )
+            .into());
         }
         let text =
             smr_model::decode_text(bytes).map_err(|why| Problem::new(&name, why.to_string()))?;

@@ -55,7 +55,9 @@ fn repository(settings: &Settings, problems: &mut Vec<Problem>) {
 fn signatures(settings: &Settings, problems: &mut Vec<Problem>) {
     let (asks, keys) = ("packs.require_signature", "packs.trusted_keys");
     let (blamed, message) = match (settings.bool(asks), settings.texts(keys).is_empty()) {
-        (true, true) => (asks, format!("also requires {keys}: no pack can be applied without a trusted key")),
+        (true, true) => {
+            (asks, format!("also requires {keys}: no pack can be applied without a trusted key"))
+        }
         (false, false) if !settings.is_written(asks) => {
             (keys, format!("has no effect without {asks} = true"))
         }

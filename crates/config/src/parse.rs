@@ -104,7 +104,9 @@ impl Document<'_> {
             let (start, line) = self.line(span.start);
             match syntax::slip(line) {
                 Some((offset, message)) => (start + offset, message),
-                None => (span.start, format!("invalid TOML: {}", err.message().replace('\n', "; "))),
+                None => {
+                    (span.start, format!("invalid TOML: {}", err.message().replace('\n', "; ")))
+                }
             }
         };
         Problem { position: Some(self.position(at)), ..Problem::new(self.name, message) }
@@ -141,7 +143,8 @@ fn walk(
                 DeValue::Array(items)
                     if items.iter().all(|i| i.get_ref().is_table()) && !items.is_empty() =>
                 {
-                    let message = format!("must be a single table; write [{full}] once, not [[{full}]]");
+                    let message =
+                        format!("must be a single table; write [{full}] once, not [[{full}]]");
                     problems.push(document.problem(key.span().start, full, message));
                 }
                 found => {

@@ -18,10 +18,7 @@ pub(crate) const SECTIONS: &[Section] = &[
         key: "api",
         doc: "The control API. It requires TLS 1.3 and a client certificate issued by the cluster.",
     },
-    Section {
-        key: "cluster",
-        doc: "How other nodes reach this one, and which cluster it joins.",
-    },
+    Section { key: "cluster", doc: "How other nodes reach this one, and which cluster it joins." },
     Section {
         key: "overlay",
         doc: "The `cluster` overlay network, which connects containers on all nodes. If the host lacks a \

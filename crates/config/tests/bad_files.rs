@@ -237,10 +237,7 @@ fn every_mistake_has_its_message() {
             "[cluster]\ndown_after = \"1s\"",
             "smr.toml:2:14: cluster.down_after: cluster.down_after (\"1s\") must be at least 2 times cluster.election_timeout: \"2s\" or more",
         ),
-        (
-            "api = 3",
-            "smr.toml:1:7: api: 3 is an integer; write a table, [api] with its keys below",
-        ),
+        ("api = 3", "smr.toml:1:7: api: 3 is an integer; write a table, [api] with its keys below"),
         ("[[api]]\n", "smr.toml:1:3: api: must be a single table; write [api] once, not [[api]]"),
         (
             "[api]\nbody_limit = \"1MiB\"\nbody_limit = \"2MiB\"",

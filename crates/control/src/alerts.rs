@@ -31,5 +31,8 @@ impl Control {
 
 fn read<T: DeserializeOwned>(kv: &KeyValue) -> Option<T> {
     let read = serde_json::from_slice(&kv.value);
-    read.inspect_err(|error| tracing::error!(key = %kv.key, %error, "failed to decode an alert record")).ok()
+    read.inspect_err(
+        |error| tracing::error!(key = %kv.key, %error, "failed to decode an alert record"),
+    )
+    .ok()
 }

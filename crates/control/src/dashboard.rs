@@ -222,7 +222,8 @@ fn place(at: &str, nodes: &[Served], own: &str) -> Result<String, Error> {
             })
         }
         None => {
-            let allowed = "a node name, or the `HOST:PORT` at which a browser can reach the node".to_owned();
+            let allowed =
+                "a node name, or the `HOST:PORT` at which a browser can reach the node".to_owned();
             Err(Error::Parameter { name: "at", value: at.to_owned(), allowed })
         }
     }

@@ -334,7 +334,12 @@ impl Control {
             let old = stored.as_ref().map(|stored| to_value(&stored.definition));
             if let Some(path) = unmask(&mut value, old.as_ref(), key.kind) {
                 let hint = "provide the actual value; there is no stored value to keep";
-                return Err(Error::invalid(&key, path, "`******` is a placeholder for a masked value", hint));
+                return Err(Error::invalid(
+                    &key,
+                    path,
+                    "`******` is a placeholder for a masked value",
+                    hint,
+                ));
             }
             wanted = serde_json::from_value(value)
                 .map_err(|source| Error::Damaged { key: path.clone(), source })?;

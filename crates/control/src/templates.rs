@@ -21,7 +21,8 @@ pub(crate) struct Mistake {
 const RAW: &str = "text between `((` and `))` is a template; if that is not intended, set `raw: true` where the file \
     is mounted";
 /// Hint for all other fields.
-const LITERAL: &str = "text between `((` and `))` is a template; for a literal `((`, write `(( \"((\" ))`";
+const LITERAL: &str =
+    "text between `((` and `))` is a template; for a literal `((`, write `(( \"((\" ))`";
 
 /// Returns the templates in a definition that can never be rendered, and text that was probably not
 /// meant as a template.

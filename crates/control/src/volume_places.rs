@@ -193,7 +193,10 @@ impl Control {
                      forget {replica}` lets it start without that data"
                 )
             }
-            None => "the Docker name of a volume that a replica is waiting for, as shown by `smrctl ps`".to_owned(),
+            None => {
+                "the Docker name of a volume that a replica is waiting for, as shown by `smrctl ps`"
+                    .to_owned()
+            }
         };
         Ok(Error::Parameter { name: "volume", value: volume.to_owned(), allowed })
     }

@@ -211,8 +211,13 @@ impl Control {
                 _ => ("replica", name),
             };
             let allowed = match known_names.as_slice() {
-                [] => format!("a replica that has data (group `{group}` has none); see `smrctl volume ls`"),
-                known => format!("a name shown by `smrctl volume ls`; replicas with data in this group: {}", known.join(", ")),
+                [] => format!(
+                    "a replica that has data (group `{group}` has none); see `smrctl volume ls`"
+                ),
+                known => format!(
+                    "a name shown by `smrctl volume ls`; replicas with data in this group: {}",
+                    known.join(", ")
+                ),
             };
             return Err(Error::Parameter { name, value: value.to_owned(), allowed });
         }

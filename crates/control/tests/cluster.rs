@@ -97,7 +97,10 @@ async fn a_removed_node_is_gone_for_good() {
     let error =
         ApiError::from(it.remove_node("two", false, &kim(), now(), None).await.unwrap_err());
     assert_eq!(error.code, Code::Conflict);
-    assert_eq!(error.hint.unwrap(), "run `smrctl node drain two` and stop the node first, or use `--force`");
+    assert_eq!(
+        error.hint.unwrap(),
+        "run `smrctl node drain two` and stop the node first, or use `--force`"
+    );
 
     say(&it, 2, Health::Down).await;
     let removed = it.remove_node("two", false, &kim(), now(), None).await.unwrap().member;

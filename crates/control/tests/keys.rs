@@ -124,7 +124,10 @@ async fn a_range_is_judged_and_changed_once() {
     found(&it).await;
     let range = "10.20.0.0/16".parse().unwrap();
     let text = it.judge_network(range, None).await.unwrap_err().to_string();
-    assert_eq!(text, "the cluster has no overlay network yet: no node with `overlay.enabled` has started");
+    assert_eq!(
+        text,
+        "the cluster has no overlay network yet: no node with `overlay.enabled` has started"
+    );
     it.found_network(&config()).await.unwrap();
     it.lease_subnet(&config(), None, &lease(1)).await.unwrap();
     let objects = "kind: containers\nmeta: {group: g, name: web}\nspec: {image: web, tag: \"1\", replicas: 2, \
@@ -138,7 +141,10 @@ async fn a_range_is_judged_and_changed_once() {
     it.report(Report { put: vec![there], ..Report::default() }).await.unwrap();
     let judged = it.judge_network(range, None).await.unwrap();
     let text = it.change_network(&judged, &kim()).await.unwrap_err().to_string();
-    assert!(text.starts_with("cannot change the network from `10.10.0.0/16`: network `lan` uses"), "{text}");
+    assert!(
+        text.starts_with("cannot change the network from `10.10.0.0/16`: network `lan` uses"),
+        "{text}"
+    );
     assert!(text.contains("`g/web` (1 container)"), "{text}");
 
     it.remove(objects, "1.yaml", &kim()).await.unwrap();
@@ -155,7 +161,6 @@ async fn a_range_is_judged_and_changed_once() {
     assert_eq!((now.network, now.subnet_len()), (range, 25));
     let text = it.change_network(&judged, &kim()).await.unwrap_err().to_string();
     assert_eq!(text, "`/coreos.com/network/config` is being modified by another client");
-    let text =
-        "network_changed: range changed from 10.10.0.0/16 (/24 subnets) to 10.20.0.0/16 (/25 subnets) by kim";
+    let text = "network_changed: range changed from 10.10.0.0/16 (/24 subnets) to 10.20.0.0/16 (/25 subnets) by kim";
     assert!(kinds(&it).await.contains(&text.to_owned()), "{:?}", kinds(&it).await);
 }

@@ -210,10 +210,7 @@ async fn a_single_use_token_admits_one_of_two_at_once() {
     };
     assert_eq!(error.code(), Code::Forbidden);
     let id = &made.info.id;
-    assert_eq!(
-        error.to_string(),
-        format!("join token `{id}` has reached its usage limit (1)")
-    );
+    assert_eq!(error.to_string(), format!("join token `{id}` has reached its usage limit (1)"));
     assert_eq!(it.members().unwrap().len(), 2);
     // The token's role overrides the requested one.
     assert_eq!(it.member(answer.id).unwrap().unwrap().role, NodeRole::Worker);
@@ -346,5 +343,8 @@ async fn tokens_have_limits() {
     }
     let alone = control().await;
     let error = alone.create_token(&TokenCreate::default(), &kim(), now()).await.unwrap_err();
-    assert_eq!(error.to_string(), "no member advertises a control API address that other machines can reach");
+    assert_eq!(
+        error.to_string(),
+        "no member advertises a control API address that other machines can reach"
+    );
 }

@@ -122,10 +122,7 @@ async fn pools_are_checked_when_they_are_applied_and_kept_free() {
     it.release_network(&SubnetKey::parse("10.10.2.0-24").unwrap()).await.unwrap();
     put(&it, "10.10.2.0-24", &lease.of_network("back")).await;
     let error = it.lease_network("back", None).await.unwrap_err().to_string();
-    assert!(
-        error.starts_with("all 1 /24 subnets in `10.10.2.0/24`, the address pool"),
-        "{error}"
-    );
+    assert!(error.starts_with("all 1 /24 subnets in `10.10.2.0/24`, the address pool"), "{error}");
 }
 
 #[tokio::test]

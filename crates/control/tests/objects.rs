@@ -266,7 +266,10 @@ async fn people_change_what_is_owned_and_other_owners_do_not() {
     assert_eq!(it.delete(&a, Some(&other), &kim()).await.unwrap_err().code(), Code::Conflict);
     let gone = it.delete(&a, None, &kim()).await.unwrap();
     let warning = &gone.warnings[0].message;
-    assert!(warning.contains("`gitops/g/repo` and will be recreated by the next sync"), "{warning}");
+    assert!(
+        warning.contains("`gitops/g/repo` and will be recreated by the next sync"),
+        "{warning}"
+    );
 
     // No warning if the owner is deleted too, since nothing will recreate the object.
     it.apply_definitions(definitions, Some(&owner), false, &kim()).await.unwrap();

@@ -31,8 +31,7 @@ async fn list(settings: &Settings, output: Output) -> Outcome {
             printer.table(&table(&list.items, output == Output::Wide, Timestamp::now()))?;
             for receiver in &list.receivers {
                 if let Some(error) = &receiver.error {
-                    printer
-                        .note(format_args!("receiver `{}`: {error}; retrying", receiver.name));
+                    printer.note(format_args!("receiver `{}`: {error}; retrying", receiver.name));
                 }
             }
             if list.receivers.is_empty() {

@@ -143,7 +143,10 @@ fn export(settings: &Settings, args: &ExportArgs) -> Outcome {
         [name] => Some(name),
         [active, name] if active == "active" => Some(name),
         [..] => {
-            return Err(Error::usage("only one context can be exported", "specify a single context"));
+            return Err(Error::usage(
+                "only one context can be exported",
+                "specify a single context",
+            ));
         }
     };
     let name = match name {

@@ -44,7 +44,9 @@ pub(crate) async fn run(settings: &Settings, args: DashboardArgs) -> Outcome {
     let url = dashboard.link(address, &page);
     // Standard output carries only the link, for use in pipes.
     printer.line(&url)?;
-    printer.note("the link can be used once and expires in 5 minutes; press Ctrl-C to stop the dashboard");
+    printer.note(
+        "the link can be used once and expires in 5 minutes; press Ctrl-C to stop the dashboard",
+    );
     if !args.no_browser {
         dashboard.expect_page(context.name());
     }

@@ -129,7 +129,11 @@ mod tests {
             format!("{TEXT}---\n{}", TEXT.replace("name: b", "name: c")),
         ] {
             let err = same_object(&key, &changed).unwrap_err();
-            assert!(err.to_string().starts_with("cannot change the object's identity from `custom/a/b` to"), "{err}");
+            assert!(
+                err.to_string()
+                    .starts_with("cannot change the object's identity from `custom/a/b` to"),
+                "{err}"
+            );
             let kept = Error::Edited { path: "kept".into(), source: Box::new(err) };
             assert_eq!(kept.exit_code(), 1);
         }

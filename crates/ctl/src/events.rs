@@ -147,7 +147,9 @@ async fn show(settings: &Settings, args: &EventsArgs, target: Option<&Target>) -
     }
     if !settings.printer.is_terminal() && stderr_is_terminal() {
         // Without this note, `smrctl events | tail` would appear to hang.
-        settings.printer.note("note: following new events; use `--no-follow` to show past events and exit");
+        settings
+            .printer
+            .note("note: following new events; use `--no-follow` to show past events and exit");
     }
     let mut events = Follow::new(client, settings.printer, query);
     loop {

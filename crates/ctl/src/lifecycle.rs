@@ -137,7 +137,9 @@ pub(crate) async fn scale(settings: &Settings, args: &ScaleArgs) -> Outcome {
     let response = client.patch(&key, &json!({"spec": {"replicas": args.replicas}})).await?;
     settings.printer.line(format_args!("{key}: {}", count(args.replicas as usize, "replica")))?;
     let next = if definition.pointer("/meta/owner").is_some() { "sync" } else { "apply" };
-    settings.printer.note(format_args!("note: the next {next} resets the replica count to the value in the file"));
+    settings.printer.note(format_args!(
+        "note: the next {next} resets the replica count to the value in the file"
+    ));
     if let Some(result) = response.results.first().filter(|_| args.waiting.wait) {
         waiting::rolled_out(settings, &client, &key, result.generation, &args.waiting).await?;
     }

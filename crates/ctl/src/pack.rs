@@ -73,7 +73,8 @@ fn logout(settings: &Settings, args: &HostArgs) -> Outcome {
     let registry = registry_name(&args.host).map_err(wrong)?;
     let path = credentials_path(&settings.home);
     if !forget(&path, &registry).map_err(failed)? {
-        let hint = format!("`{}` contains the credentials saved by `smrctl pack login`", path.display());
+        let hint =
+            format!("`{}` contains the credentials saved by `smrctl pack login`", path.display());
         return Err(refused(format!("registry not found: `{registry}`"), hint));
     }
     settings.printer.line("logout successfully")?;

@@ -34,9 +34,10 @@ fn place(host: &RegistryHost) -> Result<(String, ObjectKey), Error> {
     match registry_login(&registry) {
         Some(key) => Ok((registry, key)),
         None => {
-            let message =
-                format!("cannot store credentials for `{registry}`: only host names of up to 63 characters are \
-                    supported");
+            let message = format!(
+                "cannot store credentials for `{registry}`: only host names of up to 63 characters are \
+                    supported"
+            );
             Err(Error::usage(message, "give the registry a name in DNS or `/etc/hosts`"))
         }
     }
@@ -50,7 +51,9 @@ async fn login(settings: &Settings, args: RegistryLoginArgs) -> Outcome {
         let client = Client::new(&registry, Some(credential.clone()), &options).map_err(failed)?;
         let asked = patiently(settings, "contacting the registry", client.ping()).await;
         asked.map_err(failed).inspect_err(|_| {
-            settings.printer.note("if the registry is only reachable from the nodes, use `--no-check`");
+            settings
+                .printer
+                .note("if the registry is only reachable from the nodes, use `--no-check`");
         })?;
     }
     let definition = json!({

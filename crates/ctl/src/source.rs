@@ -90,7 +90,10 @@ pub(crate) async fn project(names: &[&str], reading: &Reading) -> Result<Found, 
         project_text(piece, reading)?
     } else {
         let message = format!("`{}` is not a Compose file", names[0]);
-        return Err(Error::usage(message, "specify a file with a `services` key, or its directory"));
+        return Err(Error::usage(
+            message,
+            "specify a file with a `services` key, or its directory",
+        ));
     };
     tell(&found);
     Ok(found)

@@ -15,7 +15,8 @@ use super::{DONE, Outcome, patiently};
 pub(crate) async fn run(settings: &Settings, args: TopArgs) -> Outcome {
     let client = settings.client()?;
     let query = UsageQuery::default();
-    let mut used = patiently(settings, "collecting usage from the nodes", client.usage(&query)).await?;
+    let mut used =
+        patiently(settings, "collecting usage from the nodes", client.usage(&query)).await?;
     let by = |samples: &[UsageSample]| Reverse(order(samples, args.sort));
     used.nodes.sort_by_key(|node| by(&node.samples));
     used.replicas.sort_by_key(|replica| by(&replica.samples));

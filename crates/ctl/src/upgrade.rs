@@ -109,9 +109,7 @@ pub async fn run(settings: &Settings, args: &ClusterUpgradeArgs) -> Outcome {
 /// Creates the error that explains why nodes cannot be upgraded from an image.
 fn image(image: &str) -> Error {
     Error::usage(
-        format!(
-            "cannot upgrade to the image `{image}`: a node cannot replace its own container"
-        ),
+        format!("cannot upgrade to the image `{image}`: a node cannot replace its own container"),
         "specify a binary: `smrctl upgrade FILE` (a node in a container keeps it until the container is recreated); \
          or, one node at a time: run `smr agent drain --wait`, recreate its container from the image with the same \
          data directory, then run `smrctl node uncordon NODE`",
@@ -163,7 +161,10 @@ fn too_old(node: &NodeView) -> String {
 
 fn decide(program: &ProgramInfo, file: &File) -> (Action, String) {
     if let Some(former) = &program.former {
-        return (Action::Refused, format!("an earlier upgrade from v{former} is not confirmed yet"));
+        return (
+            Action::Refused,
+            format!("an earlier upgrade from v{former} is not confirmed yet"),
+        );
     }
     if program.sha256 == file.sha256 {
         return (Action::Unchanged, "already running this binary".to_owned());
@@ -308,7 +309,9 @@ fn left_as(err: &smr_client::Error) -> &'static str {
     match err {
         smr_client::Error::Api(_) => "the node was not changed",
         // The node may have installed the binary, and will roll back without a confirmation.
-        _ => "the node's response was lost; if it installed the binary, it will roll back automatically",
+        _ => {
+            "the node's response was lost; if it installed the binary, it will roll back automatically"
+        }
     }
 }
 

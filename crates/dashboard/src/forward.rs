@@ -52,13 +52,17 @@ pub(crate) fn check(
     let refused = |what: String| Err(ApiError::new(Code::Forbidden, what));
     let found = RULES.iter().find(|rule| rule.method == *method && fits(rule.path, path));
     let Some(rule) = found else {
-        return refused(format!("`{method} {path}` is not allowed from the dashboard; use `smrctl`"));
+        return refused(format!(
+            "`{method} {path}` is not allowed from the dashboard; use `smrctl`"
+        ));
     };
     let names = query.unwrap_or_default().split('&').filter(|pair| !pair.is_empty());
     for name in names.map(|pair| pair.split('=').next().unwrap_or_default()) {
         // A percent-encoded name never matches the list.
         if !rule.parameters.contains(&name) {
-            return refused(format!("the parameter `{name}` is not allowed from the dashboard; use `smrctl`"));
+            return refused(format!(
+                "the parameter `{name}` is not allowed from the dashboard; use `smrctl`"
+            ));
         }
     }
     let dry = query.is_some_and(|query| query.split('&').any(|pair| pair == "dry_run=true"));

@@ -107,7 +107,8 @@ pub(crate) async fn answer(
     let (mut waiting, sender) = answers.find(name, Instant::now())?;
     if let Some(sender) = sender {
         if is_lost(&parts.headers, epoch) {
-            let message = "the dashboard has restarted and cannot determine whether the change was applied";
+            let message =
+                "the dashboard has restarted and cannot determine whether the change was applied";
             return Err(unknown(message));
         }
         tokio::spawn(async move {

@@ -69,8 +69,9 @@ async fn greet(socket: &mut WebSocket, dashboard: &Dashboard) -> Result<Option<G
     let Ok(Some(Ok(Message::Text(text)))) = tokio::time::timeout(HELLO, socket.recv()).await else {
         return Ok(None);
     };
-    let hello: Hello = serde_json::from_str(&text)
-        .map_err(|err| ApiError::new(Code::BadRequest, format!("invalid handshake message: {err}")))?;
+    let hello: Hello = serde_json::from_str(&text).map_err(|err| {
+        ApiError::new(Code::BadRequest, format!("invalid handshake message: {err}"))
+    })?;
     let authorization = format!("Bearer {}", hello.token);
     let guest = dashboard.door().guest(Some(&authorization))?;
     let relay = dashboard.relay(&guest, &hello.context)?;

@@ -128,7 +128,8 @@ pub(crate) async fn ask(relay: &Relay, path: &str) -> Result<(Value, Option<ApiE
 
 async fn get(relay: &Relay, path: &str) -> Result<Value, ApiError> {
     let answer = relay.cluster().request(Request::get(format!("/api/v1/{path}"))).await?;
-    let strange = || ApiError::new(Code::Internal, format!("the response for `{path}` is not valid JSON"));
+    let strange =
+        || ApiError::new(Code::Internal, format!("the response for `{path}` is not valid JSON"));
     if answer.status != 200 {
         let body = serde_json::from_slice::<ErrorBody>(&answer.body);
         return Err(body.map_or_else(|_| strange(), |body| body.error));

@@ -81,9 +81,7 @@ pub enum StartError {
     #[error("the DNS server must be started inside a tokio runtime")]
     NoRuntime,
     /// Threads or file descriptors could not be created.
-    #[error(
-        "cannot start the DNS server threads; raise the process and open file limits"
-    )]
+    #[error("cannot start the DNS server threads; raise the process and open file limits")]
     Threads {
         /// The OS error.
         source: io::Error,

@@ -67,7 +67,9 @@ pub(crate) fn by_user(
             let ends = (connection.stream.peer_addr(), connection.stream.local_addr());
             let (Ok(client), Ok(server)) = ends else { continue };
             let user = user(client, server)
-                .inspect_err(|error| tracing::warn!(%error, "cannot determine the user of an etcd client"))
+                .inspect_err(
+                    |error| tracing::warn!(%error, "cannot determine the user of an etcd client"),
+                )
                 .unwrap_or_default();
             let is_trusted = user.is_some_and(|user| user == 0 || user == own_user());
             tracing::debug!(%client, ?user, is_trusted, "etcd client connected");
@@ -104,9 +106,9 @@ fn user(client: SocketAddr, server: SocketAddr) -> io::Result<Option<u32>> {
         // looking up our own socket, which exists.
         return match socket(server, client)? {
             Some(_) => Ok(None),
-            None => {
-                Err(io::Error::other("the kernel did not report the socket's owner; the `tcp_diag` module is required"))
-            }
+            None => Err(io::Error::other(
+                "the kernel did not report the socket's owner; the `tcp_diag` module is required",
+            )),
         };
     };
     let is_open = found.state == TCP_ESTABLISHED && found.inode != 0;

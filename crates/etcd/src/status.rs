@@ -62,10 +62,7 @@ pub(crate) fn too_many_requests() -> Status {
 /// Returns the error for a write outside the network prefix.
 pub(crate) fn outside(key: &[u8]) -> Status {
     let network = crate::area::NETWORK;
-    denied(&format!(
-        "`{}` is not under `{network}`, the only writable prefix",
-        key.escape_ascii()
-    ))
+    denied(&format!("`{}` is not under `{network}`, the only writable prefix", key.escape_ascii()))
 }
 
 /// Returns the error for a write by an unprivileged local user.

@@ -30,7 +30,9 @@ pub(crate) enum Scheme {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum AddressError {
     /// The URL is empty.
-    #[error("the repository URL is missing; use for example `https://git.example.com/team/app.git`")]
+    #[error(
+        "the repository URL is missing; use for example `https://git.example.com/team/app.git`"
+    )]
     Empty,
     /// The scheme is unknown or unsupported.
     #[error("unsupported protocol `{0}://`; use https, ssh, git or file")]
@@ -259,10 +261,7 @@ mod tests {
             ),
             ("https://github.com", "the URL has a host but no repository path"),
             ("https://host:port/app", "invalid port `port`"),
-            (
-                "ftp://host/app",
-                "unsupported protocol `ftp://`; use https, ssh, git or file",
-            ),
+            ("ftp://host/app", "unsupported protocol `ftp://`; use https, ssh, git or file"),
             ("https:///app", "the URL has no host"),
             ("https://host/a b", "the URL contains a space or a control character"),
         ];

@@ -147,7 +147,9 @@ pub enum Error {
         target: String,
     },
     /// A directory exceeds the limit on file count, size or depth.
-    #[error("`{directory}` has more than {limit}; specify the directory that contains the definitions")]
+    #[error(
+        "`{directory}` has more than {limit}; specify the directory that contains the definitions"
+    )]
     TooManyFiles {
         /// The directory.
         directory: String,

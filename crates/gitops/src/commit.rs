@@ -49,7 +49,8 @@ impl Gitops {
         };
         if is_pack(&spec) {
             let hint = "edit the pack's files and push it again: `smrctl pack push REPOSITORY`";
-            let message = format!("`{key}` refers to a pack in a registry, which cannot be patched");
+            let message =
+                format!("`{key}` refers to a pack in a registry, which cannot be patched");
             return Err(ApiError::new(Code::Conflict, message).hint(hint));
         }
         let known = control.gitops_status(group, name)?.unwrap_or_default().host_key;

@@ -11,7 +11,10 @@ use yaml_edit::{Mapping, ScalarValue, Sequence, YamlFile, YamlValue};
 pub(crate) fn edit(text: &str, key: &ObjectKey, patch: &Value) -> Result<String, String> {
     let parsed = YamlFile::parse(text);
     if parsed.has_errors() {
-        return Err("the file is not valid YAML until its templates are rendered; edit it manually".to_owned());
+        return Err(
+            "the file is not valid YAML until its templates are rendered; edit it manually"
+                .to_owned(),
+        );
     }
     let file = parsed.tree();
     let documents: Vec<Mapping> = file.documents().filter_map(|it| it.as_mapping()).collect();

@@ -48,8 +48,7 @@ impl<'k> Decryptor<'k> {
             return Ok(piece);
         }
         if self.age_key.trim().is_empty() {
-            let why =
-                "is encrypted; store the age key in a `certkey` object and reference it in `ageKeyRef`";
+            let why = "is encrypted; store the age key in a `certkey` object and reference it in `ageKeyRef`";
             return Err(failed(why.to_owned()));
         }
         let keys = Keys::parse(self.age_key).map_err(|error| failed(describe(&error)))?;

@@ -222,7 +222,9 @@ fn read(dir: &Path, said: &mut Said) -> Result<BTreeMap<PathBuf, String>, Failur
         if path.is_dir() {
             match entries(&path) {
                 Ok(more) => open.extend(more),
-                Err(error) => said.warning(&path, &format!("skipped: cannot read directory: {error}")),
+                Err(error) => {
+                    said.warning(&path, &format!("skipped: cannot read directory: {error}"))
+                }
             }
             continue;
         }

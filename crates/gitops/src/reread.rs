@@ -10,8 +10,7 @@ use smr_wire::{GitopsObject, GitopsObjectState as State};
 use crate::{compare::is_same, inventory::Inventory};
 
 /// The message for an object that was translated differently.
-const REREAD: &str =
-    "this version of smr interprets the commit differently; the next commit or sync applies the difference";
+const REREAD: &str = "this version of smr interprets the commit differently; the next commit or sync applies the difference";
 
 /// Suppresses differences from a fully applied commit for objects last written by `me`, the
 /// repository's own actor. `before` is the result of the previous comparison.

@@ -109,10 +109,7 @@ async fn carry_out(term: &Term, task: &Task, nodes: &Nodes) -> Result<(), Error>
             store.remove_member(*id).await
         }
         Task::Change(Change::Transfer(id)) => {
-            tracing::info!(
-                node.id = id,
-                "transferring leadership before this node is demoted"
-            );
+            tracing::info!(node.id = id, "transferring leadership before this node is demoted");
             store.transfer(*id).await
         }
     }

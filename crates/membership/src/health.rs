@@ -291,8 +291,10 @@ impl View<'_> {
         if silence >= self.settings.down_after
             && let Some(via) = against
         {
-            let message =
-                format!("no response for {} s; node {via} cannot reach it either", silence.as_secs());
+            let message = format!(
+                "no response for {} s; node {via} cannot reach it either",
+                silence.as_secs()
+            );
             actions.push(Action::Down { node, cause: DownCause::Silence, message });
             return;
         }

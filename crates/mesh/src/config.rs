@@ -163,7 +163,10 @@ impl NetworkConfig {
                 return wrong(field, format!("is `{bound}`, which is not in `{network}`"));
             }
             if u32::from(bound) % size != 0 {
-                return wrong(field, format!("is `{bound}`, which is not the start of a /{len} subnet"));
+                return wrong(
+                    field,
+                    format!("is `{bound}`, which is not the start of a /{len} subnet"),
+                );
             }
         }
         if self.first() > self.last() {

@@ -127,10 +127,7 @@ impl fmt::Display for Conflict {
 }
 
 fn name(route: &HostRoute) -> String {
-    route
-        .interface
-        .as_deref()
-        .map_or_else(|| "(unknown)".to_owned(), |name| format!("`{name}`"))
+    route.interface.as_deref().map_or_else(|| "(unknown)".to_owned(), |name| format!("`{name}`"))
 }
 
 #[cfg(test)]

@@ -324,8 +324,12 @@ mod tests {
         assert!(check("new", "10.10.3.0/25").contains("too small for a /24 subnet"));
         assert!(check("new", "10.10.0.0/24").contains("too small"), "the first is never leased");
         assert!(check("new", "10.10.72.0/24").contains("the address pool of network `back`"));
-        assert!(check("new", "10.10.0.0/21").contains("leased by node 1 for the `cluster` network"));
-        assert!(check("front", "10.10.32.0/20").contains("subnet `10.10.200.0/24`, which is outside"));
+        assert!(
+            check("new", "10.10.0.0/21").contains("leased by node 1 for the `cluster` network")
+        );
+        assert!(
+            check("front", "10.10.32.0/20").contains("subnet `10.10.200.0/24`, which is outside")
+        );
         let bare = pools(&[]);
         let error =
             check_pool(&config(), &present, &bare, "new", net("10.10.192.0/18")).unwrap_err();

@@ -210,8 +210,9 @@ fn read_value(
     }
     match attribute {
         Attribute::Cpus => {
-            let cpus: Cpus =
-                text.parse().map_err(|_| bad("expected a number of CPUs, such as `0.5`, `2` or `500m`"))?;
+            let cpus: Cpus = text
+                .parse()
+                .map_err(|_| bad("expected a number of CPUs, such as `0.5`, `2` or `500m`"))?;
             return Ok(Value::Number(cpus.0));
         }
         Attribute::Memory => {
@@ -223,15 +224,19 @@ fn read_value(
             return text.parse().map(Value::Number).map_err(|_| bad("a node ID must be a number"));
         }
         Attribute::Ip => {
-            return network(text).ok_or_else(|| bad("expected an IP address or range, such as `10.0.0.1` or \
-                `10.0.0.0/8`"));
+            return network(text).ok_or_else(|| {
+                bad("expected an IP address or range, such as `10.0.0.1` or \
+                `10.0.0.0/8`")
+            });
         }
         _ => {}
     }
     let value = text_or_regex(text, column)?;
     match (&value, attribute) {
-        (Value::Regex(_), _) if operator.is_ordered() => Err(bad("a regular expression cannot be used with <, <=, > \
-            or >=")),
+        (Value::Regex(_), _) if operator.is_ordered() => {
+            Err(bad("a regular expression cannot be used with <, <=, > \
+            or >="))
+        }
         (Value::Text(role), Attribute::Role)
             if !role.contains('*')
                 && !["voter", "worker", "manager"].contains(&role.to_lowercase().as_str()) =>
@@ -343,17 +348,32 @@ mod tests {
              node.cpus, node.memory, node.os, engine.version, node.labels.NAME, engine.labels.NAME",
         );
         check("node.labels.==x", "column 13: the label name is missing");
-        check("==x", "column 1: an attribute is missing; expected a rule such as `node.labels.zone==eu`");
+        check(
+            "==x",
+            "column 1: an attribute is missing; expected a rule such as `node.labels.zone==eu`",
+        );
         check("node.name==", "column 12: a value is missing");
         check("node.name == ~", "column 15: a value is missing");
-        check("node.cpus>many", "column 11: `many`: expected a number of CPUs, such as `0.5`, `2` or `500m`");
+        check(
+            "node.cpus>many",
+            "column 11: `many`: expected a number of CPUs, such as `0.5`, `2` or `500m`",
+        );
         check("node.memory<1X", "column 13: `1X`: expected a size, such as `512MiB` or `64g`");
-        check("node.ip==10.0.0.0/40", "column 10: `10.0.0.0/40`: expected an IP address or range, such as `10.0.0.1` or `10.0.0.0/8`");
-        check("node.id==web", "column 10: `web`: a node ID must be a number; use `node.name` to match by name");
+        check(
+            "node.ip==10.0.0.0/40",
+            "column 10: `10.0.0.0/40`: expected an IP address or range, such as `10.0.0.1` or `10.0.0.0/8`",
+        );
+        check(
+            "node.id==web",
+            "column 10: `web`: a node ID must be a number; use `node.name` to match by name",
+        );
         check("node.role==boss", "column 12: `boss`: allowed: voter (also `manager`), worker");
         check("node.name==/web", "column 12: `/web`: a regular expression must end with `/`");
         check("node.name==/(/", "column 12: `/(/`: invalid regular expression (RE2 syntax)");
-        check("node.labels.a>/1/", "column 15: `/1/`: a regular expression cannot be used with <, <=, > or >=");
+        check(
+            "node.labels.a>/1/",
+            "column 15: `/1/`: a regular expression cannot be used with <, <=, > or >=",
+        );
         check(
             "node.name<b",
             "column 10: `<` is not allowed here; `node.name` supports only == and !=",

@@ -225,7 +225,9 @@ fn allowed(shape: &Shape) -> Vec<String> {
         Shape::Choice(choices) => {
             choices.iter().map(|c| format!("{}: {}", c.word, c.description)).collect()
         }
-        Shape::Duration => vec!["a number with a unit (ns, us, ms, s, m, h, d): `1m30s`".to_owned()],
+        Shape::Duration => {
+            vec!["a number with a unit (ns, us, ms, s, m, h, d): `1m30s`".to_owned()]
+        }
         Shape::Size => vec!["a number with KiB, MiB, GiB or TiB: `512MiB`".to_owned()],
         Shape::Processors => vec!["`0.5`, `2`, or thousandths: `500m`".to_owned()],
         Shape::Mode => vec!["octal with a leading zero: `0644`".to_owned()],

@@ -26,7 +26,11 @@ const VARIABLES: &str = "put the variables in `envs` or in a `configuration` obj
 
 /// Entries are (type, field as written, treatment).
 const FOREIGN: &[(&str, &str, Foreign)] = &[
-    ("ContainersSpec", "command", Like("entrypoint", "the equivalent of Docker's `command` is `args`")),
+    (
+        "ContainersSpec",
+        "command",
+        Like("entrypoint", "the equivalent of Docker's `command` is `args`"),
+    ),
     ("ContainersSpec", "cmd", Same("args")),
     ("ContainersSpec", "env", Same("envs")),
     ("ContainersSpec", "environment", Same("envs")),

@@ -118,7 +118,9 @@ fn stored_modes_are_taken_at_their_word() {
     assert!(canonical_json(&definition).contains("\"permissions\":400"));
     assert_eq!(
         said,
-        ["warning: patch: spec.envs[1]: `A` is set twice, first in `envs[0]`; remove one of the two"]
+        [
+            "warning: patch: spec.envs[1]: `A` is set twice, first in `envs[0]`; remove one of the two"
+        ]
     );
     value["spec"]["resources"][0]["permissions"]["permissions"] = 644.into();
     let (definition, said) = read(&value);

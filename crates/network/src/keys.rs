@@ -202,7 +202,10 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         fs::write(dir.path().join(FIRST), "hunter2\n").unwrap();
         let told = Keys::load(dir.path()).err().unwrap().to_string();
-        assert!(told.contains("does not contain a WireGuard key") && !told.contains("hunter2"), "{told}");
+        assert!(
+            told.contains("does not contain a WireGuard key") && !told.contains("hunter2"),
+            "{told}"
+        );
         fs::remove_file(dir.path().join(FIRST)).unwrap();
         fs::write(dir.path().join(SECOND), "hunter2\n").unwrap();
         let keys = Keys::load(dir.path()).unwrap();

@@ -125,9 +125,7 @@ pub(crate) async fn change(
             1 => "1 service gets a new virtual IP".to_owned(),
             count => format!("{count} services get new virtual IPs"),
         };
-        warnings.push(format!(
-            "{services}: restart any programs that resolve the name only once"
-        ));
+        warnings.push(format!("{services}: restart any programs that resolve the name only once"));
     }
     let from = NetworkRange {
         cidr: judged.current.network.to_string(),
@@ -183,10 +181,8 @@ mod tests {
         let text = "[overlay]\ncidr = \"10.30.0.0/16\"\nsubnet_len = 25\n";
         assert_eq!(
             refusals(text, "100.127.0.0/16", Some(24)).await,
-            [
-                "its configuration sets overlay.cidr to `10.30.0.0/16` and overlay.subnet_len to \
-                 25: remove that and restart the node so that it uses the cluster's settings"
-            ]
+            ["its configuration sets overlay.cidr to `10.30.0.0/16` and overlay.subnet_len to \
+                 25: remove that and restart the node so that it uses the cluster's settings"]
         );
         assert_eq!(refusals(text, "100.127.0.0/16", None).await.len(), 1, "no length is asked for");
         assert_eq!(refusals("[overlay]\nenabled = false\n", "100.127.0.0/16", None).await, [""; 0]);
@@ -207,9 +203,6 @@ mod tests {
             "the range \"8.8.0.0/16\" is not a private range; use a range within 10.0.0.0/8, \
              172.16.0.0/12, 192.168.0.0/16, 100.64.0.0/10, e.g. \"10.10.0.0/16\""
         );
-        assert_eq!(
-            said("10.20.0.0/16", Some(30)),
-            "invalid subnet length 30; expected 16 to 29"
-        );
+        assert_eq!(said("10.20.0.0/16", Some(30)), "invalid subnet length 30; expected 16 to 29");
     }
 }

@@ -99,8 +99,9 @@ impl Names<'_> {
         for object in objects {
             if is_replicas {
                 let (group, name) = object;
-                let detail =
-                    format!("`{host}` resolves to all ready replicas of `containers/{group}/{name}`");
+                let detail = format!(
+                    "`{host}` resolves to all ready replicas of `containers/{group}/{name}`"
+                );
                 explained.step("name", detail, true);
                 self.add_replicas(object, self.network(object), explained);
             } else {

@@ -209,9 +209,7 @@ impl ServingNode for Pages {
             return Err(refused(message));
         }
         if Timestamp::now() > pass.until {
-            return Err(refused(
-                "this browser's session has expired".to_owned(),
-            ));
+            return Err(refused("this browser's session has expired".to_owned()));
         }
         Ok(pass)
     }

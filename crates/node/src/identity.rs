@@ -159,7 +159,10 @@ impl Identity {
             let lifetime = self.config.certificates.authority;
             let authority = Authority::load_or_create(&self.dir, lifetime, Timestamp::now())?;
             let set = AuthoritySet::new(authority);
-            control.found_authorities(&set).await.context("cannot store the certificate authority")?;
+            control
+                .found_authorities(&set)
+                .await
+                .context("cannot store the certificate authority")?;
         }
         std::fs::remove_file(&path).with_context(|| format!("cannot remove `{}`", path.display()))
     }
@@ -291,8 +294,8 @@ fn authorities(
 /// Returns the CAs in the local copy of the keyspace.
 fn stored_authorities(store: &Store, data_key: &DataKey) -> anyhow::Result<Option<AuthoritySet>> {
     let Some(kv) = store.get(keyspace::AUTHORITIES)? else { return Ok(None) };
-    let sealed: SealedAuthorities =
-        serde_json::from_slice(&kv.value).context("the stored certificate authorities are corrupt")?;
+    let sealed: SealedAuthorities = serde_json::from_slice(&kv.value)
+        .context("the stored certificate authorities are corrupt")?;
     let set = sealed.open(data_key).context(
         "cannot decrypt the stored certificate authorities; check that `pki/data.key` belongs to this cluster",
     )?;

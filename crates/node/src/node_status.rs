@@ -60,7 +60,8 @@ fn started(control: &Control, undone: Option<&str>) -> Report {
         message,
     };
     let version = smr_wire::program_version();
-    let undone = undone.map(|why| event("upgrade_failed", format!("rolled back to v{version}: {why}")));
+    let undone =
+        undone.map(|why| event("upgrade_failed", format!("rolled back to v{version}: {why}")));
     let works = event("cluster_started", format!("running v{version}"));
     Report { events: undone.into_iter().chain([works]).collect(), ..Report::default() }
 }

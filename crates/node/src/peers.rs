@@ -252,7 +252,10 @@ impl Service for NodeService {
 
     async fn raft(&self, _: u64, rpc: Rpc) -> Result<Vec<u8>, ServiceError> {
         if !self.late.admits(rpc.kind) {
-            let text = format!("node `{}` does not vote until other members recognize it", self.peers.id());
+            let text = format!(
+                "node `{}` does not vote until other members recognize it",
+                self.peers.id()
+            );
             return Err(ServiceError(text));
         }
         Ok(self.store.handle(rpc).await?)

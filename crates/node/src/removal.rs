@@ -68,7 +68,9 @@ pub(crate) async fn let_go(config: &Config, owner: Owner, ended: &anyhow::Result
             "this node was removed from the cluster, but its containers could not be removed; retrying at the next \
              start"
         ),
-        Err(_) => tracing::error!("timed out waiting for the engine to remove this node's containers"),
+        Err(_) => {
+            tracing::error!("timed out waiting for the engine to remove this node's containers")
+        }
     }
     true
 }

@@ -77,8 +77,10 @@ pub fn run(config: Config) -> anyhow::Result<()> {
 
 async fn node(config: Config, program: &Arc<Program>) -> anyhow::Result<()> {
     // Install the handlers before starting anything, so that no signal is lost.
-    let mut terminate = signal(SignalKind::terminate()).context("cannot install signal handlers")?;
-    let mut interrupt = signal(SignalKind::interrupt()).context("cannot install signal handlers")?;
+    let mut terminate =
+        signal(SignalKind::terminate()).context("cannot install signal handlers")?;
+    let mut interrupt =
+        signal(SignalKind::interrupt()).context("cannot install signal handlers")?;
     let certificate = dashboard::certificate(&config.dashboard)?;
     refuse_somebody_elses(&config.data.dir)?;
     ensure_private_dir(&config.data.dir)?;
@@ -130,7 +132,10 @@ async fn node(config: Config, program: &Arc<Program>) -> anyhow::Result<()> {
         // Remove the overlay rules: its containers are gone, and the next node on this host has
         // another identity.
         if let Err(error) = remove_rules(&config).await {
-            tracing::warn!(error = format!("{error:#}"), "failed to remove the overlay network from this machine");
+            tracing::warn!(
+                error = format!("{error:#}"),
+                "failed to remove the overlay network from this machine"
+            );
         }
     } else {
         tracing::info!("stopped; containers keep running");
@@ -336,7 +341,11 @@ async fn serve(
     if let Some(file) = &config.gitops.webhook_secret_file {
         let secret = repository::read(file)?;
         // An empty secret would let any client sign requests.
-        anyhow::ensure!(!secret.trim().is_empty(), "`{}` does not contain a secret", file.display());
+        anyhow::ensure!(
+            !secret.trim().is_empty(),
+            "`{}` does not contain a secret",
+            file.display()
+        );
         for address in reachable(&config.gitops.webhook_listen) {
             let started = start_webhook(address, secret.trim(), control.clone()).await?;
             telemetry.push(started);

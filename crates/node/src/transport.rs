@@ -62,7 +62,9 @@ impl Transport for LatePeers {
         };
         match self.peers.get() {
             None => unsent("this node is still starting"),
-            Some(_) if !self.admits(rpc.kind) => unsent("this node does not vote until other members recognize it"),
+            Some(_) if !self.admits(rpc.kind) => {
+                unsent("this node does not vote until other members recognize it")
+            }
             Some(peers) => peers.call(target, rpc),
         }
     }

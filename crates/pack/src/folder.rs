@@ -47,7 +47,8 @@ impl Folder {
         if self.has(&path) {
             return Ok(());
         }
-        let why = format!("`{}` resolves to a path outside `{}`", path.display(), self.named.display());
+        let why =
+            format!("`{}` resolves to a path outside `{}`", path.display(), self.named.display());
         Err(Error::Read { path, source: io::Error::new(io::ErrorKind::PermissionDenied, why) })
     }
 }

@@ -451,9 +451,8 @@ impl Inner {
                 PeerError::Removed { target, text }
             }
             Some(refusal @ Refusal::Revoked) => {
-                let why = format!(
-                    "node `{target}` rejected this node's certificate as revoked: {text}"
-                );
+                let why =
+                    format!("node `{target}` rejected this node's certificate as revoked: {text}");
                 self.say_removed(Removal { by: target, refusal, text: why });
                 PeerError::Refused { target, refusal, text }
             }

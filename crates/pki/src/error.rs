@@ -143,15 +143,15 @@ pub enum PkiError {
         name: String,
     },
     /// A domain that cannot be in a certificate.
-    #[error(
-        "invalid certificate domain `{domain}`; use a DNS name such as `node.example.com`"
-    )]
+    #[error("invalid certificate domain `{domain}`; use a DNS name such as `node.example.com`")]
     BadDomain {
         /// The invalid domain.
         domain: String,
     },
     /// A signing request that cannot be read or whose own signature is wrong.
-    #[error("the certificate signing request of `{name}` is malformed or not signed by its own key")]
+    #[error(
+        "the certificate signing request of `{name}` is malformed or not signed by its own key"
+    )]
     BadRequest {
         /// The subject the request was for.
         name: String,
@@ -182,9 +182,10 @@ impl PkiError {
     pub fn hint(&self) -> Option<String> {
         match self {
             Self::Read { source, .. } | Self::Write { source, .. } => match source.kind() {
-                io::ErrorKind::PermissionDenied => {
-                    Some("run as the user that owns the file, or change its owner to this user".to_owned())
-                }
+                io::ErrorKind::PermissionDenied => Some(
+                    "run as the user that owns the file, or change its owner to this user"
+                        .to_owned(),
+                ),
                 io::ErrorKind::StorageFull => Some("free space on that disk".to_owned()),
                 _ => None,
             },

@@ -65,8 +65,7 @@ fn explain_certificate(problem: &CertificateError) -> Option<String> {
         ),
         CertificateError::Revoked => "the peer's certificate was revoked".to_owned(),
         CertificateError::UnknownIssuer | CertificateError::BadSignature => {
-            "the peer's certificate was not signed by a CA of this cluster"
-                .to_owned()
+            "the peer's certificate was not signed by a CA of this cluster".to_owned()
         }
         CertificateError::NotValidForNameContext { expected, .. } => format!(
             "the peer's certificate is not valid for `{}`; use an address that it covers, or add this one to \

@@ -220,9 +220,11 @@ impl LockedKey {
     fn open_with(&self, passphrase: &SecretString, aad: &str) -> Result<DataKey, LockError> {
         let malformed = |what| LockError::Malformed { what };
         let nonce = STANDARD.decode(&self.nonce).map_err(|_| malformed("invalid nonce"))?;
-        let nonce = Nonce::try_assume_unique_for_key(&nonce).map_err(|_| malformed("invalid nonce"))?;
-        let mut text =
-            Zeroizing::new(STANDARD.decode(&self.sealed).map_err(|_| malformed("invalid ciphertext"))?);
+        let nonce =
+            Nonce::try_assume_unique_for_key(&nonce).map_err(|_| malformed("invalid nonce"))?;
+        let mut text = Zeroizing::new(
+            STANDARD.decode(&self.sealed).map_err(|_| malformed("invalid ciphertext"))?,
+        );
         let key = self.recipe.key(passphrase)?;
         let plain = cipher(&key)
             .open_in_place(nonce, Aad::from(aad.as_bytes()), &mut text)
@@ -292,7 +294,9 @@ mod tests {
             change(&mut locked);
             locked.open(&phrase("correct horse battery"), "p").unwrap_err().to_string()
         };
-        assert!(changed(|it| it.recipe.memory_kib = u32::MAX).contains("parameters exceed the limits"));
+        assert!(
+            changed(|it| it.recipe.memory_kib = u32::MAX).contains("parameters exceed the limits")
+        );
         assert!(changed(|it| it.recipe.passes = 0).contains("invalid key derivation parameters"));
         assert!(changed(|it| it.recipe.algorithm = "x".into()).contains("algorithm"));
         assert!(changed(|it| it.nonce = "AA==".into()).contains("nonce"));

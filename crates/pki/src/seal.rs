@@ -43,7 +43,9 @@ pub enum SealError {
         found: u8,
     },
     /// Decryption failed: a wrong data key, a different `aad` and corruption are indistinguishable.
-    #[error("cannot decrypt the value: it is corrupt, was moved, or was encrypted with a different data key")]
+    #[error(
+        "cannot decrypt the value: it is corrupt, was moved, or was encrypted with a different data key"
+    )]
     Refused,
     /// The system's random number generator failed.
     #[error("cannot get random bytes")]

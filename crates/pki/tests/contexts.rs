@@ -61,10 +61,7 @@ fn names_cannot_leave_the_directory() {
     let store = ContextStore::open("/nonexistent");
     for name in ["../x", "a/b", "", ".active", "..", "x.key", "-x"] {
         let message = store.get(name).unwrap_err().to_string();
-        assert!(
-            message.starts_with(&format!("invalid context name `{name}`")),
-            "{name}"
-        );
+        assert!(message.starts_with(&format!("invalid context name `{name}`")), "{name}");
         assert!(context("a").renamed(name).is_err());
     }
 }
@@ -130,15 +127,17 @@ fn every_way_an_import_fails_has_its_message() {
         refused(&format!("{}g0", &text[..10]), &key),
         "the exported context is not hexadecimal: `g` at position 11"
     );
-    assert_eq!(refused("abcd", &key), "the exported context is truncated: found 4 hexadecimal digits");
+    assert_eq!(
+        refused("abcd", &key),
+        "the exported context is truncated: found 4 hexadecimal digits"
+    );
     assert_eq!(
         refused(&text[1..], &key),
         format!("the exported context is truncated: found {} hexadecimal digits", text.len() - 1)
     );
     assert_eq!(refused(&text, "xyz"), "the key is not hexadecimal");
     assert_eq!(refused(&text, &key[2..]), "the key has 62 hexadecimal digits, expected 64");
-    let closed =
-        "cannot decrypt the exported context: the key is wrong, or the text was modified or \
+    let closed = "cannot decrypt the exported context: the key is wrong, or the text was modified or \
          truncated";
     assert_eq!(refused(&text, &"0".repeat(64)), closed);
     assert_eq!(refused(&text[2..], &key), closed);

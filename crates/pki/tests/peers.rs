@@ -144,8 +144,7 @@ async fn nobody_but_members_gets_in_between_nodes() {
         (token.credentials().clone(), not_a_node(&format!("join-{}", token.id()), "join")),
         (
             Cluster::new().member(2),
-            "the peer's certificate was not signed by a CA of this cluster"
-                .to_owned(),
+            "the peer's certificate was not signed by a CA of this cluster".to_owned(),
         ),
     ];
     for expired in [ExpiredPeers::Refuse, ExpiredPeers::Admit] {

@@ -456,7 +456,8 @@ fn explain(volume: &str, found: &Found, nodes: &[VolumeNode]) -> Reason {
         let more = if ids.len() > 5 { ", ..." } else { "" };
         format!("{}{more}", names.join(", "))
     };
-    let command = format!("run `smrctl volume place {volume} NODE` to specify which node has the data");
+    let command =
+        format!("run `smrctl volume place {volume} NODE` to specify which node has the data");
     let (code, message) = match found {
         Found::Several(nodes) => {
             let message =

@@ -510,7 +510,8 @@ fn rendered_probe(field: &str, probe: &spec::Probe, scope: &Scope<'_>) -> Result
         let text = scope.text(&format!("{field}.tcp"), &probe.tcp)?;
         let port = text.trim().parse().map_err(|_| {
             // The rendered value may be secret, so show only the template.
-            let message = format!("{field}.tcp: `{}` does not evaluate to a port number", probe.tcp);
+            let message =
+                format!("{field}.tcp: `{}` does not evaluate to a port number", probe.tcp);
             Reason::new("InvalidDefinition", message)
         })?;
         ProbeCheck::Tcp(port)

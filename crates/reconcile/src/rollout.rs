@@ -263,7 +263,9 @@ impl Course<'_> {
                 self.enter(RolloutState::RollingBack, said);
             }
             FailureAction::Rollback => {
-                let why = format!("{said}; cannot roll back: generation {from} is no longer in the history");
+                let why = format!(
+                    "{said}; cannot roll back: generation {from} is no longer in the history"
+                );
                 self.enter(RolloutState::Paused, why);
             }
             FailureAction::Pause => self.enter(RolloutState::Paused, said),
@@ -329,7 +331,8 @@ impl Course<'_> {
             // All canaries are updated. Once they have settled, wait for `promote`.
             if room == 0 {
                 if waiting + watched == 0 && self.record.state == RolloutState::Updating {
-                    let message = format!("{} replicas updated, waiting for `promote`", changed.len());
+                    let message =
+                        format!("{} replicas updated, waiting for `promote`", changed.len());
                     self.enter(RolloutState::Canary, message);
                 }
                 return;
@@ -354,7 +357,8 @@ impl Course<'_> {
         // Only replicas that failed to roll back occupy the slots, so waiting longer cannot help.
         if slots == 0 && waiting == 0 && !ready.is_empty() {
             let (before, why) = (&self.record.message, stuck.join(", "));
-            let message = format!("{before}; the rollback to generation {target} also failed: {why}");
+            let message =
+                format!("{before}; the rollback to generation {target} also failed: {why}");
             self.enter(RolloutState::Paused, message);
             return;
         }

@@ -204,8 +204,7 @@ impl Client {
             token: Option<String>,
             access_token: Option<String>,
         }
-        let mut url =
-            Url::parse(realm).map_err(|_| self.protocol("invalid token endpoint URL"))?;
+        let mut url = Url::parse(realm).map_err(|_| self.protocol("invalid token endpoint URL"))?;
         self.check_encryption(&url)?;
         {
             let mut query = url.query_pairs_mut();
@@ -221,7 +220,8 @@ impl Client {
             StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => return Err(self.unauthorized()),
             _ => return Err(self.refusal(response).await),
         }
-        let answer = Zeroizing::new(self.body(response, ANSWER_LIMIT, "the response", |_| ()).await?);
+        let answer =
+            Zeroizing::new(self.body(response, ANSWER_LIMIT, "the response", |_| ()).await?);
         let answer = serde_json::from_slice::<Answer>(&answer).ok();
         let token = answer.and_then(|it| it.token.or(it.access_token)).map(Zeroizing::new);
         let value = token.and_then(|token| secret_header(&format!("Bearer {}", *token)));

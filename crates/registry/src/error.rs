@@ -89,7 +89,10 @@ pub enum Error {
         what: String,
     },
     /// The registry rate-limits requests or has a server error.
-    #[error("the registry `{registry}` is temporarily unavailable: status {status}{}", said(message))]
+    #[error(
+        "the registry `{registry}` is temporarily unavailable: status {status}{}",
+        said(message)
+    )]
     Busy {
         /// The registry.
         registry: String,
@@ -281,7 +284,9 @@ impl Error {
                 "if the registry uses a private CA, pass its certificate with `--ca FILE`; if it does not use TLS, \
                  allow an unencrypted connection with `--plain-http`"
             }
-            Self::Redirect { .. } => "ask the registry administrator to correct the URLs that it returns",
+            Self::Redirect { .. } => {
+                "ask the registry administrator to correct the URLs that it returns"
+            }
             Self::Unauthorized { registry, .. } => {
                 return Some(format!("log in with `smrctl pack login {registry}`"));
             }

@@ -47,9 +47,7 @@ impl KeyError {
             Self::NoPublicKey | Self::Private => {
                 "extract the public key with `openssl ec -in key.pem -pubout -out key.pub`"
             }
-            Self::Encrypted => {
-                "decrypt it with `openssl ec -in key.pem -out plain.pem`"
-            }
+            Self::Encrypted => "decrypt it with `openssl ec -in key.pem -out plain.pem`",
             Self::NoPublicPart => "add it with `openssl ec -in key.pem -out whole.pem`",
         }
     }

@@ -253,7 +253,9 @@ impl<R: Records> Controller<R> {
     /// Returns the reason that such a container cannot run now.
     pub fn one_off(&self, key: &ReplicaKey) -> Result<OneOff, Reason> {
         let slot = self.world.slots.get(key);
-        OneOff::new(&slot.ok_or_else(|| Reason::new("NotHere", "it is not running on any node"))?.replica)
+        OneOff::new(
+            &slot.ok_or_else(|| Reason::new("NotHere", "it is not running on any node"))?.replica,
+        )
     }
 
     /// Sets or clears the addresses of a one-off container, so that it resolves names like the

@@ -33,7 +33,8 @@ impl<'a, R: Records> Generation<'a, R> {
     /// Returns a reason if the pinned version of an object in `used` is unavailable.
     pub(crate) fn missing(&self, used: &BTreeSet<ObjectKey>) -> Option<Reason> {
         let missing = used.iter().find(|key| matches!(self.own.get(*key), Some(None)))?;
-        let message = format!("the version of `{missing}` that this generation references is not available");
+        let message =
+            format!("the version of `{missing}` that this generation references is not available");
         Some(Reason::new("UnknownGeneration", message))
     }
 }

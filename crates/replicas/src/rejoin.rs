@@ -24,8 +24,9 @@ impl<R: Records> Controller<R> {
             } else {
                 self.world.left_networks(container, &target)
             };
-            let disconnected = (!networks.is_empty())
-                .then(|| format!("the container was disconnected from network `{}`", networks.join("`, `")));
+            let disconnected = (!networks.is_empty()).then(|| {
+                format!("the container was disconnected from network `{}`", networks.join("`, `"))
+            });
             if let Some(slot) = self.world.slots.get_mut(key)
                 && slot.disconnected != disconnected
             {

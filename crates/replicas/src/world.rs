@@ -166,7 +166,9 @@ impl<R: Records> World<R> {
                     slot.reported = Some(status);
                     self.slots.insert(key, slot);
                 }
-                Err(error) => tracing::error!(key = %kv.key, %error, "cannot decode a replica status"),
+                Err(error) => {
+                    tracing::error!(key = %kv.key, %error, "cannot decode a replica status")
+                }
             }
         }
     }

@@ -142,8 +142,7 @@ impl Images for NodeImages {
         let (own, others) =
             tokio::join!(image_offers(&*self.engine, &question), self.others.ask(&question));
         let name = self.control.node_name().to_owned();
-        let own =
-            own.map_err(|error| tracing::warn!(%error, "failed to list the engine's images"));
+        let own = own.map_err(|error| tracing::warn!(%error, "failed to list the engine's images"));
         let nodes = std::iter::once((name, own.ok()));
         let nodes = nodes.chain(others.into_iter().map(|(node, offers)| (node.name, offers)));
         let pushed = self.control.pushed_images()?;

@@ -185,7 +185,10 @@ fn foreign_origin(request: &Request) -> Option<Failure> {
     if origin.strip_prefix("https://") == host {
         return None;
     }
-    Some(Failure::new(Code::Forbidden, format!("cross-origin requests from `{origin}` are not allowed")))
+    Some(Failure::new(
+        Code::Forbidden,
+        format!("cross-origin requests from `{origin}` are not allowed"),
+    ))
 }
 
 /// Authorizes the caller for the route and its parameters, and applies the request timeout.
@@ -196,18 +199,20 @@ async fn guard(State(rules): State<Arc<Rules>>, request: Request, next: Next) ->
     let Some(limit) = rules.limit else { return next.run(request).await };
     match tokio::time::timeout(limit, next.run(request)).await {
         Ok(response) => response,
-        Err(_) => {
-            Failure::new(Code::Timeout, format!("the request timed out after {} seconds", limit.as_secs_f32()))
-                .hint("the operation may still complete; check its result before retrying")
-                .into_response()
-        }
+        Err(_) => Failure::new(
+            Code::Timeout,
+            format!("the request timed out after {} seconds", limit.as_secs_f32()),
+        )
+        .hint("the operation may still complete; check its result before retrying")
+        .into_response(),
     }
 }
 
 fn check(rules: &Rules, request: &Request) -> Result<(), Failure> {
     let caller = request.extensions().get::<Caller>().ok_or_else(unauthenticated)?;
     let forbidden = |what: &str, roles: &str| {
-        let message = format!("role `{}` of `{}` is not allowed to {what}", caller.role(), caller.name());
+        let message =
+            format!("role `{}` of `{}` is not allowed to {what}", caller.role(), caller.name());
         Failure::new(Code::Forbidden, message).hint(format!("allowed for {roles}"))
     };
     if !rules.access.admits(caller.role()) {

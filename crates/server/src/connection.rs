@@ -70,8 +70,9 @@ pub(crate) fn service(
 }
 
 fn identity(connection: &Connection) -> Peer {
-    let certificate =
-        connection.certificate().ok_or("a client certificate issued by this cluster is required")?;
+    let certificate = connection
+        .certificate()
+        .ok_or("a client certificate issued by this cluster is required")?;
     let identity = Identity::from_der(certificate).map_err(|error| error.to_string())?;
     Ok(Arc::new(identity))
 }

@@ -39,7 +39,10 @@ impl From<smr_control::Error> for Failure {
     /// Logs node-side errors with all their causes, which only the node's operator can act on.
     fn from(error: smr_control::Error) -> Self {
         if matches!(error.code(), Code::Internal | Code::Unavailable) {
-            tracing::error!(error = &error as &dyn std::error::Error, "request failed with a server error");
+            tracing::error!(
+                error = &error as &dyn std::error::Error,
+                "request failed with a server error"
+            );
         }
         Self(error.into())
     }

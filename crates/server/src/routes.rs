@@ -115,9 +115,7 @@ fn replicas() -> Vec<Route> {
             .stored()
             .json::<ReplicaDetail>(),
         Route::new(Change, M::POST, routes::RESTART, "restart_replica", || post(replicas::restart))
-            .summary(
-                "Restart a replica, or all replicas of the named object one at a time",
-            )
+            .summary("Restart a replica, or all replicas of the named object one at a time")
             .query::<RestartQuery>()
             .json::<RestartResponse>(),
         Route::new(Change, M::POST, routes::STOP, "stop_replica", || post(replicas::stop))
@@ -138,7 +136,9 @@ fn replicas() -> Vec<Route> {
             .query::<ExecQuery>()
             .media("application/octet-stream"),
         Route::new(Run, M::GET, routes::RUN, "run", || get(exec::one_off))
-            .summary("Run a command in a new container alongside a replica, over a websocket (HTTP/1.1)")
+            .summary(
+                "Run a command in a new container alongside a replica, over a websocket (HTTP/1.1)",
+            )
             .query::<ExecQuery>()
             .media("application/octet-stream"),
         Route::new(Read, M::GET, routes::USAGE, "get_usage", || get(replicas::usage))
@@ -294,7 +294,9 @@ fn certificates() -> Vec<Route> {
         Route::new(Admin, M::POST, routes::CERTIFICATE_REVOKE, "revoke_certificate", || {
             post(certificates::revoke)
         })
-        .summary("Revoke a certificate by serial number, or all certificates of a node or user by name")
+        .summary(
+            "Revoke a certificate by serial number, or all certificates of a node or user by name",
+        )
         .takes::<RevokeRequest>()
         .json::<RevokeResponse>(),
         Route::new(Admin, M::GET, routes::CLUSTER_AUTHORITIES, "get_authorities", || {

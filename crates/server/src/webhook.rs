@@ -162,7 +162,8 @@ async fn receive(
     let (mut begin, mut size) = (Begin::default(), 0_usize);
     let mut body = body.into_data_stream();
     while let Some(part) = body.next().await {
-        let part = part.map_err(|_| Failure::new(Code::BadRequest, "the request body is incomplete"))?;
+        let part =
+            part.map_err(|_| Failure::new(Code::BadRequest, "the request body is incomplete"))?;
         size += part.len();
         if size > LARGEST {
             let message = format!("the payload is larger than {} MiB", LARGEST >> 20);

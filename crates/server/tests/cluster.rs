@@ -92,10 +92,7 @@ async fn a_machine_joins_with_a_token_and_nothing_else() {
     assert_eq!(joiner.join(&two.request).await.unwrap().id, 2);
     let (code, message) = refusal(joiner.join(&machine("three").request).await);
     assert_eq!(code, Code::Forbidden);
-    assert_eq!(
-        message,
-        format!("join token `{}` has reached its usage limit (1)", token.id())
-    );
+    assert_eq!(message, format!("join token `{}` has reached its usage limit (1)", token.id()));
     let tokens = admin.tokens().await.unwrap().items;
     assert_eq!((tokens[0].state, tokens[0].joined.as_slice()), (TokenState::UsedUp, &[2][..]));
     assert_eq!(lab.control.members().unwrap().len(), 2);

@@ -99,7 +99,9 @@ pub enum Error {
         line: usize,
     },
     /// A value is binary where only text is allowed.
-    #[error("the value of `{path}` on line {line} is binary; encode it as base64 before encrypting")]
+    #[error(
+        "the value of `{path}` on line {line} is binary; encode it as base64 before encrypting"
+    )]
     Binary {
         /// The path of the value.
         path: String,
@@ -119,7 +121,9 @@ pub enum Error {
 #[non_exhaustive]
 pub enum KeyError {
     /// A line is not a key.
-    #[error("line {line} is not an `age` key; expected a single line starting with `AGE-SECRET-KEY-1`")]
+    #[error(
+        "line {line} is not an `age` key; expected a single line starting with `AGE-SECRET-KEY-1`"
+    )]
     Line {
         /// The one-based line number.
         line: usize,

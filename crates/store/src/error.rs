@@ -173,7 +173,9 @@ pub enum Error {
         after: Duration,
     },
     /// The request cannot be completed because a member is unreachable.
-    #[error("node `{id}` is not responding; check that it is running and that its address is correct")]
+    #[error(
+        "node `{id}` is not responding; check that it is running and that its address is correct"
+    )]
     Unreachable {
         /// The member.
         id: NodeId,
@@ -187,7 +189,9 @@ pub enum Error {
     )]
     Membership,
     /// A message from another member cannot be decoded.
-    #[error("cannot decode a message from another member; both must run the same or adjacent releases")]
+    #[error(
+        "cannot decode a message from another member; both must run the same or adjacent releases"
+    )]
     BadMessage,
 }
 

@@ -66,7 +66,11 @@ pub(crate) fn scan(text: &str, delimiters: Delimiters) -> Result<Option<Scanned>
         return Ok(None);
     }
     let (left, right) = spare_pair(text).ok_or_else(|| {
-        syntax(text, 0, "the text contains all the control characters reserved for internal delimiters")
+        syntax(
+            text,
+            0,
+            "the text contains all the control characters reserved for internal delimiters",
+        )
     })?;
     let edits = std::mem::take(&mut scanner.edits);
     let mut output = text.as_bytes().to_vec();

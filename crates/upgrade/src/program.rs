@@ -264,14 +264,17 @@ impl Program {
     pub async fn end(&self, node: &str, end: TrialEnd) -> Result<ProgramInfo, ApiError> {
         let Some(trial) = Trial::current().filter(|trial| trial.is_running()) else {
             let message = "no upgrade is awaiting confirmation on this node";
-            return Err(refused(Code::Conflict, message)
-                .hint("it was already confirmed or rolled back"));
+            return Err(
+                refused(Code::Conflict, message).hint("it was already confirmed or rolled back")
+            );
         };
         match end {
             TrialEnd::Confirm => trial.confirm(),
             TrialEnd::Undo => trial.undo("the client requested a rollback".to_owned()),
         }
-        .map_err(|error| internal("cannot confirm or roll back the upgrade", format!("{error:#}")))?;
+        .map_err(|error| {
+            internal("cannot confirm or roll back the upgrade", format!("{error:#}"))
+        })?;
         let mut info = self.info(node).await?;
         if end == TrialEnd::Undo {
             info.former = Some(trial.former().to_owned());

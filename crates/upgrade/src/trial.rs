@@ -189,7 +189,10 @@ impl Trial {
     /// Restores the previous binary, which runs from the next restart on.
     pub(crate) fn undo(&self, why: String) -> anyhow::Result<()> {
         let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
-        anyhow::ensure!(*state == State::Running, "the upgrade was already confirmed or rolled back");
+        anyhow::ensure!(
+            *state == State::Running,
+            "the upgrade was already confirmed or rolled back"
+        );
         self.mark.undo(&self.path, why)?;
         *state = State::Undone;
         self.changed.notify_all();
@@ -210,7 +213,10 @@ impl Trial {
             let why = format!("the upgrade was not confirmed within {} s", limit.as_secs());
             tracing::error!(why, "rolling back to the previous binary");
             if let Err(error) = self.undo(why) {
-                tracing::error!(error = format!("{error:#}"), "failed to restore the previous binary");
+                tracing::error!(
+                    error = format!("{error:#}"),
+                    "failed to restore the previous binary"
+                );
                 return;
             }
         }

@@ -144,7 +144,9 @@ impl ControlLoop {
             for replica in replicas {
                 let gone = control.release_volumes(&replica, |it| is_volume(it, &name), false);
                 match gone.await {
-                    Ok(_) => tracing::info!(%replica, volume = %name, "the replica's volume was removed"),
+                    Ok(_) => {
+                        tracing::info!(%replica, volume = %name, "the replica's volume was removed")
+                    }
                     // The claim stays, so the replica waits for the volume and reports that.
                     Err(error) => tracing::warn!(%replica, volume = %name, %error,
                         "failed to record the removal of the replica's volume"),

@@ -194,7 +194,9 @@ impl Maker<'_> {
         let Some(host) = self.host else { return Outcome::ready() };
         let network = match self.engine.network(&request.name).await {
             Ok(Some(network)) => network,
-            Ok(None) => return Outcome::new(MadeState::Waiting, "it no longer exists on the engine"),
+            Ok(None) => {
+                return Outcome::new(MadeState::Waiting, "it no longer exists on the engine");
+            }
             Err(error) => return Outcome::failed(&error),
         };
         let range = request.subnet.parse::<IpNet>().ok();

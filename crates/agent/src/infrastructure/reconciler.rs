@@ -139,7 +139,9 @@ impl Reconciler {
             Ok(Done::Made(key, outcome)) => {
                 if queue.is_news(&key, &outcome) {
                     match outcome.state {
-                        MadeState::Ready => tracing::info!(object = %key, "{key} is ready on the engine"),
+                        MadeState::Ready => {
+                            tracing::info!(object = %key, "{key} is ready on the engine")
+                        }
                         MadeState::Waiting => {
                             tracing::debug!(object = %key, "{key}: {}", outcome.message)
                         }

@@ -38,7 +38,8 @@ impl NodeNetwork {
     pub(crate) fn desire(&self, key: &ObjectKey, request: NetworkRequest, desired: &mut Desired) {
         let why = match self.overlays.get(&key.name) {
             _ if self.cluster == ClusterNetwork::Off => {
-                "the overlay network is disabled on this node (`overlay.enabled` is false)".to_owned()
+                "the overlay network is disabled on this node (`overlay.enabled` is false)"
+                    .to_owned()
             }
             Some(ClusterNetwork::Here { subnet, bridge, mtu }) => {
                 let own = ClusterNetwork::request(subnet, bridge, *mtu, request.labels);

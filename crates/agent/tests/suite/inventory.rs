@@ -65,7 +65,10 @@ async fn a_changed_volume_differs_and_a_removed_one_is_told_until_it_has_gone() 
     node.until("no replica is left", |all| all.is_empty()).await;
     node.apply(&VOLUME.replace("local", "local, driver_opts: {size: 1g}")).await;
     let told = until(&node, "differs", |told| told.of(&data, 0).0 == MadeState::Differs).await;
-    assert!(told.of(&data, 0).1.contains("option `size` differs; an existing volume cannot be changed"), "{told:?}");
+    assert!(
+        told.of(&data, 0).1.contains("option `size` differs; an existing volume cannot be changed"),
+        "{told:?}"
+    );
     node.engine.fail(Operation::RemoveVolume, 2, ErrorClass::Conflict);
     node.remove(Kind::Volume, "shop", "data").await;
     let revision = node.control.revision();

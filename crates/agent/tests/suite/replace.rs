@@ -102,7 +102,8 @@ async fn a_missing_image_is_pulled_while_the_former_container_keeps_its_name() {
         let status = &all["shop-web-1"];
         let reason = status.reason.as_ref();
         status.state == ReplicaState::DaemonFailure
-            && reason.is_some_and(|r| r.code == "ImagePullFailed" && r.message.contains("keeps running"))
+            && reason
+                .is_some_and(|r| r.code == "ImagePullFailed" && r.message.contains("keeps running"))
     })
     .await;
     assert_eq!(node.engine.names(), ["shop-web-1"]);

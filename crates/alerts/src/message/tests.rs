@@ -38,7 +38,9 @@ containers/shop/shop-web-7 on node-1: backoff since 2026-12-21 21:04 UTC
     let message = Message::new(&news, "node-2");
     assert_eq!(message.title, "containers/shop/shop-web-7: resolved");
     assert!(
-        message.text.contains("state was backoff from 2026-12-21 21:04 UTC to 2026-12-21 21:30 UTC")
+        message
+            .text
+            .contains("state was backoff from 2026-12-21 21:04 UTC to 2026-12-21 21:30 UTC")
     );
     assert!(!message.is_bad);
 }

@@ -110,13 +110,15 @@ pub struct AgentUpgradeArgs {
 
 /// Arguments of `smrctl upgrade`.
 #[derive(Debug, Args)]
-#[command(after_help = "Examples:\n  smrctl upgrade ./smr-0.2.0 --dry-run\n  smrctl upgrade ./smr-0.2.0\n  smrctl \
+#[command(
+    after_help = "Examples:\n  smrctl upgrade ./smr-0.2.0 --dry-run\n  smrctl upgrade ./smr-0.2.0\n  smrctl \
     upgrade ./smr-0.2.0 --node node-2     # try one node first\n\nNodes are upgraded one at a time, the leader last. \
     Each node tests the new binary, installs it and\nrestarts in the same process; containers keep running. The \
     upgrade continues once the node is ready\nwith the new version, its replicas are as ready as before, and all \
     voters respond. Otherwise the node\nrolls back and the upgrade stops. A node also rolls back if its upgrade is \
     not confirmed, for example\nbecause this command was interrupted. The previous binary is kept next to the new one \
-    as NAME.before.\n`smr upgrade FILE` upgrades only the node on this machine.")]
+    as NAME.before.\n`smr upgrade FILE` upgrades only the node on this machine."
+)]
 pub struct ClusterUpgradeArgs {
     /// New binary
     #[arg(value_name = "FILE", required_unless_present = "image")]
@@ -139,10 +141,12 @@ pub struct ClusterUpgradeArgs {
 
 /// Arguments of `upgrade`.
 #[derive(Debug, Args)]
-#[command(after_help = "Examples:\n  smr upgrade ./smr-0.2.0            # this machine; `smrctl upgrade` upgrades all \
+#[command(
+    after_help = "Examples:\n  smr upgrade ./smr-0.2.0            # this machine; `smrctl upgrade` upgrades all \
     nodes\n\nThe new binary is tested and installed, and the node is restarted; containers keep running. If the\nnode \
     does not become healthy in time, it is rolled back. The previous binary is kept next to the new\none as \
-    NAME.before.")]
+    NAME.before."
+)]
 pub struct UpgradeArgs {
     /// New binary
     #[arg(value_name = "FILE")]

@@ -14,11 +14,13 @@ pub enum CertCommand {
     /// Revoke a certificate, or all certificates of a node or user
     Revoke(CertRevokeArgs),
     /// Rotate the cluster's certificate authority (CA)
-    #[command(after_help = "Examples:\n  smrctl cert rotate-ca            # all steps, waiting between them\n  smrctl \
+    #[command(
+        after_help = "Examples:\n  smrctl cert rotate-ca            # all steps, waiting between them\n  smrctl \
         cert rotate-ca status\n  smrctl cert rotate-ca finish --force\n\nSteps: `begin` creates a new CA, which is \
         trusted alongside the old one. `switch` starts signing with\nit, and nodes renew their certificates. `finish` \
         stops trusting the old CA, so users need new\ncertificates first. `cancel` discards the new CA if it has not \
-        signed anything yet.")]
+        signed anything yet."
+    )]
     RotateCa(RotateArgs),
 }
 

@@ -115,10 +115,12 @@ pub enum ClusterCommand {
     /// Transfer leadership to another voter
     Transfer(TransferArgs),
     /// Show or change cluster-wide settings
-    #[command(after_help = "Examples:\n  smrctl cluster settings\n  smrctl cluster settings voters=3 \
+    #[command(
+        after_help = "Examples:\n  smrctl cluster settings\n  smrctl cluster settings voters=3 \
         rebalance=on-join\n  smrctl cluster settings down_after=10s       # `default` uses the leader's \
         configuration\n\nSettings: voters (odd, 1 to 9), rebalance (off, on-join, continuous), moves_per_minute (1 to \
-        1000),\ndown_after (1s to 10m, or default)")]
+        1000),\ndown_after (1s to 10m, or default)"
+    )]
     Settings(SettingsArgs),
 }
 

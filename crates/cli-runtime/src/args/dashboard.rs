@@ -9,11 +9,13 @@ use crate::{complete, settings::Seconds};
 
 /// Arguments of `dashboard`.
 #[derive(Debug, Args)]
-#[command(after_help = "Examples:\n  smrctl dashboard\n  smrctl dashboard containers/shop/web\n  smrctl dashboard \
+#[command(
+    after_help = "Examples:\n  smrctl dashboard\n  smrctl dashboard containers/shop/web\n  smrctl dashboard \
     --read-only --port 8000\n  smrctl dashboard --at node-1                                # served by a node, e.g. \
     for a phone\n  smrctl dashboard --at smr.example.com:8443 --for 30d        # for a wall display\n  smrctl \
     dashboard --at node-1 --role operator containers/shop/web\n\n`--at` requires `dashboard.listen` in that node's \
-    `smr.toml`.")]
+    `smr.toml`."
+)]
 pub struct DashboardArgs {
     /// Resource to open first: KIND/GROUP/NAME
     #[arg(value_name = "RESOURCE", add = ArgValueCompleter::new(complete::resources))]

@@ -10,10 +10,12 @@ use super::OutputArg;
 #[derive(Debug, Subcommand)]
 pub enum ImageCommand {
     /// Push images from the local Docker to the cluster, without a registry
-    #[command(after_help = "The image is sent to the context's node, and other nodes copy it from there when they \
+    #[command(
+        after_help = "The image is sent to the context's node, and other nodes copy it from there when they \
         need it. Existing\nlayers are skipped. The image is read from the same daemon that the `docker` command \
         uses.\n\nExamples:\n  docker build -t web:dev . && smrctl image push web:dev\n  smrctl restart \
-        containers/shop/web        # update running replicas to the new image")]
+        containers/shop/web        # update running replicas to the new image"
+    )]
     Push(ImagePushArgs),
     /// List the images of all nodes
     #[command(visible_alias = "list")]
@@ -43,10 +45,12 @@ pub struct ImageNames {
 #[derive(Debug, Subcommand)]
 pub enum RegistryCommand {
     /// Store credentials for a registry, encrypted, for all nodes to use
-    #[command(after_help = "Without a user name, Docker's credentials for the registry are used (`config.json` or its \
+    #[command(
+        after_help = "Without a user name, Docker's credentials for the registry are used (`config.json` or its \
         credential\nhelper). The password is never an argument: it is prompted for or read from standard \
         input.\n\nExamples:\n  smrctl registry login registry.example.com\n  smrctl registry login docker.io \
-        --username me --password-stdin < token")]
+        --username me --password-stdin < token"
+    )]
     Login(RegistryLoginArgs),
     /// Remove the credentials for a registry
     Logout(RegistryHost),

@@ -52,8 +52,10 @@ pub struct InstallArgs {
 
 /// Arguments of `smrmgr uninstall`.
 #[derive(Debug, Args)]
-#[command(after_help = "In a multi-node cluster, remove the node first: run `smrmgr stop`, then `smrctl node rm NODE` \
-    on another node, then `smrmgr uninstall --force`.")]
+#[command(
+    after_help = "In a multi-node cluster, remove the node first: run `smrmgr stop`, then `smrctl node rm NODE` \
+    on another node, then `smrmgr uninstall --force`."
+)]
 pub struct UninstallArgs {
     /// Also delete the volumes, including all their data
     #[arg(long)]
@@ -97,12 +99,14 @@ pub struct ServiceArgs {}
 
 /// Arguments of `smrmgr start`.
 #[derive(Debug, Args)]
-#[command(after_help = "Examples:\n  smrmgr start -d node-1.example.com                    # other nodes can join at \
+#[command(
+    after_help = "Examples:\n  smrmgr start -d node-1.example.com                    # other nodes can join at \
     this name\n  smrmgr start -d node-2.example.com -j                 # joins the cluster of the active context\n  \
     smrmgr start -d node-2.example.com -j -p https://node-1.example.com:1443\n  smrmgr start -c \"--port.control \
     127.0.0.1:1443 --port.overlay 127.0.0.1:9212\"\n\nThe flags are saved to smr.toml and also apply to later starts. \
     The node runs in a container if an smr image is present on this machine or the user is not root; otherwise it \
-    runs as a process. The node name defaults to the first label of its domain.")]
+    runs as a process. The node name defaults to the first label of its domain."
+)]
 pub struct ManagerStartArgs {
     /// Name of the node
     #[arg(short, long, value_name = "NAME", env = "NODE_NAME", hide_env = true)]

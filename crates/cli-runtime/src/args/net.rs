@@ -20,10 +20,12 @@ pub enum NetCommand {
     )]
     RotateKey(NetRotateKeyArgs),
     /// Change the address range of the cluster network
-    #[command(after_help = "Every node is first checked for conflicting routes, addresses and configuration. Nothing \
+    #[command(
+        after_help = "Every node is first checked for conflicting routes, addresses and configuration. Nothing \
         is changed while\ncontainers have addresses in the range being released. Nodes get subnets in the new range \
         immediately.\n\nExamples:\n  smrctl net set --cidr 10.20.0.0/16 --dry-run\n  smrctl net set --cidr \
-        10.20.0.0/16 --subnet-len 25")]
+        10.20.0.0/16 --subnet-len 25"
+    )]
     Set(NetSetArgs),
     /// Trace the path of a packet from the contacted node to a name, node or address
     #[command(after_help = "\

@@ -233,8 +233,10 @@ pub struct BackupVerifyArgs {
 
 /// Arguments of `backup create`.
 #[derive(Debug, Args)]
-#[command(after_help = "With a passphrase, the file contains everything needed to restore on another machine. Without \
-    one,\nalso keep a node's `pki/data.key`: the secrets in the backup cannot be decrypted without it.")]
+#[command(
+    after_help = "With a passphrase, the file contains everything needed to restore on another machine. Without \
+    one,\nalso keep a node's `pki/data.key`: the secrets in the backup cannot be decrypted without it."
+)]
 pub struct BackupCreateArgs {
     /// File to write; `-` for standard output
     #[arg(value_name = "FILE")]
@@ -251,9 +253,11 @@ pub struct BackupCreateArgs {
 
 /// Arguments of `backup restore`.
 #[derive(Debug, Args)]
-#[command(after_help = "The restored node becomes the only member of the cluster. All other members in the backup are \
+#[command(
+    after_help = "The restored node becomes the only member of the cluster. All other members in the backup are \
     removed\nwhen it starts, and must rejoin with empty data directories. The previous data is kept next to \
-    the\nrestored data.")]
+    the\nrestored data."
+)]
 pub struct BackupRestoreArgs {
     /// Backup file
     #[arg(value_name = "FILE")]
@@ -278,8 +282,10 @@ pub struct BackupRestoreArgs {
 
 /// Arguments of `recover`.
 #[derive(Debug, Args)]
-#[command(after_help = "Shows the state of this node and of every reachable member, reports what may be lost, and \
-    asks for\nconfirmation. With neither `--yes` nor a terminal, it only prints the report.")]
+#[command(
+    after_help = "Shows the state of this node and of every reachable member, reports what may be lost, and \
+    asks for\nconfirmation. With neither `--yes` nor a terminal, it only prints the report."
+)]
 pub struct RecoverArgs {
     /// Make the stopped local node the only member of its cluster
     #[arg(long, required = true)]

@@ -9,8 +9,10 @@ use crate::settings::Seconds;
 #[derive(Debug, Subcommand)]
 pub enum RolloutCommand {
     /// Show the progress of a rollout
-    #[command(after_help = "Examples:\n  smrctl rollout status containers/shop/web\n  smrctl rollout status \
-        containers/shop/web --wait     # exits with 1 if it stops or rolls back")]
+    #[command(
+        after_help = "Examples:\n  smrctl rollout status containers/shop/web\n  smrctl rollout status \
+        containers/shop/web --wait     # exits with 1 if it stops or rolls back"
+    )]
     Status(RolloutStatusArgs),
     /// List previous definitions
     History(RolloutViewArgs),

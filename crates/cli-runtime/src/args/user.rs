@@ -9,11 +9,13 @@ use super::ConfigArg;
 #[derive(Debug, Subcommand)]
 pub enum UserCommand {
     /// Issue a user certificate and print it as an importable context
-    #[command(after_help = "Examples:\n  smr user create bob --role viewer --api node-1.example.com:1443 | ssh bob \
+    #[command(
+        after_help = "Examples:\n  smr user create bob --role viewer --api node-1.example.com:1443 | ssh bob \
         smrctl context import\n  smr user create ci --role operator --days 30 > ci.context     # smrctl context \
         import < ci.context\n  smr user create kim --role admin --save                       # smrctl --context kim \
         ps\n\nThe certificate is requested from the cluster through the local node, using that node's admin \
-        context.\nAll nodes reject it shortly after `smrctl cert revoke NAME`.")]
+        context.\nAll nodes reject it shortly after `smrctl cert revoke NAME`."
+    )]
     Create(UserCreateArgs),
 }
 

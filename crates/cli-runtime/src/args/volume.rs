@@ -11,16 +11,20 @@ pub enum VolumeCommand {
     #[command(visible_alias = "list")]
     Ls(OutputArg),
     /// Declare which node holds the data of a volume
-    #[command(after_help = "Replicas waiting for the volume are scheduled on that node, as are replicas whose data \
+    #[command(
+        after_help = "Replicas waiting for the volume are scheduled on that node, as are replicas whose data \
         was on a removed\nnode: a machine that rejoins gets a new ID but still has its volumes.\n\nExamples:\n  \
         smrctl volume place shop_data node-3      # several nodes have a volume with that name\n  smrctl volume place \
-        /srv/data node-3      # a host directory")]
+        /srv/data node-3      # a host directory"
+    )]
     Place(VolumePlaceArgs),
     /// Allow a replica to start on another node, without its data
-    #[command(after_help = "The volumes are not deleted; the cluster only stops tracking them. Use this when the node \
+    #[command(
+        after_help = "The volumes are not deleted; the cluster only stops tracking them. Use this when the node \
         or disk\nwith the data is permanently lost, or the data is no longer needed.\n\nExamples:\n  smrctl volume \
         forget containers/shop/shop-db-1                    # one replica\n  smrctl volume forget containers/shop/db \
-        --volume /var/lib/db      # all replicas, one volume")]
+        --volume /var/lib/db      # all replicas, one volume"
+    )]
     Forget(VolumeForgetArgs),
 }
 

@@ -90,7 +90,9 @@ impl Error {
             }
             Self::NotAProgram { .. } => "download the binary for this machine's platform again",
             Self::NotUpgraded { .. } => "see the node's log for details",
-            Self::UpgradeRefused { .. } => "upgrade the other nodes with `smrctl upgrade FILE --node NODE`",
+            Self::UpgradeRefused { .. } => {
+                "upgrade the other nodes with `smrctl upgrade FILE --node NODE`"
+            }
             Self::UpgradeStopped { .. } => {
                 "adjacent versions are compatible; see the node's log and `smrctl events --no-follow` for details, \
                  then rerun the command to resume"

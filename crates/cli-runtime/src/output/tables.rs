@@ -238,7 +238,9 @@ mod tests {
         }
         assert_eq!(
             silent_nodes(&list),
-            ["note: the engine on node smr-agent-1 is not responding; showing the last known states"]
+            [
+                "note: the engine on node smr-agent-1 is not responding; showing the last known states"
+            ]
         );
         for lost in &mut list {
             lost.reason = Some(Reason::new("NodeUnavailable", "no answer"));

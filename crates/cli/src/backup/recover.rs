@@ -62,7 +62,8 @@ fn confirm(settings: &Settings, config: &Config, survey: &Survey) -> Result<(), 
             "add `--yes` to continue with only this node",
         ));
     }
-    let question = format!("Permanently remove all other members and continue with only {}?", survey.name);
+    let question =
+        format!("Permanently remove all other members and continue with only {}?", survey.name);
     prompt::confirm(settings.printer, &question)
 }
 

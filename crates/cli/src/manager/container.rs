@@ -265,7 +265,9 @@ pub(crate) async fn upgrade(
         settings.printer.line(format_args!("the node runs from {image}"))?;
         return Ok(());
     };
-    settings.printer.note(format_args!("the node failed with the new image; rolling back to {}", state.image));
+    settings
+        .printer
+        .note(format_args!("the node failed with the new image; rolling back to {}", state.image));
     let works_again = run(config, &request(&state.image), timeout).await.is_ok();
     Err(Error::NotUpgraded { version: image.to_owned(), works_again, source: Box::new(error) })
 }

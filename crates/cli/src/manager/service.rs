@@ -65,5 +65,9 @@ fn systemctl(arguments: &[&str]) -> Result<(), Error> {
         return Ok(());
     }
     let said = String::from_utf8_lossy(&output.stderr).trim().to_owned();
-    Err(if is_root() { failed(said) } else { Error::NeedsRoot { what: "managing systemd services" } })
+    Err(if is_root() {
+        failed(said)
+    } else {
+        Error::NeedsRoot { what: "managing systemd services" }
+    })
 }

@@ -103,7 +103,11 @@ fn without_a_leader_the_reason_and_what_to_do_are_told() {
     });
     let ran = place.run(&["smrctl", "cluster", "leader"]);
     assert_eq!((ran.code, ran.stdout.as_str()), (1, ""));
-    assert!(ran.stderr.starts_with("error: the cluster currently has no leader\nhint: a majority of the voters"));
+    assert!(
+        ran.stderr.starts_with(
+            "error: the cluster currently has no leader\nhint: a majority of the voters"
+        )
+    );
     let ran = place.run(&["smrctl", "node", "pause", "node-1"]);
     assert_eq!(ran.stderr, "error: 1 of 3 voters answers\nhint: do what helps\n");
     assert_eq!(ran.code, 1);

@@ -119,9 +119,9 @@ impl Converter<'_> {
                 spec.put("healthcheck", healthcheck(check, test), &check.place);
                 checked = Some(check.place.clone());
             } else {
-                let message =
-                    "cannot override the image's health check without a `test` command";
-                let hint = "add `test: [CMD, ...]`; otherwise the image's health check is used unchanged";
+                let message = "cannot override the image's health check without a `test` command";
+                let hint =
+                    "add `test: [CMD, ...]`; otherwise the image's health check is used unchanged";
                 self.warning(name, "healthcheck", &check.place, message, hint);
             }
             if is_off && self.waited.healthy.contains(name) {

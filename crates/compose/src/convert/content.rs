@@ -188,7 +188,11 @@ fn below(dir: &Path, entry: &dyn Fn(&Path) -> Entry) -> Result<Vec<Found>, Strin
         }
     }
     if let Some(large) = found.iter().find(|file| file.size > LARGEST_FILE) {
-        return Err(format!("contains `{}`, which is {} MiB", large.path, large.size.div_ceil(1 << 20)));
+        return Err(format!(
+            "contains `{}`, which is {} MiB",
+            large.path,
+            large.size.div_ceil(1 << 20)
+        ));
     }
     let total: u64 = found.iter().map(|file| file.size).sum();
     if total > LARGEST_DIRECTORY {
@@ -257,8 +261,7 @@ impl Converter<'_> {
             Ok(Some(bytes)) if bytes.len() as u64 > LARGEST_FILE => {
                 let size = bytes.len().div_ceil(1 << 20);
                 let message = format!("`{}` is {size} MiB", self.files.name(path));
-                let hint =
-                    "files uploaded with a project are limited to 1 MiB; put it in the image or a volume";
+                let hint = "files uploaded with a project are limited to 1 MiB; put it in the image or a volume";
                 self.report.error(place, "", &message, hint);
                 None
             }

@@ -59,7 +59,10 @@ pub(super) fn destination(
         Entry::File { size, executable, private } => {
             if size > content::LARGEST_FILE {
                 let why = format!("`{name}` is {} MiB", size.div_ceil(1 << 20));
-                return stays(why, "uploaded files are limited to 1 MiB; put it in the image or a volume");
+                return stays(
+                    why,
+                    "uploaded files are limited to 1 MiB; put it in the image or a volume",
+                );
             }
             let ending = path.written.rsplit('.').next().unwrap_or_default();
             let is_data = size == 0 || ["db", "sqlite", "sqlite3", "log"].contains(&ending);
@@ -318,8 +321,7 @@ impl Converter<'_> {
             }
             other => {
                 let message = format!("mount `type: {other}` is not supported");
-                let hint =
-                    "use `volume`, `bind` or `tmpfs`; copy files from another image into the service's image";
+                let hint = "use `volume`, `bind` or `tmpfs`; copy files from another image into the service's image";
                 return self.error(name, "volumes", &mount.place, &message, hint);
             }
         }
@@ -381,8 +383,7 @@ impl Converter<'_> {
         if let Some(nocopy) = mount.volume.as_ref().and_then(|it| it.nocopy.as_ref())
             && nocopy.value
         {
-            let message =
-                "`nocopy` has no effect: a new volume is populated from the image";
+            let message = "`nocopy` has no effect: a new volume is populated from the image";
             self.warning(name, "volumes", &nocopy.place, message, "");
         }
         let mut map = map.with("type", "volume");
@@ -459,7 +460,13 @@ impl Converter<'_> {
                 Ok(number) => permissions = permissions.with(owner, number),
                 Err(_) => {
                     let message = format!("`{}` is not a number", id.value);
-                    self.error(name, field, &id.place, &message, "use the numeric ID, not the name");
+                    self.error(
+                        name,
+                        field,
+                        &id.place,
+                        &message,
+                        "use the numeric ID, not the name",
+                    );
                 }
             }
         }

@@ -19,8 +19,7 @@ impl Converter<'_> {
             let owner = service_object_name(&self.group, owner);
             spec.put("network_mode", format!("container:{}-{owner}-1", self.group), &mode.place);
         } else if let Some(container) = mode.strip_prefix("container:") {
-            let message =
-                format!("cannot determine which node runs container `{container}`");
+            let message = format!("cannot determine which node runs container `{container}`");
             let hint = "run it as a service of this project and use `service:NAME`; without `network_mode`, traffic \
                 would bypass it";
             self.error(name, "network_mode", &mode.place, &message, hint);

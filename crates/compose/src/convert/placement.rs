@@ -178,8 +178,7 @@ impl Converter<'_> {
         let is_ruled =
             is_global || constraints.is_some() || preferences.is_some() || most.is_some();
         if self.neighbours.is_at_home(name) && !is_ruled {
-            let message =
-                "runs on the node where the definitions are applied, because its directories are there";
+            let message = "runs on the node where the definitions are applied, because its directories are there";
             self.note(name, "volumes", &service.place, message, "");
             return;
         }

@@ -60,7 +60,8 @@ impl Converter<'_> {
                     || other.starts_with("every_") =>
             {
                 let hint = "`smrctl restart --pull` checks for a newer image";
-                let message = format!("`{other}` has no effect: the image is pulled only if it is missing");
+                let message =
+                    format!("`{other}` has no effect: the image is pulled only if it is missing");
                 self.warning(name, "pull_policy", &policy.place, &message, hint);
                 "IfNotPresent"
             }
@@ -99,7 +100,8 @@ impl Converter<'_> {
         if let Some(swap) = service.memswap_limit.as_ref().filter(|it| it.0 < 0)
             && memory.is_some()
         {
-            let message = "unlimited swap is not supported: swap is limited to the size of the memory limit";
+            let message =
+                "unlimited swap is not supported: swap is limited to the size of the memory limit";
             self.warning(name, "memswap_limit", &swap.place, message, "specify a size");
         }
         size(spec, "shmSize", service.shm_size.as_ref());
@@ -123,7 +125,13 @@ impl Converter<'_> {
             let count = request.count.as_ref().map_or(-1, |it| it.0);
             if !is_gpu {
                 let message = "only devices with the capability `gpu` can be reserved";
-                self.warning(name, "deploy", &request.place, message, "list other devices in `devices`");
+                self.warning(
+                    name,
+                    "deploy",
+                    &request.place,
+                    message,
+                    "list other devices in `devices`",
+                );
             } else if !ids.is_empty() {
                 spec.put("gpus", ids, &request.place);
             } else if count < 0 {
@@ -247,7 +255,8 @@ impl Converter<'_> {
                 if seen.insert(host.0.as_str()) {
                     map.put(&host.0, host.1.as_str(), &host.place);
                 } else {
-                    let message = format!("`{}` can have only one address; the first one is used", host.0);
+                    let message =
+                        format!("`{}` can have only one address; the first one is used", host.0);
                     self.warning(name, "extra_hosts", &host.place, &message, "");
                 }
             }

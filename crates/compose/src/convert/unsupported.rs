@@ -24,12 +24,27 @@ impl Converter<'_> {
                 "annotations are not supported",
                 "use `labels`",
             ),
-            ("blkio_config", at(service.blkio_config.as_ref()), "block I/O limits are not supported", ""),
+            (
+                "blkio_config",
+                at(service.blkio_config.as_ref()),
+                "block I/O limits are not supported",
+                "",
+            ),
             ("cpu_count", at(service.cpu_count.as_ref()), "applies only to Windows", "use `cpus`"),
-            ("cpu_percent", at(service.cpu_percent.as_ref()), "applies only to Windows", "use `cpus`"),
+            (
+                "cpu_percent",
+                at(service.cpu_percent.as_ref()),
+                "applies only to Windows",
+                "use `cpus`",
+            ),
             ("cpu_rt_period", at(service.cpu_rt_period.as_ref()), real_time, ""),
             ("cpu_rt_runtime", at(service.cpu_rt_runtime.as_ref()), real_time, ""),
-            ("credential_spec", at(service.credential_spec.as_ref()), "applies only to Windows", ""),
+            (
+                "credential_spec",
+                at(service.credential_spec.as_ref()),
+                "applies only to Windows",
+                "",
+            ),
             (
                 "develop",
                 at(service.develop.as_ref()),
@@ -43,12 +58,7 @@ impl Converter<'_> {
                 "connect both to the same network and use the container name",
             ),
             ("isolation", at(service.isolation.as_ref()), "applies only to Windows", ""),
-            (
-                "mac_address",
-                at(service.mac_address.as_ref()),
-                "the cluster assigns addresses",
-                "",
-            ),
+            ("mac_address", at(service.mac_address.as_ref()), "the cluster assigns addresses", ""),
             ("mem_swappiness", at(service.mem_swappiness.as_ref()), "is not supported", ""),
             (
                 "oom_kill_disable",
@@ -89,12 +99,7 @@ impl Converter<'_> {
         }
         let job = "run it as a separate service and wait for it with `condition: service_completed_successfully`";
         let refused: [Said<'_>; 3] = [
-            (
-                "pre_start",
-                at(service.pre_start.as_ref()),
-                "is not supported",
-                job,
-            ),
+            ("pre_start", at(service.pre_start.as_ref()), "is not supported", job),
             (
                 "provider",
                 at(service.provider.as_ref()),

@@ -27,7 +27,9 @@ pub enum ClusterError {
         peer: String,
     },
     /// The key belongs to a member that has already joined and started.
-    #[error("this machine's key belongs to node `{id}` (`{name}`), which has already joined and started")]
+    #[error(
+        "this machine's key belongs to node `{id}` (`{name}`), which has already joined and started"
+    )]
     AlreadyMember {
         /// Id of the member.
         id: u64,

@@ -130,11 +130,8 @@ impl Survey {
             return refused(found.to_string(), hint);
         }
         if let Some(overlay) = self.overlay.filter(|overlay| overlaps(*overlay, wanted)) {
-            let message = format!(
-                "`{wanted}` overlaps the overlay network's range `{overlay}`"
-            );
-            let hint =
-                "choose another range; only networks with `driver: overlay` can use part of the overlay range";
+            let message = format!("`{wanted}` overlaps the overlay network's range `{overlay}`");
+            let hint = "choose another range; only networks with `driver: overlay` can use part of the overlay range";
             return refused(message, hint);
         }
         let mut others = self.ranges.iter().filter(|(other, _)| **other != key);
@@ -167,9 +164,7 @@ impl Survey {
                 Some(_) => {
                     format!("specify the host address to bind to, such as `192.0.2.7:{port}`")
                 }
-                None => {
-                    "choose another port, or change the node's port in `smr.toml`".to_owned()
-                }
+                None => "choose another port, or change the node's port in `smr.toml`".to_owned(),
             };
             return Err(Error::invalid(key, "spec.ports", message, hint));
         }
@@ -185,7 +180,8 @@ impl Survey {
                 let message = format!(
                     "`{host_path}` is where node `{node}` stores the cluster's data and keys"
                 );
-                let hint = "mount another directory; use `smrctl backup` to back up the cluster's data";
+                let hint =
+                    "mount another directory; use `smrctl backup` to back up the cluster's data";
                 return Err(Error::invalid(key, field, message, hint));
             }
         }

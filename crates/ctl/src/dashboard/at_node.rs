@@ -16,7 +16,8 @@ pub(super) async fn link(settings: &Settings, at: &str, args: &DashboardArgs) ->
         ttl_seconds: args.duration.0.as_secs(),
     };
     let client = settings.client()?;
-    let made = patiently(settings, "creating the link", client.create_dashboard_link(&wanted)).await;
+    let made =
+        patiently(settings, "creating the link", client.create_dashboard_link(&wanted)).await;
     let flags = [
         ("at", "--at", None),
         ("role", "--role", None),

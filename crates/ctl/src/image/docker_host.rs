@@ -70,7 +70,9 @@ fn plain(address: String) -> Result<String, Error> {
     if (address.starts_with("unix://") || !with_tls) && is_known {
         return Ok(address);
     }
-    let message = format!("cannot connect to Docker at `{address}`: this kind of connection is not supported");
+    let message = format!(
+        "cannot connect to Docker at `{address}`: this kind of connection is not supported"
+    );
     let hint = "forward it to a local socket, e.g. with `ssh -L /tmp/docker.sock:/var/run/docker.sock HOST`, and set \
         `DOCKER_HOST` to that socket";
     Err(Error::usage(message, hint))

@@ -228,7 +228,10 @@ mod tests {
         let mut stays = on(2, 1, running);
         stays.reason = Some(Reason::new("NodeDrained", "node `node-2` is drained, and ..."));
         evacuation.see(put(stays));
-        assert_eq!(evacuation.missing(), ["containers/shop/shop-web-2: still on the node: running"]);
+        assert_eq!(
+            evacuation.missing(),
+            ["containers/shop/shop-web-2: still on the node: running"]
+        );
         evacuation.see(put(on(1, 2, running)));
         assert_eq!(
             evacuation.staying(),

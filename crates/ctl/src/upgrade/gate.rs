@@ -79,7 +79,9 @@ impl Before {
         let again = found.is_some_and(|node| node.status.started_at > self.node.status.started_at);
         if now.program.sha256 == self.program.sha256 && sha256 != self.program.sha256 && again {
             let why = now.program.undone.clone();
-            return Verdict::GoneBack(why.unwrap_or_else(|| "the node is running the previous binary".to_owned()));
+            return Verdict::GoneBack(
+                why.unwrap_or_else(|| "the node is running the previous binary".to_owned()),
+            );
         }
         let mut missing = Vec::new();
         if now.program.sha256 != sha256 {

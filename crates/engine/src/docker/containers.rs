@@ -149,7 +149,9 @@ impl DockerEngine {
             return Err(task.not_ours());
         }
         if !is_name(&spec.name) {
-            return Err(task.refused("a container name may contain only letters, digits, `.`, `_` and `-`"));
+            return Err(
+                task.refused("a container name may contain only letters, digits, `.`, `_` and `-`")
+            );
         }
         if !is_image_reference(&spec.image) {
             return Err(task.refused(format!("invalid image reference `{}`", spec.image)));

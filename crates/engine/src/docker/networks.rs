@@ -75,7 +75,9 @@ impl DockerEngine {
     ) -> Result<NetworkOutcome, Error> {
         let task = Task::network("create", &request.name);
         if !is_name(&request.name) {
-            return Err(task.refused("a network name may contain only letters, digits, `.`, `_` and `-`"));
+            return Err(
+                task.refused("a network name may contain only letters, digits, `.`, `_` and `-`")
+            );
         }
         let limit = self.connection.limits.change;
         let work = async {

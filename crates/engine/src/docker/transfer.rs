@@ -146,9 +146,12 @@ impl ImageStore for DockerEngine {
                 Ok(None) => break,
             }
         }
-        let loaded = loaded.ok_or_else(|| task.other("the response does not name the loaded image"))?;
+        let loaded =
+            loaded.ok_or_else(|| task.other("the response does not name the loaded image"))?;
         let found = self.image_content(&loaded).await?;
-        found.map(|image| image.id).ok_or_else(|| task.other(format!("`{loaded}` not found after loading")))
+        found
+            .map(|image| image.id)
+            .ok_or_else(|| task.other(format!("`{loaded}` not found after loading")))
     }
 
     async fn tag_image(&self, id: &str, reference: &str) -> Result<(), Error> {

@@ -68,7 +68,9 @@ impl DockerEngine {
     pub(super) async fn find_volume(&self, name: &str) -> Result<Option<Volume>, Error> {
         let task = Task::volume("inspect", name);
         if !is_name(name) {
-            return Err(task.refused("a volume name may contain only letters, digits, `.`, `_` and `-`"));
+            return Err(
+                task.refused("a volume name may contain only letters, digits, `.`, `_` and `-`")
+            );
         }
         let result = self
             .connection

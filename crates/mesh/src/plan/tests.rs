@@ -252,10 +252,8 @@ fn gateways_are_the_addresses_of_the_others_and_other_backends_are_told() {
     let texts: Vec<String> = problems.iter().map(ToString::to_string).collect();
     assert_eq!(
         texts,
-        [
-            "subnet `10.10.4.0-24` uses backend `vxlan`, which differs from the network's: its \
-             node is unreachable"
-        ]
+        ["subnet `10.10.4.0-24` uses backend `vxlan`, which differs from the network's: its \
+             node is unreachable"]
     );
     assert!(plan(&view).problems.is_empty(), "told once");
     net.config.backend.kind = "wireguard".to_owned();

@@ -17,7 +17,9 @@ pub enum ConstraintError {
         allowed: String,
     },
     /// The attribute is missing.
-    #[error("column {column}: an attribute is missing; expected a rule such as `node.labels.zone==eu`")]
+    #[error(
+        "column {column}: an attribute is missing; expected a rule such as `node.labels.zone==eu`"
+    )]
     NoAttribute {
         /// Column where it was expected.
         column: usize,

@@ -75,7 +75,8 @@ fn check_command(check: &mut Value, path: &str, walk: &mut Walk<'_>) {
                 command.splice(..1, ["/bin/sh".into(), "-c".into()]);
             }
             Some("NONE") if command.len() == 1 => {
-                let message = "`NONE` is not a command, and the image's health check cannot be disabled";
+                let message =
+                    "`NONE` is not a command, and the image's health check cannot be disabled";
                 let hint = "use a command that always succeeds, or omit the check";
                 let path = format!("{path}.command");
                 walk.say(Severity::Error, &path, message.to_owned(), hint);

@@ -196,6 +196,7 @@ fn capabilities(entries: &[Entry]) -> Rewritten {
         return Rewritten::To(value.clone());
     }
     let message = "expected a list of capabilities to add, found a mapping".to_owned();
-    let hint = "use a list such as `capabilities: [NET_ADMIN]`; to drop capabilities, use `capDrop`";
+    let hint =
+        "use a list such as `capabilities: [NET_ADMIN]`; to drop capabilities, use `capDrop`";
     Rewritten::Refused(message, hint)
 }

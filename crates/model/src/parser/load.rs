@@ -207,7 +207,8 @@ impl Loader<'_> {
     }
 
     fn spend(&mut self, node: &Node) -> Result<(), Mistake> {
-        let too_much = || mistake(node.position, "anchors and aliases expand beyond the size limit");
+        let too_much =
+            || mistake(node.position, "anchors and aliases expand beyond the size limit");
         self.budget = self.budget.checked_sub(node.weight()).ok_or_else(too_much)?;
         Ok(())
     }

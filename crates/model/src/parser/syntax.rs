@@ -75,12 +75,12 @@ impl Found<'_> {
                 let quote = behind.find(['"', '\'']).map(|offset| self.before.last.end + offset);
                 (quote, Some("this quote is not closed".to_owned()), String::new())
             }
-            ErrorKind::InvalidTrailingSingleQuotedScalar => hint(
-                "the string ended at the previous quote; write `''` for a literal quote",
-            ),
-            ErrorKind::InvalidTrailingDoubleQuotedScalar => hint(
-                "the string ended at the previous quote; write `\\\"` for a literal quote",
-            ),
+            ErrorKind::InvalidTrailingSingleQuotedScalar => {
+                hint("the string ended at the previous quote; write `''` for a literal quote")
+            }
+            ErrorKind::InvalidTrailingDoubleQuotedScalar => {
+                hint("the string ended at the previous quote; write `\\\"` for a literal quote")
+            }
             ErrorKind::UnknownQuotedScalarEscape
             | ErrorKind::InvalidQuotedScalarHexEscape
             | ErrorKind::InvalidLowSurrogateHexEscape

@@ -61,7 +61,8 @@ pub fn parse_variables(text: &str, source: &SourceName) -> Result<Variables, Vec
         }
     };
     if let Some(second) = documents.next() {
-        let message = "variables must be in a single document, but a second one starts here".to_owned();
+        let message =
+            "variables must be in a single document, but a second one starts here".to_owned();
         report.error(second.position, "", message, "remove the preceding `---` line".to_owned());
     }
     let issues = report.into_issues();

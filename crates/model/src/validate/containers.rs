@@ -78,7 +78,11 @@ pub(super) fn init(meta: &Meta, init: &ContainersSpec, problems: &mut Problems) 
 
 fn image_and_tag(spec: &ContainersSpec, root: &str, problems: &mut Problems) {
     if spec.image.is_empty() {
-        problems.error(format!("{root}.image"), "is missing", "specify an image, for example `nginx`");
+        problems.error(
+            format!("{root}.image"),
+            "is missing",
+            "specify an image, for example `nginx`",
+        );
         return;
     }
     match image::check(&spec.image, &spec.tag) {
@@ -103,7 +107,11 @@ fn dependencies(meta: &Meta, spec: &ContainersSpec, root: &str, problems: &mut P
         }
         if depends_on_itself(meta, dependency) {
             let message = format!("depends on itself, as `{}`", dependency.name);
-            problems.error(format!("{path}.name"), message, "a dependency must refer to other replicas");
+            problems.error(
+                format!("{path}.name"),
+                message,
+                "a dependency must refer to other replicas",
+            );
         }
     }
 }

@@ -51,7 +51,11 @@ fn binary_data(kind: Kind, spec: &DataSpec, problems: &mut Problems) {
     for (key, value) in &spec.binary_data {
         let path = field_path("spec.binaryData", key);
         if key.is_empty() || key.contains(':') {
-            problems.error(&path, format!("`{key}` is not a valid key"), "use a non-empty key without `:`");
+            problems.error(
+                &path,
+                format!("`{key}` is not a valid key"),
+                "use a non-empty key without `:`",
+            );
         }
         if spec.data.contains_key(key) {
             problems.error(&path, "is also in `data`", "remove one of the two");
@@ -77,7 +81,11 @@ pub(super) fn network(spec: &NetworkSpec, problems: &mut Problems) {
     if !pool.is_empty()
         && let Err(message) = cidr(pool)
     {
-        problems.error("spec.ipv4AddressPool", message, "use CIDR notation, for example `10.20.0.0/16`");
+        problems.error(
+            "spec.ipv4AddressPool",
+            message,
+            "use CIDR notation, for example `10.20.0.0/16`",
+        );
     }
     if spec.is_overlay() {
         overlay_options(spec, problems);
@@ -98,8 +106,7 @@ fn overlay_options(spec: &NetworkSpec, problems: &mut Problems) {
             }
             "encrypted" => {
                 if !matches!(value.as_str(), "" | "true") {
-                    let message =
-                        "encryption between nodes is determined by `overlay.backend`";
+                    let message = "encryption between nodes is determined by `overlay.backend`";
                     problems.error(&path, message, "remove the option");
                 }
             }
@@ -121,14 +128,14 @@ fn cidr(text: &str) -> Result<(), String> {
         return Err(wrong());
     };
     if !(1..=30).contains(&length) {
-        return Err(format!("`{text}` is not usable for containers; the prefix length must be 1 to 30"));
+        return Err(format!(
+            "`{text}` is not usable for containers; the prefix length must be 1 to 30"
+        ));
     }
     let mask = u32::MAX << (32 - length);
     let network = std::net::Ipv4Addr::from(u32::from(address) & mask);
     if network != address {
-        return Err(format!(
-            "`{text}` has host bits set; the network is `{network}/{length}`"
-        ));
+        return Err(format!("`{text}` has host bits set; the network is `{network}/{length}`"));
     }
     Ok(())
 }
@@ -282,8 +289,10 @@ pub(super) fn certkey(spec: &CertkeySpec, problems: &mut Problems) {
 }
 
 /// Message and hint for a PEM value that was folded into one line.
-const FOLDED: (&str, &str) =
-    ("is PEM data folded into one line, which is invalid", "use `|` instead of `>` after the field name");
+const FOLDED: (&str, &str) = (
+    "is PEM data folded into one line, which is invalid",
+    "use `|` instead of `>` after the field name",
+);
 
 fn is_folded_pem(text: &str) -> bool {
     text.trim_start().starts_with("-----BEGIN ") && !text.trim().contains('\n')

@@ -53,7 +53,11 @@ fn spread(spec: &ContainersSpec, root: &str, problems: &mut Problems) {
     let path = format!("{root}.spread.agents");
     match spread.spread {
         SpreadKind::Specific if spread.agents.is_empty() => {
-            problems.error(path, "is missing", "`specific` requires node IDs; list them, or use `uniform`");
+            problems.error(
+                path,
+                "is missing",
+                "`specific` requires node IDs; list them, or use `uniform`",
+            );
         }
         SpreadKind::Uniform if !spread.agents.is_empty() => {
             problems.warning(path, "has no effect with `uniform`", "");

@@ -64,11 +64,19 @@ fn modes(options: &EngineOptions, root: &str, problems: &mut Problems) {
     let score = &options.oom_score_adj;
     if !score.is_empty() && !score.parse().is_ok_and(|it: i32| (-1000..=1000).contains(&it)) {
         let path = format!("{root}.oomScoreAdj");
-        problems.error(path, format!("`{score}` is not a valid OOM score adjustment"), "allowed: -1000 to 1000");
+        problems.error(
+            path,
+            format!("`{score}` is not a valid OOM score adjustment"),
+            "allowed: -1000 to 1000",
+        );
     }
     if options.pids_limit == Some(0) {
         let hint = "omit it for no limit";
-        problems.error(format!("{root}.pidsLimit"), "would prevent any process from starting", hint);
+        problems.error(
+            format!("{root}.pidsLimit"),
+            "would prevent any process from starting",
+            hint,
+        );
     }
 }
 

@@ -115,7 +115,9 @@ async fn kernel(part: &Part, host: Option<&HostNet>, key: &PrivateKey) -> Option
             Some(Arc::new(Carrier::Kernel(Mutex::new(kernel))))
         }
         Err(error) => {
-            let text = format!("{error:#}; containers on this node cannot reach containers on other nodes");
+            let text = format!(
+                "{error:#}; containers on this node cannot reach containers on other nodes"
+            );
             part.shared.problems("device", vec![text]);
             None
         }

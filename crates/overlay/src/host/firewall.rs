@@ -64,10 +64,9 @@ impl fmt::Display for Warning {
         match self {
             Self::NoDevice(name) => write!(f, "interface `{name}` does not exist yet"),
             Self::NoBridge(name) => write!(f, "bridge `{name}` does not exist yet"),
-            Self::NotForwarding(name) => write!(
-                f,
-                "IP forwarding is disabled on `{name}`: set `net.ipv4.ip_forward = 1`"
-            ),
+            Self::NotForwarding(name) => {
+                write!(f, "IP forwarding is disabled on `{name}`: set `net.ipv4.ip_forward = 1`")
+            }
             Self::NotForwardingIpv6 => write!(
                 f,
                 "IPv6 forwarding is disabled, and enabling it turns off interface autoconfiguration: set \

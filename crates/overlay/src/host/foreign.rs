@@ -163,8 +163,7 @@ fn ensure_family(
             None => nft::append_rule(family, TABLE, home, rule, text),
         }
     };
-    let (action, count) =
-        (format!("allow overlay traffic in chain `{home}`"), missing.len());
+    let (action, count) = (format!("allow overlay traffic in chain `{home}`"), missing.len());
     commit(socket, &action, missing.into_iter().map(add).collect())?;
     ensured.changes.push(format!("{} rules added to chain `{home}`", count));
     finish(socket, family, changes, ensured)

@@ -161,7 +161,8 @@ fn native(tag: &str, wanted: &[Ingress]) -> Result<Vec<String>, HostError> {
             let wanted = if refuses(chain, &chains, &rules) { wanted } else { &[] };
             let changes = changes(family, &prefix(tag), chain, &rules, wanted);
             if !changes.is_empty() {
-                let action = format!("allow container traffic in chain `{} {}`", chain.table, chain.name);
+                let action =
+                    format!("allow container traffic in chain `{} {}`", chain.table, chain.name);
                 done.push(format!("{} rules changed in `{}`", changes.len(), chain.name));
                 commit(&mut socket, &action, changes)?;
             }

@@ -335,12 +335,14 @@ impl Ip {
         }
         let message = LinkMessageBuilder::<rtnetlink::LinkWireguard>::new(name).build();
         let made = self.handle.link().add(message).execute().await;
-        made.map_err(|error| match refused(format!("create WireGuard interface `{name}`"), error) {
-            // EOPNOTSUPP: the kernel does not know this kind of link
-            HostError::Route { source, .. } if source.raw_os_error() == Some(95) => {
-                HostError::NoKernelWireGuard
+        made.map_err(|error| {
+            match refused(format!("create WireGuard interface `{name}`"), error) {
+                // EOPNOTSUPP: the kernel does not know this kind of link
+                HostError::Route { source, .. } if source.raw_os_error() == Some(95) => {
+                    HostError::NoKernelWireGuard
+                }
+                error => error,
             }
-            error => error,
         })?;
         let link = self.link(name).await?.ok_or(HostError::Answer { request: "new interface" })?;
         self.set_alias(&link, &wanted).await

@@ -140,11 +140,7 @@ fn ensure_chain(
     let changes: Vec<Change> = add.chain(delete).collect();
     if !changes.is_empty() {
         ensured.changes.push(format!("{} rules changed in chain `{table} {chain}`", changes.len()));
-        commit(
-            socket,
-            &format!("allow overlay traffic in chain `{table} {chain}`"),
-            changes,
-        )?;
+        commit(socket, &format!("allow overlay traffic in chain `{table} {chain}`"), changes)?;
     }
     Ok(())
 }

@@ -168,9 +168,9 @@ async fn route(
         return Ok(Response::new(body::full(answer)));
     }
     if let Some(target) = path.strip_prefix(protocol::PROBE) {
-        let target = target.parse().map_err(|_| {
-            Refused(Refusal::Message, format!("invalid node ID `{target}`"))
-        })?;
+        let target = target
+            .parse()
+            .map_err(|_| Refused(Refusal::Message, format!("invalid node ID `{target}`")))?;
         return json(&shared.service.probe(caller.id, target).await);
     }
     if let Some(revision) = path.strip_prefix(protocol::ZONE) {
@@ -252,7 +252,9 @@ async fn read(
         Ok(Err(ReadError::TooLarge)) => {
             refused(format!("the message is larger than {limit} bytes"))
         }
-        Ok(Err(ReadError::Broken(error))) => refused(format!("the message was interrupted: {error}")),
+        Ok(Err(ReadError::Broken(error))) => {
+            refused(format!("the message was interrupted: {error}"))
+        }
         Err(_) => refused(format!("the message did not arrive within {timeout:?}")),
     }
 }
@@ -262,9 +264,8 @@ async fn parse<T: DeserializeOwned>(
     timeout: Duration,
 ) -> Result<T, Refused> {
     let bytes = read(request, SMALL, timeout).await?;
-    serde_json::from_slice(&bytes).map_err(|error| {
-        Refused(Refusal::Message, format!("cannot parse the message: {error}"))
-    })
+    serde_json::from_slice(&bytes)
+        .map_err(|error| Refused(Refusal::Message, format!("cannot parse the message: {error}")))
 }
 
 fn json(message: &impl Serialize) -> Result<Response<Body>, Failure> {

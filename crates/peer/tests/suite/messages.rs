@@ -145,7 +145,10 @@ async fn what_happened_is_counted() {
     assert_eq!(stats.last_error, "");
     peers.set_members(BTreeMap::from([(3, "nonsense".to_owned())]));
     let error = peers.ping(3, &ping()).await.unwrap_err();
-    assert_eq!(error.to_string(), "invalid address `nonsense` for node `3`: expected a host and a port");
+    assert_eq!(
+        error.to_string(),
+        "invalid address `nonsense` for node `3`: expected a host and a port"
+    );
     let stats = peers.stats().remove(0);
     assert_eq!((stats.id, stats.failed, stats.last_error), (3, 1, error.to_string()));
 }

@@ -62,7 +62,10 @@ async fn another_node_at_the_address_is_noticed() {
     let error = call(&peers, 3, node.address(), RpcKind::Vote, "").await.unwrap_err();
     assert_eq!(
         error.to_string(),
-        format!("expected node `3` at `{}`, but found node `2`; correct the address", node.address())
+        format!(
+            "expected node `3` at `{}`, but found node `2`; correct the address",
+            node.address()
+        )
     );
 }
 

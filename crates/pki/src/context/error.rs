@@ -114,7 +114,9 @@ impl ContextError {
             Self::NotFound { known, .. } if known.is_empty() => {
                 Some("no contexts exist; import one with `smrctl context import`".to_owned())
             }
-            Self::NotFound { known, .. } => Some(format!("available contexts: {}", known.join(", "))),
+            Self::NotFound { known, .. } => {
+                Some(format!("available contexts: {}", known.join(", ")))
+            }
             Self::Parts { .. } => Some(
                 "run `smrctl context import TEXT KEY`, or pass the key on standard input"
                     .to_owned(),

@@ -37,9 +37,7 @@ pub enum JoinTokenError {
         what: &'static str,
     },
     /// The embedded CA certificate does not match the token's CA hash.
-    #[error(
-        "the CA certificate in the join token has hash `{found}`, expected `{expected}`"
-    )]
+    #[error("the CA certificate in the join token has hash `{found}`, expected `{expected}`")]
     OtherAuthority {
         /// SHA-256 of the embedded certificate, hex.
         found: String,

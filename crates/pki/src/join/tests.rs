@@ -197,10 +197,7 @@ fn a_token_needs_addresses() {
     let authority = Authority::create(HOUR, now()).unwrap();
     let refused =
         |apis: &[String]| JoinToken::issue(&authority, apis, HOUR, now()).unwrap_err().to_string();
-    assert_eq!(
-        refused(&[]),
-        "a join token needs between 1 and 16 API addresses"
-    );
+    assert_eq!(refused(&[]), "a join token needs between 1 and 16 API addresses");
     assert_eq!(
         refused(&["a b".to_owned()]),
         "invalid API address `a b`; expected `https://HOST:PORT`"

@@ -203,7 +203,9 @@ impl fmt::Display for Action {
             Self::Create { spec, .. } => write!(f, "create container `{}`", spec.name),
             Self::Start { id, .. } => write!(f, "start container {}", short(id)),
             Self::Stop { id, .. } => write!(f, "stop container {}", short(id)),
-            Self::SetAside { id, .. } => write!(f, "keep container {} as the previous container", short(id)),
+            Self::SetAside { id, .. } => {
+                write!(f, "keep container {} as the previous container", short(id))
+            }
             Self::TakeBack { id, .. } => write!(f, "restore previous container {}", short(id)),
             Self::Revive { id } => write!(f, "start previous container {}", short(id)),
             Self::Retire { id, .. } => write!(f, "remove previous container {}", short(id)),

@@ -369,7 +369,12 @@ fn without_the_definition_from_before_a_rollback_is_a_pause() {
     it.known.remove(&1);
     it.run();
     assert_eq!(it.state(), Some(RolloutState::Paused));
-    assert!(it.record.unwrap().message.contains("cannot roll back: generation 1 is no longer in the history"));
+    assert!(
+        it.record
+            .unwrap()
+            .message
+            .contains("cannot roll back: generation 1 is no longer in the history")
+    );
 }
 
 #[test]

@@ -508,8 +508,10 @@ fn verdict(nodes: &Nodes, job: &Job, item: &Item, now: Timestamp) -> (Verdict, O
         let until = info.down_since.unwrap_or(now).saturating_add(grace);
         let until = until.unwrap_or(Timestamp::MAX);
         if !grace.is_zero() && now < until {
-            let text =
-                format!("is down; the replica is rescheduled after {} of downtime", GoDuration(rules.grace));
+            let text = format!(
+                "is down; the replica is rescheduled after {} of downtime",
+                GoDuration(rules.grace)
+            );
             return (waits(text), Some(until));
         }
         return (Verdict::Place, None);

@@ -125,7 +125,10 @@ async fn carry(
             Ok(Some(ExecOutput::Exit(code))) => return Some(ExecControl::Exit(code)),
             Ok(Some(ExecOutput::Error(error))) => return Some(ExecControl::Error(error)),
             Ok(None) => {
-                let error = ApiError::new(Code::Internal, "the command's session ended without an exit code");
+                let error = ApiError::new(
+                    Code::Internal,
+                    "the command's session ended without an exit code",
+                );
                 return Some(ExecControl::Error(error));
             }
         };

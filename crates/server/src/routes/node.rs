@@ -31,7 +31,10 @@ pub(super) async fn backup(
 ) -> Result<Response, Failure> {
     let lock = headers.get(routes::BACKUP_LOCK).map(HeaderValue::to_str).transpose();
     let lock = lock.map_err(|_| {
-        ApiError::new(Code::BadRequest, format!("header `{}` is not valid text", routes::BACKUP_LOCK))
+        ApiError::new(
+            Code::BadRequest,
+            format!("header `{}` is not valid text", routes::BACKUP_LOCK),
+        )
     })?;
     let file = api.runtime.backups.backup(lock).await?;
     let size = file.metadata().await.map(|metadata| metadata.len());

@@ -66,7 +66,11 @@ async fn what_is_no_program_for_this_machine_is_refused() {
     head.copy_from_slice(&fs::read(&own).unwrap()[..20]);
     assert_eq!(place::check_machine(&head, &own), Ok(()));
     head[18] ^= 1;
-    assert!(place::check_machine(&head, &own).unwrap_err().contains("not built for this machine's architecture"));
+    assert!(
+        place::check_machine(&head, &own)
+            .unwrap_err()
+            .contains("not built for this machine's architecture")
+    );
     assert!(place::check_machine(b"#!/bin/sh\necho v0.1.", &own).is_err());
 }
 

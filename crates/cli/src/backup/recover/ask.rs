@@ -87,7 +87,9 @@ pub(in crate::backup) async fn everybody(
         let context = context.as_ref();
         async move {
             let answer = match context {
-                _ if url.is_empty() => Err("its address is unknown; specify it with `--ask`".into()),
+                _ if url.is_empty() => {
+                    Err("its address is unknown; specify it with `--ask`".into())
+                }
                 Ok(context) => ask(context, &url).await,
                 Err(why) => Err(why.clone()),
             };

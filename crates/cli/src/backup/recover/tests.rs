@@ -41,9 +41,15 @@ fn a_cluster_that_could_go_on_is_left_to_itself() {
     let refusal = |voters: &[u64], asked: &[Asked]| verdict(&survey(voters, 90), asked).refusal;
     assert!(refusal(&[1, 2, 3], &[silent(2), silent(3)]).is_none());
     let majority = refusal(&[1, 2, 3], &[runs(2, "c", 80), runs(3, "c", 80)]).unwrap();
-    assert!(majority.starts_with("2 of 3 voters are responding, so quorum is not lost"), "{majority}");
+    assert!(
+        majority.starts_with("2 of 3 voters are responding, so quorum is not lost"),
+        "{majority}"
+    );
     let with_me = refusal(&[1, 2, 3], &[runs(2, "c", 80), silent(3)]).unwrap();
-    assert!(with_me.starts_with("this node has a quorum together with 1 voter that responds"), "{with_me}");
+    assert!(
+        with_me.starts_with("this node has a quorum together with 1 voter that responds"),
+        "{with_me}"
+    );
     let only = refusal(&[1], &[]).unwrap();
     assert!(only.starts_with("this node is the only voter"), "{only}");
     // The cluster was recovered on another node, so this node's voter list is stale.
@@ -65,7 +71,10 @@ fn what_can_be_lost_and_who_has_more_is_said() {
     let told = verdict(&five, &asked);
     let text = told.lines.join("\n");
     assert!(text.contains("5 voters, quorum 3; 1 responding besides this node."), "{text}");
-    assert!(text.contains("known candidate: n2, which has entry 95; this node's log ends at 90."), "{text}");
+    assert!(
+        text.contains("known candidate: n2, which has entry 95; this node's log ends at 90."),
+        "{text}"
+    );
     assert!(text.contains("if 3, 4, 5 had them"), "{text}");
     assert!(text.contains("2 entries after entry 88"), "{text}");
     assert!(told.refusal.unwrap().starts_with("n2 is more up to date than this node"));

@@ -20,7 +20,9 @@ impl Ip {
     async fn set_filter(&self, name: &str, is_on: bool) -> Result<(), HostError> {
         let message = LinkBridge::new(name).nf_call_iptables(is_on).build();
         let changed = self.handle.link().change(message).execute().await;
-        changed.map_err(|error| refused(format!("configure packet filtering on bridge `{name}`"), error))
+        changed.map_err(|error| {
+            refused(format!("configure packet filtering on bridge `{name}`"), error)
+        })
     }
 
     /// Returns the interface indexes of a bridge's ports.
@@ -34,6 +36,7 @@ impl Ip {
     pub(in crate::host) async fn reflect(&self, port: u32) -> Result<(), HostError> {
         let message = LinkBridgePort::new(port).hairpin(true).build();
         let changed = self.handle.link().set_port(message).execute().await;
-        changed.map_err(|error| refused(format!("enable hairpin mode on bridge port {port}"), error))
+        changed
+            .map_err(|error| refused(format!("enable hairpin mode on bridge port {port}"), error))
     }
 }
