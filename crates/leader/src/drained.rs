@@ -9,7 +9,7 @@ use smr_placement::parse;
 use smr_store::{RangeQuery, Revision};
 use smr_wire::EventQuery;
 
-use crate::{placement::Failure, term::Term};
+use crate::{failure::Failure, term::Term};
 
 /// Polling interval while a node is draining.
 const CHECK_EVERY: Duration = Duration::from_millis(250);

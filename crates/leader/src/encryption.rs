@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use smr_control::Error;
 
-use crate::{placement::Failure, term::Term};
+use crate::{failure::Failure, term::Term};
 
 /// Delay after a failed write.
 const RETRY: Duration = Duration::from_secs(1);

@@ -12,7 +12,7 @@ use tokio::{
     time::{Instant, MissedTickBehavior, timeout},
 };
 
-use crate::{PeerProbe, PingStatus, placement::Failure, term::Term};
+use crate::{PeerProbe, PingStatus, failure::Failure, term::Term};
 
 /// How often node health is evaluated between pings.
 const EVALUATE_EVERY: Duration = Duration::from_millis(100);

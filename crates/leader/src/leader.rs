@@ -1,36 +1,20 @@
 //! Runs the controllers while this node is the leader.
 
 use std::{
-    sync::{Arc, Mutex, PoisonError},
+    sync::{Mutex, PoisonError},
     time::Duration,
 };
 
-use futures_util::future::BoxFuture;
-use smr_control::Control;
-use tokio::task::JoinHandle;
+use tokio::task::{JoinHandle, JoinSet};
 use tokio_util::sync::CancellationToken;
 
-use crate::{PeerProbe, Settings, term::Term};
+use crate::{
+    drained, encryption, failure::Failure, garbage_collection, health, members, options::Options,
+    placement, service_addresses, term::Term,
+};
 
 /// Delay before restarting stopped controllers.
 const RETRY: Duration = Duration::from_millis(500);
-
-/// Dependencies and settings of the leader's controllers.
-#[derive(Clone)]
-pub struct Options {
-    /// The object API of this node, over its store.
-    pub control: Control,
-    /// Client for pinging other nodes.
-    pub pings: Arc<dyn PeerProbe>,
-    /// Intervals and timeouts.
-    pub settings: Settings,
-    /// Additional named controllers to run while this node is the leader. Each receives the term
-    /// number.
-    pub controllers: Vec<(&'static str, Controller)>,
-}
-
-/// A controller from another crate. It runs until it is dropped at the end of the term.
-pub type Controller = Arc<dyn Fn(u64) -> BoxFuture<'static, ()> + Send + Sync>;
 
 /// The cluster's controllers, which run while this node is the leader.
 pub struct Leader {
@@ -81,7 +65,7 @@ async fn follow(options: Options, stop: CancellationToken) {
             let ended = tokio::select! {
                 () = stop.cancelled() => return,
                 goes_on = over => Some(goes_on),
-                () = term.run() => None,
+                () = run_controllers(term) => None,
             };
             match ended {
                 Some(true) => tracing::info!(term = now.term, "this node is no longer the leader"),
@@ -102,4 +86,39 @@ async fn follow(options: Options, stop: CancellationToken) {
             }
         }
     }
+}
+
+/// Runs all controllers until one of them stops. Dropping the future cancels them all.
+async fn run_controllers(term: Term) {
+    let mut controllers = JoinSet::new();
+    controllers.spawn(named("placement", placement::run(term.clone())));
+    controllers.spawn(named("health", health::run(term.clone())));
+    controllers.spawn(named("members", members::run(term.clone())));
+    controllers.spawn(named("cleaning", garbage_collection::run(term.clone())));
+    controllers.spawn(named("drained", drained::run(term.clone())));
+    controllers.spawn(named("encryption", encryption::run(term.clone())));
+    controllers.spawn(named("services", service_addresses::run(term.clone())));
+    for (name, controller) in &term.options.controllers {
+        let work = controller(term.number);
+        controllers.spawn(named(name, async move {
+            work.await;
+            Ok(())
+        }));
+    }
+    drop(term);
+    match controllers.join_next().await {
+        Some(Ok((_, Ok(())))) | None => {}
+        Some(Ok((controller, Err(error)))) => {
+            let error = &error as &dyn std::error::Error;
+            tracing::warn!(controller, error, "leader controller failed, restarting it");
+        }
+        Some(Err(error)) => tracing::error!(%error, "leader controller panicked"),
+    }
+}
+
+async fn named(
+    name: &'static str,
+    controller: impl Future<Output = Result<(), Failure>>,
+) -> (&'static str, Result<(), Failure>) {
+    (name, controller.await)
 }

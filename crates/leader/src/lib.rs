@@ -1,6 +1,6 @@
 //! The leader's controllers: node health, voters, placement, rollouts and garbage collection.
 //!
-//! Start reading at [`Leader`], then `term.rs` (the tasks of one term) and `placement.rs` (the
+//! Start reading at [`Leader`], then `term.rs` (the state of one term) and `placement.rs` (the
 //! busiest controller). `smr-membership`, `smr-scheduler` and `smr-reconcile` make the decisions;
 //! this crate supplies their inputs and writes their results.
 //!
@@ -14,16 +14,19 @@
 mod disk_space;
 mod drained;
 mod encryption;
+mod failure;
 mod garbage_collection;
 mod health;
 mod leader;
 mod members;
+mod options;
 mod placement;
 mod probe;
 mod service_addresses;
 mod settings;
 mod term;
 
-pub use leader::{Controller, Leader, Options};
+pub use leader::Leader;
+pub use options::{Controller, Options};
 pub use probe::{PeerProbe, PingStatus, ProbeError};
 pub use settings::Settings;

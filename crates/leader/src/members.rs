@@ -8,7 +8,7 @@ use smr_placement::{Copies, Nodes};
 use smr_store::{Error, Member, MemberStatus};
 use tokio::time::MissedTickBehavior;
 
-use crate::{disk_space, placement::Failure, term::Term};
+use crate::{disk_space, failure::Failure, term::Term};
 
 /// Maximum log lag, in entries, for a learner to be promoted.
 const CLOSE: u64 = 1000;

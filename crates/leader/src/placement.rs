@@ -5,8 +5,6 @@
 //! its own writes to arrive through the watch, so that it never decides on state it has already
 //! replaced.
 
-mod failure;
-
 use std::{convert::Infallible, time::Duration};
 
 use jiff::{SignedDuration, Timestamp};
@@ -16,9 +14,7 @@ use smr_store::{EventKind, KeyRange, RangeQuery, WatchBatch};
 use smr_wire::Rebalance;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
-pub(crate) use failure::Failure;
-
-use crate::term::Term;
+use crate::{failure::Failure, term::Term};
 
 /// Delay before reloading the keyspace after an error.
 const RETRY: Duration = Duration::from_millis(500);

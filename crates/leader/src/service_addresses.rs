@@ -11,7 +11,7 @@ use smr_endpoints::{AddressRange, Services};
 use smr_store::Revision;
 use tokio::time::{MissedTickBehavior, sleep, timeout};
 
-use crate::{placement::Failure, term::Term};
+use crate::{failure::Failure, term::Term};
 
 /// Interval for expiring released addresses.
 const FORGET_EVERY: Duration = Duration::from_secs(600);

@@ -1,4 +1,4 @@
-//! The tasks that run during one leadership term.
+//! The state that the controllers share during one leadership term.
 
 use std::{
     collections::BTreeSet,
@@ -9,21 +9,14 @@ use smr_control::{Control, Report};
 use smr_model::{Event, Kind, ObjectKey};
 use smr_placement::Nodes;
 use smr_store::{Error, Store, Txn, TxnOutcome};
-use tokio::{
-    sync::{Notify, watch},
-    task::JoinSet,
-};
+use tokio::sync::{Notify, watch};
 
-use crate::{
-    Options, drained, encryption, garbage_collection, health, leader, members,
-    placement::{self, Failure},
-    service_addresses,
-};
+use crate::options::Options;
 
 /// State shared by the controllers during one leadership term.
 #[derive(Clone)]
 pub(crate) struct Term {
-    pub(crate) options: leader::Options,
+    pub(crate) options: Options,
     /// The Raft term. Writes fail once it has ended.
     pub(crate) number: u64,
     /// The current view of the nodes.
@@ -61,41 +54,6 @@ impl Term {
 
     pub(crate) fn store(&self) -> &Store {
         self.options.control.store()
-    }
-
-    /// Runs all controllers until one of them stops. Dropping the future cancels them all.
-    pub(crate) async fn run(self) {
-        let mut controllers: JoinSet<(&str, Result<(), Failure>)> = JoinSet::new();
-        let term = self.clone();
-        controllers.spawn(async move { ("placement", placement::run(term).await) });
-        let term = self.clone();
-        controllers.spawn(async move { ("health", health::run(term).await) });
-        let term = self.clone();
-        controllers.spawn(async move { ("members", members::run(term).await) });
-        let term = self.clone();
-        controllers.spawn(async move { ("cleaning", garbage_collection::run(term).await) });
-        let term = self.clone();
-        controllers.spawn(async move { ("drained", drained::run(term).await) });
-        let term = self.clone();
-        controllers.spawn(async move { ("encryption", encryption::run(term).await) });
-        let term = self.clone();
-        controllers.spawn(async move { ("services", service_addresses::run(term).await) });
-        for (name, controller) in &self.options.controllers {
-            let (name, work) = (*name, controller(self.number));
-            controllers.spawn(async move {
-                work.await;
-                (name, Ok(()))
-            });
-        }
-        drop(self);
-        match controllers.join_next().await {
-            Some(Ok((_, Ok(())))) | None => {}
-            Some(Ok((controller, Err(error)))) => {
-                let error = &error as &dyn std::error::Error;
-                tracing::warn!(controller, error, "leader controller failed, restarting it");
-            }
-            Some(Err(error)) => tracing::error!(%error, "leader controller panicked"),
-        }
     }
 
     /// Writes as the leader of this term; never forwarded.
