@@ -25,11 +25,11 @@ use tokio_util::sync::CancellationToken;
 use crate::{
     identity::{Identity, founder},
     join::{api_url, join},
+    listen::reachable,
     peer_registration::Introduction,
     peers::{Circle, NodeService},
     removal::Doom,
     removal_claims::RemovalClaims,
-    run::reachable,
     transport::LatePeers,
 };
 

@@ -20,7 +20,9 @@ use smr_pki::{Pass, PassKey, RevocationList};
 use smr_server::Within;
 use smr_wire::{ApiError, Code};
 
-use crate::{identity::Identity, join::api_url, run::reachable, web_certificate::CertificateFiles};
+use crate::{
+    identity::Identity, join::api_url, listen::reachable, web_certificate::CertificateFiles,
+};
 
 /// The hint shown when a browser's session is no longer valid.
 const HINT: &str = "create a new link with `smrctl dashboard --at` and open it in this browser";

@@ -11,6 +11,7 @@ mod identity;
 mod init;
 mod join;
 mod known_members;
+mod listen;
 mod logging;
 mod node_status;
 mod online_backup;

@@ -1,23 +1,20 @@
 //! The lifecycle of a node, from startup to shutdown.
 
+mod apis;
+mod controllers;
+mod runtime;
+mod workloads;
+
 use std::{net::SocketAddr, path::Path, sync::Arc, time::Duration};
 
 use anyhow::Context as _;
-use smr_agent::{Agent, EngineStatus, LocalReplicas, PastLogs, VolumeSeeds};
-use smr_alerts::Alerting;
 use smr_config::Config;
-use smr_control::{Control, Runtime};
+use smr_control::Control;
 use smr_data_dir::{DATA_KEY, NodeRecord, repair_advice, store_dir};
-use smr_engine::{ContainerEngine, DockerEngine, EngineInfo, Owner};
-use smr_gitops::Gitops;
+use smr_engine::{EngineInfo, Owner};
 use smr_leader::Leader;
-use smr_network::{Network, has_own_network, remove_rules};
+use smr_network::remove_rules;
 use smr_pki::ensure_private_dir;
-use smr_runtime::{
-    AllReplicas, EngineRegistries, LeadersReceivers, NodeImages, NodePrograms, NodeRepositories,
-    OtherNodes, OwnImages, PeerImages, RunningNode, Usages,
-};
-use smr_server::{Server, ServerConfig, start_telemetry, start_webhook};
 use smr_store::{OpenError, Store};
 use smr_upgrade::Program;
 use tokio::{
@@ -26,26 +23,19 @@ use tokio::{
 };
 use tokio_util::sync::{CancellationToken, DropGuard};
 
+use self::{apis::Apis, controllers::Controllers, workloads::Workloads};
 use crate::{
     cluster::{self, Fatal, Links},
-    dashboard::{self, Served},
+    dashboard,
     disk::refuse_remote,
     former_membership::FormerMembership,
     identity::{BUNDLE, Identity, NODE_KEY},
-    known_members, logging, node_status,
-    online_backup::OnlineBackups,
-    probe::Pings,
-    removal, repository,
+    known_members, logging, node_status, removal, repository,
     starting::patiently,
-    telemetry,
     transport::LatePeers,
     web_certificate::CertificateFiles,
 };
 
-/// How long an unresponsive engine can delay the node's readiness.
-const ENGINE_PATIENCE: Duration = Duration::from_secs(5);
-/// How long readiness waits for the engine status to be stored in the cluster.
-const REPORT_PATIENCE: Duration = Duration::from_secs(2);
 /// Timeout for transferring leadership at shutdown.
 const HANDOVER: Duration = Duration::from_secs(5);
 /// Maximum number of worker threads. Requests, consensus and planning need few.
@@ -110,7 +100,7 @@ async fn node(config: Config, program: &Arc<Program>) -> anyhow::Result<()> {
                     why = doomed.wait_for(Option::is_some) => {
                         why.ok().and_then(|why| why.clone()).map_or(Ok(()), |why| Err(why.into()))
                     }
-                    () = parts.agent.ended() => {
+                    () = parts.workloads.agent.ended() => {
                         Err(anyhow::anyhow!("the agent exited; see the log for the cause"))
                     }
                     fault = broken(&store) => {
@@ -186,11 +176,8 @@ struct Parts {
     stop: DropGuard,
     links: Links,
     leader: Leader,
-    agent: Agent,
-    network: Network,
-    server: Server,
-    pages: Option<Served>,
-    telemetry: Vec<smr_server::Telemetry>,
+    workloads: Workloads,
+    apis: Apis,
     tasks: Vec<tokio::task::JoinHandle<()>>,
 }
 
@@ -234,138 +221,23 @@ async fn serve(
         owner: owner.clone(),
     };
     let is_clear = former.clear_early().await;
-    let limit = config.docker.request_timeout;
-    let engine: Arc<dyn ContainerEngine> =
-        Arc::new(DockerEngine::new(&config.docker.host, owner).with_limits(limit, limit));
-    control.ask_registries(Arc::new(EngineRegistries(Arc::clone(&engine))));
-    let _ = links.images.set(OwnImages::new(Arc::clone(&engine)));
-    let peer_images = || PeerImages { control: control.clone(), peers: links.peers.clone() };
-    let own_network = has_own_network(config).await;
-    let mut network = Network::prepare(config, &control, &links.peers, &links.names, own_network);
-    let past_logs = PastLogs::open(config.data.dir.join("logs"))
-        .with_context(|| format!("cannot write to `{}`", config.data.dir.display()))?;
-    let volume_seeds = VolumeSeeds::open(config.data.dir.join("seeds"))
-        .with_context(|| format!("cannot write to `{}`", config.data.dir.display()))?;
-    let agent = Agent::start(smr_agent::Options {
-        control: control.clone(),
-        engine: Arc::clone(&engine),
-        parallelism: config.docker.parallelism,
-        network: network.facts(),
-        drain_barrier: Some(network.drain_barrier()),
-        interior: Some(network.interior()),
-        host: Some(network.host()),
-        past_logs: past_logs.clone(),
-        volume_seeds,
-        images: Some(Arc::new(peer_images())),
-    })
-    .await?;
-    network.start(&agent);
-    let _ = links.engine.set(agent.engine_status());
-    let scratch = config.data.dir.join("backup");
-    prepare_scratch(&scratch)?;
-    let (engine_info, engine_info_receiver) = watch::channel(EngineInfo::default());
-    let own = Arc::clone(&identity);
-    let others = OtherNodes::new(control.clone(), move || own.credentials());
-    let clients = others.clone();
-    let clients = move |node| clients.client(node).map(|(client, member)| (client, member.name));
-    let pack_keys = repository::pack_keys(&config.packs)?;
-    let gitops = Gitops::new(smr_gitops::Options {
-        control: control.clone(),
-        dir: config.data.dir.join("gitops"),
-        limits: smr_git::Limits {
-            bytes: config.gitops.fetch_limit,
-            time: config.gitops.fetch_timeout,
-        },
-        pack_keys: pack_keys.clone(),
-    });
-    let alerting = Alerting::new(control.clone(), config.alerts.clone());
-    let runtime = Runtime {
-        usage: Arc::new(Usages::new(Arc::clone(&engine), others.clone())),
-        alerts: Arc::new(LeadersReceivers { own: alerting.clone(), others: others.clone() }),
-        repositories: Arc::new(NodeRepositories(gitops.clone())),
-        network: network.control(&agent, Arc::new(clients)),
-        images: Arc::new(NodeImages {
-            control: control.clone(),
-            engine: Arc::clone(&engine),
-            others: peer_images(),
-        }),
-        replicas: Arc::new(AllReplicas {
-            others: others.clone(),
-            local: LocalReplicas {
-                control: control.clone(),
-                engine: Arc::clone(&engine),
-                debug: agent.debug_log().clone(),
-                one_offs: agent.one_offs(),
-                past_logs,
-            },
-        }),
-        backups: Arc::new(OnlineBackups {
-            control: control.clone(),
-            identity: Arc::clone(&identity),
-            scratch,
-        }),
-        programs: Arc::new(NodePrograms {
-            control: control.clone(),
-            program: Arc::clone(program),
-            others: others.clone(),
-        }),
-        node: Arc::new(RunningNode {
-            control: control.clone(),
-            others,
-            peers: links.peers.clone(),
-            engine_status: agent.engine_status(),
-            engine_info: engine_info_receiver,
-            settled: agent.settled(),
-        }),
-    };
-    let server_config = ServerConfig {
-        body_limit: usize::try_from(config.api.body_limit).unwrap_or(usize::MAX),
-        request_timeout: config.api.request_timeout,
-        drain_timeout: config.api.drain_timeout,
-        revoked: identity.revoked.clone(),
-        node_lifetime: config.certificates.node,
-        user_lifetime: config.certificates.user,
-        authority_lifetime: config.certificates.authority,
-        ..ServerConfig::new(reachable(&config.api.listen))
-    };
-    let tls = identity.tls.server_config()?;
-    let server = Server::start(server_config, tls, control.clone(), runtime.clone()).await?;
-    let bound = server.addresses().to_vec();
-    let pages = Served::start(config, certificate, &identity, &control, server.within())?;
-    let render = telemetry::renderer(control.clone(), network.shared());
-    let mut telemetry = Vec::new();
-    for address in reachable(&config.telemetry.listen) {
-        let started = start_telemetry(address, Arc::clone(&render), runtime.clone()).await?;
-        telemetry.push(started);
-    }
-    if let Some(file) = &config.gitops.webhook_secret_file {
-        let secret = repository::read(file)?;
-        // An empty secret would let any client sign requests.
-        anyhow::ensure!(
-            !secret.trim().is_empty(),
-            "`{}` does not contain a secret",
-            file.display()
-        );
-        for address in reachable(&config.gitops.webhook_listen) {
-            let started = start_webhook(address, secret.trim(), control.clone()).await?;
-            telemetry.push(started);
-        }
-    }
-    identity.make_local_context(&control, &bound)?;
-    let controller: smr_leader::Controller = Arc::new(move |term| {
-        let gitops = gitops.clone();
-        Box::pin(async move { gitops.run(term).await })
-    });
-    let alerts: smr_leader::Controller = Arc::new(move |term| {
-        let alerting = alerting.clone();
-        Box::pin(async move { alerting.run(term).await })
-    });
-    let leader = Leader::start(smr_leader::Options {
-        controllers: vec![("gitops", controller), ("alerts", alerts)],
-        control: control.clone(),
-        pings: Arc::new(Pings { peers: links.peers.clone(), store: store.clone() }),
-        settings: cluster::leader_settings(config),
-    });
+    let workloads = Workloads::start(config, &control, &links, owner).await?;
+    let controllers = Controllers::new(config, &control)?;
+    let (engine_info, info) = watch::channel(EngineInfo::default());
+    let runtime = runtime::assemble(
+        config,
+        &control,
+        &identity,
+        &links,
+        program,
+        &workloads,
+        &controllers,
+        info,
+    )?;
+    let apis =
+        Apis::start(config, &control, &identity, &workloads.network, runtime, certificate).await?;
+    let bound = apis.server.addresses().to_vec();
+    let leader = controllers.start(config, &control, &links);
     let stopped = CancellationToken::new();
     let stop = stopped.clone().drop_guard();
     let still = {
@@ -376,19 +248,18 @@ async fn serve(
             Err(error) => tracing::warn!(%error, "cannot read this node's member record"),
         }
     };
-    let known = control.clone();
     let mut tasks = vec![
         tokio::spawn(node_status::run(
             config.clone(),
             node_status::StartFacts {
                 bound: bound.clone(),
-                pack_keys,
-                dashboard: pages.as_ref().map_or_else(String::new, |pages| pages.url.clone()),
+                pack_keys: controllers.pack_keys,
+                dashboard: apis.pages.as_ref().map_or_else(String::new, |pages| pages.url.clone()),
                 undone: program.undone(),
             },
             control.clone(),
-            engine,
-            (agent.engine_status(), agent.network_changes()),
+            Arc::clone(&workloads.engine),
+            (workloads.agent.engine_status(), workloads.agent.network_changes()),
             engine_info,
             stopped.clone(),
         )),
@@ -414,24 +285,12 @@ async fn serve(
         tasks.push(tokio::spawn(repository::run(gitops, control, stopped.clone())));
     }
     if let Some(dir) = &config.bootstrap.manifests {
-        let kept = smr_gitops::keep_manifests(dir.clone(), control);
+        let kept = smr_gitops::keep_manifests(dir.clone(), control.clone());
         tasks.push(tokio::spawn(async move {
             stopped.run_until_cancelled(kept).await;
         }));
     }
-    // Wait for the first engine check before reporting readiness. Until then, the stored statuses
-    // are from the previous run.
-    let mut asked = agent.engine_status();
-    let first_answer = async {
-        let answer = asked.wait_for(|status| *status != EngineStatus::Unknown).await;
-        // Drop the guard at once: holding it blocks the agent's updates, and on a single-core host
-        // everything else too.
-        answer.is_ok_and(|status| *status == EngineStatus::Ready)
-    };
-    let answered = tokio::time::timeout(ENGINE_PATIENCE, first_answer).await;
-    let is_ready = answered.unwrap_or(false);
-    let _ =
-        tokio::time::timeout(REPORT_PATIENCE, node_status::engine_is_known(&known, is_ready)).await;
+    workloads.wait_for_engine(&control).await;
     let addresses: Vec<String> = bound.iter().map(SocketAddr::to_string).collect();
     tracing::info!(node = %identity.record.name, version = smr_wire::program_version(),
         api = addresses.join(", "), "ready");
@@ -439,7 +298,7 @@ async fn serve(
     if let Err(error) = sd_notify::notify(&ready) {
         tracing::debug!(%error, "cannot notify systemd");
     }
-    Ok(Parts { stop, links, leader, agent, network, server, pages, telemetry, tasks })
+    Ok(Parts { stop, links, leader, workloads, apis, tasks })
 }
 
 impl Parts {
@@ -463,15 +322,9 @@ impl Parts {
             Ok(Err(error)) => tracing::warn!(%error, "failed to transfer leadership"),
             Err(_) => tracing::warn!("leadership transfer timed out"),
         }
-        for telemetry in self.telemetry {
-            telemetry.shutdown().await;
-        }
-        if let Some(pages) = self.pages {
-            pages.shutdown().await;
-        }
-        self.server.shutdown().await;
-        self.agent.shutdown().await;
-        self.network.shutdown().await;
+        self.apis.shutdown().await;
+        self.workloads.agent.shutdown().await;
+        self.workloads.network.shutdown().await;
         self.links.shutdown().await;
     }
 }
@@ -510,34 +363,6 @@ fn has_only(dir: &Path, known: &[&str]) -> bool {
             name == *known || name.strip_prefix('.').is_some_and(|it| it.starts_with(known))
         })
     })
-}
-
-/// Recreates the backup staging directory, discarding leftovers from a crash.
-fn prepare_scratch(dir: &Path) -> anyhow::Result<()> {
-    if dir.exists() {
-        std::fs::remove_dir_all(dir)
-            .with_context(|| format!("cannot clear `{}`", dir.display()))?;
-    }
-    ensure_private_dir(dir)?;
-    Ok(())
-}
-
-/// Returns the addresses to bind. `[::]` also implies `0.0.0.0`. IPv6 addresses are skipped on a
-/// host without IPv6, so that the defaults work there.
-pub(crate) fn reachable(configured: &[SocketAddr]) -> Vec<SocketAddr> {
-    let has_ipv6 = std::fs::read("/proc/net/if_inet6").is_ok_and(|list| !list.is_empty());
-    let mut addresses = Vec::new();
-    for &address in configured {
-        if address.is_ipv4() || has_ipv6 {
-            addresses.push(address);
-        } else {
-            tracing::warn!(%address, "skipping the address: this host has no IPv6");
-        }
-        if address.is_ipv6() && address.ip().is_unspecified() {
-            addresses.push(SocketAddr::from(([0, 0, 0, 0], address.port())));
-        }
-    }
-    addresses
 }
 
 #[cfg(test)]

@@ -1,0 +1,78 @@
+//! Starts the listeners: control API, dashboard, metrics and webhooks.
+
+use std::sync::Arc;
+
+use smr_config::Config;
+use smr_control::{Control, Runtime};
+use smr_network::Network;
+use smr_server::{Server, ServerConfig, start_telemetry, start_webhook};
+
+use crate::{
+    dashboard::Served, identity::Identity, listen::reachable, repository, telemetry,
+    web_certificate::CertificateFiles,
+};
+
+/// The running listeners.
+pub(super) struct Apis {
+    pub(super) server: Server,
+    pub(super) pages: Option<Served>,
+    /// The listeners for metrics and for webhooks.
+    telemetry: Vec<smr_server::Telemetry>,
+}
+
+impl Apis {
+    pub(super) async fn start(
+        config: &Config,
+        control: &Control,
+        identity: &Arc<Identity>,
+        network: &Network,
+        runtime: Runtime,
+        certificate: Option<Arc<CertificateFiles>>,
+    ) -> anyhow::Result<Self> {
+        let server_config = ServerConfig {
+            body_limit: usize::try_from(config.api.body_limit).unwrap_or(usize::MAX),
+            request_timeout: config.api.request_timeout,
+            drain_timeout: config.api.drain_timeout,
+            revoked: identity.revoked.clone(),
+            node_lifetime: config.certificates.node,
+            user_lifetime: config.certificates.user,
+            authority_lifetime: config.certificates.authority,
+            ..ServerConfig::new(reachable(&config.api.listen))
+        };
+        let tls = identity.tls.server_config()?;
+        let server = Server::start(server_config, tls, control.clone(), runtime.clone()).await?;
+        let bound = server.addresses().to_vec();
+        let pages = Served::start(config, certificate, identity, control, server.within())?;
+        let render = telemetry::renderer(control.clone(), network.shared());
+        let mut telemetry = Vec::new();
+        for address in reachable(&config.telemetry.listen) {
+            let started = start_telemetry(address, Arc::clone(&render), runtime.clone()).await?;
+            telemetry.push(started);
+        }
+        if let Some(file) = &config.gitops.webhook_secret_file {
+            let secret = repository::read(file)?;
+            // An empty secret would let any client sign requests.
+            anyhow::ensure!(
+                !secret.trim().is_empty(),
+                "`{}` does not contain a secret",
+                file.display()
+            );
+            for address in reachable(&config.gitops.webhook_listen) {
+                let started = start_webhook(address, secret.trim(), control.clone()).await?;
+                telemetry.push(started);
+            }
+        }
+        identity.make_local_context(control, &bound)?;
+        Ok(Self { server, pages, telemetry })
+    }
+
+    pub(super) async fn shutdown(self) {
+        for telemetry in self.telemetry {
+            telemetry.shutdown().await;
+        }
+        if let Some(pages) = self.pages {
+            pages.shutdown().await;
+        }
+        self.server.shutdown().await;
+    }
+}

@@ -1,0 +1,58 @@
+//! Starts the controllers that work while this node is the leader.
+
+use std::sync::Arc;
+
+use smr_alerts::Alerting;
+use smr_config::Config;
+use smr_control::Control;
+use smr_gitops::Gitops;
+use smr_leader::Leader;
+
+use crate::{
+    cluster::{self, Links},
+    probe::Pings,
+    repository,
+};
+
+/// The leader's controllers from other crates. The APIs use them too, so they are created first.
+pub(super) struct Controllers {
+    pub(super) gitops: Gitops,
+    pub(super) alerting: Alerting,
+    /// Public keys, one of which must have signed a pack.
+    pub(super) pack_keys: Vec<String>,
+}
+
+impl Controllers {
+    pub(super) fn new(config: &Config, control: &Control) -> anyhow::Result<Self> {
+        let pack_keys = repository::pack_keys(&config.packs)?;
+        let gitops = Gitops::new(smr_gitops::Options {
+            control: control.clone(),
+            dir: config.data.dir.join("gitops"),
+            limits: smr_git::Limits {
+                bytes: config.gitops.fetch_limit,
+                time: config.gitops.fetch_timeout,
+            },
+            pack_keys: pack_keys.clone(),
+        });
+        let alerting = Alerting::new(control.clone(), config.alerts.clone());
+        Ok(Self { gitops, alerting, pack_keys })
+    }
+
+    pub(super) fn start(&self, config: &Config, control: &Control, links: &Links) -> Leader {
+        let (gitops, alerting) = (self.gitops.clone(), self.alerting.clone());
+        let controller: smr_leader::Controller = Arc::new(move |term| {
+            let gitops = gitops.clone();
+            Box::pin(async move { gitops.run(term).await })
+        });
+        let alerts: smr_leader::Controller = Arc::new(move |term| {
+            let alerting = alerting.clone();
+            Box::pin(async move { alerting.run(term).await })
+        });
+        Leader::start(smr_leader::Options {
+            controllers: vec![("gitops", controller), ("alerts", alerts)],
+            control: control.clone(),
+            pings: Arc::new(Pings { peers: links.peers.clone(), store: control.store().clone() }),
+            settings: cluster::leader_settings(config),
+        })
+    }
+}

@@ -1,0 +1,86 @@
+//! Assembles the node's implementations of the requests that the keyspace cannot answer.
+
+use std::{path::Path, sync::Arc};
+
+use anyhow::Context as _;
+use smr_agent::LocalReplicas;
+use smr_config::Config;
+use smr_control::{Control, Runtime};
+use smr_engine::EngineInfo;
+use smr_pki::ensure_private_dir;
+use smr_runtime::{
+    AllReplicas, LeadersReceivers, NodeImages, NodePrograms, NodeRepositories, OtherNodes,
+    PeerImages, RunningNode, Usages,
+};
+use smr_upgrade::Program;
+use tokio::sync::watch;
+
+use super::{controllers::Controllers, workloads::Workloads};
+use crate::{cluster::Links, identity::Identity, online_backup::OnlineBackups};
+
+pub(super) fn assemble(
+    config: &Config,
+    control: &Control,
+    identity: &Arc<Identity>,
+    links: &Links,
+    program: &Arc<Program>,
+    Workloads { engine, network, agent, past_logs }: &Workloads,
+    Controllers { gitops, alerting, .. }: &Controllers,
+    engine_info: watch::Receiver<EngineInfo>,
+) -> anyhow::Result<Runtime> {
+    let scratch = config.data.dir.join("backup");
+    prepare_scratch(&scratch)?;
+    let own = Arc::clone(identity);
+    let others = OtherNodes::new(control.clone(), move || own.credentials());
+    let clients = others.clone();
+    let clients = move |node| clients.client(node).map(|(client, member)| (client, member.name));
+    Ok(Runtime {
+        usage: Arc::new(Usages::new(Arc::clone(engine), others.clone())),
+        alerts: Arc::new(LeadersReceivers { own: alerting.clone(), others: others.clone() }),
+        repositories: Arc::new(NodeRepositories(gitops.clone())),
+        network: network.control(agent, Arc::new(clients)),
+        images: Arc::new(NodeImages {
+            control: control.clone(),
+            engine: Arc::clone(engine),
+            others: PeerImages { control: control.clone(), peers: links.peers.clone() },
+        }),
+        replicas: Arc::new(AllReplicas {
+            others: others.clone(),
+            local: LocalReplicas {
+                control: control.clone(),
+                engine: Arc::clone(engine),
+                debug: agent.debug_log().clone(),
+                one_offs: agent.one_offs(),
+                past_logs: past_logs.clone(),
+            },
+        }),
+        backups: Arc::new(OnlineBackups {
+            control: control.clone(),
+            identity: Arc::clone(identity),
+            scratch,
+        }),
+        programs: Arc::new(NodePrograms {
+            control: control.clone(),
+            program: Arc::clone(program),
+            others: others.clone(),
+        }),
+        node: Arc::new(RunningNode {
+            control: control.clone(),
+            others,
+            peers: links.peers.clone(),
+            engine_status: agent.engine_status(),
+            engine_info,
+            settled: agent.settled(),
+        }),
+    })
+}
+
+/// Recreates the backup staging directory, discarding leftovers from a crash.
+fn prepare_scratch(dir: &Path) -> anyhow::Result<()> {
+    if dir.exists() {
+        std::fs::remove_dir_all(dir)
+            .with_context(|| format!("cannot clear `{}`", dir.display()))?;
+    }
+    ensure_private_dir(dir)?;
+    Ok(())
+}

@@ -1,0 +1,84 @@
+//! Starts the parts that run containers: the engine client, the network and the agent.
+
+use std::{sync::Arc, time::Duration};
+
+use anyhow::Context as _;
+use smr_agent::{Agent, EngineStatus, PastLogs, VolumeSeeds};
+use smr_config::Config;
+use smr_control::Control;
+use smr_engine::{ContainerEngine, DockerEngine, Owner};
+use smr_network::{Network, has_own_network};
+use smr_runtime::{EngineRegistries, OwnImages, PeerImages};
+
+use crate::{cluster::Links, node_status};
+
+/// How long an unresponsive engine can delay the node's readiness.
+const ENGINE_PATIENCE: Duration = Duration::from_secs(5);
+/// How long readiness waits for the engine status to be stored in the cluster.
+const REPORT_PATIENCE: Duration = Duration::from_secs(2);
+
+/// The parts of a node that run containers.
+pub(super) struct Workloads {
+    pub(super) engine: Arc<dyn ContainerEngine>,
+    pub(super) network: Network,
+    pub(super) agent: Agent,
+    pub(super) past_logs: PastLogs,
+}
+
+impl Workloads {
+    pub(super) async fn start(
+        config: &Config,
+        control: &Control,
+        links: &Links,
+        owner: Owner,
+    ) -> anyhow::Result<Self> {
+        let limit = config.docker.request_timeout;
+        let engine: Arc<dyn ContainerEngine> =
+            Arc::new(DockerEngine::new(&config.docker.host, owner).with_limits(limit, limit));
+        control.ask_registries(Arc::new(EngineRegistries(Arc::clone(&engine))));
+        let _ = links.images.set(OwnImages::new(Arc::clone(&engine)));
+        let own_network = has_own_network(config).await;
+        let mut network =
+            Network::prepare(config, control, &links.peers, &links.names, own_network);
+        let past_logs = PastLogs::open(config.data.dir.join("logs"))
+            .with_context(|| format!("cannot write to `{}`", config.data.dir.display()))?;
+        let volume_seeds = VolumeSeeds::open(config.data.dir.join("seeds"))
+            .with_context(|| format!("cannot write to `{}`", config.data.dir.display()))?;
+        let agent = Agent::start(smr_agent::Options {
+            control: control.clone(),
+            engine: Arc::clone(&engine),
+            parallelism: config.docker.parallelism,
+            network: network.facts(),
+            drain_barrier: Some(network.drain_barrier()),
+            interior: Some(network.interior()),
+            host: Some(network.host()),
+            past_logs: past_logs.clone(),
+            volume_seeds,
+            images: Some(Arc::new(PeerImages {
+                control: control.clone(),
+                peers: links.peers.clone(),
+            })),
+        })
+        .await?;
+        network.start(&agent);
+        let _ = links.engine.set(agent.engine_status());
+        Ok(Self { engine, network, agent, past_logs })
+    }
+
+    /// Waits for the first engine check and for the cluster to store its result. Until then, the
+    /// stored statuses are from the previous run, so the node must not report readiness.
+    pub(super) async fn wait_for_engine(&self, control: &Control) {
+        let mut asked = self.agent.engine_status();
+        let first_answer = async {
+            let answer = asked.wait_for(|status| *status != EngineStatus::Unknown).await;
+            // Drop the guard at once: holding it blocks the agent's updates, and on a single-core host
+            // everything else too.
+            answer.is_ok_and(|status| *status == EngineStatus::Ready)
+        };
+        let answered = tokio::time::timeout(ENGINE_PATIENCE, first_answer).await;
+        let is_ready = answered.unwrap_or(false);
+        let _ =
+            tokio::time::timeout(REPORT_PATIENCE, node_status::engine_is_known(control, is_ready))
+                .await;
+    }
+}
