@@ -28,6 +28,27 @@ pub enum Change {
 }
 
 /// Watches key ranges and restarts the watches when they end.
+///
+/// A watch can end or fall behind compaction, so a consumer must be able to start over from a full
+/// read. Consumers that need every single change must watch the store themselves.
+///
+/// ```
+/// use smr_control::{Change, Reflector};
+/// use smr_store::{Error, KeyRange, RangeQuery, Store};
+///
+/// async fn print_keys(store: &Store) -> Result<(), Error> {
+///     let mut reflector = Reflector::new(store, [KeyRange::prefix("/app/")]);
+///     loop {
+///         match reflector.next().await {
+///             Change::Everything => {
+///                 let all = store.range(&RangeQuery::prefix("/app/"))?;
+///                 all.kvs.iter().for_each(|kv| println!("{}", kv.key));
+///             }
+///             Change::One(batch) => batch.events.iter().for_each(|it| println!("{}", it.kv.key)),
+///         }
+///     }
+/// }
+/// ```
 #[derive(Debug)]
 pub struct Reflector {
     store: Store,

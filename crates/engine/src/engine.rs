@@ -24,6 +24,20 @@ use crate::{
 ///
 /// Every non-streaming call has a timeout ([`Error::Timeout`]). A mutating call may have taken
 /// effect even if it failed, so check the state before continuing. All calls may run concurrently.
+///
+/// ```
+/// use smr_engine::{ContainerEngine, Error, Ownership};
+/// use smr_model::EngineSpec;
+///
+/// /// Runs a container to completion and returns its exit code.
+/// async fn run(engine: &dyn ContainerEngine, spec: &EngineSpec, own: &Ownership) -> Result<i64, Error> {
+///     let id = engine.create(spec, own).await?;
+///     engine.start(&id).await?;
+///     let code = engine.wait(&id).await?;
+///     engine.remove(&id).await?;
+///     Ok(code)
+/// }
+/// ```
 #[async_trait]
 pub trait ContainerEngine: ImageStore {
     /// Returns the node that this engine is scoped to.

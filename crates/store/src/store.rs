@@ -46,6 +46,21 @@ const WAITING_PROPOSALS: usize = 4096;
 const SNAPSHOT_CHUNK_BYTES: u64 = 1024 * 1024;
 
 /// The replicated keyspace. A cheap handle: clones share one store.
+///
+/// Writes go through consensus. Reads use the local copy, so call [`barrier`](Self::barrier) first
+/// to see everything that other nodes have acknowledged.
+///
+/// ```
+/// use smr_store::{Compare, Error, Op, Store, Txn};
+///
+/// /// Claims a name, and returns its owner.
+/// async fn claim(store: &Store, owner: &str) -> Result<Option<Vec<u8>>, Error> {
+///     let key = "/names/shop";
+///     store.txn(Txn::new().when(Compare::absent(key)).then(Op::put(key, owner))).await?;
+///     store.barrier().await?;
+///     Ok(store.get(key)?.map(|kv| kv.value))
+/// }
+/// ```
 #[derive(Clone)]
 pub struct Store(Arc<Inner>);
 
