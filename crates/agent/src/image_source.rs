@@ -17,7 +17,7 @@ use futures_util::StreamExt;
 use smr_control::{Control, PushedImage};
 use smr_engine::{Archive, ContainerEngine, Error, Progress, PullFailure, PullProgress};
 use smr_model::{
-    ImageOffer, ImageQuestion, ImageRequest, RegistryAuth, ReplicaKey, copy_name, registry_of,
+    ImageOffer, ImageQuery, ImageRequest, RegistryAuth, ReplicaKey, copy_name, registry_of,
 };
 use smr_reconcile::{Problem, ProblemKind};
 
@@ -38,7 +38,7 @@ pub struct Holder {
 #[async_trait]
 pub trait OtherNodesImages: Send + Sync {
     /// Returns the matching images of all nodes that respond.
-    async fn find(&self, question: &ImageQuestion) -> Vec<(Holder, Vec<ImageOffer>)>;
+    async fn find(&self, question: &ImageQuery) -> Vec<(Holder, Vec<ImageOffer>)>;
 
     /// Streams an image from a node as an archive.
     async fn open(&self, node: u64, request: &ImageRequest) -> Result<Archive<io::Error>, String>;
@@ -142,7 +142,7 @@ impl ImageSource {
         }
         let ReplicaKey { group, name, .. } = wanted.replica;
         let question =
-            ImageQuestion { image: image.to_owned(), group: group.clone(), name: name.clone() };
+            ImageQuery { image: image.to_owned(), group: group.clone(), name: name.clone() };
         let found = others.find(&question).await;
         let pushed = pushed.map(|pushed| pushed.digest.as_str());
         let Some(Choice { holders, warning }) = choose(image, &found, pushed) else {

@@ -74,7 +74,7 @@ impl LocalReplicas {
         let status = keyspace::status(replica, self.control.node_id());
         let status = self.control.store().get(&status).map_err(smr_control::Error::from)?;
         let status = status.and_then(|kv| serde_json::from_slice::<ReplicaStatus>(&kv.value).ok());
-        let rests = status.is_some_and(|status| status.state.is_at_rest());
+        let rests = status.is_some_and(|status| status.state.is_inactive());
         if let Some(dead) = present.filter(|it| it.state == EngineState::Exited && !rests) {
             return self.engine.logs(&dead.id, request).await.map_err(|e| engine_error(&e));
         }

@@ -284,7 +284,7 @@ fn recovery_time(status: &ReplicaStatus, now: Timestamp) -> Option<Timestamp> {
 fn replica(status: &ReplicaStatus) -> Option<Condition> {
     use ReplicaState as S;
     let waits = matches!(status.state, S::Pending | S::Transfering | S::DependsChecking);
-    if !waits && !status.state.is_trouble() {
+    if !waits && !status.state.needs_attention() {
         return None;
     }
     let object = status.key.to_string();

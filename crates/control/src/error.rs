@@ -368,7 +368,7 @@ impl Error {
                 Some("check the current state before retrying".into())
             }
             Self::NoRollout { .. } => Some("apply a change to its definition first".into()),
-            Self::RolloutState { state, .. } if state.is_over() => {
+            Self::RolloutState { state, .. } if state.is_terminal() => {
                 Some("no rollout is in progress; `undo` rolls back to a previous definition".into())
             }
             Self::RolloutState { key, .. } => {

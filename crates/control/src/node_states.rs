@@ -73,7 +73,7 @@ impl NodeStates {
     /// Marks a replica as not ready if its node is down, whatever that node last reported. Finished
     /// and stopped replicas are left unchanged.
     pub(crate) fn correct(&self, mut status: ReplicaStatus, why: Option<&Reason>) -> ReplicaStatus {
-        let ended = status.state.is_at_rest();
+        let ended = status.state.is_inactive();
         let Some(verdict) = self.down.get(&status.node_id).filter(|_| !ended) else {
             return status;
         };

@@ -190,7 +190,7 @@ impl Control {
             keyspace::node,
             keyspace::trust,
             keyspace::instance,
-            keyspace::ground,
+            keyspace::host_reservations,
             keyspace::inventory,
             keyspace::volumes,
         ];

@@ -66,7 +66,7 @@ pub(super) fn on_nodes(object: &ObjectKey, revision: u64, nodes: &[NodeView]) ->
             let message = "the node is down".to_owned();
             return Some(OnNode { node: name, state: "unavailable", message, paint: Paint::Bad });
         }
-        let (state, message) = inventory.of(object, revision);
+        let (state, message) = inventory.state_of(object, revision);
         let paint = match state {
             MadeState::Ready | MadeState::Unused => Paint::Good,
             MadeState::Making | MadeState::Waiting | MadeState::Removing => Paint::Busy,
@@ -142,7 +142,7 @@ fn progress(objects: &[(ObjectKey, u64)], nodes: &[NodeView]) -> Progress {
     for node in nodes.iter().filter(|node| !is_down(node)) {
         let Some(inventory) = &node.inventory else { continue };
         for (object, revision) in objects {
-            let (state, message) = inventory.of(object, *revision);
+            let (state, message) = inventory.state_of(object, *revision);
             let on = &node.status.name;
             let line = match message {
                 "" => format!("{object} on `{on}`: {}", state.as_str()),
@@ -244,7 +244,7 @@ fn left(removed: &[&ObjectKey], revision: u64, nodes: &[NodeView]) -> Vec<String
         let Some(inventory) = &node.inventory else { continue };
         for object in removed {
             let on = &node.status.name;
-            match inventory.left_of(object, revision) {
+            match inventory.leftover_reason(object, revision) {
                 None => {}
                 Some("") => lines.push(format!("{object} on `{on}`: removing")),
                 Some(why) => lines.push(format!("{object} on `{on}`: removing: {why}")),

@@ -23,7 +23,7 @@ pub async fn stop(settings: &Settings, args: &ReplicaStopArgs) -> Outcome {
     let response = set_stopped(settings, &args.replica, true).await?;
     if !args.no_wait {
         let check = |status: &ReplicaStatus| match status {
-            _ if status.state.is_at_rest() => Check::Done,
+            _ if status.state.is_inactive() => Check::Done,
             // The container may still be running. The request is stored and takes effect when the
             // node returns.
             ReplicaStatus { node_down: true, .. } => Check::Failed,

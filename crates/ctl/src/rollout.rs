@@ -110,12 +110,12 @@ async fn wait(
 fn is_at_rest(view: &RolloutView) -> bool {
     match &view.rollout {
         // The leader has not started the rollout yet, or there is nothing to roll out.
-        Some(rollout) if rollout.to != view.generation && rollout.state.is_over() => has_all(view),
+        Some(rollout) if rollout.to != view.generation && rollout.state.is_terminal() => has_all(view),
         // Right after `undo`, the record still describes the previous rollout. The new one clears
         // its failures.
         Some(rollout) if rollout.to != view.generation && !rollout.failed.is_empty() => false,
         Some(rollout) => {
-            rollout.state.is_over()
+            rollout.state.is_terminal()
                 || matches!(rollout.state, RolloutState::Paused | RolloutState::Canary)
         }
         None => has_all(view),

@@ -308,7 +308,7 @@ fn monitor_time(definition: &Value, given: Option<Duration>) -> Duration {
 /// Returns whether the replica is serving, has completed or is stopped. The state alone is not
 /// enough: a replica on a down node keeps its last known state.
 pub(crate) fn is_ready(replica: &ReplicaStatus) -> bool {
-    replica.state.is_done() && (replica.ready || replica.state.is_at_rest())
+    replica.state.is_done() && (replica.ready || replica.state.is_inactive())
 }
 
 /// Returns whether further waiting is pointless: the replica failed permanently or is in a crash

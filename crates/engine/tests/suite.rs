@@ -141,7 +141,7 @@ async fn a_read_only_directory_is_so_with_all_that_is_mounted_below() {
 /// deleted since then are replaced by their copies.
 #[tokio::test]
 async fn files_of_this_host_are_mounted_and_their_copies_replace_missing_ones() {
-    use smr_model::{ContainerFile, FileDirectory, Original};
+    use smr_model::{ContainerFile, FileDirectory, HostOriginal};
     let Some(f) = docker("originals") else { return };
     let file = |path: &str| ContainerFile {
         path: path.to_owned(),
@@ -153,10 +153,10 @@ async fn files_of_this_host_are_mounted_and_their_copies_replace_missing_ones() 
     std::fs::write(host.path().join("app.conf"), "itself").unwrap();
     std::fs::create_dir(host.path().join("html")).unwrap();
     std::fs::write(host.path().join("html/index"), "itself").unwrap();
-    let original = |name: &str, read_only| Original {
+    let original = |name: &str, read_only| HostOriginal {
         path: host.path().join(name).display().to_string(),
         read_only,
-        ..Original::default()
+        ..HostOriginal::default()
     };
     let mut spec = f.spec("originals");
     spec.files = ["/app.conf", "/gone.conf"].map(file).to_vec();

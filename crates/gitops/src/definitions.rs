@@ -75,7 +75,7 @@ pub(crate) fn is_wanted(path: &str) -> bool {
         return directory == "definitions";
     }
     let name = path.rsplit('/').next().unwrap_or_default();
-    FileName::of(name.trim_start_matches('.')) != FileName::Other
+    FileName::classify(name.trim_start_matches('.')) != FileName::Other
 }
 
 /// Reads the relevant files of a directory: those with definitions, or all of them if there is a

@@ -229,7 +229,7 @@ fn read(dir: &Path, said: &mut Said) -> Result<BTreeMap<PathBuf, String>, Failur
             continue;
         }
         let name = path.file_name().and_then(|n| n.to_str()).unwrap_or_default();
-        match FileName::of(name) {
+        match FileName::classify(name) {
             FileName::Definitions if matches!(name, "Pack.yaml" | "variables.yaml") => {}
             FileName::Definitions => match text(&path) {
                 Ok(text) => drop(files.insert(path, text)),

@@ -246,7 +246,7 @@ impl RolloutState {
     }
 
     /// Returns whether the state is terminal.
-    pub fn is_over(self) -> bool {
+    pub fn is_terminal(self) -> bool {
         matches!(self, Self::Completed | Self::RolledBack)
     }
 }

@@ -9,10 +9,10 @@ use crate::{Kind, ObjectKey};
 pub const REGISTRIES: &str = "registries";
 
 /// Default registry for references without a host.
-const HUB: &str = "docker.io";
+const DOCKER_HUB: &str = "docker.io";
 
 /// Tag prefix for copied images, which the engine cannot address by digest.
-const COPY: &str = "sha256-";
+const COPY_TAG_PREFIX: &str = "sha256-";
 
 /// Returns the registry of a reference as `HOST[:PORT]`. All Docker Hub aliases map to `docker.io`.
 pub fn registry_of(image: &str) -> &str {
@@ -25,14 +25,14 @@ fn split_host(image: &str) -> (&str, &str) {
         Some((host, rest)) if host == "localhost" || host.contains(['.', ':']) => {
             (registry_name(host), rest)
         }
-        _ => (HUB, image),
+        _ => (DOCKER_HUB, image),
     }
 }
 
 /// Normalizes Docker Hub's aliases to one name.
 fn registry_name(host: &str) -> &str {
     match host {
-        "index.docker.io" | "registry-1.docker.io" | "registry.hub.docker.com" => HUB,
+        "index.docker.io" | "registry-1.docker.io" | "registry.hub.docker.com" => DOCKER_HUB,
         host => host,
     }
 }
@@ -61,7 +61,7 @@ pub fn registry_of_login(name: &str) -> String {
 pub fn full_image_name(image: &str) -> String {
     let image = image.split_once('@').map_or(image, |(name, _)| name);
     let (host, path) = split_host(image);
-    let library = if host == HUB && !path.contains('/') { "library/" } else { "" };
+    let library = if host == DOCKER_HUB && !path.contains('/') { "library/" } else { "" };
     let has_tag = path.rsplit('/').next().is_some_and(|last| last.contains(':'));
     let tag = if has_tag { "" } else { ":latest" };
     format!("{host}/{library}{path}{tag}")
@@ -76,13 +76,13 @@ pub fn copy_name(image: &str) -> Option<String> {
         Some((repository, tag)) if !tag.contains('/') => repository,
         _ => name,
     };
-    Some(format!("{repository}:{COPY}{digest}"))
+    Some(format!("{repository}:{COPY_TAG_PREFIX}{digest}"))
 }
 
 /// Returns the digest encoded in a name made by [`copy_name`].
 pub fn copied_digest(reference: &str) -> Option<String> {
     let (_, tag) = reference.rsplit_once(':')?;
-    let digest = tag.strip_prefix(COPY)?;
+    let digest = tag.strip_prefix(COPY_TAG_PREFIX)?;
     let is_digest = digest.len() == 64 && digest.bytes().all(|byte| byte.is_ascii_hexdigit());
     is_digest.then(|| format!("sha256:{digest}"))
 }
@@ -90,7 +90,7 @@ pub fn copied_digest(reference: &str) -> Option<String> {
 /// A query for the images that another node has.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-pub struct ImageQuestion {
+pub struct ImageQuery {
     /// Reference, `web:dev` or `web:dev@sha256:...`; all images when empty.
     pub image: String,
     /// Group of the object that needs the image.

@@ -74,7 +74,7 @@ pub struct Inventory {
 
 impl Inventory {
     /// Returns the state and message of an object last modified at `revision`.
-    pub fn of(&self, object: &ObjectKey, revision: u64) -> (MadeState, &str) {
+    pub fn state_of(&self, object: &ObjectKey, revision: u64) -> (MadeState, &str) {
         let found = self.items.iter().find(|it| it.object == *object);
         match found.filter(|it| it.state != MadeState::Removing) {
             _ if self.revision < revision => (MadeState::Making, ""),
@@ -85,7 +85,7 @@ impl Inventory {
 
     /// Returns why an object deleted at `revision` still exists on the node, or `None` if it is
     /// gone.
-    pub fn left_of(&self, object: &ObjectKey, revision: u64) -> Option<&str> {
+    pub fn leftover_reason(&self, object: &ObjectKey, revision: u64) -> Option<&str> {
         if self.revision < revision {
             return Some("");
         }
@@ -129,7 +129,7 @@ mod tests {
         let of = |name: &str, revision| {
             let key = ObjectKey::new(Kind::Network, "shop", name);
             let inventory = inventory();
-            let (state, why) = inventory.of(&key, revision);
+            let (state, why) = inventory.state_of(&key, revision);
             (state, why.to_owned())
         };
         assert_eq!(of("back", 7), (MadeState::Failed, "no room".to_owned()));
@@ -141,10 +141,10 @@ mod tests {
     fn what_is_left_of_an_object_is_known_by_its_name_on_the_engine() {
         let volume = |group: &str, name: &str| ObjectKey::new(Kind::Volume, group, name);
         let inventory = inventory();
-        assert_eq!(inventory.left_of(&volume("shop-a", "b"), 7), Some("in use"));
-        assert_eq!(inventory.left_of(&volume("shop", "a-b"), 7), Some("in use"));
-        assert_eq!(inventory.left_of(&volume("shop", "c"), 7), None);
-        assert_eq!(inventory.left_of(&volume("shop", "c"), 9), Some(""));
-        assert_eq!(inventory.of(&volume("shop-a", "b"), 7).0, MadeState::Ready, "made again");
+        assert_eq!(inventory.leftover_reason(&volume("shop-a", "b"), 7), Some("in use"));
+        assert_eq!(inventory.leftover_reason(&volume("shop", "a-b"), 7), Some("in use"));
+        assert_eq!(inventory.leftover_reason(&volume("shop", "c"), 7), None);
+        assert_eq!(inventory.leftover_reason(&volume("shop", "c"), 9), Some(""));
+        assert_eq!(inventory.state_of(&volume("shop-a", "b"), 7).0, MadeState::Ready, "made again");
     }
 }

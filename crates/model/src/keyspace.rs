@@ -116,7 +116,7 @@ pub const KEYS_APPLIED: &str = "/smr/mesh-keys/";
 /// Prefix of WireGuard key rotation requests.
 pub const KEY_REQUESTS: &str = "/smr/mesh-rotate/";
 /// Prefix of the resources that each node reserves for its host.
-pub const GROUNDS: &str = "/smr/ground/";
+pub const HOST_RESERVATIONS: &str = "/smr/ground/";
 /// Prefix of the per-node status of networks and volumes.
 pub const INVENTORIES: &str = "/smr/inventory/";
 /// Prefix of the per-node lists of named volumes.
@@ -338,8 +338,8 @@ pub fn key_request(id: u64) -> String {
 }
 
 /// Returns the key of the resources that a node reserves for its host.
-pub fn ground(id: u64) -> String {
-    format!("{GROUNDS}{id}")
+pub fn host_reservations(id: u64) -> String {
+    format!("{HOST_RESERVATIONS}{id}")
 }
 
 /// Returns the key of a node's network and volume status.

@@ -52,7 +52,7 @@ pub use diff::{Change, ChangeOp, diff, is_scale_only};
 pub use digest::canonical_json;
 pub use explain::{Explanation, FieldSummary, UnknownPath, explain, explainable_paths};
 pub use image::{
-    ImageOffer, ImageQuestion, ImageRequest, REGISTRIES, copied_digest, copy_name, full_image_name,
+    ImageOffer, ImageQuery, ImageRequest, REGISTRIES, copied_digest, copy_name, full_image_name,
     registry_login, registry_of, registry_of_login,
 };
 pub use inventory::{Inventory, Made, MadeState};
@@ -70,7 +70,7 @@ pub use quantity::{Bytes, Cpus, GoDuration, QuantityError};
 pub use redact::{MASK, confidential, hide_login, redact};
 pub use run::{
     ContainerFile, Device, EngineSpec, FileDirectory, HealthCommand, LogConfig, Mount, MountKind,
-    NetworkAttachment, Original, PortBinding, Protocol, RegistryAuth, Ulimit,
+    NetworkAttachment, HostOriginal, PortBinding, Protocol, RegistryAuth, Ulimit,
 };
 pub use schema::json_schema;
 pub use service_addresses::{FormerServiceAddresses, ServiceAddresses};
@@ -80,7 +80,7 @@ pub use status::{
     STOPPED_REPLICAS,
 };
 pub use stopped::StoppedReplicas;
-pub use text::{FileName, NotText, decode_text, is_wrapping};
+pub use text::{FileName, DecodeError, decode_text, is_wrapping};
 pub use ulimit::{UlimitError, ulimits};
 pub use validate::validate;
 pub use variables::{mask_changed_variable, mask_variables, restore_variables, variable_fields};

@@ -64,7 +64,7 @@ pub(crate) fn parse(text: &str) -> Result<u32, ModeError> {
     let decimal = text.parse().ok().filter(|m| *m <= LARGEST);
     match (in_octal(text), decimal) {
         (Some(octal), Some(decimal)) if octal != decimal => {
-            match usual(octal).cmp(&usual(decimal)) {
+            match plausibility(octal).cmp(&plausibility(decimal)) {
                 std::cmp::Ordering::Greater => Ok(octal),
                 std::cmp::Ordering::Less => Ok(decimal),
                 std::cmp::Ordering::Equal => {
@@ -79,14 +79,14 @@ pub(crate) fn parse(text: &str) -> Result<u32, ModeError> {
 
 /// Detects octal digits written where a decimal number is expected (644 instead of 420), and
 /// returns the intended mode.
-pub(crate) fn meant_octal(decimal: u32) -> Option<u32> {
+pub(crate) fn intended_octal(decimal: u32) -> Option<u32> {
     let octal = u32::from_str_radix(&decimal.to_string(), 8).ok().filter(|m| *m <= LARGEST)?;
-    (usual(octal) == 2 && usual(decimal) == 0).then_some(octal)
+    (plausibility(octal) == 2 && plausibility(decimal) == 0).then_some(octal)
 }
 
 /// Rates the plausibility of a mode: 2 for common modes, 1 if the group has no more permissions
 /// than the owner and others no more than the group, 0 otherwise.
-fn usual(mode: u32) -> u8 {
+fn plausibility(mode: u32) -> u8 {
     let (user, group, others) = (mode >> 6 & 7, mode >> 3 & 7, mode & 7);
     if mode > LARGEST || group & !user != 0 || others & !group != 0 {
         return 0;
@@ -136,10 +136,10 @@ mod tests {
 
     #[test]
     fn octal_digits_in_a_decimal_number_are_noticed() {
-        assert_eq!(meant_octal(644), Some(0o644));
-        assert_eq!(meant_octal(600), Some(0o600));
-        assert_eq!(meant_octal(420), None);
-        assert_eq!(meant_octal(511), None);
-        assert_eq!(meant_octal(400), None);
+        assert_eq!(intended_octal(644), Some(0o644));
+        assert_eq!(intended_octal(600), Some(0o600));
+        assert_eq!(intended_octal(420), None);
+        assert_eq!(intended_octal(511), None);
+        assert_eq!(intended_octal(400), None);
     }
 }

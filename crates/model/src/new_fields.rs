@@ -8,7 +8,7 @@ use crate::{
 };
 
 /// New fields of list items in a `containers` spec, by list name.
-const CONTAINERS: &[(&str, &[&str])] = &[
+const NEW_LIST_FIELDS: &[(&str, &[&str])] = &[
     ("dependencies", &["condition", "required"]),
     ("readiness", &["healthcheck"]),
     ("volumes", &["seed"]),
@@ -16,7 +16,7 @@ const CONTAINERS: &[(&str, &[&str])] = &[
 
 /// New top-level fields of a `containers` spec, in addition to those of
 /// [`EngineOptions`](crate::spec::EngineOptions), which are all new.
-const ALSO: [&str; 2] = ["aliases", "dnsSearch"];
+const NEW_TOP_LEVEL_FIELDS: [&str; 2] = ["aliases", "dnsSearch"];
 
 impl Definition {
     /// Returns the paths of the fields in use that the first release does not know. Ignoring them
@@ -48,9 +48,9 @@ fn of_containers(spec: &ContainersSpec, root: &str, found: &mut Vec<String>) {
     found.extend(options.map(|name| format!("{root}.{name}")));
     let all = serde_json::to_value(spec).unwrap_or_default();
     found.extend(
-        ALSO.iter().filter(|name| all.get(name).is_some()).map(|name| format!("{root}.{name}")),
+        NEW_TOP_LEVEL_FIELDS.iter().filter(|name| all.get(name).is_some()).map(|name| format!("{root}.{name}")),
     );
-    for (list, fields) in CONTAINERS {
+    for (list, fields) in NEW_LIST_FIELDS {
         let items = all.get(list).and_then(Value::as_array).into_iter().flatten().enumerate();
         for (index, item) in items {
             let new = fields.iter().filter(|field| item.get(field).is_some());

@@ -97,7 +97,7 @@ pub struct EngineSpec {
     /// The original is mounted instead of the copy as long as it exists. Set only by the node that
     /// the definition was applied at.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    pub originals: BTreeMap<String, Original>,
+    pub originals: BTreeMap<String, HostOriginal>,
     /// Options passed through to the engine.
     #[serde(flatten)]
     pub options: EngineOptions,
@@ -217,7 +217,7 @@ impl ContainerFile {
 
 /// A host file or directory that is mounted in place of its copy.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Original {
+pub struct HostOriginal {
     /// Absolute path on the host.
     pub path: String,
     /// No write access.
@@ -358,7 +358,7 @@ mod tests {
 
     #[test]
     fn originals_are_mounted_in_place_of_their_copies() {
-        let original = |path: &str| Original { path: path.to_owned(), ..Original::default() };
+        let original = |path: &str| HostOriginal { path: path.to_owned(), ..HostOriginal::default() };
         let file = |path: &str| ContainerFile { path: path.to_owned(), ..ContainerFile::default() };
         let spec = EngineSpec {
             files: ["/certs/own.key", "/certs/other.key", "/etc/app.conf", "/etc/stays"]

@@ -98,7 +98,7 @@ const FOREIGN: &[(&str, &str, Foreign)] = &[
 
 /// Names that only get a "did you mean" hint, because ignoring them is mostly harmless or the value
 /// has a different form. Entries are (type, written, intended).
-const MEANT: &[(&str, &str, &str)] = &[
+const SUGGESTIONS: &[(&str, &str, &str)] = &[
     ("Meta", "label", "labels"),
     ("ContainersSpec", "depends_on", "dependencies"),
     ("ContainersSpec", "hosts", "extraHosts"),
@@ -108,7 +108,7 @@ const MEANT: &[(&str, &str, &str)] = &[
 
 /// Fields whose omission would lose data or weaken security. Misspelling one is an error rather
 /// than a warning.
-const MATTERS: &[(&str, &[&str])] = &[
+const CRITICAL_FIELDS: &[(&str, &[&str])] = &[
     (
         "ContainersSpec",
         &[
@@ -141,14 +141,14 @@ pub(crate) fn foreign(title: &str, written: &str) -> Option<Foreign> {
 }
 
 /// Returns the field that `written` probably refers to in an object of type `title`.
-pub(crate) fn meant(title: &str, written: &str) -> Option<&'static str> {
-    MEANT.iter().find(|(t, w, _)| *t == title && same_word(w, written)).map(|(_, _, meant)| *meant)
+pub(crate) fn suggested_field(title: &str, written: &str) -> Option<&'static str> {
+    SUGGESTIONS.iter().find(|(t, w, _)| *t == title && same_word(w, written)).map(|(_, _, meant)| *meant)
 }
 
 /// Returns whether omitting this field from an object of type `title` would lose data or weaken
 /// security.
-pub(crate) fn matters(title: &str, field: &str) -> bool {
-    MATTERS.iter().any(|(t, fields)| *t == title && fields.contains(&field))
+pub(crate) fn is_critical_field(title: &str, field: &str) -> bool {
+    CRITICAL_FIELDS.iter().any(|(t, fields)| *t == title && fields.contains(&field))
 }
 
 /// Returns whether the field is server-owned and ignored without a warning.

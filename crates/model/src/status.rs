@@ -114,12 +114,12 @@ impl ReplicaState {
     }
 
     /// Returns whether the replica is not running and will not run until a user acts.
-    pub fn is_at_rest(self) -> bool {
+    pub fn is_inactive(self) -> bool {
         matches!(self, Self::Completed | Self::Failed | Self::Stopped)
     }
 
     /// Returns whether the state is the outcome of an attempt to run the replica.
-    pub fn is_end(self) -> bool {
+    pub fn is_attempt_outcome(self) -> bool {
         matches!(
             self,
             Self::InitFailed
@@ -132,7 +132,7 @@ impl ReplicaState {
     }
 
     /// Returns whether the state indicates a problem that may need attention.
-    pub fn is_trouble(self) -> bool {
+    pub fn needs_attention(self) -> bool {
         matches!(
             self,
             Self::DependsFailed

@@ -5,7 +5,7 @@ use std::char::{REPLACEMENT_CHARACTER, decode_utf16};
 
 /// An error decoding bytes as text. Messages suggest a fix and never quote the input.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-pub enum NotText {
+pub enum DecodeError {
     /// An archive such as zip or tar. Office documents are zip files too.
     #[error("this is an archive, not a text file; extract it and specify the extracted directory")]
     Archive,
@@ -40,8 +40,8 @@ enum Encoding {
 /// byte-order mark and normalizes line endings to `\n`.
 ///
 /// # Errors
-/// Returns [`NotText`] for any other input. Legacy encodings are not guessed.
-pub fn decode_text(bytes: Vec<u8>) -> Result<String, NotText> {
+/// Returns [`DecodeError`] for any other input. Legacy encodings are not guessed.
+pub fn decode_text(bytes: Vec<u8>) -> Result<String, DecodeError> {
     let (encoding, mark) = encoding(&bytes);
     let text = match encoding {
         Encoding::Utf8 => utf8(bytes)?,
@@ -71,10 +71,10 @@ fn encoding(bytes: &[u8]) -> (Encoding, bool) {
     }
 }
 
-fn utf8(bytes: Vec<u8>) -> Result<String, NotText> {
+fn utf8(bytes: Vec<u8>) -> Result<String, DecodeError> {
     let text = match String::from_utf8(bytes) {
         Ok(text) if text.contains('\0') && is_archive(text.as_bytes()) => {
-            return Err(NotText::Archive);
+            return Err(DecodeError::Archive);
         }
         Ok(text) => return Ok(text),
         Err(err) => err,
@@ -82,15 +82,15 @@ fn utf8(bytes: Vec<u8>) -> Result<String, NotText> {
     let valid = text.utf8_error().valid_up_to();
     let bytes = text.as_bytes();
     if is_archive(bytes) {
-        return Err(NotText::Archive);
+        return Err(DecodeError::Archive);
     }
     if bytes.contains(&0) {
-        return Err(NotText::Binary);
+        return Err(DecodeError::Binary);
     }
     let before = String::from_utf8_lossy(&bytes[..valid]).replace("\r\n", "\n").replace('\r', "\n");
     let line = before.matches('\n').count() + 1;
     let column = before.rsplit('\n').next().unwrap_or_default().chars().count() + 1;
-    Err(NotText::OtherEncoding { line, column })
+    Err(DecodeError::OtherEncoding { line, column })
 }
 
 /// Detects common archive formats by their magic bytes. For tar these are at offset 257.
@@ -107,18 +107,18 @@ fn is_archive(bytes: &[u8]) -> bool {
         || bytes.get(257..262).is_some_and(|word| word == b"ustar")
 }
 
-fn utf16(bytes: &[u8], big: bool) -> Result<String, NotText> {
+fn utf16(bytes: &[u8], big: bool) -> Result<String, DecodeError> {
     let (units, rest) = bytes.as_chunks::<2>();
     let unit = if big { u16::from_be_bytes } else { u16::from_le_bytes };
     let text: Result<String, _> = decode_utf16(units.iter().copied().map(unit)).collect();
-    text.ok().filter(|_| rest.is_empty()).ok_or(NotText::Damaged { encoding: "UTF-16" })
+    text.ok().filter(|_| rest.is_empty()).ok_or(DecodeError::Damaged { encoding: "UTF-16" })
 }
 
-fn utf32(bytes: &[u8], big: bool) -> Result<String, NotText> {
+fn utf32(bytes: &[u8], big: bool) -> Result<String, DecodeError> {
     let (units, rest) = bytes.as_chunks::<4>();
     let unit = if big { u32::from_be_bytes } else { u32::from_le_bytes };
     let text: Option<String> = units.iter().copied().map(unit).map(char::from_u32).collect();
-    text.filter(|_| rest.is_empty()).ok_or(NotText::Damaged { encoding: "UTF-32" })
+    text.filter(|_| rest.is_empty()).ok_or(DecodeError::Damaged { encoding: "UTF-32" })
 }
 
 /// Classification of a file by its name.
@@ -135,7 +135,7 @@ pub enum FileName {
 impl FileName {
     /// Classifies a file by its extension, ignoring case. Hidden files are always skipped, because
     /// file managers and editors create them.
-    pub fn of(name: &str) -> Self {
+    pub fn classify(name: &str) -> Self {
         const ENDINGS: [&str; 3] = [".yaml", ".yml", ".json"];
         /// Suffixes of backups and deliberately disabled files.
         const COPIES: [&str; 6] = ["~", ".bak", ".orig", ".old", ".disabled", ".off"];
@@ -197,14 +197,14 @@ mod tests {
     #[test]
     fn what_is_no_text_says_what_it_is() {
         let why = |bytes: &[u8]| decode_text(bytes.to_vec()).unwrap_err();
-        assert_eq!(why(b"a: 1\r\nb: Caf\xe9\r\n"), NotText::OtherEncoding { line: 2, column: 7 });
-        assert_eq!(why(b"PK\x03\x04\x14\0\0\0\x08\0\xff"), NotText::Archive);
+        assert_eq!(why(b"a: 1\r\nb: Caf\xe9\r\n"), DecodeError::OtherEncoding { line: 2, column: 7 });
+        assert_eq!(why(b"PK\x03\x04\x14\0\0\0\x08\0\xff"), DecodeError::Archive);
         let mut tar = vec![0; 512];
         tar[..4].copy_from_slice(b"shop");
         tar[257..262].copy_from_slice(b"ustar");
-        assert_eq!(why(&tar), NotText::Archive);
-        assert_eq!(why(b"\x7fELF\x02\x01\x01\0\xff"), NotText::Binary);
-        assert_eq!(why(b"\xff\xfea\0b"), NotText::Damaged { encoding: "UTF-16" });
+        assert_eq!(why(&tar), DecodeError::Archive);
+        assert_eq!(why(b"\x7fELF\x02\x01\x01\0\xff"), DecodeError::Binary);
+        assert_eq!(why(b"\xff\xfea\0b"), DecodeError::Damaged { encoding: "UTF-16" });
     }
 
     #[test]
@@ -219,7 +219,7 @@ mod tests {
             ("README.md", FileName::Other),
             ("yaml", FileName::Other),
         ] {
-            assert_eq!(FileName::of(name), expected, "{name}");
+            assert_eq!(FileName::classify(name), expected, "{name}");
         }
     }
 }

@@ -12,7 +12,7 @@ mod process;
 use crate::{
     definition::{Definition, Spec},
     issue::{Problem, Severity},
-    visible::visible,
+    visible::escape_invisible,
 };
 
 /// Returns all errors and warnings for a definition, in field order. The definition may be stored
@@ -54,7 +54,7 @@ impl Problems {
     }
 
     fn add(&mut self, severity: Severity, path: String, message: String, hint: &str) {
-        let (message, hint) = (visible(&message), visible(hint));
+        let (message, hint) = (escape_invisible(&message), escape_invisible(hint));
         self.0.push(Problem { severity, path, message, hint });
     }
 }

@@ -1,7 +1,7 @@
 //! Detection and escaping of invisible characters in messages.
 
 /// Returns the name of a character that is invisible or looks like a regular space.
-pub(crate) fn unseen(c: char) -> Option<&'static str> {
+pub(crate) fn invisible_char_name(c: char) -> Option<&'static str> {
     Some(match c {
         '\u{a0}' | '\u{2007}' | '\u{202f}' => "no-break space",
         '\u{200b}' | '\u{2060}' | '\u{180e}' => "zero-width space",
@@ -16,8 +16,8 @@ pub(crate) fn unseen(c: char) -> Option<&'static str> {
 }
 
 /// Returns the text on one line, with control and invisible characters escaped.
-pub(crate) fn visible(text: &str) -> String {
-    let hidden = |c: char| c.is_control() || unseen(c).is_some();
+pub(crate) fn escape_invisible(text: &str) -> String {
+    let hidden = |c: char| c.is_control() || invisible_char_name(c).is_some();
     if !text.contains(hidden) {
         return text.to_owned();
     }
@@ -34,8 +34,8 @@ mod tests {
 
     #[test]
     fn nothing_in_a_message_acts_or_hides() {
-        assert_eq!(visible("a\u{1b}[31m\nb\t"), "a\\u{1b}[31m\\nb\\t");
-        assert_eq!(visible("a\u{a0}b\u{202e}c"), "a\\u{a0}b\\u{202e}c");
-        assert_eq!(visible("größer 値 👩‍🔧 a b"), "größer 値 👩‍🔧 a b");
+        assert_eq!(escape_invisible("a\u{1b}[31m\nb\t"), "a\\u{1b}[31m\\nb\\t");
+        assert_eq!(escape_invisible("a\u{a0}b\u{202e}c"), "a\\u{a0}b\\u{202e}c");
+        assert_eq!(escape_invisible("größer 値 👩‍🔧 a b"), "größer 値 👩‍🔧 a b");
     }
 }

@@ -12,7 +12,7 @@ use smr_agent::EngineStatus;
 use smr_control::{
     Control, MemberFacts, Reflector, Registration, RegistrationRefused, RemovedMember, keyspace,
 };
-use smr_model::{ImageOffer, ImageQuestion, ImageRequest, Member};
+use smr_model::{ImageOffer, ImageQuery, ImageRequest, Member};
 use smr_network::Answered;
 use smr_peer::{
     Caller, EnrolAnswer, EnrolRequest, ImageStream, Membership, Peers, Ping, Pong, ProbeResult,
@@ -289,7 +289,7 @@ impl Service for NodeService {
     async fn images(
         &self,
         _: u64,
-        question: ImageQuestion,
+        question: ImageQuery,
     ) -> Result<Vec<ImageOffer>, ServiceError> {
         match self.images.get() {
             Some(images) => images.offers(&question).await,

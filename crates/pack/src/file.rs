@@ -70,7 +70,7 @@ impl Listing {
         let mut listing = Self::default();
         let mut inner = Vec::new();
         for path in entries(dir)? {
-            match (path.is_dir(), FileName::of(&name(&path))) {
+            match (path.is_dir(), FileName::classify(&name(&path))) {
                 (true, _) => inner.push(path),
                 (false, FileName::Definitions) => listing.definitions.push(path),
                 (false, FileName::Disguised) => {
@@ -101,7 +101,7 @@ impl Listing {
 
 fn is_hidden_definition(path: &Path) -> bool {
     let name = name(path);
-    let visible = name.strip_prefix('.').map(FileName::of);
+    let visible = name.strip_prefix('.').map(FileName::classify);
     visible == Some(FileName::Definitions) && has_definitions(path)
 }
 
@@ -118,7 +118,7 @@ fn first_inside(dir: &Path) -> Option<PathBuf> {
             let is_link = path.symlink_metadata().is_ok_and(|metadata| metadata.is_symlink());
             if path.is_dir() && !is_link && !name(&path).starts_with('.') {
                 open.push(path);
-            } else if FileName::of(&name(&path)) == FileName::Definitions && has_definitions(&path)
+            } else if FileName::classify(&name(&path)) == FileName::Definitions && has_definitions(&path)
             {
                 return Some(path);
             }

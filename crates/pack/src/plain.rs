@@ -27,7 +27,7 @@ pub fn read_plain_files<'f>(
     let names: Vec<String> = files.clone().map(|(name, _)| name.to_owned()).collect();
     let is_plain = |name: &String| {
         let stem = name.split('.').next().unwrap_or_default();
-        FileName::of(name) == FileName::Definitions
+        FileName::classify(name) == FileName::Definitions
             && !name.contains('/')
             && !stem.eq_ignore_ascii_case("pack")
     };

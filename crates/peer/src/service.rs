@@ -1,7 +1,7 @@
 //! The interface through which a node serves requests from other nodes.
 
 use async_trait::async_trait;
-use smr_model::{ImageOffer, ImageQuestion, ImageRequest};
+use smr_model::{ImageOffer, ImageQuery, ImageRequest};
 use smr_store::Rpc;
 
 use crate::{
@@ -82,7 +82,7 @@ pub trait Service: Send + Sync + 'static {
     async fn images(
         &self,
         _from: u64,
-        _question: ImageQuestion,
+        _question: ImageQuery,
     ) -> Result<Vec<ImageOffer>, ServiceError> {
         Ok(Vec::new())
     }

@@ -174,8 +174,8 @@ impl Controller {
             let before = object.rollout.as_ref().filter(|(it, _)| it.uid == record.uid);
             let seen = object.rollout.as_ref().map_or(0, |(_, seen)| *seen);
             batch.put_rollout(&name.0, &name.1, record, seen);
-            let is_new = before.is_none_or(|(it, _)| it.to != record.to || it.state.is_over());
-            if is_new && !record.state.is_over() {
+            let is_new = before.is_none_or(|(it, _)| it.to != record.to || it.state.is_terminal());
+            if is_new && !record.state.is_terminal() {
                 let message = format!("from generation {} to {}", record.from, record.to);
                 batch.event(
                     &name.0,
@@ -195,7 +195,7 @@ impl Controller {
             object.written_rollout = Some(record.clone());
         }
         let state = step.record.as_ref().or(object.rollout.as_ref().map(|(it, _)| it));
-        object.is_rolling = state.is_some_and(|it| !it.state.is_over());
+        object.is_rolling = state.is_some_and(|it| !it.state.is_terminal());
         if scope == Scope::Placement || !step.assign.is_empty() || !volumes.searches.is_empty() {
             self.place(name, &step.assign, new, volumes, now);
         }

@@ -306,7 +306,7 @@ impl Seen {
             None if was_there => status.since.min(now),
             None => now,
         };
-        let reason = status.reason.as_ref().filter(|_| state.is_end());
+        let reason = status.reason.as_ref().filter(|_| state.is_attempt_outcome());
         let reason = reason.map(|reason| reason.message.clone());
         let (generation, ready) = (status.generation, status.ready);
         let rollout = RolloutSeen { generation, state, since, ready, reason };

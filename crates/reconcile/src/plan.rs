@@ -232,7 +232,7 @@ impl Planner<'_> {
         match &wanted.target {
             Ok(target) => {
                 // A terminal state keeps its generation until work on the next one starts.
-                if !status.state.is_end() || status.spec_hash == target.main_hash {
+                if !status.state.is_attempt_outcome() || status.spec_hash == target.main_hash {
                     status.generation = wanted.generation;
                 }
                 status.image.clone_from(&target.rendered.main.image);

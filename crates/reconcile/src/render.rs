@@ -9,7 +9,7 @@ use base64::{Engine as _, engine::general_purpose::STANDARD};
 use jiff::Timestamp;
 use smr_model::{
     ContainerFile, Definition, Device, EngineSpec, HealthCommand, Kind, LogConfig, Mount,
-    MountKind, NetworkAttachment, ObjectKey, Original, PortMapping, Reason, RegistryAuth,
+    MountKind, NetworkAttachment, ObjectKey, HostOriginal, PortMapping, Reason, RegistryAuth,
     ReplicaKey, Spec,
     spec::{self, ContainersSpec, HttpMethod, PullPolicy, RestartPolicy, VolumeSpec, VolumeType},
 };
@@ -290,7 +290,7 @@ fn originals(
     at: &str,
     spec: &ContainersSpec,
     scope: &Scope<'_>,
-) -> Result<BTreeMap<String, Original>, Reason> {
+) -> Result<BTreeMap<String, HostOriginal>, Reason> {
     let mut originals = BTreeMap::new();
     let directories = spec.volumes.iter().enumerate();
     let directories =
@@ -304,7 +304,7 @@ fn originals(
     for (field, target, path, read_only, selinux) in directories.chain(files) {
         if !path.is_empty() {
             let path = scope.text(&format!("{at}.{field}.hostPath"), path)?;
-            let original = Original { path, read_only, selinux: selinux.clone() };
+            let original = HostOriginal { path, read_only, selinux: selinux.clone() };
             originals.insert(target.clone(), original);
         }
     }

@@ -262,7 +262,7 @@ pub fn is_volume(volume: &LocatedVolume, name: &str) -> bool {
 /// and the generation is kept only for finished replicas.
 pub(crate) fn as_dependency(it: &RemoteStatus) -> (bool, Option<ReplicaState>, Option<u64>) {
     let state = it.state;
-    let matters = state.is_trouble() || state.is_done() || state == ReplicaState::Pending;
+    let matters = state.needs_attention() || state.is_done() || state == ReplicaState::Pending;
     let ended = matches!(state, ReplicaState::Completed | ReplicaState::Failed);
     (it.ready, matters.then_some(state), ended.then_some(it.generation))
 }

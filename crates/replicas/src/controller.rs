@@ -388,7 +388,7 @@ impl<R: Records> Controller<R> {
         let status = &slot.replica.status;
         let after = RemoteStatus::of(status);
         let is_turn = is_new || (before.ready, before.state) != (after.ready, after.state);
-        if is_turn && (status.state == ReplicaState::Running || status.state.is_trouble()) {
+        if is_turn && (status.state == ReplicaState::Running || status.state.needs_attention()) {
             let reason = status.reason.as_ref().map_or("", |reason| reason.message.as_str());
             tracing::info!(target: "smr_agent", replica = %key, state = %status.state, reason,
                 "{key} is {}", status.state);

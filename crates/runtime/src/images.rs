@@ -10,7 +10,7 @@ use futures_util::{
 use smr_agent::{Holder, OtherNodesImages, image_offers};
 use smr_control::{Actor, Control, Images, PushedImage};
 use smr_engine::{Archive, ContainerEngine};
-use smr_model::{ImageOffer, ImageQuestion, ImageRequest, copied_digest, full_image_name};
+use smr_model::{ImageOffer, ImageQuery, ImageRequest, copied_digest, full_image_name};
 use smr_peer::{ImageStream, PeerError, Peers, Refusal, ServiceError};
 use smr_wire::{
     ApiError, Code, ImagePush, ImagePushPlan, ImagePushQuery, ImagePushed, StoredImage,
@@ -41,7 +41,7 @@ impl OwnImages {
     ///
     /// # Errors
     /// Fails if the engine is unreachable.
-    pub async fn offers(&self, question: &ImageQuestion) -> Result<Vec<ImageOffer>, ServiceError> {
+    pub async fn offers(&self, question: &ImageQuery) -> Result<Vec<ImageOffer>, ServiceError> {
         image_offers(&*self.engine, question).await.map_err(failed)
     }
 
@@ -77,7 +77,7 @@ pub struct PeerImages {
 
 impl PeerImages {
     /// Queries every other member. A member that does not respond gives `None`.
-    async fn ask(&self, question: &ImageQuestion) -> Vec<(Holder, Option<Vec<ImageOffer>>)> {
+    async fn ask(&self, question: &ImageQuery) -> Vec<(Holder, Option<Vec<ImageOffer>>)> {
         let members = self.control.members().unwrap_or_default();
         let others = members.into_iter().filter(|member| member.id != self.control.node_id());
         let ask = |member: smr_model::Member| async move {
@@ -99,7 +99,7 @@ impl PeerImages {
 
 #[async_trait]
 impl OtherNodesImages for PeerImages {
-    async fn find(&self, question: &ImageQuestion) -> Vec<(Holder, Vec<ImageOffer>)> {
+    async fn find(&self, question: &ImageQuery) -> Vec<(Holder, Vec<ImageOffer>)> {
         let found = self.ask(question).await.into_iter();
         found.filter_map(|(holder, offers)| Some((holder, offers?))).collect()
     }
@@ -138,7 +138,7 @@ pub struct NodeImages {
 #[async_trait]
 impl Images for NodeImages {
     async fn stored(&self) -> Result<StoredImageList, ApiError> {
-        let question = ImageQuestion::default();
+        let question = ImageQuery::default();
         let (own, others) =
             tokio::join!(image_offers(&*self.engine, &question), self.others.ask(&question));
         let name = self.control.node_name().to_owned();

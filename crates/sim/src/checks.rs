@@ -174,7 +174,7 @@ impl World {
         let meta = &object.definition.meta;
         let name = (meta.group.clone(), meta.name.clone());
         if let Some((rollout, _)) = mirror.rollouts.get(&name) {
-            let rests = rollout.state.is_over()
+            let rests = rollout.state.is_terminal()
                 || (matches!(rollout.state, RolloutState::Paused | RolloutState::Canary)
                     && !rollout.message.is_empty());
             if !rests {

@@ -1,7 +1,7 @@
 //! Answers other nodes' queries for images.
 
 use smr_engine::{Container, ContainerEngine, Error, Image};
-use smr_model::{ImageOffer, ImageQuestion, copied_digest, copy_name, full_image_name};
+use smr_model::{ImageOffer, ImageQuery, copied_digest, copy_name, full_image_name};
 
 /// Returns the local images that match a query.
 ///
@@ -9,7 +9,7 @@ use smr_model::{ImageOffer, ImageQuestion, copied_digest, copy_name, full_image_
 /// Fails if an engine request fails.
 pub async fn image_offers(
     engine: &dyn ContainerEngine,
-    question: &ImageQuestion,
+    question: &ImageQuery,
 ) -> Result<Vec<ImageOffer>, Error> {
     let images = engine.images().await?;
     let containers = if question.name.is_empty() { Vec::new() } else { engine.list().await? };
@@ -24,7 +24,7 @@ pub async fn image_offers(
 }
 
 fn matching(
-    question: &ImageQuestion,
+    question: &ImageQuery,
     images: &[Image],
     containers: &[Container],
 ) -> Vec<ImageOffer> {
@@ -87,7 +87,7 @@ mod tests {
 
     fn found(asked: &str, images: &[Image], containers: &[Container]) -> Vec<(String, u32)> {
         let question =
-            ImageQuestion { image: asked.into(), group: "shop".into(), name: "web".into() };
+            ImageQuery { image: asked.into(), group: "shop".into(), name: "web".into() };
         let offers = matching(&question, images, containers);
         offers.into_iter().map(|it| (it.id.replace("sha256:", ""), it.replicas)).collect()
     }

@@ -420,10 +420,10 @@ mod tests {
         assert_eq!(names(&queue.due(start)), ["list 6"]);
         queue.listed(6, Some(Vec::new()), start);
         let told = queue.inventory();
-        assert_eq!(told.of(&volume("data").0, 6).0, MadeState::Ready);
-        assert_eq!(told.of(&volume("slow").0, 6).0, MadeState::Making);
+        assert_eq!(told.state_of(&volume("data").0, 6).0, MadeState::Ready);
+        assert_eq!(told.state_of(&volume("slow").0, 6).0, MadeState::Making);
         queue.made(&volume("slow").0, outcome(MadeState::Failed), start);
-        assert_eq!(queue.inventory().of(&volume("slow").0, 6), (MadeState::Failed, "why"));
+        assert_eq!(queue.inventory().state_of(&volume("slow").0, 6), (MadeState::Failed, "why"));
         assert_eq!(queue.next(), Some(start + FIRST_RETRY));
         assert_eq!(names(&queue.due(start + FIRST_RETRY)), ["make slow"]);
         queue.made(&volume("slow").0, outcome(MadeState::Failed), start);
@@ -440,15 +440,15 @@ mod tests {
         queue.listed(5, there(), now);
         assert_eq!(names(&queue.due(now)), [""; 0]);
         queue.set_desired(&desired(7, &[]), now);
-        assert_eq!(queue.inventory().left_of(&volume("data").0, 7), Some(""), "nobody has looked");
+        assert_eq!(queue.inventory().leftover_reason(&volume("data").0, 7), Some(""), "nobody has looked");
         assert_eq!(names(&queue.due(now)), ["list 7"]);
         queue.listed(7, there(), now);
         assert_eq!(names(&queue.due(now)), ["remove shop-data"]);
         queue.removed(Kind::Volume, "shop-data", Some("in use".to_owned()), now);
-        assert_eq!(queue.inventory().left_of(&volume("data").0, 7), Some("in use"));
+        assert_eq!(queue.inventory().leftover_reason(&volume("data").0, 7), Some("in use"));
         assert_eq!(names(&queue.due(now + FIRST_RETRY)), ["remove shop-data"]);
         queue.removed(Kind::Volume, "shop-data", None, now);
-        assert_eq!(queue.inventory().left_of(&volume("data").0, 7), None);
+        assert_eq!(queue.inventory().leftover_reason(&volume("data").0, 7), None);
     }
 
     #[test]

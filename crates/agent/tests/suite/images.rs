@@ -6,7 +6,7 @@ use async_trait::async_trait;
 use futures_util::{StreamExt as _, TryStreamExt as _};
 use smr_agent::{Holder, OtherNodesImages, image_offers};
 use smr_engine::{Archive, ImageStore as _, MemoryEngine, Operation, Owner, PullFailure};
-use smr_model::{ImageOffer, ImageQuestion, ImageRequest, ReplicaState};
+use smr_model::{ImageOffer, ImageQuery, ImageRequest, ReplicaState};
 
 use crate::support::{Node, calls_of, containers, kim};
 
@@ -15,7 +15,7 @@ struct Other(MemoryEngine);
 
 #[async_trait]
 impl OtherNodesImages for Other {
-    async fn find(&self, question: &ImageQuestion) -> Vec<(Holder, Vec<ImageOffer>)> {
+    async fn find(&self, question: &ImageQuery) -> Vec<(Holder, Vec<ImageOffer>)> {
         let offers = image_offers(&self.0, question).await.unwrap();
         vec![(Holder { id: 2, name: "node-2".to_owned() }, offers)]
     }

@@ -20,7 +20,7 @@ async fn report(node: &Node, replicas: u32, state: ReplicaState) {
     let status = |index| {
         let key = ReplicaKey::new("shop", "web", index);
         let reason = Reason::new("CrashLoop", "exit code 137, six times in a row");
-        let reason = state.is_trouble().then_some(reason);
+        let reason = state.needs_attention().then_some(reason);
         ReplicaStatus { state, reason, ..ReplicaStatus::new(key, "node-1", 1, Timestamp::now()) }
     };
     let put = (1..=replicas).map(status).collect();

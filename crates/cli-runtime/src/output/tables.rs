@@ -72,7 +72,7 @@ fn short_digest(digest: &str) -> String {
 /// Returns a line with the reason for each pending or failing replica.
 pub fn reason_lines(replicas: &[ReplicaStatus]) -> Vec<String> {
     let waiting = replicas.iter().filter(|r| {
-        r.state.is_trouble()
+        r.state.needs_attention()
             || r.is_crash_looping()
             || matches!(r.state, ReplicaState::Pending | ReplicaState::Dead)
     });
@@ -143,7 +143,7 @@ pub(super) fn paint(replica: &ReplicaStatus) -> Paint {
     match replica.state {
         _ if is_lost(replica) || replica.is_crash_looping() => Paint::Bad,
         state if state.is_done() => Paint::Good,
-        state if state.is_trouble() => Paint::Bad,
+        state if state.needs_attention() => Paint::Bad,
         ReplicaState::Dead => Paint::Bad,
         _ => Paint::Busy,
     }

@@ -85,7 +85,7 @@ fn plain(path: &str) -> PathBuf {
 impl Control {
     /// Stores this node's reserved resources. Writes nothing if they are unchanged.
     pub async fn put_ground(&self, ground: &Ground) -> Result<(), Error> {
-        let (key, value) = (keyspace::ground(self.node_id()), encode(ground));
+        let (key, value) = (keyspace::host_reservations(self.node_id()), encode(ground));
         if self.inner.store.get(&key)?.is_none_or(|kv| kv.value != value) {
             self.inner.store.txn(Txn::new().then(Op::put(key, value))).await?;
         }
@@ -96,8 +96,8 @@ impl Control {
     /// report none.
     pub(super) fn grounds(&self) -> Result<BTreeMap<String, Option<Ground>>, Error> {
         let mut said: BTreeMap<u64, Ground> = BTreeMap::new();
-        for kv in self.scan(RangeQuery::prefix(keyspace::GROUNDS))?.kvs {
-            if let Some(id) = keyspace::parse_id(keyspace::GROUNDS, &kv.key) {
+        for kv in self.scan(RangeQuery::prefix(keyspace::HOST_RESERVATIONS))?.kvs {
+            if let Some(id) = keyspace::parse_id(keyspace::HOST_RESERVATIONS, &kv.key) {
                 // Skip records in a newer, unreadable format.
                 said.extend(parse(&kv).ok().map(|ground| (id, ground)));
             }

@@ -128,7 +128,7 @@ impl Evacuation {
     /// elsewhere.
     fn staying(&self) -> Vec<String> {
         let stays =
-            |replica: &&ReplicaStatus| replica.node_id == self.node && !replica.state.is_at_rest();
+            |replica: &&ReplicaStatus| replica.node_id == self.node && !replica.state.is_inactive();
         self.replicas.values().filter(stays).map(line).collect()
     }
 

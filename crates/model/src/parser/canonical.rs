@@ -79,7 +79,7 @@ fn check_command(check: &mut Value, path: &str, walk: &mut Walk<'_>) {
                     "`NONE` is not a command, and the image's health check cannot be disabled";
                 let hint = "use a command that always succeeds, or omit the check";
                 let path = format!("{path}.command");
-                walk.say(Severity::Error, &path, message.to_owned(), hint);
+                walk.report_at(Severity::Error, &path, message.to_owned(), hint);
             }
             _ => {}
         }
@@ -99,7 +99,7 @@ fn dashes(object: &Value, path: &str, field: &str, walk: &mut Walk<'_>) {
 
 fn not_a_minus(dash: char, path: &str, walk: &mut Walk<'_>) {
     let message = format!("an argument begins with `{dash}` instead of `-`");
-    walk.say(Severity::Warning, path, message, "options begin with `-` or `--`");
+    walk.report_at(Severity::Warning, path, message, "options begin with `-` or `--`");
 }
 
 fn dash(text: &str) -> Option<char> {
@@ -134,7 +134,7 @@ fn variables(spec: &Value, root: &str, walk: &mut Walk<'_>) {
                 let is_harmless = *before == value || walk.is_data();
                 let severity = if is_harmless { Severity::Warning } else { Severity::Error };
                 let message = format!("`{name}` is set twice, first in `envs[{first}]`");
-                walk.say(severity, &path, message, "remove one of the two");
+                walk.report_at(severity, &path, message, "remove one of the two");
             }
         }
     }
@@ -150,5 +150,5 @@ fn repository(spec: &mut Value, root: &str, walk: &mut Walk<'_>) {
     }
     let message = format!("is read as `{user}@{host}:{path}`");
     *url = format!("{user}@{host}:{path}");
-    walk.say(Severity::Warning, &format!("{root}.repoURL"), message, "put `:` after the host");
+    walk.report_at(Severity::Warning, &format!("{root}.repoURL"), message, "put `:` after the host");
 }

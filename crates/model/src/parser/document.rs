@@ -6,7 +6,7 @@ use super::{
     Document, canonical,
     node::{Content, Entry, Node, Position},
     report::Reporter,
-    walk::{Walk, field_path, shown},
+    walk::{Walk, field_path, truncate_for_message},
 };
 use crate::{
     definition::{Definition, Owner},
@@ -24,7 +24,7 @@ const FIELDS: [&str; 6] = ["kind", "prefix", "meta", "spec", "initContainer", "s
 pub(super) fn read(node: &Node, number: usize, report: &mut Reporter) -> Option<Document> {
     let mut walk = Walk::new(report, node);
     let Content::Map(entries) = &node.content else {
-        walk.wrong(node, "", "a mapping with `kind`, `meta` and `spec`", "");
+        walk.type_mismatch(node, "", "a mapping with `kind`, `meta` and `spec`", "");
         return None;
     };
     let envelope = Envelope::new(entries, &mut walk);
@@ -32,7 +32,7 @@ pub(super) fn read(node: &Node, number: usize, report: &mut Reporter) -> Option<
     // A document without a kind might be a secret, so its values are never shown.
     walk.confidential = kind.is_none_or(Kind::is_confidential);
     for (name, entry) in &envelope.entries {
-        walk.look(&entry.value, name);
+        walk.check_oddity(&entry.value, name);
     }
     let owner = envelope.owner();
     let mut canonical = Map::new();
@@ -142,7 +142,7 @@ impl<'a> Envelope<'a> {
             return None;
         };
         let Content::Scalar { text, .. } = &value.content else {
-            walk.wrong(value, "kind", "a word", &allowed());
+            walk.type_mismatch(value, "kind", "a word", &allowed());
             return None;
         };
         match text.trim().parse::<Kind>() {
@@ -152,7 +152,7 @@ impl<'a> Envelope<'a> {
                     Some(kind) => format!("did you mean `{kind}`?"),
                     None => allowed(),
                 };
-                let message = format!("unknown kind `{}`", shown(text));
+                let message = format!("unknown kind `{}`", truncate_for_message(text));
                 walk.report.error(value.position, "kind", message, hint);
                 None
             }
@@ -167,7 +167,7 @@ impl<'a> Envelope<'a> {
         if spelling::is_word(&written) {
             let message = format!("`{written}` has no version and is read as `{prefix}`");
             let hint = "omit the prefix, or add a version, as in `example.com/v1`";
-            walk.say(Severity::Warning, "prefix", message, hint);
+            walk.report_at(Severity::Warning, "prefix", message, hint);
         }
         Some(prefix)
     }

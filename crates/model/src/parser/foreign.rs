@@ -19,7 +19,7 @@ pub(super) fn rewrite(title: &str, field: &str, node: &Node) -> Rewritten {
         ("ContainersSpec", "envs", Content::Map(entries)) => {
             Rewritten::To(with(node, Content::List(entries.iter().map(assignment).collect())))
         }
-        ("ContainersSpec", "envs", Content::List(items)) if items.iter().any(is_taken) => {
+        ("ContainersSpec", "envs", Content::List(items)) if items.iter().any(has_value_from) => {
             let message = "a variable cannot reference another object with this syntax".to_owned();
             Rewritten::Refused(message, "write `KEY=(( lookup \"secret/GROUP/NAME:KEY\" ))`")
         }
@@ -85,7 +85,7 @@ fn assignment(entry: &Entry) -> Node {
 }
 
 /// Returns whether the item has the form `{name: LEVEL, valueFrom: ...}`.
-fn is_taken(item: &Node) -> bool {
+fn has_value_from(item: &Node) -> bool {
     matches!(&item.content, Content::Map(entries) if get(entries, &["valueFrom"]).is_some())
 }
 

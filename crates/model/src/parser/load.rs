@@ -8,9 +8,9 @@ use super::{
     node::{Content, Entry, Node, Position},
     oddity::Oddity,
     report::Reporter,
-    syntax::{self, Before, Mistake},
+    syntax::{self, LastToken, SyntaxError},
 };
-use crate::visible::unseen;
+use crate::visible::invisible_char_name;
 
 /// Maximum nesting depth, including aliases. Far above what any kind needs, and low enough for
 /// recursion.
@@ -40,7 +40,7 @@ pub(super) fn load(text: &str, report: &mut Reporter) -> Vec<Loaded> {
     };
     let mut documents = Vec::new();
     let mut number = 0;
-    let mut before = Before::default();
+    let mut before = LastToken::default();
     for step in Parser::new_from_str(text) {
         let step = match step {
             Ok((event, span)) => {
@@ -50,7 +50,7 @@ pub(super) fn load(text: &str, report: &mut Reporter) -> Vec<Loaded> {
                 }
                 let end = matches!(event, Event::DocumentEnd);
                 if let Some(last) = span.byte_range() {
-                    before = Before { last, is_text: matches!(event, Event::Scalar(..)) };
+                    before = LastToken { last, is_text: matches!(event, Event::Scalar(..)) };
                 }
                 let result = loader.event(event, &span);
                 if end && let Some(node) = loader.root.take().filter(|n| !n.is_null()) {
@@ -60,7 +60,7 @@ pub(super) fn load(text: &str, report: &mut Reporter) -> Vec<Loaded> {
             }
             Err(error) => Err(syntax::explain(&error, text, &before)),
         };
-        if let Err(Mistake { position, message, hint }) = step {
+        if let Err(SyntaxError { position, message, hint }) = step {
             loader.report.document = number.max(1);
             loader.report.error(position, "", message, hint);
             break;
@@ -108,7 +108,7 @@ struct Loader<'a> {
 }
 
 impl Loader<'_> {
-    fn event(&mut self, event: Event<'_>, span: &Span) -> Result<(), Mistake> {
+    fn event(&mut self, event: Event<'_>, span: &Span) -> Result<(), SyntaxError> {
         let start = position(span.start);
         match event {
             Event::DocumentStart(..) => {
@@ -175,7 +175,7 @@ impl Loader<'_> {
         anchor: usize,
         tag: Option<&Tag>,
         inner: Inner,
-    ) -> Result<(), Mistake> {
+    ) -> Result<(), SyntaxError> {
         if self.stack.len() >= MAX_DEPTH {
             return Err(too_deep(start));
         }
@@ -188,14 +188,14 @@ impl Loader<'_> {
                 && (outer.line, outer.column + 1) == (start.line, start.column);
             let hint = if is_template { syntax::TEMPLATE } else { "" };
             let position = if is_template { *outer } else { start };
-            return Err(Mistake { hint: hint.to_owned(), ..mistake(position, NO_KEY) });
+            return Err(SyntaxError { hint: hint.to_owned(), ..mistake(position, NO_KEY) });
         }
         let oddity = tag.and_then(|tag| Oddity::of_tag(tag, false));
         self.stack.push(Frame { start, anchor, oddity, inner });
         Ok(())
     }
 
-    fn alias(&mut self, id: usize, start: Position) -> Result<Node, Mistake> {
+    fn alias(&mut self, id: usize, start: Position) -> Result<Node, SyntaxError> {
         let itself = || mistake(start, "an alias refers to itself");
         let node = self.anchors.get(&id).ok_or_else(itself)?;
         if self.stack.len() + node.height() > MAX_DEPTH {
@@ -206,7 +206,7 @@ impl Loader<'_> {
         Ok(node)
     }
 
-    fn spend(&mut self, node: &Node) -> Result<(), Mistake> {
+    fn spend(&mut self, node: &Node) -> Result<(), SyntaxError> {
         let too_much =
             || mistake(node.position, "anchors and aliases expand beyond the size limit");
         self.budget = self.budget.checked_sub(node.weight()).ok_or_else(too_much)?;
@@ -214,7 +214,7 @@ impl Loader<'_> {
     }
 
     /// Attaches a completed node to its parent.
-    fn complete(&mut self, node: Node, anchor: usize) -> Result<(), Mistake> {
+    fn complete(&mut self, node: Node, anchor: usize) -> Result<(), SyntaxError> {
         if anchor != 0 {
             self.spend(&node)?;
             self.anchors.insert(anchor, node.clone());
@@ -270,11 +270,11 @@ impl Loader<'_> {
 }
 
 impl Key {
-    fn new(node: Node) -> Result<Self, Mistake> {
+    fn new(node: Node) -> Result<Self, SyntaxError> {
         match node.content {
             Content::Scalar { .. } if matches!(node.oddity, Some(Oddity::Tag { .. })) => {
                 let hint = "quote strings that begin with `!`".to_owned();
-                Err(Mistake { hint, ..mistake(node.position, "a mapping key cannot have a tag") })
+                Err(SyntaxError { hint, ..mistake(node.position, "a mapping key cannot have a tag") })
             }
             Content::Scalar { text, plain } => Ok(Self { text, position: node.position, plain }),
             _ => Err(mistake(node.position, NO_KEY)),
@@ -291,12 +291,12 @@ impl Key {
         if !self.plain {
             return None;
         }
-        let first = self.text.chars().next().and_then(unseen);
+        let first = self.text.chars().next().and_then(invisible_char_name);
         if let Some(unseen) = first {
             let message = format!("a {unseen} precedes this key");
             return Some((message, "indent with ordinary spaces"));
         }
-        if let Some(unseen) = self.text.chars().next_back().and_then(unseen) {
+        if let Some(unseen) = self.text.chars().next_back().and_then(invisible_char_name) {
             return Some((format!("a {unseen} is between this key and its `:`"), "remove it"));
         }
         // `{a:1}` has one key and no value.
@@ -310,11 +310,11 @@ impl Key {
 
 const NO_KEY: &str = "a mapping key must be a string";
 
-fn mistake(position: Position, message: &str) -> Mistake {
-    Mistake { position, message: message.to_owned(), hint: String::new() }
+fn mistake(position: Position, message: &str) -> SyntaxError {
+    SyntaxError { position, message: message.to_owned(), hint: String::new() }
 }
 
-fn too_deep(position: Position) -> Mistake {
+fn too_deep(position: Position) -> SyntaxError {
     mistake(position, &format!("nested deeper than {MAX_DEPTH} levels"))
 }
 

@@ -73,10 +73,10 @@ impl Node {
 
     /// Returns the severity, message and hint for the node's oddity. Tags and null keywords are not
     /// reported.
-    pub fn unseen(&self) -> Option<(Severity, String, String)> {
+    pub fn oddity_issue(&self) -> Option<(Severity, String, String)> {
         match &self.oddity {
             Some(Oddity::Tag { .. } | Oddity::Nothing) | None => None,
-            Some(oddity) => Some(oddity.told(false)),
+            Some(oddity) => Some(oddity.describe(false)),
         }
     }
 

@@ -3,7 +3,7 @@
 
 use serde_saphyr::granit_parser::{ScalarStyle, Tag};
 
-use crate::{issue::Severity, visible::unseen};
+use crate::{issue::Severity, visible::invisible_char_name};
 
 /// A likely unintended feature of a value.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -71,10 +71,10 @@ impl Oddity {
             return None;
         }
         let (first, last) = (line.chars().next()?, line.chars().next_back()?);
-        if let Some(unseen) = unseen(first) {
+        if let Some(unseen) = invisible_char_name(first) {
             return Some(Self::Edge { unseen, is_last: false });
         }
-        if let Some(unseen) = unseen(last) {
+        if let Some(unseen) = invisible_char_name(last) {
             return Some(Self::Edge { unseen, is_last: true });
         }
         if style != ScalarStyle::Plain {
@@ -84,7 +84,7 @@ impl Oddity {
             return Some(Self::Nothing);
         }
         if let Some(at) = line.find("# ")
-            && let Some(unseen) = line[..at].chars().next_back().and_then(unseen)
+            && let Some(unseen) = line[..at].chars().next_back().and_then(invisible_char_name)
         {
             return Some(Self::Comment { unseen });
         }
@@ -93,7 +93,7 @@ impl Oddity {
 
     /// Returns the severity, message and hint. Values are never shown because they may be secrets;
     /// with `confidential`, neither is a tag that may have been meant as a value.
-    pub(super) fn told(&self, confidential: bool) -> (Severity, String, String) {
+    pub(super) fn describe(&self, confidential: bool) -> (Severity, String, String) {
         let (severity, message, hint) = match self {
             Self::Tag { is_text: true, .. } if confidential => (
                 Severity::Error,

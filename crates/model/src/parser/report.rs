@@ -5,7 +5,7 @@ use std::borrow::Cow;
 use super::node::Position;
 use crate::{
     issue::{Issue, Severity, SourceName},
-    visible::visible,
+    visible::escape_invisible,
 };
 
 /// Collects issues and tags them with the current source and document.
@@ -43,9 +43,9 @@ impl Reporter {
             document: self.document,
             line: at.line,
             column: at.column,
-            path: visible(&shortened(path)),
-            message: visible(&shortened(&message)),
-            hint: visible(&shortened(&hint)),
+            path: escape_invisible(&shortened(path)),
+            message: escape_invisible(&shortened(&message)),
+            hint: escape_invisible(&shortened(&hint)),
         });
     }
 

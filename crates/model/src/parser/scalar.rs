@@ -17,7 +17,7 @@ impl Walk<'_> {
             }
             Content::List(_) => "quote strings that begin with `[` or `- `",
         };
-        self.wrong(node, path, "a string", hint);
+        self.type_mismatch(node, path, "a string", hint);
         None
     }
 
@@ -29,7 +29,7 @@ impl Walk<'_> {
         parse: impl Fn(&str) -> Result<T, String>,
     ) -> Option<Value> {
         let Content::Scalar { text, .. } = &node.content else {
-            self.wrong(node, path, what, "");
+            self.type_mismatch(node, path, what, "");
             return None;
         };
         match parse(text) {
@@ -52,14 +52,14 @@ impl Walk<'_> {
         {
             return Some(Value::Number(number.into()));
         }
-        self.wrong(node, path, &limits, "");
+        self.type_mismatch(node, path, &limits, "");
         None
     }
 
     /// Parses a file mode. A number in structured input is already decimal.
     pub(super) fn mode(&mut self, node: &Node, path: &str) -> Option<Value> {
         let Content::Scalar { text, plain } = &node.content else {
-            self.wrong(node, path, "a mode", "write it in octal, for example `0644`");
+            self.type_mismatch(node, path, "a mode", "write it in octal, for example `0644`");
             return None;
         };
         if self.is_data()
@@ -67,7 +67,7 @@ impl Walk<'_> {
             && let Ok(decimal) = text.parse()
             && decimal <= mode::LARGEST
         {
-            if let Some(octal) = mode::meant_octal(decimal) {
+            if let Some(octal) = mode::intended_octal(decimal) {
                 let message = format!("{decimal} is the mode 0{decimal:o}");
                 let hint = format!("for 0{octal:o} write {octal}, or \"0{octal:o}\" in quotes");
                 self.report.warning(node.position, path, message, hint);
@@ -89,7 +89,7 @@ impl Walk<'_> {
         {
             return Some(Value::Number(number));
         }
-        self.wrong(node, path, "a number", "");
+        self.type_mismatch(node, path, "a number", "");
         None
     }
 
@@ -101,7 +101,7 @@ impl Walk<'_> {
                 _ => {}
             }
         }
-        self.wrong(node, path, "`true` or `false`", "");
+        self.type_mismatch(node, path, "`true` or `false`", "");
         None
     }
 
@@ -109,7 +109,7 @@ impl Walk<'_> {
         let words = || choices.iter().map(|c| c.word.as_str());
         let allowed = format!("allowed: {}", words().collect::<Vec<_>>().join(", "));
         let Content::Scalar { text, .. } = &node.content else {
-            self.wrong(node, path, "a word", &allowed);
+            self.type_mismatch(node, path, "a word", &allowed);
             return None;
         };
         let word = words()
@@ -118,7 +118,7 @@ impl Walk<'_> {
         if let Some(word) = word {
             return Some(Value::String(word.to_owned()));
         }
-        self.wrong(node, path, "one of the allowed values", &allowed);
+        self.type_mismatch(node, path, "one of the allowed values", &allowed);
         None
     }
 }

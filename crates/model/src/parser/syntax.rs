@@ -7,11 +7,11 @@ use std::ops::Range;
 use serde_saphyr::granit_parser::{ErrorKind, ScanError};
 
 use super::node::Position;
-use crate::visible::unseen;
+use crate::visible::invisible_char_name;
 
 /// The last token parsed before the error.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Before {
+pub(super) struct LastToken {
     /// Its byte range.
     pub(super) last: Range<usize>,
     /// Whether it was a scalar.
@@ -19,7 +19,7 @@ pub(super) struct Before {
 }
 
 /// A YAML syntax error.
-pub(super) struct Mistake {
+pub(super) struct SyntaxError {
     pub(super) position: Position,
     pub(super) message: String,
     pub(super) hint: String,
@@ -30,32 +30,32 @@ pub(super) const TEMPLATE: &str = "`{{ }}` templates work only in packs; apply t
     `Pack.yaml`, or quote the value if it is literal text";
 
 /// Locates and describes a syntax error.
-pub(super) fn explain(error: &ScanError, text: &str, before: &Before) -> Mistake {
+pub(super) fn explain(error: &ScanError, text: &str, before: &LastToken) -> SyntaxError {
     let marker = error.marker();
     let position = Position { line: marker.line(), column: marker.col() + 1 };
     let at = marker.byte_offset().unwrap_or(text.len()).min(text.len());
-    let found = Found { text, at, before };
+    let found = ErrorContext { text, at, before };
     let (moved, message, hint) = found.mistake(error.kind());
-    Mistake {
+    SyntaxError {
         position: moved.map_or(position, |offset| position_of(text, offset)),
         message: format!("not valid YAML: {}", message.unwrap_or_else(|| error.info())),
         hint: if found.line(at).contains("{{") { TEMPLATE.to_owned() } else { hint },
     }
 }
 
-struct Found<'a> {
+struct ErrorContext<'a> {
     text: &'a str,
     /// Byte offset where parsing stopped.
     at: usize,
-    before: &'a Before,
+    before: &'a LastToken,
 }
 
 /// A diagnosis: the corrected offset if it differs from where parsing stopped, a replacement for
 /// the parser's message if needed, and a hint.
-type Told = (Option<usize>, Option<String>, String);
+type Diagnosis = (Option<usize>, Option<String>, String);
 
-impl Found<'_> {
-    fn mistake(&self, kind: &ErrorKind) -> Told {
+impl ErrorContext<'_> {
+    fn mistake(&self, kind: &ErrorKind) -> Diagnosis {
         let hint = |text: &str| (None, None, text.to_owned());
         let in_quotes = |c: char| hint(&format!("quote strings that begin with `{c}`"));
         match kind {
@@ -132,7 +132,7 @@ impl Found<'_> {
 
     /// Diagnoses a misplaced `: `. Either the preceding string needs quotes, or it continues from
     /// an earlier line that lacks its own `: `.
-    fn second_colon(&self) -> Told {
+    fn second_colon(&self) -> Diagnosis {
         let begin = self.before.last.start;
         let continued = self.before.is_text
             && self.before.last.end == self.at
@@ -190,8 +190,8 @@ pub(super) fn missing_colon(line: &str) -> Option<(usize, String)> {
         (c @ ('：' | '﹕' | '︰' | '∶' | 'ː' | '꞉'), _) => {
             format!("`{c}` is not `:`; write `:` and a space")
         }
-        (':', Some(c)) if unseen(c).is_some() => {
-            format!("a {} follows `:`; write an ordinary space", unseen(c).unwrap_or_default())
+        (':', Some(c)) if invisible_char_name(c).is_some() => {
+            format!("a {} follows `:`; write an ordinary space", invisible_char_name(c).unwrap_or_default())
         }
         // `:/` is part of a URL.
         (':', Some(c)) if !c.is_whitespace() && c != '/' => {

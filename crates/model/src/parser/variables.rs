@@ -8,7 +8,7 @@ use super::{
     load::load,
     node::{Content, Entry, Node, Position},
     report::Reporter,
-    walk::{field_path, shown},
+    walk::{field_path, truncate_for_message},
 };
 use crate::issue::{Issue, SourceName};
 
@@ -78,8 +78,8 @@ fn map(entries: &[Entry], path: &str, report: &mut Reporter) -> Variables {
         if let Some((first, at)) = names.insert(entry.key.to_lowercase(), place) {
             let message = format!(
                 "`{}` and `{}` (line {}) are the same variable",
-                shown(&entry.key),
-                shown(first),
+                truncate_for_message(&entry.key),
+                truncate_for_message(first),
                 at.line
             );
             report.error(entry.position, &path, message, "remove one of them".to_owned());

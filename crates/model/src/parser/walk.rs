@@ -18,7 +18,7 @@ use crate::{
     shape::{Field, ObjectShape, Shape},
     spelling::{self, Foreign},
     suggest::nearest,
-    visible::visible,
+    visible::escape_invisible,
 };
 
 /// Maximum length of a value quoted in a message, in characters.
@@ -71,7 +71,7 @@ impl<'a> Walk<'a> {
             Shape::Map(inner) => self.map(node, path, inner),
             Shape::Object(object) => self.object(node, path, object).map(Value::Object),
             Shape::Any => {
-                self.look_inside(node, path);
+                self.check_nested_oddities(node, path);
                 Some(node.to_json())
             }
         }
@@ -92,7 +92,7 @@ impl<'a> Walk<'a> {
                 }
                 _ => fields(object),
             };
-            self.wrong(node, path, "a mapping", &hint);
+            self.type_mismatch(node, path, "a mapping", &hint);
             return None;
         };
         let mut out = Map::new();
@@ -106,7 +106,7 @@ impl<'a> Walk<'a> {
                 continue;
             }
             used.push((&field.name, &entry.key));
-            if !self.look(&entry.value, &inner) || entry.value.is_null() {
+            if !self.check_oddity(&entry.value, &inner) || entry.value.is_null() {
                 continue;
             }
             let value = match foreign::rewrite(&object.title, &field.name, &entry.value) {
@@ -168,7 +168,7 @@ impl<'a> Walk<'a> {
     fn unknown(&mut self, entry: &Entry, at: &str, object: &ObjectShape) {
         let names = || object.fields.iter().map(|f| f.name.as_str());
         let meant =
-            spelling::meant(&object.title, &entry.key).or_else(|| nearest(&entry.key, names()));
+            spelling::suggested_field(&object.title, &entry.key).or_else(|| nearest(&entry.key, names()));
         let hint = match meant {
             Some(name) => format!("did you mean `{name}`?"),
             None if object.title == "DataSpec" => {
@@ -178,7 +178,7 @@ impl<'a> Walk<'a> {
         };
         // In a data object, entries outside `data` would be lost, so that is an error.
         let matters = match meant {
-            Some(name) => spelling::matters(&object.title, name),
+            Some(name) => spelling::is_critical_field(&object.title, name),
             None => object.title == "DataSpec",
         };
         if matters {
@@ -190,42 +190,42 @@ impl<'a> Walk<'a> {
     }
 
     /// Reports an issue for a field that was already parsed.
-    pub(super) fn say(&mut self, severity: Severity, path: &str, message: String, hint: &str) {
+    pub(super) fn report_at(&mut self, severity: Severity, path: &str, message: String, hint: &str) {
         let at = nearest_position(path, |path| self.positions.get(path).copied());
         self.report.add(severity, at.unwrap_or_default(), path, message, hint.to_owned());
     }
 
     /// Reports the value's oddity, if any. Returns `false` if the value is unusable.
-    pub(super) fn look(&mut self, node: &Node, path: &str) -> bool {
+    pub(super) fn check_oddity(&mut self, node: &Node, path: &str) -> bool {
         match &node.oddity {
             // For a field, a null keyword just means "not set".
             None | Some(Oddity::Nothing) => true,
-            Some(oddity) => self.tell(oddity, node, path),
+            Some(oddity) => self.report_oddity(oddity, node, path),
         }
     }
 
-    fn tell(&mut self, oddity: &Oddity, node: &Node, path: &str) -> bool {
-        let (severity, message, hint) = oddity.told(self.confidential);
+    fn report_oddity(&mut self, oddity: &Oddity, node: &Node, path: &str) -> bool {
+        let (severity, message, hint) = oddity.describe(self.confidential);
         self.report.add(severity, node.position, path, message, hint);
         severity != Severity::Error
     }
 
     /// Reports oddities recursively in untyped data.
-    fn look_inside(&mut self, node: &Node, path: &str) {
+    fn check_nested_oddities(&mut self, node: &Node, path: &str) {
         match &node.content {
             Content::Scalar { .. } => {}
             Content::List(items) => {
                 for (index, item) in items.iter().enumerate() {
                     let path = format!("{path}[{index}]");
-                    self.look(item, &path);
-                    self.look_inside(item, &path);
+                    self.check_oddity(item, &path);
+                    self.check_nested_oddities(item, &path);
                 }
             }
             Content::Map(entries) => {
                 for entry in entries {
                     let path = field_path(path, &entry.key);
-                    self.look(&entry.value, &path);
-                    self.look_inside(&entry.value, &path);
+                    self.check_oddity(&entry.value, &path);
+                    self.check_nested_oddities(&entry.value, &path);
                 }
             }
         }
@@ -254,14 +254,14 @@ impl<'a> Walk<'a> {
                 (Content::Map(_), Shape::Text) => "write the items as `[ITEM, ITEM]`",
                 _ => "write each item after `- `",
             };
-            self.wrong(node, path, "a list", hint);
+            self.type_mismatch(node, path, "a list", hint);
             return None;
         };
         let mut out = Vec::with_capacity(items.len());
         let mut complete = true;
         for (index, item) in items.iter().enumerate() {
             let path = format!("{path}[{index}]");
-            if !self.look(item, &path) {
+            if !self.check_oddity(item, &path) {
                 complete = false;
                 continue;
             }
@@ -270,7 +270,7 @@ impl<'a> Walk<'a> {
                     Shape::Text => "write `''` for an empty string",
                     _ => "",
                 };
-                self.wrong(item, &path, expected(inner), hint);
+                self.type_mismatch(item, &path, expected(inner), hint);
                 complete = false;
                 continue;
             }
@@ -288,18 +288,18 @@ impl<'a> Walk<'a> {
                 Content::List(_) => "write each item as `KEY: VALUE`, without `- `",
                 _ => "",
             };
-            self.wrong(node, path, "a mapping", hint);
+            self.type_mismatch(node, path, "a mapping", hint);
             return None;
         };
         let mut out = Map::new();
         for entry in entries {
             let path = field_path(path, &entry.key);
-            if !self.look(&entry.value, &path) {
+            if !self.check_oddity(&entry.value, &path) {
                 continue;
             }
             let value = if entry.value.is_null() && matches!(inner, Shape::Text) {
                 if entry.value.oddity == Some(Oddity::Nothing) {
-                    self.tell(&Oddity::Nothing, &entry.value, &path);
+                    self.report_oddity(&Oddity::Nothing, &entry.value, &path);
                 }
                 self.positions.insert(path, entry.value.position);
                 Some(Value::String(String::new()))
@@ -314,21 +314,21 @@ impl<'a> Walk<'a> {
     }
 
     /// Reports a value of the wrong type.
-    pub(super) fn wrong(&mut self, node: &Node, path: &str, expected: &str, hint: &str) {
-        let found = self.found(node);
+    pub(super) fn type_mismatch(&mut self, node: &Node, path: &str, expected: &str, hint: &str) {
+        let found = self.describe_value(node);
         let message = format!("expected {expected}, found {found}");
         let hint = cause(node).unwrap_or_else(|| hint.to_owned());
         self.report.error(node.position, path, message, hint);
     }
 
-    fn found(&self, node: &Node) -> String {
+    fn describe_value(&self, node: &Node) -> String {
         match &node.content {
             Content::List(_) => "a list".to_owned(),
             Content::Map(_) => "a mapping".to_owned(),
             Content::Scalar { .. } if node.is_null() => "nothing".to_owned(),
             Content::Scalar { .. } if self.confidential => "another value (not shown)".to_owned(),
-            Content::Scalar { text, plain } if *plain => format!("`{}`", shown(text)),
-            Content::Scalar { text, .. } => format!("the string `{}`", shown(text)),
+            Content::Scalar { text, plain } if *plain => format!("`{}`", truncate_for_message(text)),
+            Content::Scalar { text, .. } => format!("the string `{}`", truncate_for_message(text)),
         }
     }
 }
@@ -371,10 +371,10 @@ fn expected(shape: &Shape) -> &'static str {
 }
 
 /// Formats a value for a message: one line, truncated.
-pub(super) fn shown(text: &str) -> String {
+pub(super) fn truncate_for_message(text: &str) -> String {
     let line: String = text.chars().take(SHOWN).collect();
     let more = if text.chars().nth(SHOWN).is_some() { "..." } else { "" };
-    format!("{}{more}", visible(&line))
+    format!("{}{more}", escape_invisible(&line))
 }
 
 /// Appends a field to a path: `spec.data.port`, or `spec.data["server.conf"]` where the name has
@@ -385,6 +385,6 @@ pub fn field_path(path: &str, field: &str) -> String {
     match (path.is_empty(), simple) {
         (true, true) => field.to_owned(),
         (false, true) => format!("{path}.{field}"),
-        (_, false) => format!("{path}[\"{}\"]", shown(field)),
+        (_, false) => format!("{path}[\"{}\"]", truncate_for_message(field)),
     }
 }

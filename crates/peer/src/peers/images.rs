@@ -6,7 +6,7 @@ use bytes::Bytes;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream::BoxStream};
 use http::StatusCode;
 use http_body_util::BodyDataStream;
-use smr_model::{ImageOffer, ImageQuestion, ImageRequest};
+use smr_model::{ImageOffer, ImageQuery, ImageRequest};
 
 use super::{Peers, decode, encode, uri};
 use crate::{PeerError, body, protocol};
@@ -25,7 +25,7 @@ impl Peers {
     pub async fn images(
         &self,
         target: u64,
-        question: &ImageQuestion,
+        question: &ImageQuery,
     ) -> Result<Vec<ImageOffer>, PeerError> {
         let peer = self.inner.book.find(target)?;
         let (path, body) = (uri(protocol::IMAGES), encode(question));

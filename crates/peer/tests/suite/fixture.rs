@@ -12,7 +12,7 @@ use std::{
 use async_trait::async_trait;
 use futures_util::{StreamExt as _, future::BoxFuture, stream};
 use jiff::Timestamp;
-use smr_model::{ImageOffer, ImageQuestion, ImageRequest};
+use smr_model::{ImageOffer, ImageQuery, ImageRequest};
 use smr_peer::{
     Api, Caller, Deadlines, EnrolAnswer, EnrolRequest, ImageStream, Limits, Listener,
     ListenerConfig, Membership, PeerError, Peers, PeersConfig, Ping, Pong, ProbeResult,
@@ -73,7 +73,7 @@ impl Service for Fake {
     async fn images(
         &self,
         _: u64,
-        question: ImageQuestion,
+        question: ImageQuery,
     ) -> Result<Vec<ImageOffer>, ServiceError> {
         Ok(vec![ImageOffer { id: question.image, ..ImageOffer::default() }])
     }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use futures_util::TryStreamExt as _;
-use smr_model::{ImageQuestion, ImageRequest};
+use smr_model::{ImageQuery, ImageRequest};
 use smr_peer::{Membership, PeerError};
 
 use crate::fixture::{Cluster, IMAGE};
@@ -14,7 +14,7 @@ async fn an_image_is_found_and_streamed_and_only_to_members() {
     let node = cluster.node(2);
     let peers = cluster.peers(1);
     peers.set_members(BTreeMap::from([(2, node.address().to_string())]));
-    let question = ImageQuestion { image: "web:dev".to_owned(), ..ImageQuestion::default() };
+    let question = ImageQuery { image: "web:dev".to_owned(), ..ImageQuery::default() };
     let found = peers.images(2, &question).await.unwrap();
     assert_eq!(found[0].id, "web:dev");
 

@@ -70,7 +70,7 @@ pub(super) fn judge(
     }
     if now < deadline {
         Verdict::Waiting(Some(deadline))
-    } else if status.since <= deadline || status.state.is_trouble() {
+    } else if status.since <= deadline || status.state.needs_attention() {
         // A replica that is being retried keeps changing state, even after the deadline.
         late()
     } else {

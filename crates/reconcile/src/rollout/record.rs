@@ -18,7 +18,7 @@ pub(super) fn current(now: Timestamp, it: &RolloutInput<'_>) -> Option<Rollout> 
         Some(stored) if it.same.contains(&stored.to) => {
             Rollout { to: it.generation, ..stored.clone() }
         }
-        Some(stored) if !stored.state.is_over() => newer(now, it, stored),
+        Some(stored) if !stored.state.is_terminal() => newer(now, it, stored),
         _ => begin(now, it, oldest_known?),
     };
     if record.state == RolloutState::Completed

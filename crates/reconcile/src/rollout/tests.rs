@@ -124,7 +124,7 @@ impl Story {
         for _ in 0..500 {
             let changed = self.step();
             let over = self.state().is_some_and(|state| {
-                state.is_over() || matches!(state, RolloutState::Paused | RolloutState::Canary)
+                state.is_terminal() || matches!(state, RolloutState::Paused | RolloutState::Canary)
             });
             if !changed.is_empty() {
                 order.push(changed);

@@ -287,7 +287,7 @@ fn a_death_is_not_told_of_the_generation_that_mends_it() {
             story.replica.busy = None;
             loop {
                 let status = &story.replica.status;
-                assert!(status.generation != 3 || !status.state.is_end(), "{status:?}");
+                assert!(status.generation != 3 || !status.state.is_attempt_outcome(), "{status:?}");
                 if !story.step() {
                     break;
                 }

@@ -109,7 +109,7 @@ proptest! {
                 }
                 Happening::Apply => it.apply(),
                 Happening::Pause => {
-                    if let Some(record) = it.record.as_mut().filter(|r| !r.state.is_over()) {
+                    if let Some(record) = it.record.as_mut().filter(|r| !r.state.is_terminal()) {
                         record.state = RolloutState::Paused;
                     }
                 }
