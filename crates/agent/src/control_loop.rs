@@ -259,7 +259,7 @@ impl ControlLoop {
             Ok((revision, kvs)) => self.controller.load(revision, &kvs, &self.records),
             Err(error) => {
                 tracing::warn!(%error, "failed to read objects, retrying");
-                changes.again();
+                changes.resync();
             }
         }
     }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use smr_control::{Control, Error, OpenObject, keyspace};
+use smr_control::{Control, Error, DecryptedObject, keyspace};
 use smr_model::{Definition, EngineSpec, ObjectKey, Reason};
 use smr_replicas::{ObjectView, PREFIXES};
 use smr_store::{KeyValue, RangeQuery};
@@ -24,9 +24,9 @@ pub(crate) fn read_all(control: &Control) -> Result<(u64, Vec<KeyValue>), Error>
 }
 
 impl smr_replicas::Records for Records {
-    type Object = OpenObject;
+    type Object = DecryptedObject;
 
-    fn view(object: &OpenObject) -> ObjectView<'_> {
+    fn view(object: &DecryptedObject) -> ObjectView<'_> {
         ObjectView {
             definition: &object.definition,
             uid: &object.uid,
@@ -39,12 +39,12 @@ impl smr_replicas::Records for Records {
         }
     }
 
-    fn decode(&self, kv: &KeyValue) -> Option<OpenObject> {
+    fn decode(&self, kv: &KeyValue) -> Option<DecryptedObject> {
         let unreadable = |error: &Error| tracing::error!(key = %kv.key, %error, "cannot read object, skipping it");
         self.0.decode(kv).inspect_err(unreadable).ok()
     }
 
-    fn former(&self, key: &ObjectKey, generation: u64) -> Option<OpenObject> {
+    fn former(&self, key: &ObjectKey, generation: u64) -> Option<DecryptedObject> {
         let read = || {
             let kv = self.0.store().get(&keyspace::history(key, generation))?;
             kv.map(|kv| self.0.decode_history(&kv)).transpose()
@@ -57,7 +57,7 @@ impl smr_replicas::Records for Records {
 
     fn lookups_at(
         &self,
-        object: &OpenObject,
+        object: &DecryptedObject,
     ) -> Result<BTreeMap<ObjectKey, Option<Definition>>, Reason> {
         self.0.lookups_at(object).map_err(|error| {
             let (key, generation) = (object.key(), object.generation);

@@ -47,7 +47,7 @@ type Sent = (String, News, Result<String, Failure>);
 impl Alerting {
     /// Creates the service for the cluster of `control`, with this node's `[alerts]` settings.
     pub fn new(control: Control, config: Alerts) -> Self {
-        Self { control: control.reading(true), config: Arc::new(config) }
+        Self { control: control.with_stale_reads(true), config: Arc::new(config) }
     }
 
     /// Runs the controller as the leader of `term`, until the future is dropped.

@@ -7,10 +7,10 @@ use smr_wire::{ApplyResponse, Warning};
 use crate::{
     Actor, Control, Error,
     documents::Documents,
-    images::Ask,
+    images::ResolvePolicy,
     inventory::kept,
     origin::ApplyOptions,
-    propose::{Home, Proposed},
+    propose::{HomePolicy, Proposed},
     record::to_value,
 };
 
@@ -52,8 +52,8 @@ impl Control {
         dry_run: bool,
         actor: &Actor,
     ) -> Result<ApplyResponse, Error> {
-        let (digests, silent) = self.digests(&definitions, None, Ask::Applied).await?;
-        let home = Home::Applied(options);
+        let (digests, silent) = self.digests(&definitions, None, ResolvePolicy::Applied).await?;
+        let home = HomePolicy::Applied(options);
         let done = self.propose(definitions, None, dry_run, home, actor, digests).await?;
         warnings.extend(kept(&done.results));
         let mut response = done.response(warnings, silent);
@@ -74,7 +74,7 @@ impl Control {
         dry_run: bool,
         actor: &Actor,
     ) -> Result<ApplyResponse, Error> {
-        self.apply_owned(definitions, owner, Home::Kept, dry_run, actor).await
+        self.apply_owned(definitions, owner, HomePolicy::Kept, dry_run, actor).await
     }
 
     /// Like [`apply_definitions`](Self::apply_definitions), for definitions converted from a
@@ -85,19 +85,19 @@ impl Control {
         owner: &Owner,
         actor: &Actor,
     ) -> Result<ApplyResponse, Error> {
-        self.apply_owned(definitions, Some(owner), Home::KeptForProject, false, actor).await
+        self.apply_owned(definitions, Some(owner), HomePolicy::KeptForProject, false, actor).await
     }
 
     async fn apply_owned(
         &self,
         definitions: Vec<Definition>,
         owner: Option<&Owner>,
-        home: Home<'_>,
+        home: HomePolicy<'_>,
         dry_run: bool,
         actor: &Actor,
     ) -> Result<ApplyResponse, Error> {
         let warnings = Documents::check(&definitions)?;
-        let (digests, silent) = self.digests(&definitions, owner, Ask::New).await?;
+        let (digests, silent) = self.digests(&definitions, owner, ResolvePolicy::New).await?;
         let done = self.propose(definitions, owner, dry_run, home, actor, digests).await?;
         Ok(done.response(warnings, silent))
     }
@@ -134,8 +134,8 @@ impl Control {
             return Err(Error::invalid(key, "meta", message, hint));
         }
         let definitions = vec![definition];
-        let (digests, silent) = self.digests(&definitions, None, Ask::New).await?;
-        let done = self.propose(definitions, None, dry_run, Home::Kept, actor, digests).await?;
+        let (digests, silent) = self.digests(&definitions, None, ResolvePolicy::New).await?;
+        let done = self.propose(definitions, None, dry_run, HomePolicy::Kept, actor, digests).await?;
         Ok(done.response(warnings, silent))
     }
 }

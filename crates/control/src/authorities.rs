@@ -31,7 +31,7 @@ struct TrustReport {
 impl Control {
     /// Stores the CAs of a new cluster with encrypted keys. Returns `false` and changes nothing if
     /// the cluster already has CAs.
-    pub async fn found_authorities(&self, set: &AuthoritySet) -> Result<bool, Error> {
+    pub async fn init_authorities(&self, set: &AuthoritySet) -> Result<bool, Error> {
         self.linearizable().await?;
         let sealed = self.sealed(set)?;
         let txn = Txn::new()

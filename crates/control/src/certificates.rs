@@ -60,7 +60,7 @@ pub(crate) struct Revocation {
 }
 
 impl CertificateRecord {
-    pub(crate) fn of(identity: &Identity, authority: String, now: Timestamp) -> Self {
+    pub(crate) fn from_identity(identity: &Identity, authority: String, now: Timestamp) -> Self {
         Self {
             serial: identity.serial.clone(),
             name: identity.name.clone(),
@@ -126,7 +126,7 @@ impl Control {
             Err(Error::Cluster(ClusterError::NoAuthorities)) => String::new(),
             Err(error) => return Err(error),
         };
-        let record = CertificateRecord::of(identity, authority, now);
+        let record = CertificateRecord::from_identity(identity, authority, now);
         self.inner.store.txn(Txn::new().then(record.put())).await?;
         Ok(())
     }
@@ -150,7 +150,7 @@ impl Control {
         if known || !is_ours || identity.role != Role::Admin {
             return Ok(());
         }
-        let record = CertificateRecord::of(identity, set.active().hash(), now);
+        let record = CertificateRecord::from_identity(identity, set.active().hash(), now);
         let record = CertificateRecord { local: Some(self.node_id()), ..record };
         self.inner.store.txn(Txn::new().then(record.put())).await?;
         Ok(())
@@ -178,7 +178,7 @@ impl Control {
             self.linearizable().await?;
             let (set, seen) = self.authority_set()?;
             let credentials = set.issue(&subject, lifetime, now)?;
-            let record = CertificateRecord::of(credentials.identity(), set.active().hash(), now);
+            let record = CertificateRecord::from_identity(credentials.identity(), set.active().hash(), now);
             let txn = Txn::new().when(unchanged(keyspace::AUTHORITIES, seen)).then(record.put());
             let event = self.cluster_event("certificate_issued", "user", name, "issued", actor);
             if self.change(txn, event).await?.is_some() {
@@ -212,7 +212,7 @@ impl Control {
         let lifetime = request.ttl_seconds.map_or(lifetime, Duration::from_secs);
         let role = request.role.parse()?;
         let made = self.issue_user(&request.name, role, lifetime, actor, now).await?;
-        let record = CertificateRecord::of(made.identity(), String::new(), now);
+        let record = CertificateRecord::from_identity(made.identity(), String::new(), now);
         let bundle = Secret::new(made.bundle().expose_secret());
         Ok(UserCreated { certificate: record.info(None, now), bundle })
     }
@@ -240,7 +240,7 @@ impl Control {
             let is_other = !member.key_id.is_empty() && member.key_id != caller.key_id;
             if is_other
                 || request_key_id(&request.request)? != caller.key_id
-                || self.is_shut_out(id, caller)?
+                || self.is_effectively_revoked(id, caller)?
             {
                 return Err(refused().into());
             }
@@ -252,7 +252,7 @@ impl Control {
             };
             let subject = subject(&addresses, &member)?;
             let issued = set.active().sign_node(&request.request, &subject, lifetime, now)?;
-            let record = CertificateRecord::of(&issued.identity, set.active().hash(), now);
+            let record = CertificateRecord::from_identity(&issued.identity, set.active().hash(), now);
             let mut txn = Txn::new()
                 .when(unchanged(path.as_str(), seen))
                 .when(unchanged(keyspace::AUTHORITIES, authorities_seen))
@@ -275,7 +275,7 @@ impl Control {
     /// Returns whether a node's certificate is revoked, or expired before another of its
     /// certificates was revoked. Expired certificates are not added to the revocation list, but
     /// their key may be just as compromised.
-    fn is_shut_out(&self, id: u64, caller: &Identity) -> Result<bool, Error> {
+    fn is_effectively_revoked(&self, id: u64, caller: &Identity) -> Result<bool, Error> {
         if self.inner.store.get(&keyspace::revoked(&caller.serial))?.is_some() {
             return Ok(true);
         }
@@ -415,7 +415,7 @@ impl Control {
     /// day before `now`, and returns the number deleted. The leader calls this periodically.
     /// Revocations of current members are kept, because an expired certificate can still be used
     /// for renewal.
-    pub async fn forget_ended(&self, now: Timestamp) -> Result<usize, Error> {
+    pub async fn delete_expired(&self, now: Timestamp) -> Result<usize, Error> {
         let before = now.checked_sub(SHOWN).unwrap_or(Timestamp::MIN);
         let members = self.records_by_id::<Member>(keyspace::MEMBERS)?;
         let mut ops = Vec::new();

@@ -40,7 +40,7 @@ impl Consensus {
 }
 
 impl Control {
-    /// Returns the members and the leader. A [stale](Control::reading) handle answers from the
+    /// Returns the members and the leader. A [stale](Control::with_stale_reads) handle answers from the
     /// local copy and needs no quorum.
     pub async fn cluster_status(&self) -> Result<ClusterStatus, Error> {
         self.barrier().await?;

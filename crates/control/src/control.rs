@@ -11,15 +11,15 @@ use smr_pki::{DataKey, Role};
 use smr_state::{KeyValue, RangeOutcome, RangeQuery, Revision};
 use smr_store::Store;
 
-use crate::{Disclosure, Error, OpenObject, Registries, events::Ring, keyspace};
+use crate::{Disclosure, Error, DecryptedObject, Registries, events::Ring, keyspace};
 
 /// A snapshot of all objects at one revision, for agents.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Loaded {
+pub struct ObjectSnapshot {
     /// Revision of the keyspace this was read at.
     pub revision: Revision,
     /// The objects, in key order.
-    pub objects: Vec<Arc<OpenObject>>,
+    pub objects: Vec<Arc<DecryptedObject>>,
     /// Objects that exist but cannot be read: damaged, from a newer version, or encrypted with
     /// another key. Their desired state is unknown, so their containers and other resources must be
     /// left alone.
@@ -68,12 +68,12 @@ pub(crate) struct Inner {
     pub(crate) ring: Ring,
     pub(crate) registries: OnceLock<Arc<dyn Registries>>,
     /// Cache of decoded objects by key. Most are unchanged between reads.
-    read: Mutex<BTreeMap<String, Arc<OpenObject>>>,
+    read: Mutex<BTreeMap<String, Arc<DecryptedObject>>>,
 }
 
 impl Control {
     /// Creates the object API over `store`, encrypting confidential values with `data_key`.
-    /// Responses are masked for the viewer role; see [`Control::answering`].
+    /// Responses are masked for the viewer role; see [`Control::for_role`].
     pub fn new(store: Store, data_key: impl Into<Arc<DataKey>>, options: Options) -> Self {
         let data_key = data_key.into();
         let ring = Ring::new(options.node_id);
@@ -85,15 +85,15 @@ impl Control {
     /// Returns a handle that, if `stale`, reads the local copy immediately. Such reads may lag but
     /// work without a quorum. Writes are not affected.
     #[must_use]
-    pub fn reading(&self, stale: bool) -> Self {
+    pub fn with_stale_reads(&self, stale: bool) -> Self {
         Self { stale, ..self.clone() }
     }
 
     /// Returns a handle whose responses are masked for `role`. Node-internal reads such as
     /// [`Control::objects`] are never masked.
     #[must_use]
-    pub fn answering(&self, role: Role) -> Self {
-        Self { disclosure: Disclosure::of(role), ..self.clone() }
+    pub fn for_role(&self, role: Role) -> Self {
+        Self { disclosure: Disclosure::for_role(role), ..self.clone() }
     }
 
     /// Returns the disclosure level for responses; `reveal` discloses everything.
@@ -131,10 +131,10 @@ impl Control {
     /// For agents. Reads the local copy, which may lag behind the cluster but never behind what
     /// this node has already observed. An unreadable object is logged and listed by key, so that
     /// one damaged record does not block the others.
-    pub async fn objects(&self) -> Result<Loaded, Error> {
+    pub async fn objects(&self) -> Result<ObjectSnapshot, Error> {
         let found = self.scan(RangeQuery::prefix(keyspace::OBJECTS))?;
         let mut loaded =
-            Loaded { revision: found.revision, objects: Vec::new(), unreadable: Vec::new() };
+            ObjectSnapshot { revision: found.revision, objects: Vec::new(), unreadable: Vec::new() };
         let mut read = self.inner.read.lock().unwrap_or_else(PoisonError::into_inner);
         let mut before = std::mem::take(&mut *read);
         for kv in found.kvs {
@@ -158,14 +158,14 @@ impl Control {
     }
 
     /// Returns one decrypted object from the local copy.
-    pub async fn object(&self, key: &ObjectKey) -> Result<Option<OpenObject>, Error> {
+    pub async fn object(&self, key: &ObjectKey) -> Result<Option<DecryptedObject>, Error> {
         let found = self.inner.store.get(&keyspace::object(key))?;
         found.map(|kv| self.decode(&kv)).transpose()
     }
 
     /// Decodes and decrypts an object from a watched key.
-    pub fn decode(&self, kv: &KeyValue) -> Result<OpenObject, Error> {
-        OpenObject::decode(kv, &self.inner.data_key)
+    pub fn decode(&self, kv: &KeyValue) -> Result<DecryptedObject, Error> {
+        DecryptedObject::decode(kv, &self.inner.data_key)
     }
 
     /// Returns a keyed digest of a container specification as 32 hex digits. Equal specifications

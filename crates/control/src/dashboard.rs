@@ -17,7 +17,7 @@ use smr_state::{Compare, Op, RangeQuery, Revision, Txn};
 use smr_wire::{DashboardLink, DashboardLinkCreate, Secret};
 
 use crate::{
-    Actor, ClusterError, Control, Error, Ground, LinkProblem,
+    Actor, ClusterError, Control, Error, HostReservations, LinkProblem,
     cluster::{ATTEMPTS, encode, parse, unchanged},
     keyspace,
 };
@@ -141,7 +141,7 @@ impl Control {
 
     /// Returns all nodes with their dashboard URLs.
     fn served(&self) -> Result<Vec<Served>, Error> {
-        let grounds = self.records_by_id::<Ground>(keyspace::HOST_RESERVATIONS).unwrap_or_default();
+        let grounds = self.records_by_id::<HostReservations>(keyspace::HOST_RESERVATIONS).unwrap_or_default();
         let nodes = self.scan(RangeQuery::prefix(keyspace::NODES))?;
         let nodes: Vec<NodeStatus> = nodes.kvs.iter().map(parse).collect::<Result<_, _>>()?;
         let served = |node: NodeStatus| {

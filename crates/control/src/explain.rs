@@ -22,8 +22,8 @@ use smr_wire::{
 };
 
 use crate::{
-    Actor, Assignments, Control, Error, OpenObject, control::now, documents::Documents, keyspace,
-    origin::ApplyOptions, propose::Home, replicas::natural,
+    Actor, Assignments, Control, Error, DecryptedObject, control::now, documents::Documents, keyspace,
+    origin::ApplyOptions, propose::HomePolicy, replicas::natural,
 };
 
 /// Finished replicas as (replica, node, generation).
@@ -37,7 +37,7 @@ pub struct ClusterView {
     /// The scheduler's input.
     pub cluster: Cluster,
     /// The `containers` objects behind the workloads.
-    pub objects: BTreeMap<ObjectKey, Arc<OpenObject>>,
+    pub objects: BTreeMap<ObjectKey, Arc<DecryptedObject>>,
     /// Current assignments.
     pub assignments: Assignments,
     /// Names of nodes.
@@ -62,7 +62,7 @@ impl Control {
         let nodes = self.scheduler_nodes()?;
         let first = nodes.iter().map(|node| node.id).min().unwrap_or_else(|| self.node_id());
         let loaded = self.objects().await?.objects;
-        let objects: BTreeMap<ObjectKey, Arc<OpenObject>> = loaded
+        let objects: BTreeMap<ObjectKey, Arc<DecryptedObject>> = loaded
             .iter()
             .map(|object| (object.key(), Arc::clone(object)))
             .filter(|(key, _)| *key == ObjectKey::new(Kind::Containers, &key.group, &key.name))
@@ -150,7 +150,7 @@ impl Control {
     /// Returns the volume directory and the members that may hold volumes.
     fn volume_directory(
         &self,
-        objects: &[Arc<OpenObject>],
+        objects: &[Arc<DecryptedObject>],
         located: &BTreeMap<ReplicaKey, ReplicaVolumes>,
     ) -> Result<(VolumeDirectory, Vec<VolumeNode>), Error> {
         let mut directory = VolumeDirectory::default();
@@ -263,7 +263,7 @@ impl Control {
                 definitions.clone(),
                 None,
                 true,
-                Home::Applied(ApplyOptions::default()),
+                HomePolicy::Applied(ApplyOptions::default()),
                 actor,
                 BTreeMap::new(),
             )
@@ -364,7 +364,7 @@ impl Control {
     /// replica has, or is about to get, the current one.
     async fn held(
         &self,
-        object: &OpenObject,
+        object: &DecryptedObject,
         assignment: &Assignment,
         rollout: Option<&Rollout>,
     ) -> Result<Option<Definition>, Error> {
@@ -447,7 +447,7 @@ fn containers(definition: &Definition) -> Option<&ContainersSpec> {
     }
 }
 
-fn is_of(assignment: &Assignment, object: &OpenObject) -> bool {
+fn is_of(assignment: &Assignment, object: &DecryptedObject) -> bool {
     assignment.uid == object.uid && assignment.generation == object.generation
 }
 

@@ -16,7 +16,7 @@ impl Control {
     /// Makes this node the only member, after a restore from backup or a permanent loss of quorum.
     /// All other members are marked as removed: they are rejected if they return, and their ids are
     /// never reused. The cluster keeps its id, CAs and objects.
-    pub async fn refound(
+    pub async fn force_new_cluster(
         &self,
         facts: &MemberFacts,
         actor: &Actor,

@@ -12,7 +12,7 @@ use smr_wire::{
 };
 
 use crate::{
-    Actor, Control, Disclosure, Error, OpenObject, control::now, documents::Documents,
+    Actor, Control, Disclosure, Error, DecryptedObject, control::now, documents::Documents,
     gitops_record, keyspace,
 };
 
@@ -59,7 +59,7 @@ impl Control {
     /// Counts the ready and total replicas of each object.
     fn running(&self) -> Result<Running, Error> {
         let mut running = Running::new();
-        for view in self.merged(None, None)?.1 {
+        for view in self.replica_views(None, None)?.1 {
             let ReplicaKey { group, name, .. } = view.status.key;
             let (ready, replicas) = running.entry((group, name)).or_default();
             *ready += u32::from(view.status.ready);
@@ -228,7 +228,7 @@ impl Control {
     }
 
     /// Returns all objects owned by `owner`, from the local copy.
-    pub async fn owned_by(&self, owner: &Owner) -> Result<Vec<Arc<OpenObject>>, Error> {
+    pub async fn owned_by(&self, owner: &Owner) -> Result<Vec<Arc<DecryptedObject>>, Error> {
         let mut objects = self.objects().await?.objects;
         objects.retain(|object| object.definition.meta.owner.as_ref() == Some(owner));
         Ok(objects)

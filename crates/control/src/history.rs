@@ -6,7 +6,7 @@ use smr_state::{KeyRange, KeyValue, Op, RangeQuery};
 use smr_wire::HistoryEntry;
 
 use crate::{
-    Control, Error, OpenObject, decode_assignment, diff, images, keyspace, mark::Versions,
+    Control, Error, DecryptedObject, decode_assignment, diff, images, keyspace, mark::Versions,
     record::StoredRecord,
 };
 
@@ -23,7 +23,7 @@ impl Control {
         &self,
         key: &ObjectKey,
         generation: u64,
-    ) -> Result<Option<OpenObject>, Error> {
+    ) -> Result<Option<DecryptedObject>, Error> {
         if let Some(kv) = self.inner.store.get(&keyspace::history(key, generation))? {
             return self.decode_history(&kv).map(Some);
         }
@@ -33,13 +33,13 @@ impl Control {
 
     /// Returns all kept generations of an object from the local copy, decrypted and oldest first.
     /// The last is the current one.
-    pub async fn history(&self, key: &ObjectKey) -> Result<Vec<OpenObject>, Error> {
+    pub async fn history(&self, key: &ObjectKey) -> Result<Vec<DecryptedObject>, Error> {
         self.generations(key)
     }
 
-    pub(crate) fn generations(&self, key: &ObjectKey) -> Result<Vec<OpenObject>, Error> {
+    pub(crate) fn generations(&self, key: &ObjectKey) -> Result<Vec<DecryptedObject>, Error> {
         let found = self.scan(RangeQuery::prefix(keyspace::history_of(key)))?;
-        let mut kept: Vec<OpenObject> =
+        let mut kept: Vec<DecryptedObject> =
             found.kvs.iter().map(|kv| self.decode_history(kv)).collect::<Result<_, _>>()?;
         let present = self.inner.store.get(&keyspace::object(key))?;
         if let Some(object) = present.map(|kv| self.decode(&kv)).transpose()?
@@ -51,7 +51,7 @@ impl Control {
     }
 
     /// Decodes and decrypts a history entry from a watch of [`keyspace::HISTORY`].
-    pub fn decode_history(&self, kv: &KeyValue) -> Result<OpenObject, Error> {
+    pub fn decode_history(&self, kv: &KeyValue) -> Result<DecryptedObject, Error> {
         let Some((object, _)) = keyspace::parse_history(&kv.key) else { return self.decode(kv) };
         // A history entry is a copy of the object's record, so it is encrypted for the object's
         // key.
@@ -111,13 +111,13 @@ impl Control {
 }
 
 /// Builds history entries, newest first. `kept` is oldest first.
-pub(crate) fn entries(kept: &[OpenObject]) -> Vec<HistoryEntry> {
+pub(crate) fn entries(kept: &[DecryptedObject]) -> Vec<HistoryEntry> {
     let message = |index: usize| match index.checked_sub(1) {
         Some(before) => summary(&kept[before], &kept[index]),
         None if kept[index].generation == 1 => "created".to_owned(),
         None => String::new(),
     };
-    let entry = |(index, object): (usize, &OpenObject)| HistoryEntry {
+    let entry = |(index, object): (usize, &DecryptedObject)| HistoryEntry {
         generation: object.generation,
         time: object.updated,
         by: object.by.clone(),
@@ -129,7 +129,7 @@ pub(crate) fn entries(kept: &[OpenObject]) -> Vec<HistoryEntry> {
     entries
 }
 
-fn summary(before: &OpenObject, after: &OpenObject) -> String {
+fn summary(before: &DecryptedObject, after: &DecryptedObject) -> String {
     let mut fields: Vec<String> = diff::changes(&before.definition, &after.definition)
         .into_iter()
         .map(|change| change.path)

@@ -21,7 +21,7 @@ use crate::{Control, Error, control::now, pushed_images::pushed_of};
 pub(crate) type Digests = BTreeMap<String, String>;
 
 /// Timeout for registry queries.
-const PATIENCE: Duration = Duration::from_secs(10);
+const REGISTRY_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A client for image registries.
 pub trait Registries: Send + Sync {
@@ -35,7 +35,7 @@ pub trait Registries: Send + Sync {
 
 /// When registries are queried.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Ask {
+pub(crate) enum ResolvePolicy {
     /// A user's apply: for every image with `pullPolicy: Always`.
     Applied,
     /// A source that reapplies its definitions repeatedly: only for new or changed definitions.
@@ -65,7 +65,7 @@ pub(crate) fn changes(before: &Digests, after: &Digests) -> Vec<FieldChange> {
 
 impl Control {
     /// Sets the registry client. Without one, registries are never queried.
-    pub fn ask_registries(&self, registries: Arc<dyn Registries>) {
+    pub fn set_registries(&self, registries: Arc<dyn Registries>) {
         // Only the first call takes effect.
         let _ = self.inner.registries.set(registries);
     }
@@ -75,14 +75,14 @@ impl Control {
         &self,
         definitions: &[Definition],
         owner: Option<&Owner>,
-        ask: Ask,
+        ask: ResolvePolicy,
     ) -> Result<(BTreeMap<ObjectKey, Digests>, Vec<Warning>), Error> {
         let registries = self.inner.registries.get();
         let pushed = self.pushed_images()?;
         let is_asked = |policy: PullPolicy| match ask {
             _ if registries.is_none() => false,
-            Ask::Anyway => policy != PullPolicy::Never,
-            Ask::Applied | Ask::New => policy == PullPolicy::Always,
+            ResolvePolicy::Anyway => policy != PullPolicy::Never,
+            ResolvePolicy::Applied | ResolvePolicy::New => policy == PullPolicy::Always,
         };
         let is_candidate = |definition: &&Definition| match &definition.spec {
             Spec::Containers(spec, init) => {
@@ -108,12 +108,12 @@ impl Control {
             let mut definition = definition.clone();
             definition.meta.owner = owner.cloned();
             // Replace masked values, including credentials, with the stored ones.
-            let definition = self.look(&definition, owner)?.wanted;
+            let definition = self.load_stored(&definition, owner)?.wanted;
             let key = definition.key();
             let before = stored.get(&key);
             let is_new =
                 before.is_none_or(|it| *it != definition && !is_scale_only(it, &definition));
-            if ask == Ask::New && !is_new {
+            if ask == ResolvePolicy::New && !is_new {
                 continue;
             }
             let known_here = pushed_of(&definition, &pushed);
@@ -140,8 +140,8 @@ impl Control {
                 Some(auth) => Some(auth),
                 None => self.registry_auth(&image).await,
             };
-            let answer = tokio::time::timeout(PATIENCE, registries.digest(image.clone(), auth));
-            let silent = || Err(format!("timed out after {} s", PATIENCE.as_secs()));
+            let answer = tokio::time::timeout(REGISTRY_TIMEOUT, registries.digest(image.clone(), auth));
+            let silent = || Err(format!("timed out after {} s", REGISTRY_TIMEOUT.as_secs()));
             (key, image, answer.await.unwrap_or_else(|_| silent()))
         };
         let mut warnings = Vec::new();

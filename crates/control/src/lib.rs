@@ -4,12 +4,12 @@
 //! Start reading at [`Control`]. All user changes go through one proposer (`propose.rs`). It
 //! compares them with the stored objects, checks ownership, encrypts confidential values, and
 //! writes objects and their events in one transaction guarded by the revisions it read. Agents read
-//! [`OpenObject`]s and submit [`Report`]s.
+//! [`DecryptedObject`]s and submit [`Report`]s.
 //!
 //! The crate also holds state shared between nodes: the generations of `containers` objects
 //! (`history.rs`), the leader's decisions ([`AssignmentBatch`], written only within its term), user
 //! control of rollouts, and placement explanations and plans ([`ClusterView`]). [`ReplicaView`]
-//! gives one view per replica, even while it moves between nodes. [`Control::reading`] returns a
+//! gives one view per replica, even while it moves between nodes. [`Control::with_stale_reads`] returns a
 //! handle for stale reads from the local copy.
 //!
 //! Cluster administration is here too: members, join tokens, certificates, CAs and settings. Each
@@ -81,23 +81,23 @@ mod volume_places;
 mod volumes;
 mod watch;
 
-pub use control::{Actor, Control, Loaded, Options};
+pub use control::{Actor, Control, ObjectSnapshot, Options};
 pub use error::{ClusterError, Error, LinkProblem, TokenProblem};
 pub use explain::ClusterView;
 pub use gitops::{Requested, read_definitions};
 pub use history::GENERATIONS;
 pub use images::Registries;
-pub use mark::Mark;
+pub use mark::GenerationInputs;
 pub use members::{MemberFacts, Registration, RegistrationRefused, RemovedMember};
 pub use network::{
-    Ground, Hearers, Judged, LeaseError, Listening, NetworkState, OverlayNetwork, OwnAnnouncement,
+    HostReservations, PendingPeers, RangeChangePlan, LeaseError, Listening, NetworkState, OverlayNetwork, OwnAnnouncement,
     network_objects,
 };
 pub use nodes::RemovedNode;
 pub use origin::ApplyOptions;
 pub use placement::{Assignments, Written, decode_assignment};
 pub use pushed_images::PushedImage;
-pub use record::{Disclosure, OpenObject};
+pub use record::{Disclosure, DecryptedObject};
 pub use reflector::{Change, Reflector, read};
 pub use replicas::ReplicaView;
 pub use report::Report;

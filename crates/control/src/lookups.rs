@@ -5,7 +5,7 @@
 //! `containers` object.
 //!
 //! The latest generation uses the stored values. Changing a looked-up object starts the next
-//! generation in the same transaction, and that generation's [`Mark`](crate::Mark) records which
+//! generation in the same transaction, and that generation's [`GenerationInputs`](crate::GenerationInputs) records which
 //! version the earlier ones keep using. The versions themselves are in the history of the changed
 //! object.
 
@@ -20,10 +20,10 @@ use smr_reconcile::{NodeFacts, Objects, Rendered, render};
 use smr_state::{KeyRange, KeyValue, Op, RangeQuery};
 use smr_wire::FieldChange;
 
-use crate::{Control, Error, GENERATIONS, OpenObject, keyspace, mark::Versions};
+use crate::{Control, Error, GENERATIONS, DecryptedObject, keyspace, mark::Versions};
 
 /// A change to an object that `containers` may look up.
-pub(crate) struct Changed {
+pub(crate) struct LookupChange {
     /// Its generation before the change.
     pub(crate) from: u64,
     /// Its generation after it.
@@ -36,7 +36,7 @@ pub(crate) struct Changed {
 
 /// How changes to looked-up objects affect one `containers` object.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct Concern {
+pub(crate) struct LookupImpact {
     /// Versions that its existing generations keep using.
     pub(crate) until: Versions,
     /// Versions that its next generation must use, if that generation is written before them.
@@ -53,14 +53,14 @@ pub(crate) struct Concern {
 struct Marked {
     uid: String,
     #[serde(default)]
-    mark: crate::Mark,
+    mark: crate::GenerationInputs,
 }
 
 /// All objects, either before or after a change.
 #[derive(Clone)]
-struct Known<'a>(BTreeMap<ObjectKey, &'a Definition>);
+struct ObjectSet<'a>(BTreeMap<ObjectKey, &'a Definition>);
 
-impl Objects for Known<'_> {
+impl Objects for ObjectSet<'_> {
     fn get(&self, key: &ObjectKey) -> Option<&Definition> {
         self.0.get(key).copied()
     }
@@ -79,12 +79,12 @@ fn makes_the_same(one: &Result<Rendered, Reason>, other: &Result<Rendered, Reaso
     }
 }
 
-impl Concern {
+impl LookupImpact {
     /// Returns the changed lookups in the form of field changes.
-    pub(crate) fn changes(&self, changed: &BTreeMap<ObjectKey, Changed>) -> Vec<FieldChange> {
+    pub(crate) fn changes(&self, changed: &BTreeMap<ObjectKey, LookupChange>) -> Vec<FieldChange> {
         let concerned =
             changed.iter().filter(|(key, _)| self.until.contains_key(&keyspace::object(key)));
-        let change = |(key, it): (&ObjectKey, &Changed)| FieldChange {
+        let change = |(key, it): (&ObjectKey, &LookupChange)| FieldChange {
             op: "replace".to_owned(),
             path: key.to_string(),
             old: Some(it.from.into()),
@@ -99,7 +99,7 @@ impl Control {
     /// stored one. A missing version is `None`. Reads the local copy.
     pub fn lookups_at(
         &self,
-        object: &OpenObject,
+        object: &DecryptedObject,
     ) -> Result<BTreeMap<ObjectKey, Option<Definition>>, Error> {
         let mut found = BTreeMap::new();
         for (path, version) in self.versions_at(object)? {
@@ -112,7 +112,7 @@ impl Control {
     }
 
     /// Returns the lookup versions of a generation that override the stored objects.
-    pub(crate) fn versions_at(&self, object: &OpenObject) -> Result<Versions, Error> {
+    pub(crate) fn versions_at(&self, object: &DecryptedObject) -> Result<Versions, Error> {
         let key = object.key();
         let start = keyspace::history(&key, object.generation + 1);
         let later = KeyRange::Range { start, end: keyspace::history(&key, u64::MAX) };
@@ -135,7 +135,7 @@ impl Control {
         &self,
         key: &ObjectKey,
         generation: u64,
-    ) -> Result<Option<OpenObject>, Error> {
+    ) -> Result<Option<DecryptedObject>, Error> {
         if let Some(kv) = self.inner.store.get(&keyspace::object(key))? {
             let present = self.decode(&kv)?;
             if present.generation == generation {
@@ -147,23 +147,23 @@ impl Control {
     }
 
     /// Returns the last version of a looked-up object that was deleted while in use.
-    pub(crate) fn last_version(&self, key: &ObjectKey) -> Result<Option<OpenObject>, Error> {
+    pub(crate) fn last_version(&self, key: &ObjectKey) -> Result<Option<DecryptedObject>, Error> {
         let kept = self.scan(RangeQuery::prefix(keyspace::history_of(key)))?;
         kept.kvs.last().map(|kv| self.decode_history(kv)).transpose()
     }
 
     /// Returns the `containers` objects whose replicas are affected by `changed`.
-    pub(crate) async fn concerned(
+    pub(crate) async fn affected_by(
         &self,
-        changed: &BTreeMap<ObjectKey, Changed>,
-    ) -> Result<BTreeMap<ObjectKey, Concern>, Error> {
+        changed: &BTreeMap<ObjectKey, LookupChange>,
+    ) -> Result<BTreeMap<ObjectKey, LookupImpact>, Error> {
         let mut concerned = BTreeMap::new();
         if changed.is_empty() {
             return Ok(concerned);
         }
         let objects = self.objects().await?.objects;
         let present = objects.iter().map(|object| (object.key(), &object.definition));
-        let mut before = Known(present.collect());
+        let mut before = ObjectSet(present.collect());
         let mut after = before.clone();
         before.0.extend(changed.iter().map(|(key, it)| (key.clone(), &it.before)));
         for (key, it) in changed {
@@ -173,7 +173,7 @@ impl Control {
             }
         }
         let (names, (_, assignments)) = (self.node_names()?, self.assignments().await?);
-        let runs = |object: &&Arc<OpenObject>| {
+        let runs = |object: &&Arc<DecryptedObject>| {
             object.definition.kind() == Kind::Containers
                 && object.definition.prefix == DEFAULT_PREFIX
         };
@@ -187,11 +187,11 @@ impl Control {
             if replicas.is_empty() {
                 replicas.push((1, self.node_id(), object.generation));
             }
-            let mut concern = Concern::default();
-            let looks_up = |it: &OpenObject, index: u32, node: u64| {
+            let mut concern = LookupImpact::default();
+            let looks_up = |it: &DecryptedObject, index: u32, node: u64| {
                 let name = names.get(&node).cloned().unwrap_or_default();
                 let node = NodeFacts { name, is_origin: false };
-                let made = |known: &Known<'_>| {
+                let made = |known: &ObjectSet<'_>| {
                     render(&replica(index), &it.definition, known, &node, it.updated)
                 };
                 let (was, used) = made(&before);
@@ -223,7 +223,7 @@ impl Control {
     /// Returns the history operations for deleting objects. The last version of an object that is
     /// still looked up is kept for its users, even if the object is later recreated with other
     /// content. The history of all others is deleted.
-    pub(crate) async fn release(
+    pub(crate) async fn history_ops_for_delete(
         &self,
         deleted: &[ObjectKey],
     ) -> Result<BTreeMap<ObjectKey, Op>, Error> {
@@ -248,9 +248,9 @@ impl Control {
             let last = stored.or_else(|| self.last_version(&key).ok().flatten());
             let Some(last) = last else { continue };
             let from = last.generation;
-            changed.insert(key, Changed { from, to: from, before: last.definition, after: None });
+            changed.insert(key, LookupChange { from, to: from, before: last.definition, after: None });
         }
-        let mut concerned = self.concerned(&changed).await?;
+        let mut concerned = self.affected_by(&changed).await?;
         concerned.retain(|key, _| !deleted.contains(key));
         let mut ops = BTreeMap::new();
         for (key, it) in &changed {
@@ -274,7 +274,7 @@ pub(crate) fn version_ops(
     key: &ObjectKey,
     before: &KeyValue,
     from: u64,
-    concerned: &BTreeMap<ObjectKey, Concern>,
+    concerned: &BTreeMap<ObjectKey, LookupImpact>,
 ) -> Vec<Op> {
     let path = keyspace::object(key);
     let mut users = concerned.values().filter(|it| it.until.contains_key(&path)).peekable();

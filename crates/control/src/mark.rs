@@ -1,7 +1,7 @@
 //! The inputs of a `containers` generation other than its definition.
 //!
 //! Equal definitions can still need different containers: a secret changed, a tag moved, or a
-//! restart was requested. The [`Mark`] records these inputs, so that such changes are rolled out
+//! restart was requested. The [`GenerationInputs`] records these inputs, so that such changes are rolled out
 //! like any other.
 //!
 //! Changing a looked-up object writes the next generation of all its users in the same transaction.
@@ -16,7 +16,7 @@ use smr_model::{Definition, is_scale_only};
 
 use crate::{
     images::{self, Digests},
-    lookups::Concern,
+    lookups::LookupImpact,
 };
 
 /// Generations of looked-up objects, by keyspace key.
@@ -25,10 +25,10 @@ pub(crate) type Versions = BTreeMap<String, u64>;
 /// The inputs that distinguish generations of a `containers` object with equal definitions.
 ///
 /// Two generations have identical replicas if their definitions differ at most in the replica count
-/// and [`Mark::turn`] is equal. Records from older versions have an empty mark.
+/// and [`GenerationInputs::turn`] is equal. Records from older versions have an empty mark.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Mark {
+pub struct GenerationInputs {
     /// The last generation at which an input other than the definition changed.
     #[serde(skip_serializing_if = "is_zero")]
     pub turn: u64,
@@ -53,7 +53,7 @@ fn is_zero(number: &u64) -> bool {
     *number == 0
 }
 
-impl Mark {
+impl GenerationInputs {
     pub(crate) fn is_empty(&self) -> bool {
         *self == Self::default()
     }
@@ -64,7 +64,7 @@ impl Mark {
         &self,
         generation: u64,
         definitions: (&Definition, &Definition),
-        concern: Option<&Concern>,
+        concern: Option<&LookupImpact>,
         found: Option<&Digests>,
     ) -> Self {
         let (before, after) = definitions;
@@ -97,7 +97,7 @@ impl Mark {
 
     /// Returns this mark updated in place with the versions that earlier generations keep and with
     /// resolved digests, or `None` if nothing changes.
-    pub(crate) fn told(&self, concern: Option<&Concern>, found: Option<&Digests>) -> Option<Self> {
+    pub(crate) fn updated_in_place(&self, concern: Option<&LookupImpact>, found: Option<&Digests>) -> Option<Self> {
         let mut mark = self.clone();
         for (key, version) in concern.iter().flat_map(|concern| &concern.until) {
             mark.until.entry(key.clone()).or_insert(*version);
@@ -115,7 +115,7 @@ impl Mark {
 
     /// Returns the mark of a generation that rolls back to the one marked `former`. `versions` are
     /// that generation's lookups that differ from the stored objects.
-    pub(crate) fn back_to(&self, generation: u64, former: &Self, versions: Versions) -> Self {
+    pub(crate) fn rolled_back_to(&self, generation: u64, former: &Self, versions: Versions) -> Self {
         let same =
             self.restart == former.restart && self.pins == versions && self.images == former.images;
         let turn = if same { self.turn } else { generation };
@@ -141,14 +141,14 @@ mod tests {
         list.iter().map(|(key, version)| ((*key).to_owned(), *version)).collect()
     }
 
-    fn concern(until: &[(&str, u64)], renews: bool) -> Concern {
-        Concern { until: versions(until), renews, ..Concern::default() }
+    fn concern(until: &[(&str, u64)], renews: bool) -> LookupImpact {
+        LookupImpact { until: versions(until), renews, ..LookupImpact::default() }
     }
 
     #[test]
     fn another_count_is_no_turn_and_another_secret_is() {
         let (one, more, other) = (definition(1, 1), definition(1, 3), definition(2, 1));
-        let first = Mark::default();
+        let first = GenerationInputs::default();
         assert_eq!(first.next(2, (&one, &more), None, None), first);
         let secret = concern(&[("s", 4)], true);
         let changed = first.next(3, (&more, &more), Some(&secret), None);
@@ -163,15 +163,15 @@ mod tests {
     #[test]
     fn what_only_former_replicas_look_up_is_no_turn() {
         let one = definition(1, 1);
-        let mark = Mark::default().next(2, (&one, &one), Some(&concern(&[("s", 4)], false)), None);
+        let mark = GenerationInputs::default().next(2, (&one, &one), Some(&concern(&[("s", 4)], false)), None);
         assert_eq!((mark.turn, mark.until.len()), (0, 1));
     }
 
     #[test]
     fn going_back_keeps_what_was_looked_up_until_something_but_the_count_changes() {
         let (one, more, other) = (definition(1, 1), definition(1, 3), definition(2, 1));
-        let now = Mark { turn: 2, until: versions(&[("s", 1)]), ..Mark::default() };
-        let back = now.back_to(3, &Mark::default(), versions(&[("s", 1)]));
+        let now = GenerationInputs { turn: 2, until: versions(&[("s", 1)]), ..GenerationInputs::default() };
+        let back = now.rolled_back_to(3, &GenerationInputs::default(), versions(&[("s", 1)]));
         assert_eq!((back.turn, &back.pins), (3, &versions(&[("s", 1)])));
         assert_eq!(back.next(4, (&one, &more), None, None).pins, back.pins);
         let changed = back.next(4, (&one, &other), None, None);
@@ -179,12 +179,12 @@ mod tests {
         let corrected = back.next(4, (&one, &one), Some(&concern(&[("s", 2)], true)), None);
         assert_eq!((corrected.turn, corrected.pins.len()), (4, 0));
         // Only the definition differs.
-        assert_eq!(now.back_to(3, &Mark::default(), Versions::new()).turn, 2);
+        assert_eq!(now.rolled_back_to(3, &GenerationInputs::default(), Versions::new()).turn, 2);
     }
 
     #[test]
     fn records_of_old_have_none_and_none_is_not_written() {
-        let mark: Mark = serde_json::from_str("{}").unwrap();
+        let mark: GenerationInputs = serde_json::from_str("{}").unwrap();
         assert!(mark.is_empty());
         assert_eq!(serde_json::to_string(&mark).unwrap(), "{}");
     }

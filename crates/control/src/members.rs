@@ -141,7 +141,7 @@ pub struct RemovedMember {
 }
 
 /// The pending member record of a joining node.
-struct Place {
+struct PendingMember {
     member: Member,
     /// Compares that must hold when it is written.
     compares: Vec<Compare>,
@@ -229,7 +229,7 @@ impl Control {
         let key = keyspace::member(id);
         for _ in 0..ATTEMPTS {
             self.linearizable().await?;
-            if let Some(refused) = self.refuse(id, facts)? {
+            if let Some(refused) = self.registration_error(id, facts)? {
                 return Ok(Registration::Refused(refused));
             }
             let Some((old, seen)) = self.record::<Member>(&key)? else {
@@ -269,10 +269,10 @@ impl Control {
         &self,
         facts: &MemberFacts,
     ) -> Result<Option<RegistrationRefused>, Error> {
-        self.refuse(self.node_id(), facts)
+        self.registration_error(self.node_id(), facts)
     }
 
-    fn refuse(&self, id: u64, facts: &MemberFacts) -> Result<Option<RegistrationRefused>, Error> {
+    fn registration_error(&self, id: u64, facts: &MemberFacts) -> Result<Option<RegistrationRefused>, Error> {
         if let Some(RemovedMember { name, by, .. }) = self.removed(id)? {
             return Ok(Some(RegistrationRefused::Removed { id, name, by }));
         }
@@ -314,7 +314,7 @@ impl Control {
         for _ in 0..ATTEMPTS {
             self.linearizable().await?;
             let token = self.token_of(caller, now)?;
-            let Place { member, compares } = self.place(request, &key_id, token.as_ref(), now)?;
+            let PendingMember { member, compares } = self.pending_member(request, &key_id, token.as_ref(), now)?;
             let (set, authorities_seen) = self.authority_set()?;
             let subject = subject(request, &member)?;
             let issued = set.active().sign_node(&request.request, &subject, lifetime, now)?;
@@ -328,7 +328,7 @@ impl Control {
                     txn = txn.then(Op::put(path, encode(&token)));
                 }
             }
-            let record = CertificateRecord::of(&issued.identity, set.active().hash(), now);
+            let record = CertificateRecord::from_identity(&issued.identity, set.active().hash(), now);
             txn = txn
                 .when(unchanged(keyspace::AUTHORITIES, authorities_seen))
                 .then(Op::put(keyspace::member(member.id), encode(&member)))
@@ -364,13 +364,13 @@ impl Control {
     }
 
     /// Returns the record for a joining node: the existing one for its key, or a new one.
-    fn place(
+    fn pending_member(
         &self,
         request: &JoinRequest,
         key_id: &str,
         token: Option<&(TokenRecord, Revision)>,
         now: Timestamp,
-    ) -> Result<Place, Error> {
+    ) -> Result<PendingMember, Error> {
         let found = self.scan(RangeQuery::prefix(keyspace::MEMBERS))?;
         let members: Vec<Member> = found.kvs.iter().map(parse).collect::<Result<_, _>>()?;
         let compares = vec![untouched(keyspace::MEMBERS, found.revision)];
@@ -380,7 +380,7 @@ impl Control {
                 return Err(ClusterError::AlreadyMember { id, name }.into());
             }
             let (peer, api) = (request.peer.clone(), request.api.clone());
-            let mut place = Place { member: Member { peer, api, ..old.clone() }, compares };
+            let mut place = PendingMember { member: Member { peer, api, ..old.clone() }, compares };
             place.compares.push(Compare::exists(keyspace::member(old.id)));
             return Ok(place);
         }
@@ -416,7 +416,7 @@ impl Control {
             epoch: 0,
             joined: now,
         };
-        let mut place = Place { member, compares };
+        let mut place = PendingMember { member, compares };
         place.compares.push(Compare::absent(keyspace::member(id)));
         place.compares.push(Compare::absent(keyspace::removed(id)));
         Ok(place)

@@ -22,11 +22,11 @@ use crate::{
     keyspace,
 };
 
-pub use ground::{Ground, Listening};
+pub use ground::{HostReservations, Listening};
 pub use isolated::{OverlayNetwork, network_objects};
-pub use keys::{Hearers, OwnAnnouncement};
-pub use range::Judged;
-pub(crate) use survey::Survey;
+pub use keys::{PendingPeers, OwnAnnouncement};
+pub use range::RangeChangePlan;
+pub(crate) use survey::ConflictCheck;
 
 /// A snapshot of the overlay's state at one revision.
 #[derive(Debug, Clone, Default)]
@@ -105,7 +105,7 @@ impl Control {
     }
 
     /// Creates the network configuration if there is none, and returns the one in effect.
-    pub async fn found_network(&self, wanted: &NetworkConfig) -> Result<NetworkConfig, Error> {
+    pub async fn init_network(&self, wanted: &NetworkConfig) -> Result<NetworkConfig, Error> {
         self.linearizable().await?;
         if let Some(config) = self.network()?.config {
             return Ok(config);

@@ -51,7 +51,7 @@ pub(crate) enum Origin {
 impl Origin {
     /// Determines the origin of an object previously applied at node `stored`; 0 means the first
     /// member. `nodes` are the members.
-    pub(crate) fn of(
+    pub(crate) fn decide(
         definition: &Definition,
         stored: u64,
         site: ApplyOptions<'_>,
@@ -132,7 +132,7 @@ mod tests {
         let nodes = [1, 2].map(|id| (id, format!("n{id}"))).into();
         let of = |more: &str, stored, here| {
             let site = ApplyOptions { here, ..ApplyOptions::default() };
-            Origin::of(&definition(more), stored, site, 2, &nodes)
+            Origin::decide(&definition(more), stored, site, 2, &nodes)
         };
         assert_eq!(of("", 1, false), Origin::StaysOn(1));
         assert_eq!(of("", 0, false), Origin::StaysOn(1), "the first member, in records of old");

@@ -11,13 +11,13 @@ use smr_state::{CmpOp, Compare, KeyRange, KeyValue, Op, RangeQuery, Revision};
 use smr_wire::{ApplyAction, ApplyResult, DeleteResponse, FieldChange, Warning};
 
 use crate::{
-    Actor, Control, Error, OpenObject,
+    Actor, Control, Error, DecryptedObject,
     control::now,
     diff,
     images::{self, Digests},
     keyspace,
-    lookups::{Changed, Concern, is_looked_up, version_ops},
-    network::Survey,
+    lookups::{LookupChange, LookupImpact, is_looked_up, version_ops},
+    network::ConflictCheck,
     origin::{self, ApplyOptions, Origin},
     owners::{belongs, check_owner, made_again},
     record::{to_value, unmask},
@@ -29,7 +29,7 @@ pub(crate) const ATTEMPTS: usize = 16;
 
 /// How a request chooses the home node, where replicas without placement rules run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Home<'a> {
+pub(crate) enum HomePolicy<'a> {
     /// By the options of an apply sent to this node.
     Applied(ApplyOptions<'a>),
     /// Existing objects keep their home; new ones get this node.
@@ -38,7 +38,7 @@ pub(crate) enum Home<'a> {
     KeptForProject,
 }
 
-impl Home<'_> {
+impl HomePolicy<'_> {
     fn is_compose_service(self, key: &ObjectKey) -> bool {
         let is_it = |name: &str| name.split_once('/') == Some((&key.group, &key.name));
         match self {
@@ -53,26 +53,26 @@ impl Home<'_> {
 struct Request<'a> {
     /// Number of definitions in the request. Higher indexes are objects affected through lookups.
     asked: usize,
-    home: Home<'a>,
+    home: HomePolicy<'a>,
     actor: &'a Actor,
     names: BTreeMap<(Kind, String), ObjectKey>,
     /// Resolved image digests.
     digests: &'a BTreeMap<ObjectKey, Digests>,
     /// Looked-up objects that this request changes.
-    changed: BTreeMap<ObjectKey, Changed>,
+    changed: BTreeMap<ObjectKey, LookupChange>,
     /// Objects that look them up.
-    concerned: BTreeMap<ObjectKey, Concern>,
-    survey: Survey,
+    concerned: BTreeMap<ObjectKey, LookupImpact>,
+    survey: ConflictCheck,
     /// Member names, loaded on first use.
     nodes: OnceLock<BTreeMap<u64, String>>,
 }
 
 /// A desired definition together with the stored object.
-pub(crate) struct Looked {
+pub(crate) struct Comparison {
     kv: Option<KeyValue>,
-    stored: Option<OpenObject>,
+    stored: Option<DecryptedObject>,
     /// Last version of a deleted looked-up object that is being recreated.
-    former: Option<OpenObject>,
+    former: Option<DecryptedObject>,
     pub(crate) wanted: Definition,
 }
 
@@ -116,7 +116,7 @@ impl Control {
         definitions: Vec<Definition>,
         owner: Option<&Owner>,
         dry_run: bool,
-        home: Home<'_>,
+        home: HomePolicy<'_>,
         actor: &Actor,
         digests: BTreeMap<ObjectKey, Digests>,
     ) -> Result<Proposed, Error> {
@@ -142,7 +142,7 @@ impl Control {
             let mut looked = Vec::new();
             for (index, definition) in definitions.iter().enumerate() {
                 if results[index].is_none() {
-                    let it = self.look(definition, owner)?;
+                    let it = self.load_stored(definition, owner)?;
                     if let (None, Some(present)) = (owner, &it.wanted.meta.owner) {
                         owned.insert(definition.key(), present.clone());
                     }
@@ -150,7 +150,7 @@ impl Control {
                 }
             }
             let changed = changed(&looked);
-            let concerned = self.concerned(&changed).await?;
+            let concerned = self.affected_by(&changed).await?;
             let nodes = OnceLock::new();
             let asked = definitions.len();
             let digests = &digests;
@@ -169,10 +169,10 @@ impl Control {
             let mut steps = match joined(steps) {
                 Some(steps) => steps,
                 None => {
-                    request.go_ahead();
+                    request.pin_new_versions();
                     let (again, steps) = self.plan_all(&looked, definitions.len(), &request)?;
                     planned = again;
-                    in_advance(steps)
+                    order_pins_first(steps)
                 }
             };
             if dry_run {
@@ -250,7 +250,7 @@ impl Control {
             let unused = self.check_unused(&found)?;
             // Attach each history operation to its own object's step, so that no step grows with
             // the request.
-            let mut versions = self.release(&found).await?;
+            let mut versions = self.history_ops_for_delete(&found).await?;
             for (step, key) in steps.iter_mut().zip(&found) {
                 step.add(versions.remove(key));
             }
@@ -304,7 +304,7 @@ impl Control {
     }
 
     /// Returns the owner of an object, unless that owner no longer exists.
-    fn present_owner(&self, stored: &OpenObject) -> Result<Option<Owner>, Error> {
+    fn present_owner(&self, stored: &DecryptedObject) -> Result<Option<Owner>, Error> {
         let Some(owner) = &stored.definition.meta.owner else { return Ok(None) };
         let key = ObjectKey::new(owner.kind, &owner.group, &owner.name);
         let found = self.inner.store.get(&keyspace::object(&key))?;
@@ -313,11 +313,11 @@ impl Control {
 
     /// Loads the stored object for a definition, checks ownership, and replaces masks with the
     /// stored values.
-    pub(crate) fn look(
+    pub(crate) fn load_stored(
         &self,
         definition: &Definition,
         owner: Option<&Owner>,
-    ) -> Result<Looked, Error> {
+    ) -> Result<Comparison, Error> {
         let key = definition.key();
         let path = keyspace::object(&key);
         let kv = self.inner.store.get(&path)?;
@@ -347,14 +347,14 @@ impl Control {
         self.normalize(&mut wanted, stored.as_ref().map(|it| &it.definition))?;
         let is_new = stored.is_none() && is_looked_up(key.kind);
         let former = if is_new { self.last_version(&key)? } else { None };
-        Ok(Looked { kv, stored, former, wanted })
+        Ok(Comparison { kv, stored, former, wanted })
     }
 
     /// Plans all definitions and the objects they affect. Results are indexed by position in the
     /// request; affected objects are numbered from `count`.
     fn plan_all(
         &self,
-        looked: &[(usize, Looked)],
+        looked: &[(usize, Comparison)],
         count: usize,
         request: &Request<'_>,
     ) -> Result<(Planned, Vec<Step>), Error> {
@@ -370,7 +370,7 @@ impl Control {
             let Some(kv) = self.inner.store.get(&keyspace::object(key))? else { continue };
             let stored = self.decode(&kv)?;
             let wanted = stored.definition.clone();
-            let it = Looked { kv: Some(kv), stored: Some(stored), former: None, wanted };
+            let it = Comparison { kv: Some(kv), stored: Some(stored), former: None, wanted };
             let (result, step) = self.plan_one(count + index, &it, request)?;
             if result.action != ApplyAction::Unchanged {
                 planned.push((count + index, result));
@@ -381,15 +381,15 @@ impl Control {
     }
 
     /// The node that a stored object counts as applied at after this apply.
-    fn origin(&self, it: &Looked, request: &Request<'_>) -> Result<Option<Origin>, Error> {
-        let (Some(stored), Home::Applied(site)) = (&it.stored, request.home) else {
+    fn origin(&self, it: &Comparison, request: &Request<'_>) -> Result<Option<Origin>, Error> {
+        let (Some(stored), HomePolicy::Applied(site)) = (&it.stored, request.home) else {
             return Ok(None);
         };
         if stored.home == self.node_id() {
             return Ok(Some(Origin::Here));
         }
         let nodes = self.names_of_nodes(request)?;
-        Ok(Some(Origin::of(&it.wanted, stored.home, site, self.node_id(), nodes)))
+        Ok(Some(Origin::decide(&it.wanted, stored.home, site, self.node_id(), nodes)))
     }
 
     fn names_of_nodes<'r>(
@@ -407,10 +407,10 @@ impl Control {
     fn plan_one(
         &self,
         index: usize,
-        it: &Looked,
+        it: &Comparison,
         request: &Request<'_>,
     ) -> Result<(ApplyResult, Option<Step>), Error> {
-        let Looked { kv, stored, former, wanted } = it;
+        let Comparison { kv, stored, former, wanted } = it;
         let key = wanted.key();
         let concern = request.concerned.get(&key);
         let found = request.digests.get(&key);
@@ -431,7 +431,7 @@ impl Control {
             }
             self.check_overlay_network(wanted)?;
             request.survey.check(wanted, None)?;
-            let mut object = self.made(wanted, result.generation, request.actor);
+            let mut object = self.new_object(wanted, result.generation, request.actor);
             object.mark.images = found.cloned().unwrap_or_default();
             let event = self.event("applied", key, "applied", request.actor);
             let step = self.step(index, &object, None, Some(event), request)?;
@@ -448,10 +448,10 @@ impl Control {
             || (!moved.is_empty() && !self.runs_already(stored, &moved)?);
         if is_equal && !renews {
             result.action = ApplyAction::Unchanged;
-            let Some(mark) = stored.mark.told(concern, found) else { return Ok((result, None)) };
+            let Some(mark) = stored.mark.updated_in_place(concern, found) else { return Ok((result, None)) };
             // Update only the mark, without a new generation: either only replicas on previous
             // generations use the changed lookup, or all replicas already run the resolved image.
-            let object = OpenObject { mark, ..stored.clone() };
+            let object = DecryptedObject { mark, ..stored.clone() };
             let step = self.step(index, &object, kv.as_ref(), None, request)?;
             return Ok((result, Some(step)));
         }
@@ -462,7 +462,7 @@ impl Control {
             result.changes.extend(concern.changes(&request.changed));
         }
         result.changes.extend(moved);
-        if let (Some(origin), Home::Applied(site)) = (origin, request.home) {
+        if let (Some(origin), HomePolicy::Applied(site)) = (origin, request.home) {
             let nodes = self.names_of_nodes(request)?;
             origin.check(wanted, site, nodes)?;
             if origin == Origin::MovesHere {
@@ -485,7 +485,7 @@ impl Control {
             self.check_overlay_network(wanted)?;
             request.survey.check(wanted, Some(&stored.definition))?;
         }
-        let object = OpenObject {
+        let object = DecryptedObject {
             definition: wanted.clone(),
             generation: result.generation,
             updated: now(),
@@ -505,9 +505,9 @@ impl Control {
 
     /// Returns whether all replicas already run the resolved images, for which no digest was stored
     /// yet.
-    fn runs_already(&self, stored: &OpenObject, found: &[FieldChange]) -> Result<bool, Error> {
+    fn runs_already(&self, stored: &DecryptedObject, found: &[FieldChange]) -> Result<bool, Error> {
         let key = stored.key();
-        let (_, replicas) = self.merged(Some(&key.group), Some(&key.name))?;
+        let (_, replicas) = self.replica_views(Some(&key.group), Some(&key.name))?;
         let main = images::images(&stored.definition).into_iter().next().unwrap_or_default();
         let runs = |it: &FieldChange| {
             let digest = it.new.as_ref().and_then(serde_json::Value::as_str);
@@ -519,12 +519,12 @@ impl Control {
     }
 
     /// Creates the record of a new object.
-    fn made(&self, definition: &Definition, generation: u64, actor: &Actor) -> OpenObject {
+    fn new_object(&self, definition: &Definition, generation: u64, actor: &Actor) -> DecryptedObject {
         let now = now();
         let seed = format!("{} {}", keyspace::object(&definition.key()), now.as_nanosecond());
         let mut uid = self.inner.data_key.fingerprint("uid", seed.as_bytes());
         uid.truncate(32);
-        OpenObject {
+        DecryptedObject {
             definition: definition.clone(),
             uid,
             generation,
@@ -533,7 +533,7 @@ impl Control {
             updated: now,
             home: self.node_id(),
             by: actor.name.clone(),
-            mark: crate::Mark::default(),
+            mark: crate::GenerationInputs::default(),
             begin: Default::default(),
         }
     }
@@ -543,7 +543,7 @@ impl Control {
     fn step(
         &self,
         index: usize,
-        object: &OpenObject,
+        object: &DecryptedObject,
         before: Option<&KeyValue>,
         event: Option<Event>,
         request: &Request<'_>,
@@ -576,7 +576,7 @@ impl Control {
     /// Builds a step that replaces `before` with `object` and updates the history.
     pub(crate) fn write(
         &self,
-        object: &OpenObject,
+        object: &DecryptedObject,
         before: Option<&KeyValue>,
         event: Option<Event>,
     ) -> Result<Step, Error> {
@@ -654,12 +654,12 @@ fn engine_name(key: &ObjectKey) -> Option<(Kind, String)> {
 }
 
 /// Returns the looked-up objects whose content changes.
-fn changed(looked: &[(usize, Looked)]) -> BTreeMap<ObjectKey, Changed> {
-    let of = |it: &Looked| {
+fn changed(looked: &[(usize, Comparison)]) -> BTreeMap<ObjectKey, LookupChange> {
+    let of = |it: &Comparison| {
         let before = it.stored.as_ref().or(it.former.as_ref())?;
         let key = it.wanted.key();
         let differs = is_looked_up(key.kind) && before.definition.spec != it.wanted.spec;
-        let changed = Changed {
+        let changed = LookupChange {
             from: before.generation,
             to: before.generation + 1,
             before: before.definition.clone(),
@@ -672,7 +672,7 @@ fn changed(looked: &[(usize, Looked)]) -> BTreeMap<ObjectKey, Changed> {
 
 /// Orders steps that do not fit in one transaction: first the generations that pin new versions,
 /// then the looked-up objects.
-fn in_advance(mut steps: Vec<Step>) -> Vec<Step> {
+fn order_pins_first(mut steps: Vec<Step>) -> Vec<Step> {
     let is_looked_up = |step: &Step| step.links.iter().any(|key| step.is_about(key));
     steps.sort_by_key(is_looked_up);
     steps
@@ -681,7 +681,7 @@ fn in_advance(mut steps: Vec<Step>) -> Vec<Step> {
 impl Request<'_> {
     /// Pins the next generations to the new lookup versions, so that they wait until those are
     /// stored.
-    fn go_ahead(&mut self) {
+    fn pin_new_versions(&mut self) {
         let changed = &self.changed;
         for concern in self.concerned.values_mut().filter(|concern| concern.renews) {
             let to = |key: &ObjectKey| changed.get(key).map(|changed| changed.to);

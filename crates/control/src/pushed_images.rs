@@ -92,7 +92,7 @@ impl Control {
                 continue;
             }
             let key = object.key();
-            let (_, replicas) = self.merged(Some(&key.group), Some(&key.name))?;
+            let (_, replicas) = self.replica_views(Some(&key.group), Some(&key.name))?;
             let runs = |it: &ReplicaView| it.status.image_digest == pushed.digest;
             if replicas.is_empty() || !replicas.iter().all(runs) {
                 outdated.push(key);

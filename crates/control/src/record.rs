@@ -16,7 +16,7 @@ use smr_pki::{DataKey, ExposeSecret as _, Role};
 use smr_state::{KeyValue, Revision};
 use smr_wire::Object;
 
-use crate::{Error, keyspace, mark::Mark};
+use crate::{Error, keyspace, mark::GenerationInputs};
 
 /// How much of a definition a response reveals.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -32,14 +32,14 @@ pub enum Disclosure {
 
 impl Disclosure {
     /// Returns the default disclosure for a role.
-    pub fn of(role: Role) -> Self {
+    pub fn for_role(role: Role) -> Self {
         if role.may_change() { Self::Operator } else { Self::Viewer }
     }
 }
 
 /// A decrypted object with its metadata.
 #[derive(Debug, Clone, PartialEq)]
-pub struct OpenObject {
+pub struct DecryptedObject {
     /// The applied definition.
     pub definition: Definition,
     /// Unique id that distinguishes objects which had the same key at different times.
@@ -58,12 +58,12 @@ pub struct OpenObject {
     /// Name of the user who last changed it; empty in old records.
     pub by: String,
     /// Inputs of this generation other than the definition.
-    pub mark: Mark,
+    pub mark: GenerationInputs,
     /// Revision at which this generation began.
     pub(crate) begin: GenerationBegin,
 }
 
-/// The revision that began a generation. It can be older than [`OpenObject::revision`], because
+/// The revision that began a generation. It can be older than [`DecryptedObject::revision`], because
 /// records are also rewritten without a new generation.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct GenerationBegin {
@@ -84,7 +84,7 @@ pub(crate) struct StoredRecord {
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub(crate) by: String,
     #[serde(default, skip_serializing_if = "Mark::is_empty")]
-    pub(crate) mark: Mark,
+    pub(crate) mark: GenerationInputs,
     /// The revision of [`GenerationBegin`], if the record has been rewritten since.
     #[serde(default, skip_serializing_if = "is_zero")]
     begun: Revision,
@@ -102,7 +102,7 @@ fn is_zero(revision: &Revision) -> bool {
     *revision == 0
 }
 
-impl OpenObject {
+impl DecryptedObject {
     /// Returns the key of the object.
     pub fn key(&self) -> ObjectKey {
         self.definition.key()
@@ -130,14 +130,14 @@ impl OpenObject {
             definition: to_value(&self.definition),
             sealed: None,
         };
-        record.seal(&self.key(), data_key)?;
+        record.encrypt(&self.key(), data_key)?;
         Ok(record.encode())
     }
 
     /// Parses and decrypts a stored value.
     pub(crate) fn decode(kv: &KeyValue, data_key: &DataKey) -> Result<Self, Error> {
         let mut record = StoredRecord::decode(kv)?;
-        record.open(&kv.key, data_key)?;
+        record.decrypt(&kv.key, data_key)?;
         let definition = serde_json::from_value(record.definition)
             .map_err(|source| Error::Damaged { key: kv.key.clone(), source })?;
         let revision = if record.begun > 0 { record.begun } else { kv.mod_revision };
@@ -168,7 +168,7 @@ impl StoredRecord {
     }
 
     /// Encrypts the definition's confidential values, bound to the object's key.
-    fn seal(&mut self, key: &ObjectKey, data_key: &DataKey) -> Result<(), Error> {
+    fn encrypt(&mut self, key: &ObjectKey, data_key: &DataKey) -> Result<(), Error> {
         let mut secrets = Map::new();
         if key.kind == Kind::Containers {
             let open = self.definition.clone();
@@ -220,8 +220,8 @@ impl StoredRecord {
         if shown == record.definition {
             return Ok(None);
         }
-        record.open(&keyspace::object(key), data_key)?;
-        record.seal(key, data_key)?;
+        record.decrypt(&keyspace::object(key), data_key)?;
+        record.encrypt(key, data_key)?;
         if record.begun == 0 {
             record.begun = kv.mod_revision;
         }
@@ -235,7 +235,7 @@ impl StoredRecord {
     }
 
     /// Decrypts the values bound to `path` and restores them in the definition.
-    fn open(&mut self, path: &str, data_key: &DataKey) -> Result<(), Error> {
+    fn decrypt(&mut self, path: &str, data_key: &DataKey) -> Result<(), Error> {
         let Some(sealed) = self.sealed.take() else { return Ok(()) };
         let plain = data_key
             .open(path, &sealed)
@@ -258,7 +258,7 @@ impl StoredRecord {
         disclosure: Disclosure,
     ) -> Result<Object, Error> {
         if !(self.masked && disclosure == Disclosure::Viewer) {
-            self.open(&kv.key, data_key)?;
+            self.decrypt(&kv.key, data_key)?;
         }
         match disclosure {
             Disclosure::Viewer => mask_for_viewers(&mut self.definition, key.kind),

@@ -74,7 +74,7 @@ impl Reflector {
     }
 
     /// Creates a reflector over the prefixes of cache `C`, for use with [`update`](Self::update).
-    pub fn of<C: Cache>(store: &Store) -> Self {
+    pub fn for_cache<C: Cache>(store: &Store) -> Self {
         // Use a single range for all prefixes, so that changes arrive in commit order.
         let start = C::PREFIXES.iter().min().map_or_else(String::new, |it| (*it).to_owned());
         let last = C::PREFIXES.iter().max().copied().unwrap_or_default();
@@ -142,7 +142,7 @@ impl Reflector {
                 Change::Everything => {
                     if let Err(error) = read(&self.store, cache) {
                         tracing::warn!(%error, "failed to read the keyspace, retrying");
-                        self.again();
+                        self.resync();
                         change = self.next().await;
                         continue;
                     }
@@ -156,7 +156,7 @@ impl Reflector {
     }
 
     /// Schedules another [`Change::Everything`] after a delay. Call this when a full read failed.
-    pub fn again(&mut self) {
+    pub fn resync(&mut self) {
         self.watches.clear();
     }
 

@@ -5,11 +5,11 @@ use smr_state::{KeyValue, RangeQuery, Revision};
 use smr_wire::{ApplyAction, RestartResponse, RolloutResponse};
 
 use crate::{
-    Actor, Control, Error, OpenObject,
+    Actor, Control, Error, DecryptedObject,
     control::now,
-    images::Ask,
+    images::ResolvePolicy,
     keyspace,
-    propose::{ATTEMPTS, Home},
+    propose::{ATTEMPTS, HomePolicy},
     pushed_images::pushed_of,
 };
 
@@ -36,11 +36,11 @@ impl Control {
         actor: &Actor,
     ) -> Result<RestartResponse, Error> {
         let pushed = self.pushed_images()?;
-        let restart = |stored: &OpenObject| {
+        let restart = |stored: &DecryptedObject| {
             let generation = stored.generation + 1;
             let mut mark = stored.mark.restarted(generation);
             mark.images.extend(pushed_of(&stored.definition, &pushed));
-            Ok(OpenObject { generation, mark, ..stored.clone() })
+            Ok(DecryptedObject { generation, mark, ..stored.clone() })
         };
         let (revision, generation) =
             self.next_generation(key, "restart", "restart requested", actor, restart).await?;
@@ -62,10 +62,10 @@ impl Control {
         let stored = self.stored(&key).await?;
         let owner = stored.definition.meta.owner.clone();
         let definitions = vec![stored.definition];
-        let (digests, warnings) = self.digests(&definitions, owner.as_ref(), Ask::Anyway).await?;
+        let (digests, warnings) = self.digests(&definitions, owner.as_ref(), ResolvePolicy::Anyway).await?;
         let replicas = self.replicas_of(&key, &definitions[0].spec)?;
         let done =
-            self.propose(definitions, owner.as_ref(), false, Home::Kept, actor, digests).await?;
+            self.propose(definitions, owner.as_ref(), false, HomePolicy::Kept, actor, digests).await?;
         let changed = done.results.first().filter(|it| it.action != ApplyAction::Unchanged);
         let generation = changed.map(|result| result.generation);
         let replicas = match generation {
@@ -83,7 +83,7 @@ impl Control {
         to: Option<u64>,
         actor: &Actor,
     ) -> Result<RolloutResponse, Error> {
-        let back = |stored: &OpenObject| {
+        let back = |stored: &DecryptedObject| {
             let kept = self.generations(key)?;
             let former = match to {
                 Some(to) => kept.iter().find(|former| former.generation == to),
@@ -95,7 +95,7 @@ impl Control {
                 return Err(Error::NoGeneration { key: key.clone(), generation, kept });
             };
             let generation = stored.generation + 1;
-            let mark = stored.mark.back_to(generation, &former.mark, self.versions_kept(former)?);
+            let mark = stored.mark.rolled_back_to(generation, &former.mark, self.versions_kept(former)?);
             let is_same = former.definition == stored.definition && mark.turn != generation;
             if is_same || former.generation == stored.generation {
                 let generation = former.generation;
@@ -104,7 +104,7 @@ impl Control {
             self.check_overlay_network(&former.definition)?;
             let mut definition = former.definition.clone();
             definition.meta.owner.clone_from(&stored.definition.meta.owner);
-            Ok(OpenObject { definition, generation, mark, ..stored.clone() })
+            Ok(DecryptedObject { definition, generation, mark, ..stored.clone() })
         };
         let (revision, generation) =
             self.next_generation(key, "changed", "changed", actor, back).await?;
@@ -117,7 +117,7 @@ impl Control {
 
     /// Returns a generation's lookup versions that are still in the history and differ from the
     /// stored objects.
-    fn versions_kept(&self, object: &OpenObject) -> Result<crate::mark::Versions, Error> {
+    fn versions_kept(&self, object: &DecryptedObject) -> Result<crate::mark::Versions, Error> {
         let mut kept = crate::mark::Versions::new();
         for (path, version) in self.versions_at(object)? {
             let Some(key) = keyspace::parse_object(&path) else { continue };
@@ -137,14 +137,14 @@ impl Control {
         event: &str,
         verb: &str,
         actor: &Actor,
-        next: impl Fn(&OpenObject) -> Result<OpenObject, Error>,
+        next: impl Fn(&DecryptedObject) -> Result<DecryptedObject, Error>,
     ) -> Result<(Revision, u64), Error> {
         for _ in 0..ATTEMPTS {
             self.linearizable().await?;
             let kv = self.inner.store.get(&keyspace::object(key))?;
             let kv = kv.ok_or_else(|| Error::NoObject { key: key.clone() })?;
             let next = next(&self.decode(&kv)?)?;
-            let next = OpenObject { updated: now(), by: actor.name.clone(), ..next };
+            let next = DecryptedObject { updated: now(), by: actor.name.clone(), ..next };
             let event = self.event(event, key.clone(), verb, actor);
             let step = self.write(&next, Some(&kv), Some(event))?;
             let committed = self.commit(vec![step], None).await?;

@@ -25,7 +25,7 @@ impl Control {
     /// Lists replica statuses in natural order.
     pub async fn replicas(&self, query: &ReplicaQuery) -> Result<ReplicaList, Error> {
         self.barrier().await?;
-        let (revision, views) = self.merged(query.group.as_deref(), query.name.as_deref())?;
+        let (revision, views) = self.replica_views(query.group.as_deref(), query.name.as_deref())?;
         let items: Vec<ReplicaStatus> = views.into_iter().map(|view| view.status).collect();
         let objects: BTreeSet<_> =
             items.iter().map(|it| (it.key.group.clone(), it.key.name.clone())).collect();
@@ -39,7 +39,7 @@ impl Control {
 
     /// Finds a replica's status, including its node, by generated name. Reads the local copy.
     pub async fn find_replica(&self, group: &str, generated: &str) -> Result<ReplicaStatus, Error> {
-        let (_, views) = self.merged(Some(group), None)?;
+        let (_, views) = self.replica_views(Some(group), None)?;
         let mut known = Vec::new();
         for ReplicaView { status, .. } in views {
             let name = status.key.generated_name();
@@ -141,7 +141,7 @@ impl Control {
         key: &ObjectKey,
         spec: &Spec,
     ) -> Result<Vec<ReplicaKey>, Error> {
-        let (_, views) = self.merged(Some(&key.group), Some(&key.name))?;
+        let (_, views) = self.replica_views(Some(&key.group), Some(&key.name))?;
         if !views.is_empty() {
             return Ok(views.into_iter().map(|view| view.status.key).collect());
         }
@@ -151,14 +151,14 @@ impl Control {
     }
 
     /// Returns one view per matching replica, in natural order.
-    pub(crate) fn merged(
+    pub(crate) fn replica_views(
         &self,
         group: Option<&str>,
         name: Option<&str>,
     ) -> Result<(Revision, Vec<ReplicaView>), Error> {
         // Read at a single revision, so that statuses and assignments are consistent.
         let revision = self.revision();
-        let found = self.parts(group, name, revision)?;
+        let found = self.replica_records(group, name, revision)?;
         let nodes = self.node_states()?;
         let mut views: Vec<ReplicaView> =
             found.iter().filter_map(|(key, parts)| parts.merge(key, &nodes)).collect();
@@ -167,23 +167,23 @@ impl Control {
     }
 
     /// Reads the stored records of the matching replicas.
-    pub(crate) fn parts(
+    pub(crate) fn replica_records(
         &self,
         group: Option<&str>,
         name: Option<&str>,
         at: Revision,
-    ) -> Result<BTreeMap<ReplicaKey, Parts>, Error> {
+    ) -> Result<BTreeMap<ReplicaKey, ReplicaRecords>, Error> {
         let mut path = String::new();
         for element in [group, name] {
             let Some(element) = element else { break };
             path.push_str(element);
             path.push('/');
         }
-        let mut found: BTreeMap<ReplicaKey, Parts> = BTreeMap::new();
+        let mut found: BTreeMap<ReplicaKey, ReplicaRecords> = BTreeMap::new();
         for prefix in [keyspace::STATUSES, keyspace::ASSIGNMENTS] {
             let query = RangeQuery::prefix(format!("{prefix}{path}")).at(at);
             for kv in self.scan(query)?.kvs {
-                Parts::put(&mut found, &kv)?;
+                ReplicaRecords::put(&mut found, &kv)?;
             }
         }
         found.retain(|key, _| {
@@ -214,13 +214,13 @@ impl ReplicaView {
 
 /// The stored records of one replica.
 #[derive(Debug, Default)]
-pub(crate) struct Parts {
+pub(crate) struct ReplicaRecords {
     /// Statuses by node id.
     statuses: BTreeMap<u64, ReplicaStatus>,
     assignment: Option<Assignment>,
 }
 
-impl Parts {
+impl ReplicaRecords {
     /// Applies a put. Returns the replica and whether its view may have changed, or `None` for an
     /// unrelated key.
     pub(crate) fn put(
@@ -239,7 +239,7 @@ impl Parts {
         Ok(Some((replica, parts.shows(node))))
     }
 
-    /// Applies a delete. Returns the same as [`Parts::put`].
+    /// Applies a delete. Returns the same as [`ReplicaRecords::put`].
     pub(crate) fn remove(
         known: &mut BTreeMap<ReplicaKey, Self>,
         path: &str,

@@ -8,7 +8,7 @@ use smr_state::{CmpOp, Compare, KeyValue, Op, RangeQuery, Revision, Txn};
 use smr_wire::{RolloutAction, RolloutReplica, RolloutResponse, RolloutView};
 
 use crate::{
-    Actor, Control, Error, OpenObject, control::now, history, keyspace, replicas::ReplicaView,
+    Actor, Control, Error, DecryptedObject, control::now, history, keyspace, replicas::ReplicaView,
 };
 
 /// All rollouts with their modification revisions, by group and name.
@@ -40,7 +40,7 @@ impl Control {
         let key = ObjectKey::new(Kind::Containers, group, name);
         let revision = self.revision();
         let object = self.stored(&key).await?;
-        let (_, replicas) = self.merged(Some(group), Some(name))?;
+        let (_, replicas) = self.replica_views(Some(group), Some(name))?;
         let replica = |view: ReplicaView| RolloutReplica {
             name: view.status.key.generated_name(),
             index: view.status.key.index,
@@ -107,7 +107,7 @@ impl Control {
         Err(Error::Contended { key: key.to_string() })
     }
 
-    pub(crate) async fn stored(&self, key: &ObjectKey) -> Result<OpenObject, Error> {
+    pub(crate) async fn stored(&self, key: &ObjectKey) -> Result<DecryptedObject, Error> {
         self.object(key).await?.ok_or_else(|| Error::NoObject { key: key.clone() })
     }
 

@@ -5,7 +5,7 @@ use smr_model::{Definition, Kind, Spec, field_path, spec::ContainersSpec};
 use smr_template::{Delimiters, ErrorKind, check};
 
 /// A template that can never be rendered.
-pub(crate) struct Mistake {
+pub(crate) struct TemplateIssue {
     /// Path of the field.
     pub(crate) path: String,
     /// Description and position of the error.
@@ -26,8 +26,8 @@ const LITERAL: &str =
 
 /// Returns the templates in a definition that can never be rendered, and text that was probably not
 /// meant as a template.
-pub(crate) fn mistakes(definition: &Definition) -> Vec<Mistake> {
-    let mut found = Found::default();
+pub(crate) fn mistakes(definition: &Definition) -> Vec<TemplateIssue> {
+    let mut found = TemplateFindings::default();
     match &definition.spec {
         Spec::Containers(spec, init) => {
             for (name, text) in &definition.meta.labels {
@@ -59,7 +59,7 @@ pub(crate) fn mistakes(definition: &Definition) -> Vec<Mistake> {
     found.mistakes
 }
 
-fn containers(found: &mut Found, root: &str, spec: &ContainersSpec) {
+fn containers(found: &mut TemplateFindings, root: &str, spec: &ContainersSpec) {
     for (name, text) in &spec.configuration {
         found.check(&field_path(&format!("{root}.configuration"), name), text);
     }
@@ -93,12 +93,12 @@ fn containers(found: &mut Found, root: &str, spec: &ContainersSpec) {
 }
 
 #[derive(Default)]
-struct Found {
-    mistakes: Vec<Mistake>,
+struct TemplateFindings {
+    mistakes: Vec<TemplateIssue>,
     only_warn: bool,
 }
 
-impl Found {
+impl TemplateFindings {
     fn check(&mut self, path: &str, text: &str) {
         let (message, is_error, may_be_text) = match check(text, Delimiters::Object, true) {
             Err(error) => {
@@ -122,7 +122,7 @@ impl Found {
             true => LITERAL,
             false => "",
         };
-        self.mistakes.push(Mistake { path: path.to_owned(), message, hint, is_error });
+        self.mistakes.push(TemplateIssue { path: path.to_owned(), message, hint, is_error });
     }
 }
 

@@ -115,7 +115,7 @@ impl Control {
         let txn = Txn::new()
             .when(Compare::absent(path.as_str()))
             .then(Op::put(path, encode(&record)))
-            .then(CertificateRecord::of(identity, set.active().hash(), now).put());
+            .then(CertificateRecord::from_identity(identity, set.active().hash(), now).put());
         let event = self.cluster_event("token_created", "token", &record.id, "created", actor);
         if self.change(txn, event).await?.is_none() {
             return Err(Error::Contended { key: format!("token {}", record.id) });

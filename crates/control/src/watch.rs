@@ -11,14 +11,14 @@ use smr_state::{Event, EventKind, KeyRange, KeyValue, RangeQuery, Revision};
 use smr_store::WatchBatch;
 use smr_wire::{EventQuery, StreamItem, WatchEvent, WatchKind, WatchQuery, Watched};
 
-use self::{nodes::ToldNodes, scope::Scope};
+use self::{nodes::SentNodes, scope::Scope};
 use crate::{
     Control, Error,
     events::{self, Filter},
     keyspace,
     node_states::NodeStates,
     record::StoredRecord,
-    replicas::Parts,
+    replicas::ReplicaRecords,
     rollouts::decode_rollout,
     stream::{Items, Translate, follow},
 };
@@ -59,10 +59,10 @@ impl Control {
         let before = start.saturating_sub(1);
         let mut known = BTreeMap::new();
         if scope.shows(Watched::Replicas) {
-            known = self.parts(scope.group.as_deref(), None, before)?;
+            known = self.replica_records(scope.group.as_deref(), None, before)?;
         }
         let nodes = scope.shows(Watched::Nodes);
-        let nodes = nodes.then(|| query.from.map_or_else(ToldNodes::default, ToldNodes::resumed));
+        let nodes = nodes.then(|| query.from.map_or_else(SentNodes::default, SentNodes::resumed));
         let range = scope.range();
         let mut watching = Watching {
             control: self.clone(),
@@ -85,9 +85,9 @@ impl Control {
 struct Watching {
     control: Control,
     scope: Scope,
-    known: BTreeMap<ReplicaKey, Parts>,
+    known: BTreeMap<ReplicaKey, ReplicaRecords>,
     states: NodeStates,
-    nodes: Option<ToldNodes>,
+    nodes: Option<SentNodes>,
     /// First revision to send.
     from: Revision,
     /// Last revision processed.
@@ -172,9 +172,9 @@ impl Watching {
                 });
             } else if self.scope.has_replica(path) {
                 let touched = if gone {
-                    Parts::remove(&mut self.known, path)
+                    ReplicaRecords::remove(&mut self.known, path)
                 } else {
-                    Parts::put(&mut self.known, kv)?
+                    ReplicaRecords::put(&mut self.known, kv)?
                 };
                 changed.extend(touched.filter(|(_, visible)| *visible).map(|(key, _)| key));
             } else if self.scope.shows(Watched::Replicas)

@@ -165,7 +165,7 @@ async fn a_survivor_goes_on_alone() {
     let mut own = facts(1, "restored");
     own.peer = "198.51.100.1:9212".to_owned();
     own.key_id = "new key".to_owned();
-    let member = it.refound(&own, &kim(), now()).await.unwrap();
+    let member = it.force_new_cluster(&own, &kim(), now()).await.unwrap();
     assert_eq!((member.id, member.peer.as_str(), member.epoch), (1, "198.51.100.1:9212", 1));
     assert_eq!(it.members().unwrap(), [member]);
     assert_eq!(it.cluster_id().unwrap(), id);
@@ -181,7 +181,7 @@ async fn a_survivor_goes_on_alone() {
     let five = Control::new(it.store().clone(), DataKey::from_bytes(&[7; 32]), options);
     let mut own = facts(1, "five");
     own.name = "five".to_owned();
-    assert_eq!(five.refound(&own, &kim(), now()).await.unwrap().name, "five");
+    assert_eq!(five.force_new_cluster(&own, &kim(), now()).await.unwrap().name, "five");
     assert_eq!(five.members().unwrap().len(), 1);
     assert_eq!(join(&it, &machine(None, "192.0.2.6"), &admin()).await.unwrap().id, 6);
 }
@@ -211,8 +211,8 @@ async fn certificates_are_listed_and_revoked() {
     assert_eq!(it.revoked_serials().unwrap().len(), 3);
 
     // Records are deleted a day after expiry; the unknown serial is kept.
-    assert_eq!(it.forget_ended(at(24)).await.unwrap(), 0);
-    assert_eq!(it.forget_ended(at(24 * 40)).await.unwrap(), 4);
+    assert_eq!(it.delete_expired(at(24)).await.unwrap(), 0);
+    assert_eq!(it.delete_expired(at(24 * 40)).await.unwrap(), 4);
     assert_eq!(it.revoked_serials().unwrap(), [unknown].into());
     let wanted = UserCreate { name: "bob".into(), role: "viewer".into(), ttl_seconds: Some(60) };
     let made = it.create_user(&wanted, DAY, &kim(), now()).await.unwrap();
@@ -305,7 +305,7 @@ async fn a_revoked_node_does_not_come_back_when_its_certificate_has_ended() {
     let second = two.key.complete(&second.certificate, &second.authorities).unwrap();
     it.revoke("two", &RevokeRequest::default(), &kim(), at(24 * 100)).await.unwrap();
     for hours in [24 * 101, 24 * 400] {
-        it.forget_ended(at(hours)).await.unwrap();
+        it.delete_expired(at(hours)).await.unwrap();
         for caller in [&first, second.identity()] {
             let error = it.renew(&request, caller, DAY * 90, at(hours)).await.unwrap_err();
             assert_eq!(error.code(), Code::Forbidden, "{error}");
@@ -313,7 +313,7 @@ async fn a_revoked_node_does_not_come_back_when_its_certificate_has_ended() {
     }
     // A removed node is rejected as a non-member, so its revocations can be deleted.
     it.remove_node("two", true, &kim(), at(24 * 400), None).await.unwrap();
-    it.forget_ended(at(24 * 500)).await.unwrap();
+    it.delete_expired(at(24 * 500)).await.unwrap();
     assert!(it.revoked_serials().unwrap().is_empty());
 }
 

@@ -60,8 +60,8 @@ async fn a_link_is_good_once_in_the_whole_cluster_and_for_five_minutes() {
     assert_eq!(unknown.code(), Code::Unauthenticated);
 
     // Links are deleted a day after expiry.
-    assert_eq!(it.forget_ended(at(24)).await.unwrap(), 0);
-    assert_eq!(it.forget_ended(at(25)).await.unwrap(), 2);
+    assert_eq!(it.delete_expired(at(24)).await.unwrap(), 0);
+    assert_eq!(it.delete_expired(at(25)).await.unwrap(), 2);
 }
 
 #[tokio::test]

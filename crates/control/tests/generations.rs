@@ -8,7 +8,7 @@ mod support;
 use std::sync::{Arc, Mutex};
 
 use futures_util::future::BoxFuture;
-use smr_control::{Control, Mark, Registries, Report, keyspace};
+use smr_control::{Control, GenerationInputs, Registries, Report, keyspace};
 use smr_model::{Definition, Kind, ObjectKey, RegistryAuth, Spec};
 use smr_wire::{ApplyAction, ApplyResponse, Code, RolloutAction};
 use support::{containers, control, kim};
@@ -44,7 +44,7 @@ async fn own(it: &Control, name: &str, generation: u64) -> Option<String> {
     Some(spec.data["key"].clone())
 }
 
-async fn mark(it: &Control, name: &str) -> Mark {
+async fn mark(it: &Control, name: &str) -> GenerationInputs {
     it.object(&object(Kind::Containers, name)).await.unwrap().unwrap().mark
 }
 
@@ -192,7 +192,7 @@ fn pulled(policy: &str) -> String {
 async fn a_tag_that_moved_is_a_change_when_somebody_applies_or_asks() {
     let it = control().await;
     let registry = Arc::new(Registry(Mutex::new(Some("sha256:1"))));
-    it.ask_registries(registry.clone());
+    it.set_registries(registry.clone());
     let image = async || mark(&it, "web").await.images.get("web:1").cloned();
     apply(&it, &pulled("Always")).await;
     assert_eq!(image().await.as_deref(), Some("sha256:1"));
@@ -229,7 +229,7 @@ async fn what_all_replicas_run_already_is_no_change() {
     let it = control().await;
     apply(&it, &pulled("Always")).await;
     let registry = Arc::new(Registry(Mutex::new(Some("sha256:1"))));
-    it.ask_registries(registry);
+    it.set_registries(registry);
     let statuses = [1, 2].map(|index| smr_model::ReplicaStatus {
         image_digest: "sha256:1".to_owned(),
         ..support::status("web", index)

@@ -4,7 +4,7 @@
 
 mod support;
 
-use smr_control::{Ground, Listening};
+use smr_control::{HostReservations, Listening};
 use smr_mesh::{Lease, NetworkConfig, PublicKey};
 use smr_model::Protocol;
 use support::{Fixture, cluster::found, control, kim};
@@ -13,7 +13,7 @@ async fn node() -> Fixture {
     let it = control().await;
     found(&it).await;
     let config = NetworkConfig::new("10.10.0.0/16".parse().unwrap(), 24, "wireguard");
-    it.found_network(&config).await.unwrap();
+    it.init_network(&config).await.unwrap();
     let lease = Lease::wireguard(1, [10, 77, 0, 1].into(), 51820, PublicKey([1; 32]));
     it.lease_subnet(&config, None, &lease).await.unwrap();
     let listening = |key: &str, port, address: Option<&str>| Listening {
@@ -22,18 +22,18 @@ async fn node() -> Fixture {
         address: address.map(|it| it.parse().unwrap()),
         key: key.to_owned(),
     };
-    let ground = Ground {
+    let ground = HostReservations {
         routers: vec!["198.51.100.1".parse().unwrap()],
         ports: vec![
             listening("api.listen", 1443, None),
             listening("etcd.listen", 2379, Some("127.0.0.1")),
         ],
         data: "/var/lib/smr".to_owned(),
-        ..Ground::default()
+        ..HostReservations::default()
     };
-    it.put_ground(&ground).await.unwrap();
+    it.put_host_reservations(&ground).await.unwrap();
     let revision = it.revision();
-    it.put_ground(&ground).await.unwrap();
+    it.put_host_reservations(&ground).await.unwrap();
     assert_eq!(it.revision(), revision, "said already");
     it
 }
@@ -81,7 +81,7 @@ async fn a_range_that_somebody_needs_is_refused_with_the_reason() {
     apply(&it, &network("front", "ipv4AddressPool: 10.62.0.0/16")).await.unwrap();
 
     // A conflict that a node reports later does not block updates to an existing network.
-    it.put_ground(&Ground { routers: vec!["10.62.0.1".parse().unwrap()], ..Ground::default() })
+    it.put_host_reservations(&HostReservations { routers: vec!["10.62.0.1".parse().unwrap()], ..HostReservations::default() })
         .await
         .unwrap();
     apply(&it, &network("front", "ipv4AddressPool: 10.62.0.0/16, internal: true")).await.unwrap();
@@ -118,6 +118,6 @@ async fn ports_and_data_of_nodes_are_theirs() {
     for spec in fine {
         apply(&it, &web(spec)).await.unwrap();
     }
-    it.put_ground(&Ground::default()).await.unwrap();
+    it.put_host_reservations(&HostReservations::default()).await.unwrap();
     apply(&it, &web("ports: [{container: \"80\", host: \"2379\"}]")).await.unwrap();
 }

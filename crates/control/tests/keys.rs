@@ -4,7 +4,7 @@
 
 mod support;
 
-use smr_control::{Control, Hearers, Report};
+use smr_control::{Control, PendingPeers, Report};
 use smr_mesh::{Lease, NetworkConfig, PublicKey, SubnetKey, rotation::Announced};
 use smr_state::{Op, Txn};
 use smr_wire::{EventQuery, KeyRotationRequest};
@@ -30,7 +30,7 @@ async fn put(it: &Fixture, key: &str, value: String) {
 async fn network() -> Fixture {
     let it = control().await;
     found(&it).await;
-    it.found_network(&config()).await.unwrap();
+    it.init_network(&config()).await.unwrap();
     it.lease_subnet(&config(), None, &lease(1)).await.unwrap();
     put(&it, &SubnetKey::parse("10.10.2.0-24").unwrap().key(), lease(2).to_json()).await;
     it
@@ -51,16 +51,16 @@ async fn an_announcement_waits_for_those_who_have_not_applied_it() {
     assert!(!it.announce_keys(&own, &next).await.unwrap(), "the lease has changed since");
     let own = it.own_announcement().unwrap().unwrap();
     assert_eq!(own.keys, next);
-    let hearers = it.hearers(own.revision).unwrap();
-    assert_eq!(hearers, Hearers { behind: vec![2], foreign: false });
+    let hearers = it.pending_peers(own.revision).unwrap();
+    assert_eq!(hearers, PendingPeers { behind: vec![2], foreign: false });
     for (revision, behind) in [(own.revision - 1, vec![2]), (own.revision, vec![])] {
         put(&it, "/smr/mesh-keys/2", format!("{{\"revision\":{revision}}}")).await;
-        assert_eq!(it.hearers(own.revision).unwrap().behind, behind);
+        assert_eq!(it.pending_peers(own.revision).unwrap().behind, behind);
     }
     let mut stranger = lease(50);
     stranger.backend_data.node = None;
     put(&it, &SubnetKey::parse("10.10.50.0-24").unwrap().key(), stranger.to_json()).await;
-    assert!(it.hearers(own.revision).unwrap().foreign);
+    assert!(it.pending_peers(own.revision).unwrap().foreign);
 }
 
 #[tokio::test]
@@ -87,7 +87,7 @@ async fn what_is_applied_is_said_only_while_somebody_waits_for_it() {
 async fn who_asked_for_another_key_is_in_the_event() {
     let it = network().await;
     assert!(!it.is_asked_for_key());
-    let asked = it.ask_for_keys(&KeyRotationRequest::default(), &kim()).await.unwrap();
+    let asked = it.request_key_rotation(&KeyRotationRequest::default(), &kim()).await.unwrap();
     assert_eq!(asked.nodes.len(), 1);
     assert!(it.is_asked_for_key());
     let own = it.own_announcement().unwrap().unwrap();
@@ -109,11 +109,11 @@ async fn nodes_that_have_no_key_are_not_asked() {
         nodes: nodes.iter().map(|node| (*node).to_owned()).collect(),
         all: false,
     };
-    let text = it.ask_for_keys(&ask(&["nobody"]), &kim()).await.unwrap_err().to_string();
+    let text = it.request_key_rotation(&ask(&["nobody"]), &kim()).await.unwrap_err().to_string();
     assert_eq!(text, "node `nobody` does not exist");
     let plain = Lease::plain(1, [10, 77, 0, 1].into());
     it.lease_subnet(&config(), None, &plain).await.unwrap();
-    let text = it.ask_for_keys(&ask(&[]), &kim()).await.unwrap_err().to_string();
+    let text = it.request_key_rotation(&ask(&[]), &kim()).await.unwrap_err().to_string();
     assert_eq!(text, "node `node-1` has no WireGuard key: its overlay is disabled or unencrypted");
     assert_eq!(it.own_announcement().unwrap().map(|own| own.keys), None);
 }
@@ -123,23 +123,23 @@ async fn a_range_is_judged_and_changed_once() {
     let it = control().await;
     found(&it).await;
     let range = "10.20.0.0/16".parse().unwrap();
-    let text = it.judge_network(range, None).await.unwrap_err().to_string();
+    let text = it.plan_range_change(range, None).await.unwrap_err().to_string();
     assert_eq!(
         text,
         "the cluster has no overlay network yet: no node with `overlay.enabled` has started"
     );
-    it.found_network(&config()).await.unwrap();
+    it.init_network(&config()).await.unwrap();
     it.lease_subnet(&config(), None, &lease(1)).await.unwrap();
     let objects = "kind: containers\nmeta: {group: g, name: web}\nspec: {image: web, tag: \"1\", replicas: 2, \
                    networks: [{group: internal, name: cluster}]}\n---\n\
                    kind: network\nmeta: {group: g, name: lan}\nspec: {ipv4AddressPool: 10.20.9.0/24}\n";
     it.apply(objects, "1.yaml", false, &kim()).await.unwrap();
-    let judged = it.judge_network("10.30.0.0/16".parse().unwrap(), Some(25)).await.unwrap();
+    let judged = it.plan_range_change("10.30.0.0/16".parse().unwrap(), Some(25)).await.unwrap();
     assert_eq!((judged.moves.as_slice(), judged.reasons.len()), (&["node-1".to_owned()][..], 0));
     let mut there = status("web", 1);
     there.container_id = "abc".to_owned();
     it.report(Report { put: vec![there], ..Report::default() }).await.unwrap();
-    let judged = it.judge_network(range, None).await.unwrap();
+    let judged = it.plan_range_change(range, None).await.unwrap();
     let text = it.change_network(&judged, &kim()).await.unwrap_err().to_string();
     assert!(
         text.starts_with("cannot change the network from `10.10.0.0/16`: network `lan` uses"),
@@ -148,13 +148,13 @@ async fn a_range_is_judged_and_changed_once() {
     assert!(text.contains("`g/web` (1 container)"), "{text}");
 
     it.remove(objects, "1.yaml", &kim()).await.unwrap();
-    let early = it.judge_network(range, Some(25)).await.unwrap();
+    let early = it.plan_range_change(range, Some(25)).await.unwrap();
     let other =
         "kind: network\nmeta: {group: g, name: lan}\nspec: {ipv4AddressPool: 10.40.9.0/24}\n";
     it.apply(other, "2.yaml", false, &kim()).await.unwrap();
     let late = it.change_network(&early, &kim()).await.unwrap_err();
     assert!(matches!(late, smr_control::Error::Contended { .. }), "made meanwhile: {late}");
-    let judged = it.judge_network(range, Some(25)).await.unwrap();
+    let judged = it.plan_range_change(range, Some(25)).await.unwrap();
     assert!(judged.reasons.is_empty(), "{:?}", judged.reasons);
     it.change_network(&judged, &kim()).await.unwrap();
     let now = it.network().unwrap().config.unwrap();

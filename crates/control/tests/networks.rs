@@ -37,7 +37,7 @@ async fn put(it: &Fixture, subnet: &str, lease: &Lease) {
 /// Sets up a node with a subnet of the cluster network.
 async fn node() -> Fixture {
     let it = control().await;
-    it.found_network(&config()).await.unwrap();
+    it.init_network(&config()).await.unwrap();
     let subnet = it.lease_subnet(&config(), None, &own(51820)).await.unwrap();
     assert_eq!(subnet.to_string(), "10.10.1.0-24");
     it
@@ -80,7 +80,7 @@ async fn a_network_without_a_node_in_the_overlay_has_no_subnet() {
     let it = control().await;
     apply(&it, &network("back", ", ipv4AddressPool: 10.99.0.0/16")).await.unwrap();
     assert!(matches!(it.lease_network("back", None).await, Err(LeaseError::NoPlace)));
-    it.found_network(&config()).await.unwrap();
+    it.init_network(&config()).await.unwrap();
     it.lease_subnet(&config(), None, &own(51820)).await.unwrap();
     let error = it.lease_network("back", None).await.unwrap_err().to_string();
     assert!(error.contains("`10.99.0.0/16` is not within the overlay's range"), "{error}");

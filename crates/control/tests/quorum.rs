@@ -40,7 +40,7 @@ async fn without_quorum_only_stale_reads_are_answered() {
     let hint = read.hint().unwrap();
     assert!(hint.contains("?stale=true") && hint.contains("--stale"), "{hint}");
 
-    let stale = it.reading(true);
+    let stale = it.with_stale_reads(true);
     assert!(stale.replicas(&ReplicaQuery::default()).await.unwrap().stale);
     assert!(stale.rollout("g", "web").await.unwrap().stale);
     assert!(stale.explain_placement("g", "web").await.unwrap().stale);

@@ -65,7 +65,7 @@ async fn a_cache_is_what_is_stored_whatever_was_missed() {
     let it = control().await;
     let store = it.store();
     put(store, "/c/before", vec![1]).await;
-    let (mut changes, mut copy) = (Reflector::of::<Copy>(store), Copy::default());
+    let (mut changes, mut copy) = (Reflector::for_cache::<Copy>(store), Copy::default());
     changes.update(&mut copy).await;
     assert_eq!(copy.kvs, stored(store), "the first time does not wait for a change");
     for round in 0..30_u8 {
@@ -102,7 +102,7 @@ async fn who_has_read_everything_is_told_what_came_since_or_to_read_again() {
     let mut changes = since(read);
     assert!(matches!(changes.next().await, Change::One(batch) if batch.revision == read + 1));
     assert!(changes.try_next().is_none());
-    changes.again();
+    changes.resync();
     assert!(matches!(changes.next().await, Change::Everything));
     outrun(store).await;
     assert!(matches!(since(read).next().await, Change::Everything));

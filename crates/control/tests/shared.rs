@@ -92,7 +92,7 @@ async fn the_last_generations_are_kept_and_open() {
     let generations: Vec<u64> = kept.iter().map(|object| object.generation).collect();
     assert_eq!(generations, (4..=13).collect::<Vec<_>>());
     let text =
-        |object: &smr_control::OpenObject| serde_json::to_string(&object.definition).unwrap();
+        |object: &smr_control::DecryptedObject| serde_json::to_string(&object.definition).unwrap();
     let five = it.object_at(&web_key(), 5).await.unwrap().unwrap();
     assert!(text(&five).contains(auth("5")), "confidential values are open");
     assert_eq!((five.home, five.by.as_str()), (1, "kim"));
@@ -486,7 +486,7 @@ async fn undo_applies_a_former_definition_as_a_new_generation() {
 async fn stale_reads_say_so() {
     let it = control().await;
     apply(&it, &web("1")).await;
-    let stale = it.reading(true);
+    let stale = it.with_stale_reads(true);
     assert!(!it.list(&ObjectQuery::default()).await.unwrap().stale);
     let list = stale.list(&ObjectQuery::default()).await.unwrap();
     assert!(list.stale && list.revision == it.revision());

@@ -87,14 +87,14 @@ async fn values_are_stored_encrypted_and_shown_by_role() {
     it.apply(&database("2", "USER=app, PASSWORD=hunter2"), "t", false, &kim()).await.unwrap();
     assert!(!stored(&it).contains(PASSWORD), "{}", stored(&it));
 
-    let viewer = it.answering(Role::Viewer);
+    let viewer = it.for_role(Role::Viewer);
     for definition in [shown(&viewer).await, shown(&it).await] {
         assert!(!definition.to_string().contains(PASSWORD), "{definition}");
         assert_eq!(definition["spec"]["envs"], json!(["USER=******", "PASSWORD=******"]));
         assert_eq!(definition["spec"]["tag"], "2");
     }
     for role in [Role::Operator, Role::Admin] {
-        let definition = shown(&it.answering(role)).await;
+        let definition = shown(&it.for_role(role)).await;
         assert_eq!(definition["spec"]["envs"], json!(["USER=app", "PASSWORD=hunter2"]));
         assert_eq!(definition["spec"]["readiness"][0]["command"], json!(["login", "hunter2"]));
         let fields: Vec<&String> = definition["spec"].as_object().unwrap().keys().collect();
@@ -111,7 +111,7 @@ async fn a_masked_variable_keeps_its_value() {
     let masked = database("1", "PASSWORD=******, USER=app");
     let changed = it.apply(&masked, "t", false, &kim()).await.unwrap();
     assert_eq!(changed.results[0].action, ApplyAction::Updated, "the order is another one");
-    let definition = shown(&it.answering(Role::Admin)).await;
+    let definition = shown(&it.for_role(Role::Admin)).await;
     assert_eq!(definition["spec"]["envs"], json!(["PASSWORD=secret", "USER=app"]));
 
     // Applying a viewer's masked copy changes nothing.
@@ -173,6 +173,6 @@ async fn differences_from_a_repository_are_stored_encrypted_and_shown_by_role() 
             changes.into_iter().map(|change| change.new.unwrap()).collect::<Vec<_>>()
         }
     };
-    assert_eq!(values(&it.answering(Role::Viewer)).await, ["NEW=******", "17"]);
-    assert_eq!(values(&it.answering(Role::Operator)).await, ["NEW=hunter2", "17"]);
+    assert_eq!(values(&it.for_role(Role::Viewer)).await, ["NEW=******", "17"]);
+    assert_eq!(values(&it.for_role(Role::Operator)).await, ["NEW=hunter2", "17"]);
 }

@@ -132,7 +132,7 @@ impl Gitops {
                     Change::One(batch) => changed(&batch, &mut entries),
                     Change::Everything => if let Err(error) = self.list(&mut entries) {
                         tracing::warn!(%error, "failed to list repositories, retrying");
-                        changes.again();
+                        changes.resync();
                     },
                 },
                 Some(ended) = running.join_next(), if !running.is_empty() => match ended {

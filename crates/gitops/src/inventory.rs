@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use smr_control::{Control, OpenObject};
+use smr_control::{Control, DecryptedObject};
 use smr_model::{Kind, ObjectKey, Owner};
 use smr_state::Revision;
 use smr_wire::PRUNE_LABEL;
@@ -23,7 +23,7 @@ pub(crate) struct Stored {
 }
 
 impl Stored {
-    pub(crate) fn of(object: &OpenObject) -> Self {
+    pub(crate) fn of(object: &DecryptedObject) -> Self {
         let meta = &object.definition.meta;
         let is_protected = meta.labels.get(PRUNE_LABEL).is_some_and(|it| it == "false");
         let (revision, by) = (object.revision, object.by.clone());

@@ -117,7 +117,7 @@ impl Gitops {
             return Ok(self.prune_clones().await?);
         }
         let owned = control.owned_by(me).await?;
-        let is_removed = |object: &&Arc<smr_control::OpenObject>| {
+        let is_removed = |object: &&Arc<smr_control::DecryptedObject>| {
             object.key().kind != Kind::Volume && !Stored::of(object).is_protected
         };
         let keys: Vec<ObjectKey> = owned.iter().filter(is_removed).map(|it| it.key()).collect();

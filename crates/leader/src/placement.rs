@@ -8,7 +8,7 @@
 use std::{convert::Infallible, time::Duration};
 
 use jiff::{SignedDuration, Timestamp};
-use smr_control::{Change, Control, OpenObject, Reflector};
+use smr_control::{Change, Control, DecryptedObject, Reflector};
 use smr_placement::{Applied, AssignmentBatch, Controller, Decode};
 use smr_store::{EventKind, KeyRange, RangeQuery, WatchBatch};
 use smr_wire::Rebalance;
@@ -205,7 +205,7 @@ fn decode(control: Control) -> Decode {
     })
 }
 
-fn applied(object: OpenObject) -> Applied {
+fn applied(object: DecryptedObject) -> Applied {
     Applied {
         definition: object.definition,
         uid: object.uid,

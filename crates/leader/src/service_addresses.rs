@@ -39,7 +39,7 @@ fn log_failure(error: &Failure) {
 }
 
 async fn follow(term: &Term) -> Result<Infallible, Failure> {
-    let mut changes = Reflector::of::<Services>(term.store());
+    let mut changes = Reflector::for_cache::<Services>(term.store());
     let mut services = Services::default();
     let mut tick = tokio::time::interval(FORGET_EVERY);
     tick.set_missed_tick_behavior(MissedTickBehavior::Delay);

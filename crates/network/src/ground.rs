@@ -11,7 +11,7 @@ use std::{
 
 use ipnet::IpNet;
 use smr_config::Config;
-use smr_control::{Control, Ground, Listening};
+use smr_control::{Control, HostReservations, Listening};
 use smr_mesh::{HostRoute, Landmark, What, occupied};
 use smr_model::Protocol;
 use smr_overlay::host::{HostError, HostNet};
@@ -126,14 +126,14 @@ pub(crate) async fn run(part: Part) {
             tracing::debug!(error = %explained(&error), "cannot read the host's network configuration");
             Surroundings::default()
         });
-        let ground = Ground {
+        let ground = HostReservations {
             addresses: surroundings.uplinks().into_iter().collect(),
             routers: surroundings.routers().into_iter().collect(),
             resolvers: surroundings.resolvers.clone(),
             ports: ports(&part.config, &resolver),
             data: absolute(&part.config.data.dir),
         };
-        let stored = part.control.put_ground(&ground).await;
+        let stored = part.control.put_host_reservations(&ground).await;
         tokio::select! {
             () = stop.cancelled() => return,
             () = tokio::time::sleep(if stored.is_ok() { LOOK } else { RETRY }) => {}

@@ -81,7 +81,7 @@ pub(crate) async fn take(
     range: Ipv4Net,
 ) -> anyhow::Result<Place> {
     let wanted = wanted(config, range);
-    let network = control.found_network(&wanted).await?;
+    let network = control.init_network(&wanted).await?;
     let differs = (config.overlay.is_cidr_set && network.network != config.overlay.cidr)
         || (config.overlay.is_subnet_len_set && network.subnet_len() != wanted.subnet_len())
         || network.backend.family() != wanted.backend.family();

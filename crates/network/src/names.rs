@@ -87,7 +87,7 @@ impl Names {
         let mut addresses = own_addresses().await;
         let mut look = tokio::time::interval(RETRY);
         let mut endpoints = Endpoints::new(self.part.control.node_id());
-        let mut changes = Reflector::of::<Endpoints>(self.part.control.store());
+        let mut changes = Reflector::for_cache::<Endpoints>(self.part.control.store());
         // Load the full state before answering for the zone.
         changes.update(&mut endpoints).await;
         self.publish(server, &mut endpoints, &host);

@@ -80,7 +80,7 @@ pub(crate) async fn change(
     client: impl Fn(u64) -> Result<(Client, String), ApiError>,
 ) -> Result<NetworkChanged, ApiError> {
     let (cidr, subnet_len) = read(&change.to)?;
-    let mut judged = control.judge_network(cidr, subnet_len).await?;
+    let mut judged = control.plan_range_change(cidr, subnet_len).await?;
     let to = NetworkRange {
         cidr: judged.wanted.network.to_string(),
         subnet_len: Some(judged.wanted.subnet_len()),
@@ -133,7 +133,7 @@ pub(crate) async fn change(
     };
     if !change.dry_run {
         // Check again: containers may have started while the other nodes were queried.
-        let again = control.judge_network(cidr, subnet_len).await?;
+        let again = control.plan_range_change(cidr, subnet_len).await?;
         let is_new = |reason: &String| !judged.reasons.contains(reason);
         let new: Vec<String> = again.reasons.into_iter().filter(is_new).collect();
         judged.reasons.extend(new);

@@ -7,7 +7,7 @@ use std::{
 };
 
 use jiff::Timestamp;
-use smr_control::{Hearers, OwnAnnouncement, Reflector, keyspace};
+use smr_control::{PendingPeers, OwnAnnouncement, Reflector, keyspace};
 use smr_mesh::{
     PublicKey,
     rotation::{Audience, LINGER, Step, lifetime, step},
@@ -108,8 +108,8 @@ impl Rotation {
         self.seen = Some((own.revision, at));
         let keys = self.keys.own();
         let hearers = match keys.second {
-            Some(_) => control.hearers(own.revision)?,
-            None => Hearers::default(),
+            Some(_) => control.pending_peers(own.revision)?,
+            None => PendingPeers::default(),
         };
         let audience =
             Audience { behind: hearers.behind.len(), foreign: hearers.foreign, waited: now - at };
@@ -178,7 +178,7 @@ impl Rotation {
         Ok(())
     }
 
-    fn show(&self, own: &OwnAnnouncement, hearers: &Hearers, due: Option<Timestamp>) {
+    fn show(&self, own: &OwnAnnouncement, hearers: &PendingPeers, due: Option<Timestamp>) {
         let stage = match (own.keys.next, own.keys.previous, self.keys.own().second) {
             (None, None, None) => "",
             (Some(_), ..) => "the new key has been announced",

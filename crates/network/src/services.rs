@@ -80,7 +80,7 @@ impl Services {
 
     async fn follow(&mut self, mut rules: ServiceRules) {
         let mut endpoints = Endpoints::new(self.part.control.node_id());
-        let mut changes = Reflector::of::<Endpoints>(self.part.control.store());
+        let mut changes = Reflector::for_cache::<Endpoints>(self.part.control.store());
         let mut facts = self.part.shared.facts.subscribe();
         let mut planner = ServicePlanner::default();
         // Keep the previous process's rules until the full state is loaded.

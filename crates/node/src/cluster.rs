@@ -306,7 +306,7 @@ pub(crate) async fn alone(
     facts: &MemberFacts,
 ) -> anyhow::Result<()> {
     let actor = Actor::node(control.node_name());
-    control.refound(facts, &actor, Timestamp::now()).await?;
+    control.force_new_cluster(facts, &actor, Timestamp::now()).await?;
     if let Some(record) = NodeRecord::load(&config.data.dir)? {
         NodeRecord { alone: false, ..record }.save(&config.data.dir)?;
     }

@@ -160,7 +160,7 @@ impl Identity {
             let authority = Authority::load_or_create(&self.dir, lifetime, Timestamp::now())?;
             let set = AuthoritySet::new(authority);
             control
-                .found_authorities(&set)
+                .init_authorities(&set)
                 .await
                 .context("cannot store the certificate authority")?;
         }

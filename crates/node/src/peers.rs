@@ -187,7 +187,7 @@ impl Circle {
                 Ok(()) => changed(),
                 Err(error) => {
                     tracing::warn!(%error, "failed to read the member list, retrying");
-                    changes.again();
+                    changes.resync();
                 }
             }
         }

@@ -55,7 +55,7 @@ fn network_facts(network: &Shared, text: &mut String) {
 /// Writes the sync state of each repository.
 fn repository_facts(control: &Control, text: &mut String) {
     // Local reads complete immediately.
-    let Some(Ok(list)) = control.reading(true).gitops(None).now_or_never() else { return };
+    let Some(Ok(list)) = control.with_stale_reads(true).gitops(None).now_or_never() else { return };
     let names = ["smr_gitops_state", "smr_gitops_last_sync_timestamp_seconds"];
     for name in names.into_iter().filter(|_| !list.items.is_empty()) {
         let _ = writeln!(text, "# TYPE {name} gauge");

@@ -65,7 +65,7 @@ struct Known {
 impl Usages {
     /// Creates the sampler, which stays idle until the first request.
     pub fn new(engine: Arc<dyn ContainerEngine>, others: OtherNodes) -> Self {
-        let control = others.control.reading(true);
+        let control = others.control.with_stale_reads(true);
         let readings = watch::Sender::new(0);
         Self { control, engine, others, known: Arc::default(), readings }
     }

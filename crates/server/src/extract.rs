@@ -75,7 +75,7 @@ impl FromRequestParts<Api> for Reading {
     async fn from_request_parts(parts: &mut Parts, api: &Api) -> Result<Self, Failure> {
         let Query(ReadQuery { stale }) = Query::from_request_parts(parts, api).await?;
         let caller = Caller::from_request_parts(parts, api).await?;
-        Ok(Self(api.control.reading(stale).answering(caller.role())))
+        Ok(Self(api.control.with_stale_reads(stale).for_role(caller.role())))
     }
 }
 

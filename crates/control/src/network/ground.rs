@@ -20,7 +20,7 @@ use crate::{
 /// The addresses, ports and paths that a node and its host depend on.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-pub struct Ground {
+pub struct HostReservations {
     /// The host's addresses on external interfaces.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub addresses: Vec<IpAddr>,
@@ -53,7 +53,7 @@ pub struct Listening {
     pub key: String,
 }
 
-impl Ground {
+impl HostReservations {
     /// Returns the node's listener that conflicts with binding `port` on `at`. `None` for `at`
     /// means all addresses.
     pub fn taken(&self, port: u16, protocol: Protocol, at: Option<IpAddr>) -> Option<&Listening> {
@@ -84,7 +84,7 @@ fn plain(path: &str) -> PathBuf {
 
 impl Control {
     /// Stores this node's reserved resources. Writes nothing if they are unchanged.
-    pub async fn put_ground(&self, ground: &Ground) -> Result<(), Error> {
+    pub async fn put_host_reservations(&self, ground: &HostReservations) -> Result<(), Error> {
         let (key, value) = (keyspace::host_reservations(self.node_id()), encode(ground));
         if self.inner.store.get(&key)?.is_none_or(|kv| kv.value != value) {
             self.inner.store.txn(Txn::new().then(Op::put(key, value))).await?;
@@ -94,8 +94,8 @@ impl Control {
 
     /// Returns each member's reserved resources by node name; `None` for older versions, which
     /// report none.
-    pub(super) fn grounds(&self) -> Result<BTreeMap<String, Option<Ground>>, Error> {
-        let mut said: BTreeMap<u64, Ground> = BTreeMap::new();
+    pub(super) fn grounds(&self) -> Result<BTreeMap<String, Option<HostReservations>>, Error> {
+        let mut said: BTreeMap<u64, HostReservations> = BTreeMap::new();
         for kv in self.scan(RangeQuery::prefix(keyspace::HOST_RESERVATIONS))?.kvs {
             if let Some(id) = keyspace::parse_id(keyspace::HOST_RESERVATIONS, &kv.key) {
                 // Skip records in a newer, unreadable format.
@@ -152,7 +152,7 @@ fn sorted(mut found: Vec<Landmark>) -> Vec<Landmark> {
 mod tests {
     use super::*;
 
-    fn ground() -> Ground {
+    fn ground() -> HostReservations {
         let listening = |port, address: Option<&str>| Listening {
             port,
             protocol: Protocol::Tcp,
@@ -160,7 +160,7 @@ mod tests {
             key: "api.listen".to_owned(),
         };
         let ports = vec![listening(1443, None), listening(2379, Some("127.0.0.1"))];
-        Ground { ports, data: "/var/lib/smr".to_owned(), ..Ground::default() }
+        HostReservations { ports, data: "/var/lib/smr".to_owned(), ..HostReservations::default() }
     }
 
     #[test]
@@ -182,6 +182,6 @@ mod tests {
         for outside in ["/", "/var/lib", "/var/lib/smr2", "/var/lib/smr/.."] {
             assert!(!ground().holds(outside), "{outside}");
         }
-        assert!(!Ground::default().holds("/"));
+        assert!(!HostReservations::default().holds("/"));
     }
 }

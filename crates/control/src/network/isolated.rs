@@ -28,7 +28,7 @@ pub struct OverlayNetwork {
 
 impl OverlayNetwork {
     /// Returns the network that a definition describes, if it has driver `overlay`.
-    pub fn of(definition: &Definition) -> Option<Self> {
+    pub fn from_definition(definition: &Definition) -> Option<Self> {
         match &definition.spec {
             Spec::Network(spec) if spec.is_overlay() && definition.meta.name != OF_ALL => {
                 Some(Self { key: definition.key(), spec: spec.clone() })
@@ -65,7 +65,7 @@ impl Control {
         for kv in &found.kvs {
             // The agent reports unreadable objects.
             let Ok(object) = self.decode(kv) else { continue };
-            if let Some(network) = OverlayNetwork::of(&object.definition) {
+            if let Some(network) = OverlayNetwork::from_definition(&object.definition) {
                 networks.insert(network.key.name.clone(), network);
             }
         }
@@ -88,7 +88,7 @@ impl Control {
             );
             return Err(Error::invalid(&key, "meta.name", message, hint));
         }
-        let Some(network) = OverlayNetwork::of(wanted) else { return Ok(()) };
+        let Some(network) = OverlayNetwork::from_definition(wanted) else { return Ok(()) };
         let prefix = ObjectKey::new(Kind::Network, "", "").prefix;
         if key.prefix != prefix {
             let message = "networks with driver `overlay` must use the default prefix";

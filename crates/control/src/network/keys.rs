@@ -31,7 +31,7 @@ pub struct OwnAnnouncement {
 
 /// The peers that have yet to acknowledge this node's announcement.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Hearers {
+pub struct PendingPeers {
     /// Live nodes that have not applied it.
     pub behind: Vec<u64>,
     /// Whether there are peers that are not cluster nodes.
@@ -46,7 +46,7 @@ struct Applied {
 
 /// A request to rotate a node's key.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-struct Asked {
+struct RotationRequest {
     by: String,
 }
 
@@ -101,7 +101,7 @@ impl Control {
             return Ok(self.inner.store.txn(txn).await?.succeeded);
         }
         let path = keyspace::key_request(self.node_id());
-        let asked = self.record::<Asked>(&path)?;
+        let asked = self.record::<RotationRequest>(&path)?;
         let mut actor = Actor::node(self.node_name());
         if let Some((asked, _)) = asked {
             actor.name = asked.by;
@@ -119,10 +119,10 @@ impl Control {
     }
 
     /// Returns the peers that have not applied this node's announcement at `revision`.
-    pub fn hearers(&self, revision: Revision) -> Result<Hearers, Error> {
+    pub fn pending_peers(&self, revision: Revision) -> Result<PendingPeers, Error> {
         let health = self.node_health()?;
         let state = self.network()?;
-        let mut hearers = Hearers::default();
+        let mut hearers = PendingPeers::default();
         let mut seen = BTreeSet::new();
         for lease in state.leases.values() {
             if lease.backend_data.public_key.is_none() {
@@ -169,7 +169,7 @@ impl Control {
     ///
     /// # Errors
     /// [`ClusterError::NoNode`]; [`ClusterError::NoKey`].
-    pub async fn ask_for_keys(
+    pub async fn request_key_rotation(
         &self,
         request: &KeyRotationRequest,
         actor: &Actor,
@@ -200,7 +200,7 @@ impl Control {
         let mut answer = KeyRotation::default();
         for member in members {
             let path = keyspace::key_request(member.id);
-            let asked = encode(&Asked { by: actor.name.clone() });
+            let asked = encode(&RotationRequest { by: actor.name.clone() });
             self.inner.store.txn(Txn::new().then(Op::put(path, asked))).await?;
             let is_down = health.get(&member.id).is_some_and(|it| it.state == Health::Down);
             if is_down {

@@ -20,7 +20,7 @@ const OVERLAY: &str = "overlay";
 
 /// A proposed range change, checked against the keyspace.
 #[derive(Debug, Clone)]
-pub struct Judged {
+pub struct RangeChangePlan {
     /// The current configuration.
     pub current: NetworkConfig,
     /// The desired configuration.
@@ -42,11 +42,11 @@ impl Control {
     ///
     /// # Errors
     /// [`ClusterError::NoNetwork`].
-    pub async fn judge_network(
+    pub async fn plan_range_change(
         &self,
         range: Ipv4Net,
         subnet_len: Option<u8>,
-    ) -> Result<Judged, Error> {
+    ) -> Result<RangeChangePlan, Error> {
         self.linearizable().await?;
         let state = self.network()?;
         let seen = self.inner.store.get(CONFIG_KEY)?.map_or(0, |kv| kv.mod_revision);
@@ -66,7 +66,7 @@ impl Control {
         let services = if found.services { self.service_addresses()?.len() } else { 0 };
         let members = self.members()?.into_iter();
         let moves = members.filter(|it| found.nodes.contains(&it.id)).map(|it| it.name).collect();
-        Ok(Judged { current, wanted, moves, services, reasons, seen, revision: state.revision })
+        Ok(RangeChangePlan { current, wanted, moves, services, reasons, seen, revision: state.revision })
     }
 
     /// Commits a checked range change. The nodes reconfigure themselves when they see it.
@@ -74,8 +74,8 @@ impl Control {
     /// # Errors
     /// [`ClusterError::NetworkStays`]; [`Error::Contended`] if the configuration, leases, networks
     /// or members changed since the check.
-    pub async fn change_network(&self, judged: &Judged, actor: &Actor) -> Result<Revision, Error> {
-        let Judged { current, wanted, reasons, seen, revision, .. } = judged;
+    pub async fn change_network(&self, judged: &RangeChangePlan, actor: &Actor) -> Result<Revision, Error> {
+        let RangeChangePlan { current, wanted, reasons, seen, revision, .. } = judged;
         if !reasons.is_empty() {
             let refused = Refused { network: current.network, reasons: reasons.clone() };
             return Err(ClusterError::from(refused).into());
@@ -113,7 +113,7 @@ impl Control {
                 continue;
             }
             let (group, name) = (&definition.meta.group, &definition.meta.name);
-            let (_, views) = self.merged(Some(group), Some(name))?;
+            let (_, views) = self.replica_views(Some(group), Some(name))?;
             let there = views.iter().filter(|view| !view.status.container_id.is_empty());
             match there.count() {
                 0 => {}

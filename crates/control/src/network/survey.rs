@@ -11,7 +11,7 @@ use smr_model::{
 };
 use smr_state::RangeQuery;
 
-use super::{Ground, Listening, network_objects};
+use super::{HostReservations, Listening, network_objects};
 use crate::{Control, Error};
 
 /// The network driver that adds a route on the host.
@@ -20,13 +20,13 @@ const BRIDGE: &str = "bridge";
 /// The cluster state that a request's definitions are checked against. Empty if none of them can
 /// conflict.
 #[derive(Debug, Default)]
-pub(crate) struct Survey {
+pub(crate) struct ConflictCheck {
     landmarks: Vec<Landmark>,
     /// The range of the cluster network.
     overlay: Option<IpNet>,
     /// Ranges of bridge networks, both stored and in this request.
     ranges: BTreeMap<ObjectKey, IpNet>,
-    grounds: BTreeMap<String, Option<Ground>>,
+    grounds: BTreeMap<String, Option<HostReservations>>,
 }
 
 /// Returns the range that a bridge network occupies on each host.
@@ -71,8 +71,8 @@ fn host_paths(spec: &ContainersSpec) -> Vec<(String, &str)> {
 
 impl Control {
     /// Reads the state needed to check `definitions`.
-    pub(crate) fn survey(&self, definitions: &[Definition]) -> Result<Survey, Error> {
-        let mut survey = Survey::default();
+    pub(crate) fn survey(&self, definitions: &[Definition]) -> Result<ConflictCheck, Error> {
+        let mut survey = ConflictCheck::default();
         if definitions.iter().any(|it| range(it).is_some()) {
             survey.landmarks = self.landmarks()?;
             survey.overlay = self.network()?.config.map(|config| config.network.into());
@@ -102,7 +102,7 @@ impl Control {
     }
 }
 
-impl Survey {
+impl ConflictCheck {
     /// Rejects a definition that conflicts with a node's resources. Conflicts already present in
     /// `stored` are tolerated.
     pub(crate) fn check(
@@ -173,7 +173,7 @@ impl Survey {
             if known.iter().any(|(_, known)| *known == host_path) {
                 continue;
             }
-            let holds = |ground: &Option<Ground>| {
+            let holds = |ground: &Option<HostReservations>| {
                 ground.as_ref().is_some_and(|ground| ground.holds(host_path))
             };
             if let Some((node, _)) = self.grounds.iter().find(|(_, ground)| holds(ground)) {

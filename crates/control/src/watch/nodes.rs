@@ -11,7 +11,7 @@ use crate::{Control, Error, cluster::Consensus, keyspace};
 
 /// The node views that a watch last sent.
 #[derive(Debug, Default)]
-pub(super) struct ToldNodes {
+pub(super) struct SentNodes {
     views: BTreeMap<u64, NodeView>,
     consensus: Consensus,
     /// Whether a later write may have changed the views.
@@ -22,7 +22,7 @@ pub(super) struct ToldNodes {
 
 /// How soon a write is reflected in node events.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Told {
+enum Urgency {
     /// Immediately: the key describes a node itself.
     AtOnce,
     /// At the next poll: the key may affect a node's replica counts, and such writes come in
@@ -31,7 +31,7 @@ enum Told {
     Never,
 }
 
-impl ToldNodes {
+impl SentNodes {
     /// Creates the state for a watch that resumes at `from`, where the views sent earlier are
     /// unknown.
     pub(super) fn resumed(from: Revision) -> Self {
@@ -42,8 +42,8 @@ impl ToldNodes {
     pub(super) fn written(&mut self, events: &[Event]) -> bool {
         let drains = self.views.values().any(|view| view.availability == Availability::Drain);
         let told = |event: &Event| when(event, drains);
-        self.outdated |= events.iter().any(|event| told(event) != Told::Never);
-        events.iter().any(|event| told(event) == Told::AtOnce)
+        self.outdated |= events.iter().any(|event| told(event) != Urgency::Never);
+        events.iter().any(|event| told(event) == Urgency::AtOnce)
     }
 
     /// Returns whether the views may have changed.
@@ -91,7 +91,7 @@ fn about(id: u64, kind: WatchKind, revision: Revision) -> WatchEvent {
     WatchEvent { what: Some(Watched::Nodes), id: Some(id), ..WatchEvent::new(kind, revision) }
 }
 
-fn when(event: &Event, drains: bool) -> Told {
+fn when(event: &Event, drains: bool) -> Urgency {
     let key = &event.kv.key;
     let starts = |prefixes: &[&str]| prefixes.iter().any(|prefix| key.starts_with(prefix));
     let own = [
@@ -102,14 +102,14 @@ fn when(event: &Event, drains: bool) -> Told {
         keyspace::INVENTORIES,
     ];
     if starts(&own) {
-        return Told::AtOnce;
+        return Urgency::AtOnce;
     }
     // A status matters only when it is created or deleted, except during a drain, where finishing
     // matters too.
     let counts = event.kind == EventKind::Delete || event.kv.version == 1 || drains;
     let placed = starts(&[keyspace::ASSIGNMENTS, keyspace::OBJECTS])
         || (counts && key.starts_with(keyspace::STATUSES));
-    if placed { Told::Soon } else { Told::Never }
+    if placed { Urgency::Soon } else { Urgency::Never }
 }
 
 #[cfg(test)]
@@ -127,13 +127,13 @@ mod tests {
     fn what_is_said_of_a_node_comes_at_once_and_what_is_placed_on_it_soon() {
         let status = "/smr/status/containers/g/n/1/7";
         for (key, version, drains, told) in [
-            ("/smr/node-settings/7", 3, false, Told::AtOnce),
-            ("/smr/health/7", 3, false, Told::AtOnce),
-            ("/smr/replica/g/n/1", 3, false, Told::Soon),
-            (status, 1, false, Told::Soon),
-            (status, 2, false, Told::Never),
-            (status, 2, true, Told::Soon),
-            ("/smr/event/7/1", 1, true, Told::Never),
+            ("/smr/node-settings/7", 3, false, Urgency::AtOnce),
+            ("/smr/health/7", 3, false, Urgency::AtOnce),
+            ("/smr/replica/g/n/1", 3, false, Urgency::Soon),
+            (status, 1, false, Urgency::Soon),
+            (status, 2, false, Urgency::Never),
+            (status, 2, true, Urgency::Soon),
+            ("/smr/event/7/1", 1, true, Urgency::Never),
         ] {
             assert_eq!(when(&written(key, version), drains), told, "{key} {version} {drains}");
         }

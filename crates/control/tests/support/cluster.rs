@@ -41,7 +41,7 @@ pub(crate) async fn founded() -> Fixture {
 
 pub(crate) async fn found(control: &Control) -> Member {
     let authority = Authority::create(DAY * 3650, now()).unwrap();
-    assert!(control.found_authorities(&AuthoritySet::new(authority)).await.unwrap());
+    assert!(control.init_authorities(&AuthoritySet::new(authority)).await.unwrap());
     registered(control.register_founder(&facts(1, "first"), now()).await.unwrap())
 }
 

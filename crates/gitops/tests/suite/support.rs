@@ -106,7 +106,7 @@ impl Fixture {
     /// Returns the values of all configurations by name.
     pub(crate) async fn values(&self) -> Vec<(String, String)> {
         let objects = self.control.objects().await.unwrap().objects;
-        let value = |object: &std::sync::Arc<smr_control::OpenObject>| match &object.definition.spec
+        let value = |object: &std::sync::Arc<smr_control::DecryptedObject>| match &object.definition.spec
         {
             smr_model::Spec::Configuration(spec) => {
                 Some((object.key().name, spec.data["k"].clone()))

@@ -27,7 +27,7 @@ fn on_bridge(control: &Control, name: &str) -> Option<Ipv4Addr> {
 
 async fn create_network(control: &Control) {
     let config = NetworkConfig::new("10.10.0.0/16".parse().unwrap(), 24, "wireguard");
-    control.found_network(&config).await.unwrap();
+    control.init_network(&config).await.unwrap();
 }
 
 #[tokio::test]

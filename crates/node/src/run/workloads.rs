@@ -35,7 +35,7 @@ impl Workloads {
         let limit = config.docker.request_timeout;
         let engine: Arc<dyn ContainerEngine> =
             Arc::new(DockerEngine::new(&config.docker.host, owner).with_limits(limit, limit));
-        control.ask_registries(Arc::new(EngineRegistries(Arc::clone(&engine))));
+        control.set_registries(Arc::new(EngineRegistries(Arc::clone(&engine))));
         let _ = links.images.set(OwnImages::new(Arc::clone(&engine)));
         let own_network = has_own_network(config).await;
         let mut network =

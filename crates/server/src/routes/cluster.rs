@@ -65,7 +65,7 @@ pub(super) async fn transfer(
     // stale read.
     let status = match api.control.cluster_status().await {
         Ok(status) => status,
-        Err(_) => api.control.reading(true).cluster_status().await?,
+        Err(_) => api.control.with_stale_reads(true).cluster_status().await?,
     };
     Ok(json(StatusCode::OK, &status))
 }

@@ -69,7 +69,7 @@ pub(crate) async fn lab_with(change: impl FnOnce(&mut ServerConfig)) -> Lab {
     let report = Report { put: vec![status()], ..Report::default() };
     lab.control.report(report).await.unwrap();
     let authorities = AuthoritySet::new(lab.authority.clone());
-    assert!(lab.control.found_authorities(&authorities).await.unwrap());
+    assert!(lab.control.init_authorities(&authorities).await.unwrap());
     let facts = MemberFacts {
         name: "node-1".to_owned(),
         peer: "192.0.2.1:9212".to_owned(),
