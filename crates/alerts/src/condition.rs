@@ -311,7 +311,7 @@ fn is_outage(status: &GitopsStatus) -> bool {
 fn gitops(view: &GitopsView) -> Option<(String, Condition)> {
     let status = &view.status;
     let is_drifted = status.state == GitopsState::Drifted;
-    if !is_drifted && !status.state.is_trouble() {
+    if !is_drifted && !status.state.needs_attention() {
         return None;
     }
     let object = view.key.to_string();

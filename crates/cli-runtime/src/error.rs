@@ -511,7 +511,7 @@ impl Error {
         match self {
             Self::Client(smr_client::Error::Api(err)) => {
                 let single = mistakes(err).len() == 1;
-                let told = |detail: &&ErrorDetail| !(single && detail.is_mistake());
+                let told = |detail: &&ErrorDetail| !(single && detail.is_error());
                 err.details.iter().filter(told).map(ToString::to_string).collect()
             }
             Self::Config(errors) if errors.problems().len() > 1 => {

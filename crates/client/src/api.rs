@@ -115,7 +115,7 @@ impl Client {
         let path = replica_path(routes::LOGS, group, replica);
         let response = self.send(self.request(Method::GET, &path).query(query)).await?;
         if (query.until.is_some() || query.find.is_some())
-            && !response.headers().contains_key(routes::LOGS_HEEDED)
+            && !response.headers().contains_key(routes::LOG_FILTERS_HEADER)
         {
             // An older node ignores these filters and would send everything.
             let message = "this older node version cannot filter logs by end time or content";

@@ -456,7 +456,7 @@ impl From<Error> for ApiError {
 }
 
 fn invalid_message(details: &[ErrorDetail]) -> String {
-    let mistakes: Vec<&ErrorDetail> = details.iter().filter(|detail| detail.is_mistake()).collect();
+    let mistakes: Vec<&ErrorDetail> = details.iter().filter(|detail| detail.is_error()).collect();
     match mistakes.as_slice() {
         [] => "the request is invalid".to_owned(),
         [only] => one_line(only),

@@ -211,7 +211,7 @@ async fn wait(
         let view = client.gitops_of(&key.group, &key.name).await?;
         let status = &view.status;
         let is_done = view.requested.is_empty() && status.state != GitopsState::Syncing;
-        if is_done && status.state.is_trouble() {
+        if is_done && status.state.needs_attention() {
             return Err(Error::GitopsStopped {
                 key: key.to_string(),
                 state: status.state.as_str(),

@@ -166,7 +166,7 @@ impl Failure {
     /// Creates a failure from validation errors.
     pub(crate) fn invalid(details: &[ErrorDetail]) -> Self {
         let mistakes: Vec<String> =
-            details.iter().filter(|it| it.is_mistake()).map(ToString::to_string).collect();
+            details.iter().filter(|it| it.is_error()).map(ToString::to_string).collect();
         let message = match mistakes.as_slice() {
             [only] => only.clone(),
             [first, more @ ..] => format!("{first} (and {} more)", more.len()),

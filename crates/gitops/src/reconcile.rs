@@ -407,7 +407,7 @@ impl Round<'_> {
                 let reason = self.status.reason.as_ref().map(|it| it.message.clone());
                 let commit = self.status.commit.as_ref().map(|it| format!("at {}", it.short()));
                 let text = reason.or(commit).unwrap_or_default();
-                if state.is_trouble() {
+                if state.needs_attention() {
                     tracing::warn!(gitops = %self.key, state = state.as_str(), "{}: {text}", self.key);
                 }
                 events.push(event(&control, &self.key, state.as_str(), text));

@@ -224,7 +224,7 @@ async fn logs_are_frames() {
     let viewer = lab.client(Role::Viewer);
     let response = viewer.get(lab.url("/api/v1/replicas/g/g-web-1/logs")).send().await.unwrap();
     assert_eq!(response.headers()["content-type"], routes::MULTIPLEXED);
-    assert_eq!(response.headers()[routes::LOGS_HEEDED], "until,find");
+    assert_eq!(response.headers()[routes::LOG_FILTERS_HEADER], "until,find");
     let bytes = response.bytes().await.unwrap();
     assert_eq!(&bytes[..], b"\x01\0\0\0\0\0\0\x08g-web-1\n\x02\0\0\0\0\0\0\x02!\n");
 }

@@ -132,7 +132,7 @@ impl ErrorDetail {
     pub const WARNING: &str = "warning: ";
 
     /// Returns whether this is an error rather than a warning.
-    pub fn is_mistake(&self) -> bool {
+    pub fn is_error(&self) -> bool {
         match self.severity {
             Some(severity) => severity == Severity::Error,
             None => !self.message.starts_with(Self::WARNING),

@@ -110,7 +110,7 @@ impl GitopsState {
     }
 
     /// Returns whether the state indicates a problem that needs attention.
-    pub fn is_trouble(self) -> bool {
+    pub fn needs_attention(self) -> bool {
         matches!(self, Self::GitInvalid | Self::DefinitionsInvalid)
     }
 

@@ -27,7 +27,7 @@ pub const START: &str = "/api/v1/replicas/{group}/{replica}/start";
 pub const LOGS: &str = "/api/v1/replicas/{group}/{replica}/logs";
 /// Response header of [`LOGS`]: a comma-separated list of the filter parameters that this node
 /// supports. Older nodes ignore `until` and `find` and do not send the header.
-pub const LOGS_HEEDED: &str = "smr-log-parameters";
+pub const LOG_FILTERS_HEADER: &str = "smr-log-parameters";
 /// `GET`: the reconciler's own log about a replica, text lines ([`crate::LogQuery`]).
 pub const DEBUG: &str = "/api/v1/replicas/{group}/{replica}/debug";
 /// `GET`, websocket: run a command ([`crate::ExecQuery`]).

@@ -43,5 +43,5 @@ pub(super) fn config_message(errors: &smr_config::ConfigErrors) -> String {
 /// Returns the definition errors among the details of an API error.
 pub(super) fn mistakes(err: &ApiError) -> Vec<&ErrorDetail> {
     let invalid = err.code == Code::Invalid;
-    err.details.iter().filter(|detail| invalid && detail.is_mistake()).collect()
+    err.details.iter().filter(|detail| invalid && detail.is_error()).collect()
 }

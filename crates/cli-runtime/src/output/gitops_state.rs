@@ -26,7 +26,7 @@ pub fn gitops_state(view: &GitopsView) -> Value {
             "drifted": !is_synced,
             "missing": has(GitopsObjectState::Missing),
             "notOwner": has(GitopsObjectState::NotOwner),
-            "error": status.state.is_trouble(),
+            "error": status.state.needs_attention(),
             "state": status.state,
             "messages": reason.chain(&status.notes).collect::<Vec<_>>(),
             "commit": synced.map_or("", |synced| synced.commit.id.as_str()),
