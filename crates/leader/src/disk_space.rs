@@ -11,7 +11,7 @@ const FRESH: Duration = Duration::from_secs(2);
 
 /// Transfers leadership if this node's disk is full and another voter has space. If none has, this
 /// node stays leader: reads continue, and writes are rejected with the reason.
-pub(crate) async fn hand_over_if_full(term: &Term) {
+pub(crate) async fn transfer_if_disk_full(term: &Term) {
     let store = term.store();
     if !matches!(store.check_room().await, Err(Error::DiskFull { .. })) {
         return;

@@ -20,7 +20,7 @@ const DRAINED: &str = "drain_success";
 
 /// Runs until the term is over.
 pub(crate) async fn run(term: Term) -> Result<(), Failure> {
-    let Some(mut nodes) = term.first_nodes().await else { return Ok(()) };
+    let Some(mut nodes) = term.wait_for_nodes().await else { return Ok(()) };
     // Nodes whose event was emitted, for as long as they stay drained.
     let mut recorded: BTreeSet<u64> = BTreeSet::new();
     loop {

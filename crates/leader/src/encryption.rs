@@ -19,7 +19,7 @@ const RETRY: Duration = Duration::from_secs(1);
 
 /// Runs until the term is over.
 pub(crate) async fn run(term: Term) -> Result<(), Failure> {
-    let Some(mut nodes) = term.first_nodes().await else { return Ok(()) };
+    let Some(mut nodes) = term.wait_for_nodes().await else { return Ok(()) };
     let mut is_done = false;
     loop {
         let is_possible = term.control().all_encrypt_variables()?;

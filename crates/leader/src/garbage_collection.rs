@@ -14,7 +14,7 @@ const GATHER: Duration = Duration::from_secs(1);
 
 /// Runs until the term is over.
 pub(crate) async fn run(term: Term) -> Result<(), Failure> {
-    let Some(nodes) = term.first_nodes().await else { return Ok(()) };
+    let Some(nodes) = term.wait_for_nodes().await else { return Ok(()) };
     let mut tick = tokio::time::interval(term.options.settings.clean_every);
     tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {

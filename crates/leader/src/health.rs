@@ -25,7 +25,7 @@ enum Outcome {
 
 /// Runs until the term is over.
 pub(crate) async fn run(term: Term) -> Result<(), Failure> {
-    let Some(mut nodes) = term.first_nodes().await else { return Ok(()) };
+    let Some(mut nodes) = term.wait_for_nodes().await else { return Ok(()) };
     let detector = FailureDetector::new(term.control().node_id(), Duration::ZERO);
     let mut health =
         HealthLoop { term, begin: Instant::now(), detector, under_way: JoinSet::new() };
@@ -115,7 +115,7 @@ impl HealthLoop {
                 Step::HandOver { to } => {
                     let term = self.term.clone();
                     self.under_way
-                        .spawn(async move { Outcome::HandedOver(hand_over(&term, to).await) });
+                        .spawn(async move { Outcome::HandedOver(transfer_leadership(&term, to).await) });
                 }
             }
         }
@@ -198,7 +198,7 @@ async fn ask(term: &Term, question: Question) -> Answer {
 }
 
 /// Transfers leadership to `to` and returns whether it succeeded.
-async fn hand_over(term: &Term, to: u64) -> bool {
+async fn transfer_leadership(term: &Term, to: u64) -> bool {
     let name = term.name_of(to);
     tracing::warn!(to = %name, "another node can reach more nodes than this one, transferring leadership");
     let me = term.name_of(term.control().node_id());

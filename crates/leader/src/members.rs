@@ -11,7 +11,7 @@ use tokio::time::MissedTickBehavior;
 use crate::{disk_space, failure::Failure, term::Term};
 
 /// Maximum log lag, in entries, for a learner to be promoted.
-const CLOSE: u64 = 1000;
+const MAX_PROMOTION_LAG: u64 = 1000;
 /// Maximum back-off after a failed change.
 const LONGEST_PAUSE: Duration = Duration::from_secs(30);
 
@@ -25,7 +25,7 @@ enum Task {
 
 /// Runs until the term is over.
 pub(crate) async fn run(term: Term) -> Result<(), Failure> {
-    let Some(mut nodes) = term.first_nodes().await else { return Ok(()) };
+    let Some(mut nodes) = term.wait_for_nodes().await else { return Ok(()) };
     let every = term.options.settings.voters_every;
     let mut tick = tokio::time::interval(every);
     tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -46,12 +46,12 @@ pub(crate) async fn run(term: Term) -> Result<(), Failure> {
                     return Ok(());
                 }
             }
-            _ = tick.tick() => disk_space::hand_over_if_full(&term).await,
+            _ = tick.tick() => disk_space::transfer_if_disk_full(&term).await,
         }
         loop {
             let known = nodes.borrow_and_update().clone();
             let Some(task) = next(&term, &known) else { break };
-            match carry_out(&term, &task, &known).await {
+            match execute(&term, &task, &known).await {
                 Ok(()) => pause = every,
                 Err(Error::Stopped) => return Ok(()),
                 Err(error) => {
@@ -80,7 +80,7 @@ fn next(term: &Term, nodes: &Nodes) -> Option<Task> {
     let mut copies = Copies::default();
     for status in known {
         if status.voter { &mut copies.voters } else { &mut copies.learners }.insert(status.id);
-        if status.matched.is_some() && status.lag.is_some_and(|lag| lag <= CLOSE) {
+        if status.matched.is_some() && status.lag.is_some_and(|lag| lag <= MAX_PROMOTION_LAG) {
             copies.caught_up.insert(status.id);
         }
     }
@@ -89,7 +89,7 @@ fn next(term: &Term, nodes: &Nodes) -> Option<Task> {
     voters(Timestamp::now(), &settings, &it).map(Task::Change)
 }
 
-async fn carry_out(term: &Term, task: &Task, nodes: &Nodes) -> Result<(), Error> {
+async fn execute(term: &Term, task: &Task, nodes: &Nodes) -> Result<(), Error> {
     let store = term.store();
     match task {
         Task::Address(member) => store.set_address(member.clone()).await,

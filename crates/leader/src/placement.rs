@@ -19,7 +19,7 @@ use crate::{failure::Failure, term::Term};
 /// Delay before reloading the keyspace after an error.
 const RETRY: Duration = Duration::from_millis(500);
 /// Timeout for the loop's own writes to arrive through the watch.
-const ECHO: Duration = Duration::from_secs(2);
+const WRITE_ECHO_TIMEOUT: Duration = Duration::from_secs(2);
 /// Maximum sleep, which bounds how long a clock jump goes unnoticed.
 const LONGEST_SLEEP: Duration = Duration::from_secs(30);
 
@@ -133,7 +133,7 @@ impl PlacementLoop {
         if self.controller.nodes().members.is_empty() {
             return Ok(());
         }
-        self.remember().await;
+        self.load_missing_generations().await;
         let batch = self.controller.decide(Timestamp::now());
         self.write(batch).await?;
         if self.wants_balance() && Instant::now() >= self.next_move {
@@ -143,7 +143,7 @@ impl PlacementLoop {
     }
 
     /// Loads the previous definitions that the controller is missing.
-    async fn remember(&mut self) {
+    async fn load_missing_generations(&mut self) {
         for (key, generation) in self.controller.missing() {
             let found =
                 self.term.control().object_at(&key, generation).await.inspect_err(|error| {
@@ -168,7 +168,7 @@ impl PlacementLoop {
         }
         // Wait for these writes to arrive through the watch before deciding again.
         while self.controller.revision() < written.revision {
-            match timeout(ECHO, self.changes.next()).await {
+            match timeout(WRITE_ECHO_TIMEOUT, self.changes.next()).await {
                 Ok(change) => self.handle(change)?,
                 Err(_) => break,
             }
@@ -188,7 +188,7 @@ impl PlacementLoop {
     async fn balance(&mut self) -> Result<(), Failure> {
         let per_minute = self.controller.nodes().cluster.moves_per_minute.max(1);
         self.next_move = Instant::now() + Duration::from_secs(60) / per_minute;
-        self.remember().await;
+        self.load_missing_generations().await;
         let batch = self.controller.balance(Timestamp::now());
         self.write(batch).await
     }

@@ -51,7 +51,7 @@ async fn follow(term: &Term) -> Result<Infallible, Failure> {
         while services.take_changed() || std::mem::take(&mut is_due) {
             // Debounce, because a large apply takes several transactions.
             sleep(term.options.settings.debounce).await;
-            let written = give(term, &services).await?;
+            let written = allocate(term, &services).await?;
             // Wait until the cache has the new allocations, so that they are not handed out twice.
             let returned = async {
                 while services.revision() < written {
@@ -68,7 +68,7 @@ async fn follow(term: &Term) -> Result<Infallible, Failure> {
 }
 
 /// Writes the allocations and returns the resulting revision.
-async fn give(term: &Term, services: &Services) -> Result<Revision, Failure> {
+async fn allocate(term: &Term, services: &Services) -> Result<Revision, Failure> {
     let (network, pools) = (term.control().network()?, term.control().address_pools()?);
     let range =
         AddressRange { config: network.config.as_ref(), leases: &network.leases, pools: &pools };

@@ -95,7 +95,7 @@ impl Term {
     }
 
     /// Waits until the nodes have been loaded. Returns `None` if the term ends first.
-    pub(crate) async fn first_nodes(&self) -> Option<watch::Receiver<Arc<Nodes>>> {
+    pub(crate) async fn wait_for_nodes(&self) -> Option<watch::Receiver<Arc<Nodes>>> {
         let mut nodes = self.nodes.subscribe();
         nodes.wait_for(|nodes| nodes.is_loaded).await.ok()?;
         nodes.mark_unchanged();
