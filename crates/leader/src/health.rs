@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use jiff::Timestamp;
-use smr_membership::{Answer, FailureDetector, ProbeResult, Question, Request, Step};
+use smr_membership::{CheckResult, FailureDetector, ProbeResult, Check, Request, Step};
 use smr_model::{DownCause, Health, NodeHealth};
 use smr_placement::Nodes;
 use smr_store::Error;
@@ -19,7 +19,7 @@ const EVALUATE_EVERY: Duration = Duration::from_millis(100);
 
 /// The result of a background task.
 enum Outcome {
-    Answered { request: u64, answer: Answer },
+    Answered { request: u64, answer: CheckResult },
     HandedOver(bool),
 }
 
@@ -98,7 +98,7 @@ impl HealthLoop {
                 self.carry_out(steps, nodes).await
             }
             Outcome::HandedOver(succeeded) => {
-                self.detector.handed_over(now, succeeded);
+                self.detector.transfer_finished(now, succeeded);
                 Ok(())
             }
         }
@@ -112,7 +112,7 @@ impl HealthLoop {
                     self.write(nodes, node, Some((cause, message))).await?;
                 }
                 Step::Ready { node } => self.write(nodes, node, None).await?,
-                Step::HandOver { to } => {
+                Step::TransferLeadership { to } => {
                     let term = self.term.clone();
                     self.under_way
                         .spawn(async move { Outcome::HandedOver(transfer_leadership(&term, to).await) });
@@ -172,27 +172,27 @@ impl HealthLoop {
     }
 }
 
-async fn ask(term: &Term, question: Question) -> Answer {
+async fn ask(term: &Term, question: Check) -> CheckResult {
     let settings = &term.options.settings;
     let pings: &dyn PeerProbe = &*term.options.pings;
     match question {
-        Question::Ping(node) => {
+        Check::Ping(node) => {
             let answer = timeout(settings.ping_timeout, pings.ping(node)).await.ok();
             let status = answer.and_then(Result::ok);
             let PingStatus { disk_full, disk_stalled } = status.unwrap_or_default();
             term.set_can_write(node, !disk_full && disk_stalled.is_zero());
-            status.map_or(Answer::None, |_| Answer::Pong { disk_stalled })
+            status.map_or(CheckResult::None, |_| CheckResult::Pong { disk_stalled })
         }
-        Question::Probe { via, target } => {
+        Check::IndirectPing { via, target } => {
             match timeout(settings.probe_timeout, pings.probe(via, target)).await {
-                Ok(Ok(true)) => Answer::Probed(ProbeResult::Reached),
-                Ok(Ok(false)) => Answer::Probed(ProbeResult::Unreachable),
-                Ok(Err(_)) | Err(_) => Answer::None,
+                Ok(Ok(true)) => CheckResult::Probed(ProbeResult::Reached),
+                Ok(Ok(false)) => CheckResult::Probed(ProbeResult::Unreachable),
+                Ok(Err(_)) | Err(_) => CheckResult::None,
             }
         }
-        Question::Reach(node) => match timeout(settings.probe_timeout, pings.reach(node)).await {
-            Ok(true) => Answer::Probed(ProbeResult::Reached),
-            Ok(false) | Err(_) => Answer::Probed(ProbeResult::Unreachable),
+        Check::Reach(node) => match timeout(settings.probe_timeout, pings.reach(node)).await {
+            Ok(true) => CheckResult::Probed(ProbeResult::Reached),
+            Ok(false) | Err(_) => CheckResult::Probed(ProbeResult::Unreachable),
         },
     }
 }

@@ -13,12 +13,12 @@ use smr_model::{DownCause, Health};
 use crate::{
     Action, Observations, ProbeResult, Settings, decide,
     handoff::{self, Handoff},
-    heard, rivals,
+    responsive_nodes, leader_candidates,
 };
 
 /// A member's stored state.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Standing {
+pub struct MemberState {
     /// Its recorded health; `None` if it has never been judged.
     pub verdict: Option<Health>,
     /// Whether it is recorded as down because of its engine.
@@ -29,11 +29,11 @@ pub struct Standing {
 
 /// A check that the leader runs against other nodes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Question {
+pub enum Check {
     /// A direct ping, which also returns the node's status.
     Ping(u64),
     /// An indirect ping: whether `via` can reach `target`.
-    Probe {
+    IndirectPing {
         /// The node that is asked to ping.
         via: u64,
         /// The node to ping.
@@ -49,12 +49,12 @@ pub struct Request {
     /// The request id.
     pub id: u64,
     /// The check to run.
-    pub question: Question,
+    pub question: Check,
 }
 
 /// The result of a check. The driver applies timeouts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Answer {
+pub enum CheckResult {
     /// The response to a direct ping.
     Pong {
         /// How long the node's disk has been stalled; zero if it is not.
@@ -85,8 +85,8 @@ pub enum Step {
         /// The node.
         node: u64,
     },
-    /// Transfer leadership, then call [`FailureDetector::handed_over`].
-    HandOver {
+    /// Transfer leadership, then call [`FailureDetector::transfer_finished`].
+    TransferLeadership {
         /// The target, which reaches more nodes than the leader.
         to: u64,
     },
@@ -108,13 +108,13 @@ pub(crate) struct Requests {
 }
 
 impl Requests {
-    fn ask(&mut self, question: Question, purpose: Purpose) -> Request {
+    fn ask(&mut self, question: Check, purpose: Purpose) -> Request {
         self.last += 1;
         self.open.insert(self.last, purpose);
         Request { id: self.last, question }
     }
 
-    pub(crate) fn ask_for_handoff(&mut self, question: Question, it: handoff::Purpose) -> Step {
+    pub(crate) fn ask_for_handoff(&mut self, question: Check, it: handoff::Purpose) -> Step {
         Step::Ask(self.ask(question, Purpose::Handoff(it)))
     }
 
@@ -157,7 +157,7 @@ impl FailureDetector {
     }
 
     /// Sets the members, including the leader, and their stored state.
-    pub fn set_members(&mut self, now: Duration, members: &BTreeMap<u64, Standing>) {
+    pub fn set_members(&mut self, now: Duration, members: &BTreeMap<u64, MemberState>) {
         self.seen.nodes.retain(|id, _| members.contains_key(id));
         for (id, standing) in members {
             let observation = self.seen.nodes.entry(*id).or_default();
@@ -173,21 +173,21 @@ impl FailureDetector {
         let mut requests = Vec::new();
         for node in self.seen.nodes.keys().copied() {
             if node != self.seen.me && self.pinging.insert(node) {
-                requests.push(self.requests.ask(Question::Ping(node), Purpose::Ping(node)));
+                requests.push(self.requests.ask(Check::Ping(node), Purpose::Ping(node)));
             }
         }
         requests
     }
 
     /// Applies the response to a request and returns the immediate follow-up actions.
-    pub fn answered(&mut self, now: Duration, request: u64, answer: Answer) -> Vec<Step> {
+    pub fn answered(&mut self, now: Duration, request: u64, answer: CheckResult) -> Vec<Step> {
         let mut steps = Vec::new();
         match self.requests.open.remove(&request) {
             Some(Purpose::Ping(node)) => {
                 self.pinging.remove(&node);
                 let stalled = match answer {
-                    Answer::Pong { disk_stalled } => Some(disk_stalled),
-                    Answer::Probed(_) | Answer::None => None,
+                    CheckResult::Pong { disk_stalled } => Some(disk_stalled),
+                    CheckResult::Probed(_) | CheckResult::None => None,
                 };
                 if let Some(observation) = self.seen.nodes.get_mut(&node) {
                     observation.record_ping(now, stalled.is_some());
@@ -230,9 +230,9 @@ impl FailureDetector {
             steps.push(match action {
                 Action::ProbeVia { target, via } => {
                     if let Some(observation) = self.seen.nodes.get_mut(&target) {
-                        observation.record_question(now, via);
+                        observation.record_indirect_ping(now, via);
                     }
-                    let question = Question::Probe { via, target };
+                    let question = Check::IndirectPing { via, target };
                     Step::Ask(self.requests.ask(question, Purpose::Verdict { via, target }))
                 }
                 Action::Down { node, cause, message } => Step::Down { node, cause, message },
@@ -254,9 +254,9 @@ impl FailureDetector {
     ) {
         let is_soon = |at: Duration| now.saturating_sub(at) < settings.down_after * 2;
         if self.handoff.is_none() && !self.compared.is_some_and(is_soon) {
-            let rivals = rivals(now, settings, &self.seen);
+            let rivals = leader_candidates(now, settings, &self.seen);
             if !rivals.is_empty() {
-                let mut others = heard(now, settings, &self.seen);
+                let mut others = responsive_nodes(now, settings, &self.seen);
                 others.insert(self.seen.me);
                 self.handoff = Some(Handoff::new(rivals, others));
             }
@@ -279,7 +279,7 @@ impl FailureDetector {
     }
 
     /// Records the outcome of a leadership transfer.
-    pub fn handed_over(&mut self, now: Duration, succeeded: bool) {
+    pub fn transfer_finished(&mut self, now: Duration, succeeded: bool) {
         if succeeded {
             self.handoff = None;
             self.compared = Some(now);
@@ -289,7 +289,7 @@ impl FailureDetector {
     }
 }
 
-impl Answer {
+impl CheckResult {
     fn result(self) -> ProbeResult {
         match self {
             Self::Probed(result) => result,

@@ -6,10 +6,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::failure_detector::{Question, Requests, Step};
+use crate::failure_detector::{Check, Requests, Step};
 
 /// Number of consecutive times a candidate must reach a node that the leader cannot.
-const STEADY: u32 = 3;
+const REQUIRED_SUCCESSES: u32 = 3;
 
 /// The purpose of a handoff request.
 #[derive(Debug, Clone, Copy)]
@@ -37,7 +37,7 @@ pub(crate) struct Handoff {
 /// The candidate being tested.
 #[derive(Debug)]
 struct Trial {
-    rival: u64,
+    candidate: u64,
     stage: Stage,
 }
 
@@ -82,13 +82,13 @@ impl Handoff {
             if could_lead(rival) {
                 let others = self.others.iter().copied().filter(|it| *it != rival);
                 let asked = others.map(|target| {
-                    let question = Question::Probe { via: rival, target };
+                    let question = Check::IndirectPing { via: rival, target };
                     requests.ask_for_handoff(question, Purpose::Same)
                 });
                 let before = steps.len();
                 steps.extend(asked);
                 let stage = Stage::Same { missing: steps.len() - before, unheard };
-                self.trial = Some(Trial { rival, stage });
+                self.trial = Some(Trial { candidate: rival, stage });
             }
         }
         true
@@ -124,7 +124,7 @@ impl Trial {
         requests: &mut Requests,
         steps: &mut Vec<Step>,
     ) {
-        let via = self.rival;
+        let via = self.candidate;
         match (&mut self.stage, purpose) {
             (Stage::Same { .. }, Purpose::Same) if !is_reached => self.stage = Stage::Failed,
             (Stage::Same { missing, unheard }, Purpose::Same) => {
@@ -134,8 +134,8 @@ impl Trial {
                 }
                 let unheard = std::mem::take(unheard);
                 for node in unheard.iter().copied() {
-                    let probe = Question::Probe { via, target: node };
-                    steps.push(requests.ask_for_handoff(Question::Reach(node), Purpose::Own(node)));
+                    let probe = Check::IndirectPing { via, target: node };
+                    steps.push(requests.ask_for_handoff(Check::Reach(node), Purpose::Own(node)));
                     steps.push(requests.ask_for_handoff(probe, Purpose::More(node)));
                 }
                 let asked = unheard.into_iter().map(|node| (node, Comparison::default()));
@@ -156,15 +156,15 @@ impl Trial {
                     comparison.is_unreached = true;
                 } else {
                     comparison.times += 1;
-                    if comparison.times < STEADY {
-                        let probe = Question::Probe { via, target: node };
+                    if comparison.times < REQUIRED_SUCCESSES {
+                        let probe = Check::IndirectPing { via, target: node };
                         steps.push(requests.ask_for_handoff(probe, Purpose::More(node)));
                     }
                 }
-                if comparison.is_unreached && comparison.times >= STEADY {
+                if comparison.is_unreached && comparison.times >= REQUIRED_SUCCESSES {
                     self.stage = Stage::Lead;
                     requests.forget_handoff();
-                    steps.push(Step::HandOver { to: via });
+                    steps.push(Step::TransferLeadership { to: via });
                 }
             }
             _ => {}

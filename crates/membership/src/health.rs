@@ -31,7 +31,7 @@ pub struct Observation {
     /// Time of the last successful ping.
     pub heard: Option<Duration>,
     /// Current number of consecutive successful pings.
-    pub in_a_row: u32,
+    pub consecutive_pongs: u32,
     /// Since when the node has reported its engine as unresponsive; `None` if the engine works or
     /// the node has not reported yet.
     pub engine_away: Option<Duration>,
@@ -48,15 +48,15 @@ impl Observation {
     pub fn record_ping(&mut self, now: Duration, answered: bool) {
         if answered {
             self.heard = Some(now);
-            self.in_a_row = self.in_a_row.saturating_add(1);
+            self.consecutive_pongs = self.consecutive_pongs.saturating_add(1);
             self.probes.clear();
         } else {
-            self.in_a_row = 0;
+            self.consecutive_pongs = 0;
         }
     }
 
     /// Records that an indirect ping through `via` was sent.
-    pub fn record_question(&mut self, now: Duration, via: u64) {
+    pub fn record_indirect_ping(&mut self, now: Duration, via: u64) {
         self.probes.insert(via, IndirectPing { at: now, result: None });
     }
 
@@ -154,7 +154,7 @@ pub fn decide(now: Duration, settings: &Settings, seen: &Observations) -> Vec<Ac
                 let message = format!("its disk has not responded for {} s", stalled.as_secs());
                 actions.push(Action::Down { node, cause: DownCause::Disk, message });
             }
-            Some(Health::Down) if observation.in_a_row >= settings.ready_pings.max(1) => {
+            Some(Health::Down) if observation.consecutive_pongs >= settings.ready_pings.max(1) => {
                 match view.engine_away(node, observation) {
                     // The node is back, but its engine does not work.
                     Some(message) if !observation.down_by_engine => {
@@ -169,9 +169,9 @@ pub fn decide(now: Duration, settings: &Settings, seen: &Observations) -> Vec<Ac
                 view.suspect(node, observation, &mut actions);
             }
             Some(Health::Down) => {}
-            None if observation.in_a_row > 0 => actions.push(Action::Ready { node }),
+            None if observation.consecutive_pongs > 0 => actions.push(Action::Ready { node }),
             None | Some(Health::Ready) => match view.engine_away(node, observation) {
-                Some(message) if observation.in_a_row > 0 => {
+                Some(message) if observation.consecutive_pongs > 0 => {
                     actions.push(Action::Down { node, cause: DownCause::Engine, message });
                 }
                 _ => view.suspect(node, observation, &mut actions),
@@ -189,7 +189,7 @@ pub fn decide(now: Duration, settings: &Settings, seen: &Observations) -> Vec<Ac
 /// caller must verify this from both the candidate and the leader, because a node that is slow or
 /// fails only pings would be unheard by any leader.
 #[must_use]
-pub fn rivals(
+pub fn leader_candidates(
     now: Duration,
     settings: &Settings,
     seen: &Observations,
@@ -214,7 +214,7 @@ pub fn rivals(
 
 /// Returns the nodes that respond to the leader. A better leader must reach all of them.
 #[must_use]
-pub fn heard(now: Duration, settings: &Settings, seen: &Observations) -> BTreeSet<u64> {
+pub fn responsive_nodes(now: Duration, settings: &Settings, seen: &Observations) -> BTreeSet<u64> {
     let view = View { now, settings, seen };
     let is_heard = |it: &Observation| it.heard.is_some() && view.silence(it) < settings.down_after;
     seen.nodes
@@ -242,7 +242,7 @@ impl View<'_> {
     fn engine_away(&self, node: u64, observation: &Observation) -> Option<String> {
         let away = self.now.saturating_sub(observation.engine_away?);
         let works = |(other, it): (&u64, &Observation)| {
-            let answers = *other == self.seen.me || it.in_a_row > 0;
+            let answers = *other == self.seen.me || it.consecutive_pongs > 0;
             *other != node
                 && answers
                 && it.engine_away.is_none()

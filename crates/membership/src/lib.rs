@@ -43,9 +43,9 @@ mod health;
 mod settings;
 mod voters;
 
-pub use failure_detector::{Answer, FailureDetector, Question, Request, Standing, Step};
+pub use failure_detector::{CheckResult, FailureDetector, Check, Request, MemberState, Step};
 pub use health::{
-    Action, IndirectPing, Observation, Observations, ProbeResult, decide, heard, rivals,
+    Action, IndirectPing, Observation, Observations, ProbeResult, decide, responsive_nodes, leader_candidates,
 };
 pub use settings::Settings;
-pub use voters::{Change, Electorate, voters};
+pub use voters::{Change, MembershipState, voters};

@@ -12,7 +12,7 @@ use crate::Settings;
 
 /// Cluster and Raft membership, as the leader sees them.
 #[derive(Debug, Clone, Default)]
-pub struct Electorate {
+pub struct MembershipState {
     /// Id of the leader.
     pub leader: u64,
     /// Member records.
@@ -50,7 +50,7 @@ pub enum Change {
 /// while another member is eligible. No change leaves the voters without a ready majority if they
 /// had one before.
 #[must_use]
-pub fn voters(now: Timestamp, settings: &Settings, it: &Electorate) -> Option<Change> {
+pub fn voters(now: Timestamp, settings: &Settings, it: &MembershipState) -> Option<Change> {
     let known = |id: &u64| it.is_member(*id);
     if let Some(id) = it.learners.iter().find(|id| !known(id)) {
         return Some(Change::Remove(*id));
@@ -78,7 +78,7 @@ pub fn voters(now: Timestamp, settings: &Settings, it: &Electorate) -> Option<Ch
     (together != it.voters && it.is_safe(&together)).then_some(Change::SetVoters(together))
 }
 
-impl Electorate {
+impl MembershipState {
     fn is_member(&self, id: u64) -> bool {
         self.members.contains_key(&id) && !self.removed.contains(&id)
     }

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use smr_membership::{Electorate, Standing};
+use smr_membership::{MembershipState, MemberState};
 use smr_model::{Member, NodeHealth, keyspace};
 use smr_state::{CmpOp, Compare, Op, Txn};
 
@@ -21,10 +21,10 @@ pub struct Copies {
 
 impl Nodes {
     /// Returns the members whose health is monitored. Excludes those that joined but never started.
-    pub fn standings(&self) -> BTreeMap<u64, Standing> {
+    pub fn standings(&self) -> BTreeMap<u64, MemberState> {
         let is_judged =
             |(id, member): &(&u64, &Member)| member.epoch > 0 && !self.removed.contains(id);
-        let standing = |id: u64| Standing {
+        let standing = |id: u64| MemberState {
             verdict: self.health.get(&id).map(|(health, _)| health.state),
             down_by_engine: self.is_down_by_engine(id),
             engine_away: self.is_engine_away(id),
@@ -49,13 +49,13 @@ impl Nodes {
 
     /// Returns the input for voter selection, or `None` until the leader itself has registered and
     /// the member records can be trusted.
-    pub fn electorate(&self, leader: u64, copies: Copies) -> Option<Electorate> {
+    pub fn electorate(&self, leader: u64, copies: Copies) -> Option<MembershipState> {
         if !self.members.contains_key(&leader) && !self.removed.contains(&leader) {
             return None;
         }
         // A node whose engine is down still takes part in consensus.
         let health = self.health.iter().filter(|(id, _)| !self.is_down_by_engine(**id));
-        Some(Electorate {
+        Some(MembershipState {
             leader,
             members: self.members.clone(),
             removed: self.removed.clone(),

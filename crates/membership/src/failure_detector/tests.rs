@@ -10,7 +10,7 @@ const LOOK_EVERY: Duration = Duration::from_millis(100);
 /// A simulated cluster around a leader.
 struct World {
     detector: FailureDetector,
-    nodes: BTreeMap<u64, Standing>,
+    nodes: BTreeMap<u64, MemberState>,
     now: Duration,
     settings: Settings,
     /// Pairs without a link, the smaller id first.
@@ -24,7 +24,7 @@ struct World {
 
 impl World {
     fn new(nodes: u64) -> Self {
-        let ready = Standing { verdict: Some(Health::Ready), ..Standing::default() };
+        let ready = MemberState { verdict: Some(Health::Ready), ..MemberState::default() };
         let nodes: BTreeMap<_, _> = (1..=nodes).map(|id| (id, ready)).collect();
         let now = Duration::from_secs(100);
         let mut detector = FailureDetector::new(LEADER, now);
@@ -44,20 +44,20 @@ impl World {
         self.nodes.keys().copied().filter(|to| self.reaches(from, *to)).collect()
     }
 
-    fn answer(&self, question: Question) -> Answer {
+    fn answer(&self, question: Check) -> CheckResult {
         let probed = |is_reached| {
             let result = if is_reached { ProbeResult::Reached } else { ProbeResult::Unreachable };
-            Answer::Probed(result)
+            CheckResult::Probed(result)
         };
         match question {
-            Question::Ping(node) if self.reaches(LEADER, node) && !self.mute.contains(&node) => {
-                Answer::Pong { disk_stalled: Duration::ZERO }
+            Check::Ping(node) if self.reaches(LEADER, node) && !self.mute.contains(&node) => {
+                CheckResult::Pong { disk_stalled: Duration::ZERO }
             }
-            Question::Reach(node) => probed(self.reaches(LEADER, node)),
-            Question::Probe { via, target } if self.reaches(LEADER, via) => {
+            Check::Reach(node) => probed(self.reaches(LEADER, node)),
+            Check::IndirectPing { via, target } if self.reaches(LEADER, via) => {
                 probed(self.reaches(via, target))
             }
-            Question::Ping(_) | Question::Probe { .. } => Answer::None,
+            Check::Ping(_) | Check::IndirectPing { .. } => CheckResult::None,
         }
     }
 
@@ -81,9 +81,9 @@ impl World {
                 }
                 Step::Down { node, cause, .. } => self.write(node, Health::Down, Some(cause)),
                 Step::Ready { node } => self.write(node, Health::Ready, None),
-                Step::HandOver { to } => {
+                Step::TransferLeadership { to } => {
                     self.heirs.push(to);
-                    self.detector.handed_over(self.now, false);
+                    self.detector.transfer_finished(self.now, false);
                 }
             }
         }
@@ -92,7 +92,7 @@ impl World {
     fn write(&mut self, node: u64, verdict: Health, cause: Option<DownCause>) {
         self.detector.written(node, verdict, cause);
         let down_by_engine = cause == Some(DownCause::Engine);
-        let standing = Standing { verdict: Some(verdict), down_by_engine, engine_away: false };
+        let standing = MemberState { verdict: Some(verdict), down_by_engine, engine_away: false };
         self.nodes.insert(node, standing);
     }
 
@@ -102,7 +102,7 @@ impl World {
 
     fn down(&self) -> Vec<u64> {
         let is_down =
-            |(id, it): (&u64, &Standing)| (it.verdict == Some(Health::Down)).then_some(*id);
+            |(id, it): (&u64, &MemberState)| (it.verdict == Some(Health::Down)).then_some(*id);
         self.nodes.iter().filter_map(is_down).collect()
     }
 }
@@ -147,9 +147,9 @@ fn an_answer_that_comes_late_says_nothing() {
     let pings = it.detector.ping();
     assert_eq!((pings.len(), it.detector.ping()), (2, vec![]));
     let late = pings[0].id;
-    it.detector.answered(it.now, late, Answer::None);
+    it.detector.answered(it.now, late, CheckResult::None);
     let before = it.detector.seen.clone();
-    it.detector.answered(it.now, late, Answer::Pong { disk_stalled: Duration::ZERO });
+    it.detector.answered(it.now, late, CheckResult::Pong { disk_stalled: Duration::ZERO });
     assert_eq!(it.detector.seen, before);
 }
 

@@ -63,7 +63,7 @@ impl Story {
                             ProbeResult::Reached
                         };
                         let it = self.seen.nodes.get_mut(target).unwrap();
-                        it.record_question(self.now, *via);
+                        it.record_indirect_ping(self.now, *via);
                         it.record_result(self.now, *via, result);
                     }
                     Action::Down { node, cause, .. } => {
@@ -129,7 +129,7 @@ fn a_node_that_others_reach_stays() {
 fn who_reaches_more_may_lead_better() {
     let mut it = Story::new(4);
     it.seconds(10);
-    let others = |it: &Story| rivals(it.now, &it.settings, &it.seen);
+    let others = |it: &Story| leader_candidates(it.now, &it.settings, &it.seen);
     assert_eq!(others(&it), BTreeMap::new());
     it.silent = vec![3];
     it.seconds(4);
@@ -137,7 +137,7 @@ fn who_reaches_more_may_lead_better() {
     it.seconds(2);
     let both = BTreeMap::from([2, 4].map(|via| (via, BTreeSet::from([3]))));
     assert_eq!(others(&it), both);
-    assert_eq!(heard(it.now, &it.settings, &it.seen), BTreeSet::from([2, 4]));
+    assert_eq!(responsive_nodes(it.now, &it.settings, &it.seen), BTreeSet::from([2, 4]));
     it.seconds(60);
     assert_eq!(others(&it), both, "as long as it lasts");
     it.silent.clear();
@@ -220,8 +220,8 @@ fn nothing_is_asked_twice_while_it_is_under_way() {
     let ask = |via| Action::ProbeVia { target: 4, via };
     assert_eq!(decide(it.now, &it.settings, &it.seen), [ask(2), ask(3)]);
     let silent = it.seen.nodes.get_mut(&4).unwrap();
-    silent.record_question(it.now, 2);
-    silent.record_question(it.now, 3);
+    silent.record_indirect_ping(it.now, 2);
+    silent.record_indirect_ping(it.now, 3);
     assert_eq!(decide(it.now, &it.settings, &it.seen), []);
 }
 

@@ -27,10 +27,10 @@ fn health(state: Health, minutes: i64) -> NodeHealth {
 }
 
 /// Creates members 1 to `count`. Those not in `voters` are caught-up learners.
-fn electorate(count: u64, voters: &[u64]) -> Electorate {
+fn electorate(count: u64, voters: &[u64]) -> MembershipState {
     let voters: BTreeSet<u64> = voters.iter().copied().collect();
     let learners: BTreeSet<u64> = (1..=count).filter(|id| !voters.contains(id)).collect();
-    Electorate {
+    MembershipState {
         leader: *voters.first().unwrap(),
         members: (1..=count).map(|id| (id, member(id, NodeRole::Voter))).collect(),
         caught_up: learners.clone(),
@@ -41,7 +41,7 @@ fn electorate(count: u64, voters: &[u64]) -> Electorate {
 }
 
 /// Applies a change.
-fn carry_out(it: &mut Electorate, change: &Change) {
+fn carry_out(it: &mut MembershipState, change: &Change) {
     match change {
         Change::AddLearner(id) => {
             it.learners.insert(*id);
@@ -61,7 +61,7 @@ fn carry_out(it: &mut Electorate, change: &Change) {
 }
 
 #[track_caller]
-fn check(it: &Electorate, expected: Option<Change>) {
+fn check(it: &MembershipState, expected: Option<Change>) {
     assert_eq!(voters(now(), &Settings::default(), it), expected);
 }
 
@@ -149,10 +149,10 @@ fn without_a_majority_that_is_ready_nothing_changes() {
     check(&it, None);
 }
 
-fn world() -> impl Strategy<Value = Electorate> {
+fn world() -> impl Strategy<Value = MembershipState> {
     let node = (any::<bool>(), 0u8..4, 0u8..3, any::<bool>(), any::<bool>(), 0i64..10);
     proptest::collection::vec(node, 1..9).prop_map(|nodes| {
-        let mut it = Electorate { leader: 1, ..Default::default() };
+        let mut it = MembershipState { leader: 1, ..Default::default() };
         for (index, (worker, place, state, caught_up, removed, minutes)) in
             nodes.into_iter().enumerate()
         {
@@ -187,7 +187,7 @@ proptest! {
     #[test]
     fn changes_are_safe_and_come_to_an_end(start in world()) {
         let mut it = start;
-        let ready = |it: &Electorate| it.is_safe(&it.voters);
+        let ready = |it: &MembershipState| it.is_safe(&it.voters);
         for _ in 0..40 {
             let Some(change) = voters(now(), &Settings::default(), &it) else {
                 prop_assert!(!it.learners.iter().any(|id| it.removed.contains(id)));

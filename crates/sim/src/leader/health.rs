@@ -3,7 +3,7 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use jiff::Timestamp;
-use smr_membership::{Answer, Change, ProbeResult, Question, Request, Settings, Step, voters};
+use smr_membership::{CheckResult, Change, ProbeResult, Check, Request, Settings, Step, voters};
 use smr_model::{Health, NodeHealth, ReplicaState};
 use smr_placement::{Copies, Removal, garbage};
 use smr_state::{Command, MemoryView};
@@ -28,7 +28,7 @@ const CLOSE: u64 = 200;
 
 /// An outstanding request of the failure detector.
 pub(super) struct Open {
-    question: Question,
+    question: Check,
     /// The deadline for the reply.
     until: Ms,
 }
@@ -54,7 +54,7 @@ impl Leader {
         let late = self.open.iter().filter(|(_, it)| it.until <= cx.now);
         let late: Vec<u64> = late.map(|(id, _)| *id).collect();
         for id in late {
-            self.answered_question(id, Answer::None, cx);
+            self.answered_question(id, CheckResult::None, cx);
         }
         if cx.now >= self.ping_at {
             self.ping_at = cx.now + PING_EVERY;
@@ -81,7 +81,7 @@ impl Leader {
                 self.ask(request, cx);
                 return None;
             }
-            Step::HandOver { to } => {
+            Step::TransferLeadership { to } => {
                 self.begin_transfer(to, cx);
                 return None;
             }
@@ -98,9 +98,9 @@ impl Leader {
 
     fn ask(&mut self, Request { id, question }: Request, cx: &mut Context<'_>) {
         let (to, message, limit) = match question {
-            Question::Ping(node) => (node, Message::Ping { number: id }, PING_EVERY),
-            Question::Reach(node) => (node, Message::Ping { number: id }, PROBE),
-            Question::Probe { via, target } => {
+            Check::Ping(node) => (node, Message::Ping { number: id }, PING_EVERY),
+            Check::Reach(node) => (node, Message::Ping { number: id }, PROBE),
+            Check::IndirectPing { via, target } => {
                 (via, Message::Probe { target, number: id }, PROBE_TIMEOUT)
             }
         };
@@ -109,28 +109,28 @@ impl Leader {
     }
 
     /// Handles the reply to a request, or its timeout.
-    fn answered_question(&mut self, id: u64, answer: Answer, cx: &mut Context<'_>) {
+    fn answered_question(&mut self, id: u64, answer: CheckResult, cx: &mut Context<'_>) {
         let Some(Open { question, .. }) = self.open.remove(&id) else { return };
         let mut answer = answer;
         match question {
-            Question::Ping(node) if answer == Answer::None => {
+            Check::Ping(node) if answer == CheckResult::None => {
                 self.heard.remove(&node);
                 self.full.remove(&node);
             }
-            Question::Ping(node) => drop(self.heard.insert(node)),
+            Check::Ping(node) => drop(self.heard.insert(node)),
             // Injected bug: assume that the candidate reaches every node that the leader reaches.
-            Question::Probe { target, .. }
+            Check::IndirectPing { target, .. }
                 if cx.bug == Some(Bug::AnyRival)
                     && (target == self.me || self.heard.contains(&target)) =>
             {
-                answer = Answer::Probed(ProbeResult::Reached);
+                answer = CheckResult::Probed(ProbeResult::Reached);
             }
-            Question::Probe { .. } | Question::Reach(_) => {}
+            Check::IndirectPing { .. } | Check::Reach(_) => {}
         }
         for step in self.detector.answered(Duration::from_millis(cx.now), id, answer) {
             match step {
                 Step::Ask(request) => self.ask(request, cx),
-                Step::HandOver { to } => self.begin_transfer(to, cx),
+                Step::TransferLeadership { to } => self.begin_transfer(to, cx),
                 Step::Down { .. } | Step::Ready { .. } => unreachable!("verdicts come with a look"),
             }
         }
@@ -150,19 +150,19 @@ impl Leader {
             } else {
                 self.full.remove(&from);
             }
-            self.answered_question(id, Answer::Pong { disk_stalled: Duration::ZERO }, cx);
+            self.answered_question(id, CheckResult::Pong { disk_stalled: Duration::ZERO }, cx);
         }
     }
 
     /// Handles the result of an indirect ping.
     pub(crate) fn probe_answered(&mut self, id: u64, reached: bool, cx: &mut Context<'_>) {
         let result = if reached { ProbeResult::Reached } else { ProbeResult::Unreachable };
-        self.answered_question(id, Answer::Probed(result), cx);
+        self.answered_question(id, CheckResult::Probed(result), cx);
     }
 
     fn begin_transfer(&mut self, to: u64, cx: &mut Context<'_>) {
         if cx.bug == Some(Bug::KeepLead) {
-            self.detector.handed_over(Duration::from_millis(cx.now), false);
+            self.detector.transfer_finished(Duration::from_millis(cx.now), false);
             return;
         }
         cx.log(self.me, || format!("n{to} reaches more nodes and is to lead"));
@@ -174,7 +174,7 @@ impl Leader {
         let Some(transfer) = &mut self.transfer else { return };
         if cx.now >= transfer.until {
             self.transfer = None;
-            self.detector.handed_over(Duration::from_millis(cx.now), false);
+            self.detector.transfer_finished(Duration::from_millis(cx.now), false);
         } else if !transfer.is_told && raft.has_all(transfer.to) {
             transfer.is_told = true;
             cx.send(self.me, transfer.to, Message::Transfer { term: raft.term });
