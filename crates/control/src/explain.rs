@@ -12,7 +12,7 @@ use smr_model::{
     Assignment, Definition, Kind, Member, NodeHealth, NodeRole, NodeSettings, NodeStatus,
     ObjectKey, ReplicaKey, ReplicaState, ReplicaVolumes, Rollout, Spec, spec::ContainersSpec,
 };
-use smr_placement::{NODE_PREFIXES, Newcomer, Nodes, VolumeDirectory, VolumeNode, VolumeVerdict};
+use smr_placement::{NODE_PREFIXES, UnlocatedReplica, Nodes, VolumeDirectory, VolumeNode, VolumePlacement};
 use smr_reconcile::{binding_volumes, has_named_volumes};
 use smr_scheduler::{Cluster, Decision, Node, Replica, Request, Workload};
 use smr_state::{RangeQuery, Revision};
@@ -84,7 +84,7 @@ impl Control {
             let mut replicas = Vec::new();
             let find = |replica: &ReplicaKey, definition: &Definition, to: Option<&Assignment>| {
                 let stays = |id| nodes.iter().any(|it| it.id == id && it.keeps_replicas());
-                let newcomer = Newcomer {
+                let newcomer = UnlocatedReplica {
                     key: replica,
                     definition,
                     home: if object.home == 0 { first } else { object.home },
@@ -102,7 +102,7 @@ impl Control {
                     containers_on.get(replica).copied()
                 });
                 let found = match data_on {
-                    Some(_) => VolumeVerdict { data_on, ..VolumeVerdict::default() },
+                    Some(_) => VolumePlacement { data_on, ..VolumePlacement::default() },
                     None => find(replica, definition, Some(assignment)),
                 };
                 let held = held.as_ref().and_then(containers).map(Request::of);
@@ -135,7 +135,7 @@ impl Control {
             let missing: Vec<u32> = (1..=count).filter(is_new).collect();
             for index in missing {
                 let replica = ReplicaKey::new(&key.group, &key.name, index);
-                let VolumeVerdict { data_on, hold, makes, .. } =
+                let VolumePlacement { data_on, hold, makes, .. } =
                     find(&replica, &object.definition, None);
                 replicas.push(Replica { index, data_on, hold, makes, ..Replica::default() });
             }
@@ -352,8 +352,8 @@ impl Control {
         for index in (1..=count).filter(|index| !known.contains(index)) {
             let replica = ReplicaKey::new(&key.group, &key.name, index);
             let newcomer =
-                Newcomer { key: &replica, definition, home, search: None, node: None, bound: None };
-            let VolumeVerdict { data_on, hold, makes, .. } =
+                UnlocatedReplica { key: &replica, definition, home, search: None, node: None, bound: None };
+            let VolumePlacement { data_on, hold, makes, .. } =
                 view.volumes.place(newcomer, &view.members, view.revision, view.cluster.now);
             replicas.push(Replica { index, data_on, hold, makes, ..Replica::default() });
         }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use smr_model::{Assignment, ReplicaKey};
-use smr_placement::{AssignmentBatch, Pack};
+use smr_placement::{AssignmentBatch, ObjectTxn};
 use smr_state::{KeyValue, RangeQuery, Revision};
 
 use crate::{Control, Error, keyspace};
@@ -46,9 +46,9 @@ impl Control {
         batch: AssignmentBatch,
     ) -> Result<Written, Error> {
         let mut written = Written::default();
-        for bin in batch.bins() {
+        for bin in batch.into_txn_groups() {
             if bin.len() > 1 {
-                let together = bin.iter().cloned().reduce(Pack::with).unwrap_or_default();
+                let together = bin.iter().cloned().reduce(ObjectTxn::with).unwrap_or_default();
                 if let Some(revision) = self.write_pack(term, together).await? {
                     written.revision = revision;
                     continue;
@@ -69,7 +69,7 @@ impl Control {
     }
 
     /// Commits one transaction. Returns `None` if a compare fails.
-    async fn write_pack(&self, term: u64, pack: Pack) -> Result<Option<Revision>, Error> {
+    async fn write_pack(&self, term: u64, pack: ObjectTxn) -> Result<Option<Revision>, Error> {
         let mut txn = pack.txn;
         if !pack.events.is_empty() {
             txn.then.push(self.event_op(&pack.events).await?);

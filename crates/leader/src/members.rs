@@ -4,7 +4,7 @@ use std::{collections::BTreeSet, time::Duration};
 
 use jiff::Timestamp;
 use smr_membership::{Change, voters};
-use smr_placement::{Copies, Nodes};
+use smr_placement::{RaftMembers, Nodes};
 use smr_store::{Error, Member, MemberStatus};
 use tokio::time::MissedTickBehavior;
 
@@ -77,7 +77,7 @@ fn next(term: &Term, nodes: &Nodes) -> Option<Task> {
         let address = nodes.members[&status.id].peer.clone();
         return Some(Task::Address(Member { id: status.id, address }));
     }
-    let mut copies = Copies::default();
+    let mut copies = RaftMembers::default();
     for status in known {
         if status.voter { &mut copies.voters } else { &mut copies.learners }.insert(status.id);
         if status.matched.is_some() && status.lag.is_some_and(|lag| lag <= MAX_PROMOTION_LAG) {

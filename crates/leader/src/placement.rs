@@ -9,7 +9,7 @@ use std::{convert::Infallible, time::Duration};
 
 use jiff::{SignedDuration, Timestamp};
 use smr_control::{Change, Control, DecryptedObject, Reflector};
-use smr_placement::{Applied, AssignmentBatch, Controller, Decode};
+use smr_placement::{AppliedObject, AssignmentBatch, Controller, Decode};
 use smr_store::{EventKind, KeyRange, RangeQuery, WatchBatch};
 use smr_wire::Rebalance;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
@@ -144,13 +144,13 @@ impl PlacementLoop {
 
     /// Loads the previous definitions that the controller is missing.
     async fn load_missing_generations(&mut self) {
-        for (key, generation) in self.controller.missing() {
+        for (key, generation) in self.controller.missing_generations() {
             let found =
                 self.term.control().object_at(&key, generation).await.inspect_err(|error| {
                     let error = error as &dyn std::error::Error;
                     tracing::warn!(%key, generation, error, "failed to read a previous definition");
                 });
-            self.controller.remember(&key, generation, found.ok().flatten().map(applied));
+            self.controller.set_previous_generation(&key, generation, found.ok().flatten().map(applied));
         }
     }
 
@@ -205,8 +205,8 @@ fn decode(control: Control) -> Decode {
     })
 }
 
-fn applied(object: DecryptedObject) -> Applied {
-    Applied {
+fn applied(object: DecryptedObject) -> AppliedObject {
+    AppliedObject {
         definition: object.definition,
         uid: object.uid,
         generation: object.generation,

@@ -17,12 +17,12 @@ const EVENTS: usize = 1000;
 /// changed.
 #[derive(Debug, Clone, Default)]
 pub struct AssignmentBatch {
-    parts: BTreeMap<(String, String), Part>,
+    parts: BTreeMap<(String, String), ObjectWrites>,
 }
 
 /// The writes for one object.
 #[derive(Debug, Clone, Default)]
-struct Part {
+struct ObjectWrites {
     /// Compares that guard each of its transactions.
     conditions: Vec<Compare>,
     writes: Vec<Write>,
@@ -38,7 +38,7 @@ struct Write {
 
 /// A pending transaction for one object.
 #[derive(Debug, Clone, Default)]
-pub struct Pack {
+pub struct ObjectTxn {
     /// Group and name of the object.
     pub object: (String, String),
     /// The writes and their compares.
@@ -137,13 +137,13 @@ impl AssignmentBatch {
         self.part(group, name).events.push(event);
     }
 
-    fn part(&mut self, group: &str, name: &str) -> &mut Part {
+    fn part(&mut self, group: &str, name: &str) -> &mut ObjectWrites {
         self.parts.entry((group.to_owned(), name.to_owned())).or_default()
     }
 
     /// Groups the packs, in order, into as few transactions as possible.
-    pub fn bins(self) -> Vec<Vec<Pack>> {
-        let mut bins: Vec<Vec<Pack>> = Vec::new();
+    pub fn into_txn_groups(self) -> Vec<Vec<ObjectTxn>> {
+        let mut bins: Vec<Vec<ObjectTxn>> = Vec::new();
         let mut size = Size::default();
         for (object, part) in self.parts {
             for pack in part.packs(&object) {
@@ -164,7 +164,7 @@ impl AssignmentBatch {
     }
 }
 
-impl Part {
+impl ObjectWrites {
     fn put(&mut self, key: String, value: Vec<u8>, seen: Revision) {
         let bytes = 2 * key.len() + value.len();
         let compare = Compare::mod_revision(key.clone(), CmpOp::Equal, seen);
@@ -184,9 +184,9 @@ impl Part {
     }
 
     /// Splits the writes, in order, into as few packs as possible.
-    fn packs(self, object: &(String, String)) -> Vec<Pack> {
+    fn packs(self, object: &(String, String)) -> Vec<ObjectTxn> {
         let Self { conditions, writes, events } = self;
-        let start = || Pack {
+        let start = || ObjectTxn {
             object: object.clone(),
             bytes: conditions.len() * 256,
             txn: Txn { compares: conditions.clone(), ..Txn::new() },
@@ -230,7 +230,7 @@ impl Size {
     }
 }
 
-impl Pack {
+impl ObjectTxn {
     fn size(&self) -> Size {
         Size {
             ops: self.txn.then.len(),

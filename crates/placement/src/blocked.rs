@@ -16,9 +16,9 @@ const REMEMBERED: SignedDuration = SignedDuration::from_mins(10);
 
 /// Expiry time of each conflict, by object and node.
 #[derive(Debug, Default)]
-pub(super) struct Blocked(BTreeMap<(GroupName, u64), Timestamp>);
+pub(super) struct PortConflicts(BTreeMap<(GroupName, u64), Timestamp>);
 
-impl Blocked {
+impl PortConflicts {
     /// Applies a replica status and returns whether the object's blocked nodes changed.
     pub(super) fn observe(
         &mut self,
@@ -64,7 +64,7 @@ mod tests {
         let now = Timestamp::UNIX_EPOCH;
         let (web, db) = (("g".to_owned(), "web".to_owned()), ("g".to_owned(), "db".to_owned()));
         let mut failed = ReplicaStatus::new(ReplicaKey::new("g", "web", 1), "n", 1, now);
-        let mut blocked = Blocked::default();
+        let mut blocked = PortConflicts::default();
         assert!(!blocked.observe(&web, 1, &failed, now));
         failed.reason = Some(Reason::new(HOST_PORT_TAKEN, "`8080`"));
         assert!(blocked.observe(&web, 1, &failed, now));

@@ -15,14 +15,14 @@ use smr_scheduler::{Node, Scheduler};
 use smr_state::{KeyValue, Revision};
 
 use crate::{
-    Applied, GroupName, NODE_PREFIXES, Nodes, VolumeDirectory,
-    blocked::Blocked,
+    AppliedObject, GroupName, NODE_PREFIXES, Nodes, VolumeDirectory,
+    blocked::PortConflicts,
     nodes::{Touched, parse},
-    object::{Current, Former, Object, Seen, Wanted},
+    object::{CurrentGeneration, PreviousGeneration, Object, ObservedStatus, DesiredState},
 };
 
 /// Decodes an object's record; returns `None` if it is unreadable.
-pub type Decode = Box<dyn Fn(&KeyValue) -> Option<Applied> + Send + Sync>;
+pub type Decode = Box<dyn Fn(&KeyValue) -> Option<AppliedObject> + Send + Sync>;
 
 /// The decisions to redo for a dirty object.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -54,7 +54,7 @@ pub struct Controller {
     /// Next timer deadline of each rollout.
     pub(crate) wakes: BTreeMap<GroupName, Timestamp>,
     /// Host port conflicts with other programs.
-    pub(crate) blocked: Blocked,
+    pub(crate) blocked: PortConflicts,
     /// The nodes of all known volumes.
     pub(crate) volumes: VolumeDirectory,
     /// Objects with a volume search in progress, and its next deadline.
@@ -91,7 +91,7 @@ impl Controller {
             unremembered: BTreeSet::new(),
             unsettled: true,
             wakes: BTreeMap::new(),
-            blocked: Blocked::default(),
+            blocked: PortConflicts::default(),
             volumes: VolumeDirectory::default(),
             searching: BTreeMap::new(),
             creating: BTreeSet::new(),
@@ -195,8 +195,8 @@ impl Controller {
     }
 
     /// Returns the previous generations that are needed but not loaded. Pass each to
-    /// [`remember`](Self::remember) before deciding.
-    pub fn missing(&mut self) -> Vec<(ObjectKey, u64)> {
+    /// [`set_previous_generation`](Self::set_previous_generation) before deciding.
+    pub fn missing_generations(&mut self) -> Vec<(ObjectKey, u64)> {
         let mut missing = Vec::new();
         for name in std::mem::take(&mut self.unremembered) {
             let Some(object) = self.objects.get(&name) else { continue };
@@ -209,13 +209,13 @@ impl Controller {
     }
 
     /// Stores a previous definition; `None` if it is no longer kept or is unreadable.
-    pub fn remember(&mut self, key: &ObjectKey, generation: u64, found: Option<Applied>) {
+    pub fn set_previous_generation(&mut self, key: &ObjectKey, generation: u64, found: Option<AppliedObject>) {
         let Some(object) = self.objects.get_mut(&(key.group.clone(), key.name.clone())) else {
             return;
         };
         let Some(current) = object.current() else { return };
         let former = found.filter(|it| it.uid == current.uid);
-        let former = former.and_then(|it| Former::new(it, current));
+        let former = former.and_then(|it| PreviousGeneration::new(it, current));
         object.former.insert(generation, former);
     }
 
@@ -310,11 +310,11 @@ impl Controller {
         let name = (key.group, key.name);
         let object = self.objects.entry(name.clone()).or_default();
         object.former.clear();
-        object.wanted = match kv.map(|kv| (self.decode)(kv).and_then(Current::new)) {
-            None => Wanted::Nothing,
-            Some(Some(current)) => Wanted::Is(Box::new(current)),
+        object.wanted = match kv.map(|kv| (self.decode)(kv).and_then(CurrentGeneration::new)) {
+            None => DesiredState::Nothing,
+            Some(Some(current)) => DesiredState::Is(Box::new(current)),
             // Its replicas are left alone.
-            Some(None) => Wanted::Unreadable,
+            Some(None) => DesiredState::Unreadable,
         };
         self.unremembered.insert(name.clone());
         self.removed |= kv.is_none();
@@ -417,11 +417,11 @@ impl Controller {
         let new = kv.and_then(parse::<ReplicaStatus>);
         let blocks =
             new.as_ref().is_some_and(|status| self.blocked.observe(&name, node, status, now));
-        let new = new.map(|status| Seen::new(&status, before.as_ref(), now, self.is_loading));
+        let new = new.map(|status| ObservedStatus::new(&status, before.as_ref(), now, self.is_loading));
         let had = before.as_ref().is_some_and(|seen| seen.has_container);
         let has = new.as_ref().is_some_and(|seen| seen.has_container);
         let changed = before != new;
-        let ended = |seen: Option<&Seen>| seen.is_some_and(Seen::is_done);
+        let ended = |seen: Option<&ObservedStatus>| seen.is_some_and(ObservedStatus::is_done);
         let settled = ended(before.as_ref()) != ended(new.as_ref());
         if let Some(new) = new {
             statuses.insert(node, new);

@@ -17,9 +17,9 @@ use smr_reconcile::{
 use smr_scheduler::{Replica, Request};
 
 use crate::{
-    AssignmentBatch, Controller, GroupName, Newcomer, Nodes, VolumeVerdict,
+    AssignmentBatch, Controller, GroupName, UnlocatedReplica, Nodes, VolumePlacement,
     controller::Scope,
-    object::{Former, Object, Wanted},
+    object::{PreviousGeneration, Object, DesiredState},
 };
 
 /// The generations to assign to an object's replicas, and the default for new replicas.
@@ -31,26 +31,26 @@ struct Generations {
 
 /// The results of locating the volumes of an object's replicas.
 #[derive(Debug, Default)]
-struct Found {
+struct VolumeResults {
     searches: BTreeMap<u32, VolumeSearch>,
     unused: BTreeMap<u32, Vec<String>>,
     /// Why replicas stay on their previous definition for now.
     holds: BTreeMap<u32, Reason>,
     /// Results for replicas that are getting new volumes.
-    taken_on: BTreeMap<u32, TakenOn>,
+    taken_on: BTreeMap<u32, GainedVolumes>,
     wake_at: Option<Timestamp>,
 }
 
 /// Volumes that a running replica gets with its next generation.
 #[derive(Debug)]
-struct TakenOn {
-    verdict: VolumeVerdict,
+struct GainedVolumes {
+    verdict: VolumePlacement,
     /// The node that has them, or on which another replica is about to create them.
     node: Option<u64>,
 }
 
-impl Found {
-    fn take(&mut self, index: u32, mut verdict: VolumeVerdict) -> VolumeVerdict {
+impl VolumeResults {
+    fn take(&mut self, index: u32, mut verdict: VolumePlacement) -> VolumePlacement {
         self.searches.extend(verdict.search.take().map(|search| (index, search)));
         self.unused.insert(index, std::mem::take(&mut verdict.unused));
         self.wake_at = self.wake_at.into_iter().chain(verdict.wake_at).min();
@@ -83,9 +83,9 @@ impl Controller {
                 continue;
             };
             match &object.wanted {
-                Wanted::Unreadable => {}
-                Wanted::Nothing => self.remove(&name, &mut batch),
-                Wanted::Is(_) => {
+                DesiredState::Unreadable => {}
+                DesiredState::Nothing => self.remove(&name, &mut batch),
+                DesiredState::Is(_) => {
                     let found = self.step(&name, scope, now, &mut batch);
                     let searches = self.searching.contains_key(&name);
                     if scope == Scope::Placement || !found.assign.is_empty() || searches {
@@ -161,8 +161,8 @@ impl Controller {
         now: Timestamp,
         batch: &mut AssignmentBatch,
     ) -> Generations {
-        let (mut step, new) = self.roll(name, now);
-        let volumes = self.take_on_volumes(name, &mut step.assign, now);
+        let (mut step, new) = self.plan_rollout(name, now);
+        let volumes = self.locate_gained_volumes(name, &mut step.assign, now);
         let Some(object) = self.objects.get_mut(name) else { return Generations::default() };
         let Some(current) = object.current() else { return Generations::default() };
         if let Some(wake) = step.wake_at {
@@ -208,7 +208,7 @@ impl Controller {
         name: &GroupName,
         assign: &BTreeMap<u32, u64>,
         new: u64,
-        mut found: Found,
+        mut found: VolumeResults,
         now: Timestamp,
     ) {
         let first = self.nodes.first();
@@ -231,7 +231,7 @@ impl Controller {
                 Some(taken_on) => taken_on.verdict,
                 None => self.find_volumes(name, *index, generation, false, now),
             };
-            let VolumeVerdict { data_on, hold, makes, .. } = found.take(*index, volumes);
+            let VolumePlacement { data_on, hold, makes, .. } = found.take(*index, volumes);
             replicas.push(Replica {
                 index: *index,
                 node: assignment.node.filter(|_| !is_elsewhere),
@@ -262,9 +262,9 @@ impl Controller {
                 self.find_volumes(name, index, generation, false, now)
             } else {
                 let data_on = object.data_on(&self.nodes, index, generation);
-                VolumeVerdict { data_on, ..VolumeVerdict::default() }
+                VolumePlacement { data_on, ..VolumePlacement::default() }
             };
-            let VolumeVerdict { data_on, hold, makes, .. } = found.take(index, volumes);
+            let VolumePlacement { data_on, hold, makes, .. } = found.take(index, volumes);
             if data_on.is_some() || hold.is_some() || !makes.is_empty() {
                 replicas.push(Replica { index, data_on, hold, makes, ..Replica::default() });
             }
@@ -292,13 +292,13 @@ impl Controller {
 
     /// Locates the volumes that replicas gain with their next generation. Until the location is
     /// known, the generation is withheld and they keep running unchanged.
-    fn take_on_volumes(
+    fn locate_gained_volumes(
         &self,
         name: &GroupName,
         assign: &mut BTreeMap<u32, u64>,
         now: Timestamp,
-    ) -> Found {
-        let mut found = Found::default();
+    ) -> VolumeResults {
+        let mut found = VolumeResults::default();
         let Some(object) = self.objects.get(name) else { return found };
         // Several replicas may gain the same shared volume at once. It is created where the first
         // of them runs. That replica may move in this same decision, so the others are not pinned
@@ -335,7 +335,7 @@ impl Controller {
                 let creator = node.or(before.node);
                 making.extend(makes.filter_map(|volume| Some((volume, creator?))));
             }
-            found.taken_on.insert(index, TakenOn { verdict, node });
+            found.taken_on.insert(index, GainedVolumes { verdict, node });
         }
         found
     }
@@ -349,11 +349,11 @@ impl Controller {
         generation: u64,
         is_new: bool,
         now: Timestamp,
-    ) -> VolumeVerdict {
+    ) -> VolumePlacement {
         let found = self.objects.get(name).and_then(|it| Some((it, it.current()?)));
-        let Some((object, current)) = found else { return VolumeVerdict::default() };
+        let Some((object, current)) = found else { return VolumePlacement::default() };
         let data_on = object.data_on(&self.nodes, index, generation);
-        let known = VolumeVerdict { data_on, ..VolumeVerdict::default() };
+        let known = VolumePlacement { data_on, ..VolumePlacement::default() };
         let definition = object.definition(generation).filter(|it| has_named_volumes(it));
         let Some(definition) = definition else { return known };
         let key = ReplicaKey::new(&name.0, &name.1, index);
@@ -365,7 +365,7 @@ impl Controller {
         let unrecorded = self.volumes.unrecorded(&key, definition);
         let mut unused = object.assigned_unused_volumes(&self.nodes, index).to_vec();
         unused.retain(|volume| unrecorded.contains(volume));
-        let newcomer = Newcomer {
+        let newcomer = UnlocatedReplica {
             key: &key,
             definition,
             home: if current.home == 0 { self.nodes.first() } else { current.home },
@@ -377,7 +377,7 @@ impl Controller {
         let verdict = self.volumes.place(newcomer, &nodes, self.revision(), now);
         let was_searched =
             node.is_none() && verdict.hold.is_none() && self.nodes.all_list_volumes();
-        VolumeVerdict { unused: if was_searched { unrecorded } else { unused }, ..verdict }
+        VolumePlacement { unused: if was_searched { unrecorded } else { unused }, ..verdict }
     }
 
     /// Returns the generations for an object that was changed only by the scheduler.
@@ -387,7 +387,7 @@ impl Controller {
     }
 
     /// Runs the rollout planner. Also returns the generation for new replicas.
-    fn roll(&self, name: &GroupName, now: Timestamp) -> (RolloutStep, u64) {
+    fn plan_rollout(&self, name: &GroupName, now: Timestamp) -> (RolloutStep, u64) {
         let Some(object) = self.objects.get(name) else { return Default::default() };
         let Some(current) = object.current() else { return Default::default() };
         let mine = object.assignments.iter().filter(|(index, (assignment, _))| {
@@ -439,7 +439,7 @@ impl Controller {
         batch: &mut AssignmentBatch,
     ) {
         let Some(object) = self.objects.get_mut(name) else { return };
-        let Wanted::Is(current) = &object.wanted else { return };
+        let DesiredState::Is(current) = &object.wanted else { return };
         let (uid, revision) = (current.uid.clone(), current.revision);
         let mut writes = 0;
         let mut indexes: BTreeSet<u32> = object.assignments.keys().copied().collect();
@@ -552,7 +552,7 @@ impl Object {
     }
 }
 
-fn is_same_as_current(former: &BTreeMap<u64, Option<Former>>, generation: u64) -> bool {
+fn is_same_as_current(former: &BTreeMap<u64, Option<PreviousGeneration>>, generation: u64) -> bool {
     former.get(&generation).and_then(Option::as_ref).is_some_and(|it| it.is_same)
 }
 

@@ -21,15 +21,15 @@ mod nodes;
 mod object;
 mod volumes;
 
-pub use batch::{AssignmentBatch, Pack};
+pub use batch::{AssignmentBatch, ObjectTxn};
 pub use claim::{ClaimCheck, check_claims};
 pub use controller::{Controller, Decode};
 pub use garbage::{Removal, garbage};
-pub use membership::Copies;
+pub use membership::RaftMembers;
 pub use nodes::{NODE_PREFIXES, Nodes, parse};
-pub use object::Applied;
+pub use object::AppliedObject;
 pub use volumes::{
-    Newcomer, VOLUME_SEARCH, VOLUME_UNCLEAR, VolumeDirectory, VolumeNode, VolumeVerdict,
+    UnlocatedReplica, VOLUME_SEARCH, VOLUME_UNCLEAR, VolumeDirectory, VolumeNode, VolumePlacement,
 };
 
 /// Group and name of a `containers` object.

@@ -10,7 +10,7 @@ use crate::Nodes;
 
 /// The Raft members, which hold a copy of the keyspace.
 #[derive(Debug, Clone, Default)]
-pub struct Copies {
+pub struct RaftMembers {
     /// The voters.
     pub voters: BTreeSet<u64>,
     /// The learners.
@@ -38,7 +38,7 @@ impl Nodes {
     /// # Errors
     ///
     /// Fails if the record cannot be serialized.
-    pub fn verdict(&self, node: u64, health: &NodeHealth) -> Result<Txn, serde_json::Error> {
+    pub fn health_txn(&self, node: u64, health: &NodeHealth) -> Result<Txn, serde_json::Error> {
         let seen = self.health.get(&node).map_or(0, |(_, seen)| *seen);
         Ok(Txn::new()
             .when(Compare::mod_revision(keyspace::health(node), CmpOp::Equal, seen))
@@ -49,7 +49,7 @@ impl Nodes {
 
     /// Returns the input for voter selection, or `None` until the leader itself has registered and
     /// the member records can be trusted.
-    pub fn electorate(&self, leader: u64, copies: Copies) -> Option<MembershipState> {
+    pub fn electorate(&self, leader: u64, copies: RaftMembers) -> Option<MembershipState> {
         if !self.members.contains_key(&leader) && !self.removed.contains(&leader) {
             return None;
         }

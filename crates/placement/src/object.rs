@@ -18,7 +18,7 @@ use crate::Nodes;
 
 /// The parts of a stored object that placement needs.
 #[derive(Debug, Clone)]
-pub struct Applied {
+pub struct AppliedObject {
     /// The applied definition.
     pub definition: Definition,
     /// Unique id that distinguishes objects which had the same key at different times.
@@ -40,13 +40,13 @@ const READINESS: Duration = Duration::from_secs(30);
 #[derive(Debug, Default)]
 pub(crate) struct Object {
     /// The desired state.
-    pub(crate) wanted: Wanted,
+    pub(crate) wanted: DesiredState,
     /// Assignments by index, with their revisions.
     pub(crate) assignments: BTreeMap<u32, (Assignment, Revision)>,
     /// The rollout with its revision.
     pub(crate) rollout: Option<(Rollout, Revision)>,
     /// Statuses by index and node.
-    pub(crate) statuses: BTreeMap<u32, BTreeMap<u64, Seen>>,
+    pub(crate) statuses: BTreeMap<u32, BTreeMap<u64, ObservedStatus>>,
     /// Volume locations by index.
     pub(crate) located: BTreeMap<u32, ReplicaVolumes>,
     /// Revisions of these records.
@@ -58,7 +58,7 @@ pub(crate) struct Object {
     /// Why replicas do not get their next generation yet, by index.
     pub(crate) holds: BTreeMap<u32, Reason>,
     /// Loaded previous generations; `None` for those no longer kept.
-    pub(crate) former: BTreeMap<u64, Option<Former>>,
+    pub(crate) former: BTreeMap<u64, Option<PreviousGeneration>>,
     /// The controller's last writes, to recognize them when the watch delivers them.
     pub(crate) written: BTreeMap<u32, Option<Assignment>>,
     pub(crate) written_rollout: Option<Rollout>,
@@ -68,19 +68,19 @@ pub(crate) struct Object {
 
 /// The desired state of an object.
 #[derive(Debug, Default)]
-pub(crate) enum Wanted {
+pub(crate) enum DesiredState {
     /// It does not exist.
     #[default]
     Nothing,
     /// It exists but is unreadable, so nothing is changed.
     Unreadable,
     /// It exists with this definition.
-    Is(Box<Current>),
+    Is(Box<CurrentGeneration>),
 }
 
 /// The parts of the current definition that placement needs.
 #[derive(Debug)]
-pub(crate) struct Current {
+pub(crate) struct CurrentGeneration {
     pub(crate) definition: Definition,
     /// The last generation at which an input other than the definition changed.
     pub(crate) turn: u64,
@@ -101,7 +101,7 @@ pub(crate) struct Current {
 
 /// The parts of a previous definition that placement needs.
 #[derive(Debug, Clone)]
-pub(crate) struct Former {
+pub(crate) struct PreviousGeneration {
     pub(crate) definition: Definition,
     pub(crate) request: Request,
     /// Whether it differs from the current one in the number of replicas at most.
@@ -113,7 +113,7 @@ pub(crate) struct Former {
 
 /// The parts of a replica status that placement needs.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Seen {
+pub(crate) struct ObservedStatus {
     pub(crate) rollout: RolloutSeen,
     /// When it entered its state, by the clock of its node.
     entered: Timestamp,
@@ -123,7 +123,7 @@ pub(crate) struct Seen {
 impl Object {
     /// Returns whether nothing is left of the object.
     pub(crate) fn is_gone(&self) -> bool {
-        matches!(self.wanted, Wanted::Nothing)
+        matches!(self.wanted, DesiredState::Nothing)
             && self.assignments.is_empty()
             && self.rollout.is_none()
             && self.statuses.is_empty()
@@ -131,10 +131,10 @@ impl Object {
     }
 
     /// Returns the current definition.
-    pub(crate) fn current(&self) -> Option<&Current> {
+    pub(crate) fn current(&self) -> Option<&CurrentGeneration> {
         match &self.wanted {
-            Wanted::Is(current) => Some(current),
-            Wanted::Nothing | Wanted::Unreadable => None,
+            DesiredState::Is(current) => Some(current),
+            DesiredState::Nothing | DesiredState::Unreadable => None,
         }
     }
 
@@ -222,9 +222,9 @@ impl Object {
     }
 }
 
-impl Former {
+impl PreviousGeneration {
     /// Summarizes a previous definition relative to the current one.
-    pub(crate) fn new(former: Applied, current: &Current) -> Option<Self> {
+    pub(crate) fn new(former: AppliedObject, current: &CurrentGeneration) -> Option<Self> {
         let Spec::Containers(spec, _) = &former.definition.spec else { return None };
         let request = Request::of(spec);
         let beside = (&current.definition, current.turn);
@@ -234,8 +234,8 @@ impl Former {
     }
 }
 
-impl Current {
-    pub(crate) fn new(object: Applied) -> Option<Self> {
+impl CurrentGeneration {
+    pub(crate) fn new(object: AppliedObject) -> Option<Self> {
         let Spec::Containers(spec, _) = &object.definition.spec else { return None };
         let timeout = |probe: &Probe| probe.timeout.map_or(READINESS, |timeout| timeout.0);
         let is_pinned = Self::build(&object.definition, object.home, spec).is_pinned();
@@ -280,7 +280,7 @@ impl Current {
     }
 }
 
-impl Seen {
+impl ObservedStatus {
     /// Summarizes a status received at `now`. Uses the leader's clock, because node clocks differ.
     /// A status from the initial load (`was_there`) uses its own timestamp, capped at `now`.
     pub(crate) fn new(
@@ -340,9 +340,9 @@ mod tests {
         let now = Timestamp::UNIX_EPOCH;
         let mut status = ReplicaStatus::new(ReplicaKey::new("g", "web", 1), "n", 1, now);
         status.state = ReplicaState::Dead;
-        assert_eq!(Seen::new(&status, None, now, false).rollout.state, ReplicaState::Dead);
+        assert_eq!(ObservedStatus::new(&status, None, now, false).rollout.state, ReplicaState::Dead);
         status.interrupted = true;
-        assert_eq!(Seen::new(&status, None, now, false).rollout.state, ReplicaState::Restarting);
+        assert_eq!(ObservedStatus::new(&status, None, now, false).rollout.state, ReplicaState::Restarting);
     }
 
     #[test]
@@ -350,17 +350,17 @@ mod tests {
         let at = |second| Timestamp::from_second(second).unwrap();
         let mut status = ReplicaStatus::new(ReplicaKey::new("g", "web", 1), "n", 1, at(10));
         (status.state, status.generation) = (ReplicaState::Dead, 2);
-        let before = Seen::new(&status, None, at(11), false);
+        let before = ObservedStatus::new(&status, None, at(11), false);
         assert_eq!(before.rollout.since, at(11));
         status.generation = 3;
-        let changed = Seen::new(&status, Some(&before), at(20), false);
+        let changed = ObservedStatus::new(&status, Some(&before), at(20), false);
         assert_eq!((changed.rollout.generation, changed.rollout.since), (3, at(11)));
         status.since = at(29);
-        let again = Seen::new(&status, Some(&changed), at(30), false);
+        let again = ObservedStatus::new(&status, Some(&changed), at(30), false);
         assert_eq!(again.rollout.since, at(11), "nothing of what matters changed");
         status.state = ReplicaState::Running;
-        let up = Seen::new(&status, Some(&again), at(40), false);
+        let up = ObservedStatus::new(&status, Some(&again), at(40), false);
         (status.state, status.since) = (ReplicaState::Dead, at(50));
-        assert_eq!(Seen::new(&status, Some(&up), at(51), false).rollout.since, at(51));
+        assert_eq!(ObservedStatus::new(&status, Some(&up), at(51), false).rollout.since, at(51));
     }
 }

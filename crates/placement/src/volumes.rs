@@ -67,7 +67,7 @@ pub struct VolumeDirectory {
 
 /// A replica that has no location record for some of its volumes.
 #[derive(Debug, Clone, Copy)]
-pub struct Newcomer<'a> {
+pub struct UnlocatedReplica<'a> {
     /// The replica.
     pub key: &'a ReplicaKey,
     /// Its definition.
@@ -84,7 +84,7 @@ pub struct Newcomer<'a> {
 
 /// The placement constraints that follow from a replica's volumes.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct VolumeVerdict {
+pub struct VolumePlacement {
     /// The node that has its data.
     pub data_on: Option<u64>,
     /// Why it cannot be placed yet.
@@ -100,7 +100,7 @@ pub struct VolumeVerdict {
 }
 
 /// The location of one volume.
-enum Found {
+enum VolumeLocation {
     /// No node has it.
     Nowhere,
     /// Replicas on several nodes have their own copy, so it pins no other replica.
@@ -202,7 +202,7 @@ impl VolumeDirectory {
         nodes: &[VolumeNode],
     ) -> Option<u64> {
         volumes.iter().find_map(|volume| match self.recorded_on(key, volume, false, nodes) {
-            Found::On(node) => Some(node),
+            VolumeLocation::On(node) => Some(node),
             _ => None,
         })
     }
@@ -216,12 +216,12 @@ impl VolumeDirectory {
     /// to which the caller's cache is current.
     pub fn place(
         &self,
-        it: Newcomer<'_>,
+        it: UnlocatedReplica<'_>,
         nodes: &[VolumeNode],
         revision: Revision,
         now: Timestamp,
-    ) -> VolumeVerdict {
-        let mut verdict = VolumeVerdict { data_on: it.bound, ..VolumeVerdict::default() };
+    ) -> VolumePlacement {
+        let mut verdict = VolumePlacement { data_on: it.bound, ..VolumePlacement::default() };
         let Spec::Containers(spec, _) = &it.definition.spec else { return verdict };
         if keeps_one_each(spec) {
             return verdict;
@@ -257,26 +257,26 @@ impl VolumeDirectory {
         for volume in &named {
             let source = volume.source.as_str();
             let found = match self.recorded_on(it.key, source, is_apart(volume), nodes) {
-                Found::Nowhere if is_apart(volume) && !volume.is_external => Found::Anywhere,
+                VolumeLocation::Nowhere if is_apart(volume) && !volume.is_external => VolumeLocation::Anywhere,
                 // Treat it like a bind mount: it is on the node where the definition was applied.
-                Found::Nowhere if volume.is_directory => {
+                VolumeLocation::Nowhere if volume.is_directory => {
                     let is_member = nodes.iter().any(|node| node.id == it.home);
-                    if is_member { Found::On(it.home) } else { Found::Anywhere }
+                    if is_member { VolumeLocation::On(it.home) } else { VolumeLocation::Anywhere }
                 }
-                Found::Nowhere => self.engine_of(volume, nodes, &search, is_begun, now),
+                VolumeLocation::Nowhere => self.engine_of(volume, nodes, &search, is_begun, now),
                 found => found,
             };
             match found {
-                Found::Anywhere => {}
-                Found::On(node) => {
+                VolumeLocation::Anywhere => {}
+                VolumeLocation::On(node) => {
                     let known = places.entry(node).or_insert(source);
                     if known.is_empty() {
                         *known = source;
                     }
                 }
-                Found::Nowhere => verdict.makes.push(source.to_owned()),
+                VolumeLocation::Nowhere => verdict.makes.push(source.to_owned()),
                 unclear => {
-                    if let Found::Waiting { until, .. } = &unclear {
+                    if let VolumeLocation::Waiting { until, .. } = &unclear {
                         verdict.wake_at = Some(*until).filter(|until| *until > now);
                     }
                     verdict.hold = Some(explain(source, &unclear, nodes));
@@ -313,7 +313,7 @@ impl VolumeDirectory {
     /// list.
     fn is_there(&self, key: &ReplicaKey, volume: &str, node: u64, nodes: &[VolumeNode]) -> bool {
         match self.recorded_on(key, volume, false, nodes) {
-            Found::On(there) => there == node,
+            VolumeLocation::On(there) => there == node,
             _ => self
                 .listed(node, volume)
                 .is_some_and(|it| !it.is_forgotten && it.has_data.unwrap_or(true)),
@@ -334,9 +334,9 @@ impl VolumeDirectory {
         source: &str,
         is_apart: bool,
         nodes: &[VolumeNode],
-    ) -> Found {
+    ) -> VolumeLocation {
         let own = (key.group.clone(), key.name.clone());
-        let Some(objects) = self.recorded.get(source) else { return Found::Nowhere };
+        let Some(objects) = self.recorded.get(source) else { return VolumeLocation::Nowhere };
         let counts = |node: &u64| {
             let is_forgotten = self.listed(*node, source).is_some_and(|it| it.is_forgotten);
             !is_forgotten && nodes.iter().any(|it| it.id == *node)
@@ -344,14 +344,14 @@ impl VolumeDirectory {
         if let Some(replicas) = objects.get(&own) {
             // A replica waits for its own data, wherever that is.
             if let Some(node) = replicas.get(&key.index) {
-                return Found::On(*node);
+                return VolumeLocation::On(*node);
             }
             if is_apart {
-                return Found::Anywhere;
+                return VolumeLocation::Anywhere;
             }
             // New replicas follow the first one; those already running elsewhere stay.
             if let Some(first) = replicas.values().find(|node| counts(node)) {
-                return Found::On(*first);
+                return VolumeLocation::On(*first);
             }
         }
         let mut all = BTreeSet::new();
@@ -362,10 +362,10 @@ impl VolumeDirectory {
                 // object inherits the volume with the same index.
                 let same = replicas.get(&key.index).filter(|node| is_apart && counts(node));
                 if let Some(node) = same {
-                    return Found::On(*node);
+                    return VolumeLocation::On(*node);
                 }
                 if of_object.len() > 1 {
-                    return Found::Anywhere;
+                    return VolumeLocation::Anywhere;
                 }
             } else {
                 all.extend(of_object);
@@ -382,10 +382,10 @@ impl VolumeDirectory {
         search: &VolumeSearch,
         is_begun: bool,
         now: Timestamp,
-    ) -> Found {
+    ) -> VolumeLocation {
         // With a single node there is nothing to choose.
         if nodes.len() < 2 && !volume.is_external {
-            return Found::Nowhere;
+            return VolumeLocation::Nowhere;
         }
         let (mut full, mut empty, mut waiting) = (Vec::new(), Vec::new(), Vec::new());
         let mut never = None;
@@ -411,13 +411,13 @@ impl VolumeDirectory {
         if !waiting.is_empty() {
             let until = search.since + if never.is_some() { FIRST_LIST } else { ANSWER };
             let never = never.filter(|_| now >= until);
-            return Found::Waiting { nodes: waiting, never, until };
+            return VolumeLocation::Waiting { nodes: waiting, never, until };
         }
         match several(full) {
-            Found::Nowhere if volume.is_external => match empty.first() {
-                Some(node) => Found::On(*node),
-                None if nodes.iter().all(|node| node.lists) => Found::Missing,
-                None => Found::Nowhere,
+            VolumeLocation::Nowhere if volume.is_external => match empty.first() {
+                Some(node) => VolumeLocation::On(*node),
+                None if nodes.iter().all(|node| node.lists) => VolumeLocation::Missing,
+                None => VolumeLocation::Nowhere,
             },
             found => found,
         }
@@ -436,11 +436,11 @@ fn is_apart(spec: &ContainersSpec, volume: &NamedVolume) -> bool {
     is_spread && !volume.is_shared && !volume.is_own
 }
 
-fn several(nodes: Vec<u64>) -> Found {
+fn several(nodes: Vec<u64>) -> VolumeLocation {
     match nodes.as_slice() {
-        [] => Found::Nowhere,
-        [node] => Found::On(*node),
-        _ => Found::Several(nodes),
+        [] => VolumeLocation::Nowhere,
+        [node] => VolumeLocation::On(*node),
+        _ => VolumeLocation::Several(nodes),
     }
 }
 
@@ -450,7 +450,7 @@ fn name(nodes: &[VolumeNode], id: u64) -> String {
 }
 
 /// Explains why a replica cannot be placed and how to resolve that.
-fn explain(volume: &str, found: &Found, nodes: &[VolumeNode]) -> Reason {
+fn explain(volume: &str, found: &VolumeLocation, nodes: &[VolumeNode]) -> Reason {
     let names = |ids: &[u64]| {
         let names: Vec<String> = ids.iter().take(5).map(|id| name(nodes, *id)).collect();
         let more = if ids.len() > 5 { ", ..." } else { "" };
@@ -459,19 +459,19 @@ fn explain(volume: &str, found: &Found, nodes: &[VolumeNode]) -> Reason {
     let command =
         format!("run `smrctl volume place {volume} NODE` to specify which node has the data");
     let (code, message) = match found {
-        Found::Several(nodes) => {
+        VolumeLocation::Several(nodes) => {
             let message =
                 format!("several nodes have a volume `{volume}`: {}; {command}", names(nodes));
             (VOLUME_UNCLEAR, message)
         }
-        Found::Missing => {
+        VolumeLocation::Missing => {
             let message = format!(
                 "external volume `{volume}` not found on any node: create it on one with `docker volume create \
                  {volume}`"
             );
             (VOLUME_UNCLEAR, message)
         }
-        Found::Waiting { never: Some(node), .. } => {
+        VolumeLocation::Waiting { never: Some(node), .. } => {
             let node = name(nodes, *node);
             let message = format!(
                 "{node} has never reported whether it has the volume `{volume}`; {command}, or `smrctl node rm \
@@ -479,10 +479,10 @@ fn explain(volume: &str, found: &Found, nodes: &[VolumeNode]) -> Reason {
             );
             (VOLUME_SEARCH, message)
         }
-        Found::Waiting { nodes, .. } => {
+        VolumeLocation::Waiting { nodes, .. } => {
             (VOLUME_SEARCH, format!("searching for the volume `{volume}` on {}", names(nodes)))
         }
-        Found::Nowhere | Found::Anywhere | Found::On(_) => {
+        VolumeLocation::Nowhere | VolumeLocation::Anywhere | VolumeLocation::On(_) => {
             (VOLUME_SEARCH, format!("searching for the volume `{volume}`"))
         }
     };

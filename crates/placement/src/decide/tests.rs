@@ -11,13 +11,13 @@ use smr_model::{
 use smr_state::{KeyRange, KeyValue, Op};
 
 use super::*;
-use crate::Applied;
+use crate::AppliedObject;
 
 /// A keyspace with nodes, and the controller that follows it.
 struct Cluster {
     controller: Controller,
     /// Definitions, by object and generation.
-    history: BTreeMap<(String, u64), Applied>,
+    history: BTreeMap<(String, u64), AppliedObject>,
     events: Vec<Event>,
     revision: u64,
     now: Timestamp,
@@ -95,11 +95,11 @@ impl Cluster {
     /// Runs the controller until it has nothing more to write.
     fn settle(&mut self) {
         for _ in 0..20 {
-            for (key, generation) in self.controller.missing() {
+            for (key, generation) in self.controller.missing_generations() {
                 let former = self.history.get(&(key.name.clone(), generation)).cloned();
-                self.controller.remember(&key, generation, former);
+                self.controller.set_previous_generation(&key, generation, former);
             }
-            let packs = self.controller.decide(self.now).bins().into_iter().flatten();
+            let packs = self.controller.decide(self.now).into_txn_groups().into_iter().flatten();
             let mut ops = Vec::new();
             for pack in packs {
                 ops.extend(pack.txn.then);
@@ -149,9 +149,9 @@ fn web(index: u32) -> ReplicaKey {
     ReplicaKey::new("shop", "web", index)
 }
 
-fn applied(generation: u64, definition: Definition, revision: u64) -> Applied {
+fn applied(generation: u64, definition: Definition, revision: u64) -> AppliedObject {
     let uid = "web".to_owned();
-    Applied { definition, uid, generation, revision, home: 1, turn: 0 }
+    AppliedObject { definition, uid, generation, revision, home: 1, turn: 0 }
 }
 
 /// Returns the record of a named volume that a replica has written to.

@@ -53,19 +53,19 @@ fn ask(
     search: Option<&VolumeSearch>,
     nodes: &[VolumeNode],
     now: i64,
-) -> VolumeVerdict {
+) -> VolumePlacement {
     let key = ReplicaKey::new("shop", "db", index);
-    let it = Newcomer { key: &key, definition, home: 1, search, node: None, bound: None };
+    let it = UnlocatedReplica { key: &key, definition, home: 1, search, node: None, bound: None };
     directory.place(it, nodes, 10, at(now))
 }
 
 /// Returns the result after every node has answered the search.
-fn answered(directory: &VolumeDirectory, definition: &Definition, index: u32) -> VolumeVerdict {
+fn answered(directory: &VolumeDirectory, definition: &Definition, index: u32) -> VolumePlacement {
     let asked = ask(directory, definition, index, None, &nodes(3), 0);
     ask(directory, definition, index, asked.search.as_ref(), &nodes(3), 1)
 }
 
-fn said(verdict: &VolumeVerdict) -> String {
+fn said(verdict: &VolumePlacement) -> String {
     verdict.hold.as_ref().map(|it| it.message.clone()).unwrap_or_default()
 }
 
@@ -164,11 +164,11 @@ fn replicas_that_are_apart_take_over_the_volume_of_their_index() {
     let on = |index| ask(&directory, &apart, index, None, &nodes(3), 0).data_on;
     assert_eq!([on(1), on(2), on(3)], [Some(2), Some(3), None]);
     // A replica that shares such a volume is placed by its other rules alone.
-    assert_eq!(ask(&directory, &definition(DATA), 1, None, &nodes(3), 0), VolumeVerdict::default());
+    assert_eq!(ask(&directory, &definition(DATA), 1, None, &nodes(3), 0), VolumePlacement::default());
     let global = DATA.replace("spread}", "global}");
     assert_eq!(
         ask(&directory, &definition(&global), 1, None, &nodes(3), 0),
-        VolumeVerdict::default()
+        VolumePlacement::default()
     );
 }
 
@@ -181,7 +181,7 @@ fn replicas_that_share_a_volume_go_where_the_first_one_is() {
     let shared = definition(&format!("  replicas: 3\n{shared}"));
     assert_eq!(ask(&directory, &shared, 3, None, &nodes(3), 0).data_on, Some(2));
     let apart = definition(&format!("  replicas: 3\n{DATA}"));
-    assert_eq!(ask(&directory, &apart, 3, None, &nodes(3), 0), VolumeVerdict::default());
+    assert_eq!(ask(&directory, &apart, 3, None, &nodes(3), 0), VolumePlacement::default());
 }
 
 #[test]

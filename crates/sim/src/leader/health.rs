@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, time::Duration};
 use jiff::Timestamp;
 use smr_membership::{CheckResult, Change, ProbeResult, Check, Request, Settings, Step, voters};
 use smr_model::{Health, NodeHealth, ReplicaState};
-use smr_placement::{Copies, Removal, garbage};
+use smr_placement::{RaftMembers, Removal, garbage};
 use smr_state::{Command, MemoryView};
 
 use super::{Leader, WriteKind};
@@ -92,7 +92,7 @@ impl Leader {
             return None;
         }
         let health = NodeHealth { state, since: clock, cause, message };
-        let txn = self.placement.nodes().verdict(node, &health).expect("records are plain data");
+        let txn = self.placement.nodes().health_txn(node, &health).expect("records are plain data");
         Some((WriteKind::Verdict(node, state, cause), Command::Txn(txn)))
     }
 
@@ -203,7 +203,7 @@ impl Leader {
         }
         let last = raft.last().0;
         let close = |id: &u64| raft.peers.get(id).is_some_and(|it| it.matched + CLOSE >= last);
-        let copies = Copies {
+        let copies = RaftMembers {
             voters: raft.config.voters.clone(),
             learners: raft.config.learners.clone(),
             caught_up: raft.config.all().filter(close).collect::<BTreeSet<_>>(),

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use jiff::Timestamp;
-use smr_placement::{Applied, Controller, NODE_PREFIXES};
+use smr_placement::{AppliedObject, Controller, NODE_PREFIXES};
 use smr_state::{Command, Commit, EventKind, KeyValue, MemoryView, RangeQuery};
 
 use super::Leader;
@@ -31,8 +31,8 @@ pub(super) fn controller(me: u64, view: &MemoryView, clock: Timestamp) -> Contro
     controller
 }
 
-fn applied(object: &Object) -> Applied {
-    Applied {
+fn applied(object: &Object) -> AppliedObject {
+    AppliedObject {
         definition: (*object.definition).clone(),
         uid: object.uid.clone(),
         generation: object.generation,
@@ -68,12 +68,12 @@ impl Leader {
         if self.waiting > 0 || !is_due {
             return Vec::new();
         }
-        for (key, generation) in self.placement.missing() {
+        for (key, generation) in self.placement.missing_generations() {
             let uid = mirror.objects.get(&key).map(|it| it.uid.as_str()).unwrap_or_default();
             let former = mirror.at(&key, uid, generation).map(applied);
-            self.placement.remember(&key, generation, former);
+            self.placement.set_previous_generation(&key, generation, former);
         }
-        let packs = self.placement.decide(clock).bins().into_iter().flatten();
+        let packs = self.placement.decide(clock).into_txn_groups().into_iter().flatten();
         let full = packs.filter(|pack| !pack.txn.then.is_empty());
         full.map(|pack| (pack.object, Command::Txn(pack.txn))).collect()
     }
