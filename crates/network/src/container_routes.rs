@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use smr_agent::Way;
-use smr_overlay::container_routes::{InnerRoute, ensure};
+use smr_overlay::container_routes::{ContainerRoute, ensure};
 
 use crate::{overlay::explained, status::Shared};
 
@@ -15,7 +15,7 @@ pub(crate) struct Interior {
 #[async_trait::async_trait]
 impl smr_agent::Interior for Interior {
     async fn ensure(&self, ways: Vec<Way>) -> Vec<Result<(), String>> {
-        let route = |way: Way| InnerRoute {
+        let route = |way: Way| ContainerRoute {
             process: way.process,
             address: way.address,
             range: way.range,

@@ -120,7 +120,7 @@ impl Services {
                 Ok(()) = self.networks.changed() => {}
                 Ok(()) = facts.changed() => {}
                 () = tokio::time::sleep(RETRY), if made.is_none() => {}
-                disturbed = rules.disturbed() => {
+                disturbed = rules.wait_for_drift() => {
                     if let Err(error) = disturbed {
                         tracing::warn!(error = %explained(&error), "cannot watch the service rules");
                         tokio::time::sleep(RETRY).await;

@@ -20,7 +20,7 @@ use crate::host::{PROTOCOL, read_address};
 
 /// A route to add inside a container.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct InnerRoute {
+pub struct ContainerRoute {
     /// The PID of a process in the container.
     pub process: u32,
     /// The container's address on the network. If the process's network namespace lacks it, the PID
@@ -34,7 +34,7 @@ pub struct InnerRoute {
 
 /// An error adding a route inside a container.
 #[derive(Debug, Error)]
-pub enum InnerError {
+pub enum ContainerRouteError {
     /// The network namespace of the process could not be entered.
     #[error(
         "cannot enter the network namespace of process `{process}`: smr needs the capability CAP_SYS_ADMIN and, in a \
@@ -68,7 +68,7 @@ pub enum InnerError {
 }
 
 /// Adds or replaces routes inside containers. Returns one result per route, in order.
-pub async fn ensure(routes: Vec<InnerRoute>) -> Vec<Result<(), InnerError>> {
+pub async fn ensure(routes: Vec<ContainerRoute>) -> Vec<Result<(), ContainerRouteError>> {
     let processes: Vec<u32> = routes.iter().map(|route| route.process).collect();
     let (tell, told) = tokio::sync::oneshot::channel();
     // Use a dedicated thread: one that has switched network namespaces cannot be reused.
@@ -81,36 +81,36 @@ pub async fn ensure(routes: Vec<InnerRoute>) -> Vec<Result<(), InnerError>> {
         Err(error) => Err(error.kind()),
     };
     outcomes.unwrap_or_else(|kind| {
-        let failed = |process| InnerError::Enter { process, source: kind.into() };
+        let failed = |process| ContainerRouteError::Enter { process, source: kind.into() };
         processes.into_iter().map(|process| Err(failed(process))).collect()
     })
 }
 
 /// Returns the addresses of this host, including loopback.
-pub async fn own_addresses() -> Result<BTreeSet<IpAddr>, InnerError> {
-    let found = with_kernel(async |kernel| addresses(&kernel).await).await?;
+pub async fn own_addresses() -> Result<BTreeSet<IpAddr>, ContainerRouteError> {
+    let found = with_netlink(async |kernel| addresses(&kernel).await).await?;
     Ok(found.into_iter().map(|(_, net)| net.addr()).collect())
 }
 
 /// Moves the calling thread into the container's network namespace and adds the route.
-fn enter(route: &InnerRoute) -> Result<(), InnerError> {
+fn enter(route: &ContainerRoute) -> Result<(), ContainerRouteError> {
     let runtime = || -> io::Result<tokio::runtime::Runtime> {
         let network = File::open(format!("/proc/{}/ns/net", route.process))?;
         move_into_link_name_space(network.as_fd(), Some(LinkNameSpaceType::Network))?;
         tokio::runtime::Builder::new_current_thread().enable_all().build()
     };
     let runtime =
-        runtime().map_err(|source| InnerError::Enter { process: route.process, source })?;
-    runtime.block_on(with_kernel(async |kernel| add(&kernel, route).await))
+        runtime().map_err(|source| ContainerRouteError::Enter { process: route.process, source })?;
+    runtime.block_on(with_netlink(async |kernel| add(&kernel, route).await))
 }
 
 /// Runs `work` with a netlink socket, which stays bound to the calling thread's current network
 /// namespace.
-async fn with_kernel<T>(
-    work: impl AsyncFnOnce(Handle) -> Result<T, InnerError>,
-) -> Result<T, InnerError> {
+async fn with_netlink<T>(
+    work: impl AsyncFnOnce(Handle) -> Result<T, ContainerRouteError>,
+) -> Result<T, ContainerRouteError> {
     let (connection, handle, _) = rtnetlink::new_connection().map_err(|source| {
-        InnerError::Refused { action: "open a netlink socket".to_owned(), source }
+        ContainerRouteError::Refused { action: "open a netlink socket".to_owned(), source }
     })?;
     let connection = tokio::spawn(connection);
     let done = work(handle).await;
@@ -118,8 +118,8 @@ async fn with_kernel<T>(
     done
 }
 
-async fn add(kernel: &Handle, route: &InnerRoute) -> Result<(), InnerError> {
-    let InnerRoute { process, address, range, gateway } = *route;
+async fn add(kernel: &Handle, route: &ContainerRoute) -> Result<(), ContainerRouteError> {
+    let ContainerRoute { process, address, range, gateway } = *route;
     // Stream the list: a container can give itself any number of addresses.
     let listed = kernel.address().get().execute();
     let found = listed.try_fold(None, |found, message| {
@@ -127,7 +127,7 @@ async fn add(kernel: &Handle, route: &InnerRoute) -> Result<(), InnerError> {
         std::future::ready(Ok(found.or(own.map(|net| (message.header.index, net)))))
     });
     let found = found.await.map_err(|error| refused("list addresses".to_owned(), error))?;
-    let (link, own) = found.ok_or(InnerError::NotInside { process, address })?;
+    let (link, own) = found.ok_or(ContainerRouteError::NotInside { process, address })?;
     // The whole range is on-link, so no route is needed.
     if own.trunc().contains(&range) {
         return Ok(());
@@ -136,7 +136,7 @@ async fn add(kernel: &Handle, route: &InnerRoute) -> Result<(), InnerError> {
         .destination_prefix(range.network(), range.prefix_len())
         .and_then(|builder| builder.gateway(gateway))
         .and_then(|builder| builder.pref_source(address))
-        .map_err(|error| InnerError::Refused {
+        .map_err(|error| ContainerRouteError::Refused {
             action: format!("create a route to `{range}` via `{gateway}`"),
             source: io::Error::other(error),
         })?
@@ -148,7 +148,7 @@ async fn add(kernel: &Handle, route: &InnerRoute) -> Result<(), InnerError> {
 }
 
 /// Returns all addresses with their interface indexes.
-async fn addresses(kernel: &Handle) -> Result<Vec<(u32, IpNet)>, InnerError> {
+async fn addresses(kernel: &Handle) -> Result<Vec<(u32, IpNet)>, ContainerRouteError> {
     let found: Vec<AddressMessage> = kernel
         .address()
         .get()
@@ -162,10 +162,10 @@ async fn addresses(kernel: &Handle) -> Result<Vec<(u32, IpNet)>, InnerError> {
         .collect())
 }
 
-fn refused(action: String, error: rtnetlink::Error) -> InnerError {
+fn refused(action: String, error: rtnetlink::Error) -> ContainerRouteError {
     let source = match error {
         rtnetlink::Error::NetlinkError(message) => message.to_io(),
         other => io::Error::other(other),
     };
-    InnerError::Refused { action, source }
+    ContainerRouteError::Refused { action, source }
 }

@@ -49,7 +49,7 @@ use tun_rs::DeviceBuilder;
 
 use self::{
     data_plane::DataPlane,
-    threads::{Parts, Via},
+    threads::{DeviceContext, SocketSink},
     uapi::Uapi,
     udp::Udp,
     wake::Signal,
@@ -69,7 +69,7 @@ const QUEUE: u32 = 1000;
 /// A running device. It stops on [`Device::stop`] or when dropped, which also removes its interface
 /// unless that is persistent.
 pub struct Device {
-    parts: Parts,
+    parts: DeviceContext,
     interface: String,
     port: u16,
     grace: Duration,
@@ -107,7 +107,7 @@ impl Device {
                 .map(Arc::new)
                 .map_err(|source| Error::Thread { name: "smr-wg".to_owned(), source })
         };
-        let parts = Parts {
+        let parts = DeviceContext {
             plane: Arc::new(DataPlane::new(options.key)),
             tun: Arc::new(tun),
             sockets: Arc::new(sockets),
@@ -149,7 +149,7 @@ impl Device {
     /// next call. Sessions of retained keys continue, and sending switches to an established
     /// session without a pause.
     pub fn keys(&self, current: PrivateKey, other: Option<PrivateKey>) {
-        self.parts.plane.keys(current, other);
+        self.parts.plane.set_keys(current, other);
         self.parts.look.raise();
     }
 
@@ -207,8 +207,8 @@ impl Device {
         drop(self);
     }
 
-    fn via(&self) -> Via<'_> {
-        Via { udp: &self.parts.sockets[0], stop: &self.parts.stop, drops: &self.parts.plane.drops }
+    fn via(&self) -> SocketSink<'_> {
+        SocketSink { udp: &self.parts.sockets[0], stop: &self.parts.stop, drops: &self.parts.plane.drops }
     }
 }
 

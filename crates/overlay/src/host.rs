@@ -120,7 +120,7 @@ pub struct Ensured {
 #[derive(Debug)]
 pub struct HostNet {
     tag: String,
-    ip: ip::Ip,
+    ip: ip::RouteNetlink,
     repairs: AtomicU64,
     /// The interface index of the device, or 0.
     device: AtomicU32,
@@ -128,7 +128,7 @@ pub struct HostNet {
     /// dump on a socket while one is in progress (`EBUSY`).
     firewall: Mutex<firewall::Installed>,
     /// The last seen state of the bridges, for restoring one that is deleted.
-    bridges: Mutex<ip::Remembered>,
+    bridges: Mutex<ip::BridgeSnapshots>,
 }
 
 impl HostNet {
@@ -146,7 +146,7 @@ impl HostNet {
         let firewall = Mutex::new(firewall::Installed::default());
         Ok(Self {
             tag: tag.to_owned(),
-            ip: ip::Ip::open()?,
+            ip: ip::RouteNetlink::open()?,
             repairs: AtomicU64::new(0),
             device: AtomicU32::new(0),
             firewall,

@@ -15,9 +15,9 @@ use std::{
 };
 
 use super::{
-    data_plane::{DataPlane, Out},
+    data_plane::{DataPlane, DatagramSink},
     outbound::Outbound,
-    split::Pieces,
+    split::Segments,
     status::DropReason,
 };
 
@@ -70,7 +70,7 @@ impl CryptoWorkers {
     }
 
     /// Returns whether there are any workers.
-    pub(super) fn are_there(&self) -> bool {
+    pub(super) fn has_workers(&self) -> bool {
         !self.lanes.is_empty()
     }
 
@@ -99,7 +99,7 @@ impl Work {
         self,
         plane: &DataPlane,
         segments: usize,
-        out: &mut impl Out,
+        out: &mut impl DatagramSink,
     ) -> io::Result<()> {
         let mut outbound = Outbound::new(segments);
         while let Ok(first) = self.receiver.recv() {
@@ -108,7 +108,7 @@ impl Work {
             let mut done = 0;
             while let Some(Read { mut buffer, length }) = next.take() {
                 let now = Instant::now();
-                match Pieces::of(&mut buffer[..length]) {
+                match Segments::from_read(&mut buffer[..length]) {
                     Ok(mut pieces) => outbound.packets(plane, &table, &mut pieces, now, out),
                     Err(_) => plane.drops.count(DropReason::Unreadable),
                 }

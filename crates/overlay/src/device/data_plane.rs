@@ -26,7 +26,7 @@ const EVENTS: usize = 1024;
 const INDEXES: u32 = 1 << 24;
 
 /// A sink for encrypted packets.
-pub(super) trait Out {
+pub(super) trait DatagramSink {
     /// Sends `datagrams`, each `segment` bytes long except the last.
     fn send(&mut self, to: SocketAddr, datagrams: &[u8], segment: usize);
 }
@@ -67,7 +67,7 @@ impl DataPlane {
         self.events.subscribe()
     }
 
-    pub(super) fn tell(&self, event: Event) {
+    pub(super) fn emit(&self, event: Event) {
         // Having no subscribers is not an error.
         let _ = self.events.send(event);
     }
@@ -133,7 +133,7 @@ impl DataPlane {
 
     /// Sets the node's keys: `current` is used for sending, and `other` is also accepted. Sessions
     /// of retained keys continue.
-    pub(super) fn keys(&self, current: PrivateKey, other: Option<PrivateKey>) {
+    pub(super) fn set_keys(&self, current: PrivateKey, other: Option<PrivateKey>) {
         let mut next = self.changes.lock();
         let own = self.identities();
         let identity = |key: PrivateKey| {
@@ -147,7 +147,7 @@ impl DataPlane {
         let mut peers = Vec::with_capacity(table.peers.len());
         for peer in &table.peers {
             let mut state = peer.state.lock();
-            state.under(&current, other.as_ref(), || free_index(&mut next, &table));
+            state.set_identities(&current, other.as_ref(), || free_index(&mut next, &table));
             peers.push((Arc::clone(peer), state.config.allowed_ips.clone(), state.indexes()));
         }
         *self.table.write() = Arc::new(Table::new(peers));
@@ -193,10 +193,10 @@ impl DataPlane {
         let from = canonical(from);
         if state.endpoint != Some(from) {
             state.endpoint = Some(from);
-            self.tell(Event::Roamed { peer: peer.key, endpoint: from });
+            self.emit(Event::Roamed { peer: peer.key, endpoint: from });
         }
         if state.life.received(now, session) {
-            self.tell(Event::Alive { peer: peer.key });
+            self.emit(Event::Alive { peer: peer.key });
         }
     }
 }
@@ -210,7 +210,7 @@ impl State {
         let config = canonical_config(config);
         if self.config.endpoint != config.endpoint && config.endpoint.is_some() {
             self.endpoint = config.endpoint;
-            self.life.want();
+            self.life.request_handshake();
         }
         self.config = config;
         true

@@ -30,7 +30,7 @@ pub(super) struct Flow {
 
 impl Flow {
     /// Parses the flow of an IP packet. Returns `None` if the packet can never be coalesced.
-    pub(super) fn of(packet: &[u8]) -> Option<Self> {
+    pub(super) fn parse(packet: &[u8]) -> Option<Self> {
         let mut addresses = [0; 32];
         let (v6, ip, protocol) = match packet.first()? >> 4 {
             4 => {

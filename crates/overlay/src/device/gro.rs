@@ -139,7 +139,7 @@ impl Gro {
         if let Some(length) = filled {
             let slot = &self.slots[at];
             let packet = &slot.buffer[start..start + length];
-            let flow = Flow::of(packet).filter(|flow| {
+            let flow = Flow::parse(packet).filter(|flow| {
                 slot.flow.as_ref().is_some_and(|head| head.is_same(flow))
                     && slot.accepts(flow, packet)
             });
@@ -162,7 +162,7 @@ impl Gro {
     fn place(&mut self, length: usize, write: impl FnMut(&[u8])) {
         let slot = &mut self.slots[self.next];
         slot.length = length;
-        let flow = Flow::of(slot.packet()).filter(|flow| self.udp || flow.is_tcp());
+        let flow = Flow::parse(slot.packet()).filter(|flow| self.udp || flow.is_tcp());
         if let Some(flow) = flow {
             // Only the flow's most recent packet can be extended; otherwise it is closed.
             let last =

@@ -12,7 +12,7 @@ use boringtun::noise::{
 
 use super::{
     PublicKey,
-    data_plane::{DataPlane, Out},
+    data_plane::{DataPlane, DatagramSink},
     gro::Gro,
     identity::Identity,
     peer::{MESSAGE, Peer, State},
@@ -36,15 +36,15 @@ pub(super) struct Inbound {
 }
 
 /// The type of a message, as far as it can be determined without a key.
-enum Kind {
+enum MessageKind {
     /// A data message with its 24-bit session index.
     Data(u32),
     Handshake,
     Malformed,
 }
 
-impl Kind {
-    fn of(datagram: &[u8]) -> Self {
+impl MessageKind {
+    fn from_datagram(datagram: &[u8]) -> Self {
         let Some(kind) = word(datagram, 0) else { return Self::Malformed };
         match (kind, word(datagram, 4)) {
             (DATA, Some(index)) if datagram.len() >= DATA_LEAST => Self::Data(index >> 8),
@@ -76,25 +76,25 @@ impl Inbound {
         buffer: &[u8],
         stride: usize,
         now: Instant,
-        out: &mut impl Out,
+        out: &mut impl DatagramSink,
         write: &mut impl FnMut(&[u8]),
     ) {
         let mut rest = buffer;
         let next = |rest: &[u8]| stride.clamp(1, rest.len().max(1)).min(rest.len());
         while !rest.is_empty() {
             let datagram = &rest[..next(rest)];
-            match Kind::of(datagram) {
-                Kind::Data(index) => {
+            match MessageKind::from_datagram(datagram) {
+                MessageKind::Data(index) => {
                     let Some(peer) = table.indexed(index) else {
                         plane.drops.count(DropReason::UnknownSession);
                         rest = &rest[datagram.len()..];
                         continue;
                     };
-                    let mut run = Run::new(plane, table, peer, index);
+                    let mut run = DataBatch::new(plane, table, peer, index);
                     let mut state = peer.state.lock();
                     while !rest.is_empty() {
                         let datagram = &rest[..next(rest)];
-                        if !matches!(Kind::of(datagram), Kind::Data(other) if other == index) {
+                        if !matches!(MessageKind::from_datagram(datagram), MessageKind::Data(other) if other == index) {
                             break;
                         }
                         rest = &rest[datagram.len()..];
@@ -102,11 +102,11 @@ impl Inbound {
                     }
                     run.finish(&mut state, from, now, out);
                 }
-                Kind::Handshake => {
+                MessageKind::Handshake => {
                     rest = &rest[datagram.len()..];
                     self.handshake(plane, table, from, datagram, now, out);
                 }
-                Kind::Malformed => {
+                MessageKind::Malformed => {
                     rest = &rest[datagram.len()..];
                     plane.drops.count(DropReason::Malformed);
                 }
@@ -123,7 +123,7 @@ impl Inbound {
         from: SocketAddr,
         datagram: &[u8],
         now: Instant,
-        out: &mut impl Out,
+        out: &mut impl DatagramSink,
     ) {
         let from_ip = super::udp::canonical(from).ip();
         let identities = plane.identities();
@@ -131,8 +131,8 @@ impl Inbound {
             let reply = &mut self.reply[..];
             match identity.limiter.verify_packet(Some(from_ip), datagram, reply) {
                 Ok(packet) => {
-                    let Some(whose) = Whose::of(table, identity, &packet) else { continue };
-                    self.agree(plane, whose, from, datagram, now, out);
+                    let Some(whose) = HandshakeTarget::from_packet(table, identity, &packet) else { continue };
+                    self.process_handshake(plane, whose, from, datagram, now, out);
                     return;
                 }
                 Err(TunnResult::WriteToNetwork(cookie)) => {
@@ -151,16 +151,16 @@ impl Inbound {
     }
 
     /// Passes a handshake message to its session.
-    fn agree(
+    fn process_handshake(
         &mut self,
         plane: &DataPlane,
-        whose: Whose<'_>,
+        whose: HandshakeTarget<'_>,
         from: SocketAddr,
         datagram: &[u8],
         now: Instant,
-        out: &mut impl Out,
+        out: &mut impl DatagramSink,
     ) {
-        let Whose { peer, index, kind } = whose;
+        let HandshakeTarget { peer, index, kind } = whose;
         let mut state = peer.state.lock();
         let Some(session) = state.session(index) else {
             plane.drops.count(DropReason::UnknownSession);
@@ -171,7 +171,7 @@ impl Inbound {
                 peer.traffic.received(1, datagram.len() as u64);
                 peer.traffic.sent(1, reply.len() as u64);
                 out.send(from, reply, reply.len());
-                let established = kind == Kinds::Response;
+                let established = kind == HandshakeKind::Response;
                 let current = state.current.index == index;
                 state.handshake = Some(SystemTime::now());
                 state.life.sent_other(now);
@@ -185,7 +185,7 @@ impl Inbound {
             // A cookie reply: retry soon, with the cookie.
             TunnResult::Done => {
                 peer.traffic.received(1, datagram.len() as u64);
-                state.life.want();
+                state.life.request_handshake();
             }
             _ => {
                 peer.traffic.dropped(1);
@@ -197,30 +197,30 @@ impl Inbound {
 
 /// Kinds of handshake messages.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Kinds {
+enum HandshakeKind {
     Initiation,
     Response,
     Cookie,
 }
 
 /// The peer and session that a handshake message belongs to.
-struct Whose<'a> {
+struct HandshakeTarget<'a> {
     peer: &'a Arc<Peer>,
     index: u32,
-    kind: Kinds,
+    kind: HandshakeKind,
 }
 
-impl<'a> Whose<'a> {
-    fn of(table: &'a Table, identity: &Arc<Identity>, packet: &Packet<'_>) -> Option<Self> {
+impl<'a> HandshakeTarget<'a> {
+    fn from_packet(table: &'a Table, identity: &Arc<Identity>, packet: &Packet<'_>) -> Option<Self> {
         let (index, kind) = match packet {
             Packet::HandshakeInit(init) => {
                 let half = parse_handshake_anon(&identity.secret, &identity.point, init).ok()?;
                 let peer = table.keyed(&PublicKey::new(half.peer_static_public))?;
                 let index = peer.state.lock().index_under(identity)?;
-                return Some(Self { peer, index, kind: Kinds::Initiation });
+                return Some(Self { peer, index, kind: HandshakeKind::Initiation });
             }
-            Packet::HandshakeResponse(response) => (response.receiver_idx >> 8, Kinds::Response),
-            Packet::PacketCookieReply(cookie) => (cookie.receiver_idx >> 8, Kinds::Cookie),
+            Packet::HandshakeResponse(response) => (response.receiver_idx >> 8, HandshakeKind::Response),
+            Packet::PacketCookieReply(cookie) => (cookie.receiver_idx >> 8, HandshakeKind::Cookie),
             Packet::PacketData(_) => return None,
         };
         Some(Self { peer: table.indexed(index)?, index, kind })
@@ -228,7 +228,7 @@ impl<'a> Whose<'a> {
 }
 
 /// A run of consecutive data messages of one session.
-struct Run<'a> {
+struct DataBatch<'a> {
     plane: &'a DataPlane,
     table: &'a Table,
     peer: &'a Arc<Peer>,
@@ -239,7 +239,7 @@ struct Run<'a> {
     bytes: u64,
 }
 
-impl<'a> Run<'a> {
+impl<'a> DataBatch<'a> {
     fn new(plane: &'a DataPlane, table: &'a Table, peer: &'a Arc<Peer>, index: u32) -> Self {
         Self { plane, table, peer, index, source: None, packets: 0, bytes: 0 }
     }
@@ -331,7 +331,7 @@ impl<'a> Run<'a> {
         self.plane.drops.count(reason);
     }
 
-    fn finish(self, state: &mut State, from: SocketAddr, now: Instant, out: &mut impl Out) {
+    fn finish(self, state: &mut State, from: SocketAddr, now: Instant, out: &mut impl DatagramSink) {
         if self.packets == 0 {
             return;
         }

@@ -12,7 +12,7 @@
 use std::time::{Duration, Instant};
 
 /// How long sent data may go unanswered before the session is suspect.
-const DOUBT: Duration = Duration::from_millis(500);
+const SUSPECT_AFTER: Duration = Duration::from_millis(500);
 /// The minimum interval between handshakes for a suspect session. A peer that only receives sends
 /// just a keepalive every 10 seconds, and is probed in between.
 const DOUBT_EVERY: Duration = Duration::from_secs(5);
@@ -50,14 +50,14 @@ pub(super) struct Liveness {
     /// When the oldest unanswered data was sent.
     unanswered: Option<Instant>,
     /// When the last handshake attempt was sent, while it is unanswered.
-    tried: Option<Instant>,
+    last_attempt_at: Option<Instant>,
     /// When the current series of attempts began.
-    trying: Option<Instant>,
+    first_attempt_at: Option<Instant>,
     attempts: u32,
     /// When the last handshake attempt was sent, answered or not.
     initiated: Option<Instant>,
     /// When the last attempt for a suspect session was sent.
-    doubted: Option<Instant>,
+    last_suspect_probe_at: Option<Instant>,
     /// Whether anything besides the reply to that attempt has arrived since.
     refreshed: bool,
     /// Whether a handshake was requested.
@@ -88,11 +88,11 @@ impl Liveness {
             received: None,
             sent: None,
             unanswered: None,
-            tried: None,
-            trying: None,
+            last_attempt_at: None,
+            first_attempt_at: None,
             attempts: 0,
             initiated: None,
-            doubted: None,
+            last_suspect_probe_at: None,
             refreshed: false,
             wanted: true,
             alive: None,
@@ -115,12 +115,12 @@ impl Liveness {
 
     /// Returns whether a handshake is in progress.
     pub(super) fn is_trying(&self) -> bool {
-        self.tried.is_some()
+        self.last_attempt_at.is_some()
     }
 
     /// Returns whether the peer is in fast retry, so that its timers should run more often.
-    pub(super) fn is_hurried(&self) -> bool {
-        self.tried.is_some() && self.alive == Some(true)
+    pub(super) fn is_fast_retry(&self) -> bool {
+        self.last_attempt_at.is_some() && self.alive == Some(true)
     }
 
     /// Records the round-trip time.
@@ -129,7 +129,7 @@ impl Liveness {
     }
 
     /// Requests a handshake at the next opportunity.
-    pub(super) fn want(&mut self) {
+    pub(super) fn request_handshake(&mut self) {
         self.wanted = true;
         self.attempts = 0;
     }
@@ -140,13 +140,13 @@ impl Liveness {
 
     pub(super) fn initiated(&mut self, now: Instant) {
         if self.is_doubtful(now) {
-            self.doubted = Some(now);
+            self.last_suspect_probe_at = Some(now);
             self.refreshed = false;
         }
         self.wanted = false;
         self.initiated = Some(now);
-        self.tried = Some(now);
-        self.trying.get_or_insert(now);
+        self.last_attempt_at = Some(now);
+        self.first_attempt_at.get_or_insert(now);
         self.attempts = self.attempts.saturating_add(1);
         self.sent = Some(now);
     }
@@ -166,9 +166,9 @@ impl Liveness {
         self.received = Some(now);
         self.unanswered = None;
         if session {
-            self.refreshed |= self.tried.is_none();
-            self.tried = None;
-            self.trying = None;
+            self.refreshed |= self.last_attempt_at.is_none();
+            self.last_attempt_at = None;
+            self.first_attempt_at = None;
             self.attempts = 0;
             self.wanted = false;
         }
@@ -178,7 +178,7 @@ impl Liveness {
     /// Marks the peer as silent after too many unanswered attempts. Returns true on that
     /// transition.
     pub(super) fn fell_silent(&mut self) -> bool {
-        let since = self.trying.is_some_and(|first| self.received.is_none_or(|at| at < first));
+        let since = self.first_attempt_at.is_some_and(|first| self.received.is_none_or(|at| at < first));
         let tries = if self.alive == Some(true) { SILENT_FAST_TRIES } else { SILENT_TRIES };
         if since && self.attempts > tries && self.alive != Some(false) {
             self.alive = Some(false);
@@ -192,7 +192,7 @@ impl Liveness {
     }
 
     fn is_doubtful(&self, now: Instant) -> bool {
-        self.unanswered.is_some_and(|at| now.saturating_duration_since(at) >= DOUBT)
+        self.unanswered.is_some_and(|at| now.saturating_duration_since(at) >= SUSPECT_AFTER)
     }
 
     /// Returns the action that is due. `ready` is whether a session exists, `queue` whether packets
@@ -208,7 +208,7 @@ impl Liveness {
             at.is_none_or(|at| now.saturating_duration_since(at) >= span)
         };
         // While a handshake is unanswered, retry it on schedule or give up.
-        if let Some(tried) = self.tried {
+        if let Some(tried) = self.last_attempt_at {
             let pause = if self.alive == Some(true) && self.attempts <= SILENT_FAST_TRIES {
                 (self.round_trip * 2).clamp(RETRY_FAST, RETRY)
             } else if self.attempts < FAST_TRIES {
@@ -225,14 +225,14 @@ impl Liveness {
             // The old session may still work while a new handshake is pending.
         } else if self.wanted
             || (!ready && (queue || keepalive.is_some()))
-            || (self.is_doubtful(now) && past(self.doubted, self.patience()))
+            || (self.is_doubtful(now) && past(self.last_suspect_probe_at, self.patience()))
         {
             return Due::Handshake;
         }
         if let Some(seconds) = keepalive.filter(|&seconds| seconds > 0) {
             let span = Duration::from_secs(seconds.into());
             // The peer's own keepalive is overdue: probe it.
-            if self.tried.is_none()
+            if self.last_attempt_at.is_none()
                 && past(self.received, span + LATE)
                 && past(self.initiated, span)
             {
@@ -247,8 +247,8 @@ impl Liveness {
 
     /// Stops retrying.
     pub(super) fn give_up(&mut self) {
-        self.tried = None;
-        self.trying = None;
+        self.last_attempt_at = None;
+        self.first_attempt_at = None;
         self.attempts = 0;
         self.wanted = false;
         self.unanswered = None;

@@ -5,10 +5,10 @@ use std::{net::SocketAddr, sync::Arc, time::Instant};
 use boringtun::noise::TunnResult;
 
 use super::{
-    data_plane::{DataPlane, Out},
+    data_plane::{DataPlane, DatagramSink},
     identity::Session,
     peer::{MESSAGE, Peer, State},
-    split::Pieces,
+    split::Segments,
     status::DropReason,
     table::Table,
     udp::GREATEST,
@@ -47,11 +47,11 @@ impl Outbound {
         &mut self,
         plane: &DataPlane,
         table: &Table,
-        pieces: &mut Pieces<'_>,
+        pieces: &mut Segments<'_>,
         now: Instant,
-        out: &mut impl Out,
+        out: &mut impl DatagramSink,
     ) {
-        let lost = |pieces: &Pieces<'_>, reason| {
+        let lost = |pieces: &Segments<'_>, reason| {
             let count = pieces.left() as u64;
             plane.drops.add(reason, count);
             count
@@ -71,13 +71,13 @@ impl Outbound {
             return;
         };
         let Some(session) = state.sending_mut() else {
-            while let Some(packet) = pieces.piece() {
+            while let Some(packet) = pieces.next_segment() {
                 wait_for_session(plane, peer, &mut state, packet, now, out);
             }
             return;
         };
         let (mut count, mut bytes) = (0, 0);
-        while let Some(packet) = pieces.piece() {
+        while let Some(packet) = pieces.next_segment() {
             bytes += self.packet(session, endpoint, packet, out);
             count += 1;
         }
@@ -92,7 +92,7 @@ impl Outbound {
         session: &mut Session,
         endpoint: SocketAddr,
         packet: &[u8],
-        out: &mut impl Out,
+        out: &mut impl DatagramSink,
     ) -> u64 {
         let length = packet.len() + OVERHEAD;
         let fits = self.to == Some(endpoint)
@@ -121,7 +121,7 @@ impl Outbound {
     }
 
     /// Sends the pending batch.
-    pub(super) fn flush(&mut self, out: &mut impl Out) {
+    pub(super) fn flush(&mut self, out: &mut impl DatagramSink) {
         if let Some(to) = self.to.take()
             && self.length > 0
         {
@@ -141,7 +141,7 @@ fn wait_for_session(
     state: &mut State,
     packet: &[u8],
     now: Instant,
-    out: &mut impl Out,
+    out: &mut impl DatagramSink,
 ) {
     let gone = state.enqueue(packet);
     if gone > 0 {

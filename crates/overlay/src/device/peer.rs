@@ -132,7 +132,7 @@ impl State {
 
     /// Sets the sessions to those for the keys `current` and `other`. Existing sessions are kept;
     /// missing ones are created with an index from `index`.
-    pub(super) fn under(
+    pub(super) fn set_identities(
         &mut self,
         current: &Arc<Identity>,
         other: Option<&Arc<Identity>>,
@@ -152,7 +152,7 @@ impl State {
             let session = session(&mut spare, current);
             spare.push(std::mem::replace(&mut self.current, session));
             if !self.current.is_ready() {
-                self.life.want();
+                self.life.request_handshake();
             }
         }
         self.previous = other.map(|other| session(&mut spare, other));

@@ -20,7 +20,7 @@ impl From<PublicKey> for MeshKey {
 
 impl PeerConfig {
     /// Returns the peers of a plan, sorted by key.
-    pub fn of(plan: &Plan) -> Vec<Self> {
+    pub fn from_plan(plan: &Plan) -> Vec<Self> {
         let peers = plan.peers.iter().map(|(&key, peer)| Self {
             key: key.into(),
             endpoint: peer.endpoint,
@@ -36,7 +36,7 @@ impl PeerConfig {
     /// ([`smr_mesh::rotation::stand_ins`]). That entry has a session, but no traffic is routed to
     /// it.
     pub fn with_stand_ins(plan: &Plan, stand_ins: &BTreeMap<MeshKey, MeshKey>) -> Vec<Self> {
-        let mut peers = Self::of(plan);
+        let mut peers = Self::from_plan(plan);
         let others: Vec<Self> = stand_ins
             .iter()
             .filter_map(|(&other, &key)| {

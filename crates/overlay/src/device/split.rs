@@ -24,17 +24,17 @@ const CWR: u8 = 128;
 const FIN_PSH: u8 = 1 | 8;
 
 /// A cursor over the packets in one read from the interface.
-pub(super) struct Pieces<'a> {
+pub(super) struct Segments<'a> {
     packet: &'a mut [u8],
     destination: Option<IpAddr>,
     /// The offset of the next segment's payload; 0 for a packet that is not segmented.
     at: usize,
     number: usize,
-    cut: Option<Cut>,
+    cut: Option<SegmentLayout>,
 }
 
 /// The parameters for segmenting a packet.
-struct Cut {
+struct SegmentLayout {
     headers: [u8; HEADERS],
     /// The length of all headers (`length`), and of those before TCP or UDP (`ip`).
     length: usize,
@@ -47,9 +47,9 @@ struct Cut {
     id: u16,
 }
 
-impl<'a> Pieces<'a> {
+impl<'a> Segments<'a> {
     /// Parses one read from the interface, including its virtio header.
-    pub(super) fn of(read: &'a mut [u8]) -> io::Result<Self> {
+    pub(super) fn from_read(read: &'a mut [u8]) -> io::Result<Self> {
         let header = VirtioNetHdr::decode(read)?;
         let packet = &mut read[VIRTIO_NET_HDR_LEN..];
         if header.gso_type == 0 {
@@ -59,7 +59,7 @@ impl<'a> Pieces<'a> {
             }
             return Ok(Self::whole(packet));
         }
-        let cut = Cut::new(header, packet)?;
+        let cut = SegmentLayout::new(header, packet)?;
         let destination = destination(packet);
         Ok(Self { packet, destination, at: cut.length, number: 0, cut: Some(cut) })
     }
@@ -76,7 +76,7 @@ impl<'a> Pieces<'a> {
     }
 
     /// Returns the next packet.
-    pub(super) fn piece(&mut self) -> Option<&[u8]> {
+    pub(super) fn next_segment(&mut self) -> Option<&[u8]> {
         let end = self.packet.len();
         if self.at >= end {
             return None;
@@ -104,7 +104,7 @@ impl<'a> Pieces<'a> {
     }
 }
 
-impl Cut {
+impl SegmentLayout {
     fn new(header: VirtioNetHdr, packet: &[u8]) -> io::Result<Self> {
         let v6 = packet.first().is_some_and(|byte| byte >> 4 == 6);
         let ip = usize::from(header.csum_start);

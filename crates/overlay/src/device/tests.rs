@@ -14,10 +14,10 @@ use tun_rs::VIRTIO_NET_HDR_LEN;
 
 use super::{
     PeerConfig, PrivateKey, PublicKey,
-    data_plane::{DataPlane, Out},
+    data_plane::{DataPlane, DatagramSink},
     inbound::Inbound,
     outbound::Outbound,
-    split::Pieces,
+    split::Segments,
     timers,
 };
 
@@ -34,7 +34,7 @@ struct Host {
 #[derive(Default)]
 struct Wire(Vec<(SocketAddr, Vec<u8>)>);
 
-impl Out for Wire {
+impl DatagramSink for Wire {
     fn send(&mut self, to: SocketAddr, datagrams: &[u8], segment: usize) {
         for datagram in datagrams.chunks(segment.max(1)) {
             self.0.push((to, datagram.to_vec()));
@@ -99,7 +99,7 @@ impl Host {
         let table = self.plane.table();
         for packet in packets {
             let mut packet = packet.clone();
-            let mut pieces = Pieces::whole(&mut packet);
+            let mut pieces = Segments::whole(&mut packet);
             self.outbound.packets(&self.plane, &table, &mut pieces, now, &mut wire);
         }
         self.outbound.flush(&mut wire);

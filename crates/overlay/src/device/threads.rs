@@ -15,10 +15,10 @@ use tun_rs::{SyncDevice, VIRTIO_NET_HDR_LEN};
 use super::{
     Error,
     crypto_workers::{self, CryptoWorkers},
-    data_plane::{DataPlane, Out, TICK},
+    data_plane::{DataPlane, DatagramSink, TICK},
     inbound::Inbound,
     outbound::Outbound,
-    split::Pieces,
+    split::Segments,
     status::{DropReason, Drops},
     table::destination,
     timers,
@@ -42,7 +42,7 @@ const OFFLOAD: Duration = Duration::from_secs(60);
 
 /// The handles that every thread needs.
 #[derive(Clone)]
-pub(super) struct Parts {
+pub(super) struct DeviceContext {
     pub(super) plane: Arc<DataPlane>,
     pub(super) tun: Arc<SyncDevice>,
     pub(super) sockets: Arc<Vec<Udp>>,
@@ -52,22 +52,22 @@ pub(super) struct Parts {
     pub(super) look: Arc<Signal>,
 }
 
-/// An `Out` that sends through one socket.
-pub(super) struct Via<'a> {
+/// An `DatagramSink` that sends through one socket.
+pub(super) struct SocketSink<'a> {
     pub(super) udp: &'a Udp,
     pub(super) stop: &'a Signal,
     pub(super) drops: &'a Drops,
 }
 
-impl Out for Via<'_> {
+impl DatagramSink for SocketSink<'_> {
     fn send(&mut self, to: SocketAddr, datagrams: &[u8], segment: usize) {
         self.udp.send(to, datagrams, segment, self.stop, self.drops);
     }
 }
 
-impl Parts {
-    fn via(&self, socket: usize) -> Via<'_> {
-        Via { udp: &self.sockets[socket], stop: &self.stop, drops: &self.plane.drops }
+impl DeviceContext {
+    fn via(&self, socket: usize) -> SocketSink<'_> {
+        SocketSink { udp: &self.sockets[socket], stop: &self.stop, drops: &self.plane.drops }
     }
 
     /// Starts all threads.
@@ -88,7 +88,7 @@ impl Parts {
                 })?,
             );
         }
-        threads.push(self.spawn("smr-wg-timer", look_after_timers)?);
+        threads.push(self.spawn("smr-wg-timer", run_timers)?);
         Ok(threads)
     }
 
@@ -112,7 +112,7 @@ impl Parts {
 }
 
 /// Moves packets from the interface to the network.
-fn read_interface(parts: &Parts, lanes: &CryptoWorkers) -> io::Result<()> {
+fn read_interface(parts: &DeviceContext, lanes: &CryptoWorkers) -> io::Result<()> {
     let mut out = parts.via(0);
     let mut outbound = Outbound::new(parts.sockets[0].segments());
     let mut buffer = vec![0; crypto_workers::READ].into_boxed_slice();
@@ -135,7 +135,7 @@ fn read_interface(parts: &Parts, lanes: &CryptoWorkers) -> io::Result<()> {
             };
             let packet = || buffer[..length].get(VIRTIO_NET_HDR_LEN..).unwrap_or_default();
             let peer = || Some(table.route(destination(packet())?)?.number);
-            if let Some(peer) = lanes.are_there().then(peer).flatten()
+            if let Some(peer) = lanes.has_workers().then(peer).flatten()
                 && lanes.takes(peer, length)
             {
                 // Flush this thread's batch first to preserve order.
@@ -143,7 +143,7 @@ fn read_interface(parts: &Parts, lanes: &CryptoWorkers) -> io::Result<()> {
                 buffer = lanes.hand_over(peer, buffer, length);
                 continue;
             }
-            match Pieces::of(&mut buffer[..length]) {
+            match Segments::from_read(&mut buffer[..length]) {
                 Ok(mut pieces) => {
                     outbound.packets(&parts.plane, &table, &mut pieces, now, &mut out);
                 }
@@ -158,7 +158,7 @@ fn read_interface(parts: &Parts, lanes: &CryptoWorkers) -> io::Result<()> {
 }
 
 /// Moves packets from the network to the interface.
-fn read_network(parts: &Parts, socket: usize) -> io::Result<()> {
+fn read_network(parts: &DeviceContext, socket: usize) -> io::Result<()> {
     let mut out = parts.via(socket);
     let udp = &parts.sockets[socket];
     let mut inbound = Inbound::new(parts.tun.udp_gso());
@@ -207,7 +207,7 @@ fn read_network(parts: &Parts, socket: usize) -> io::Result<()> {
     }
 }
 
-fn look_after_timers(parts: &Parts) -> io::Result<()> {
+fn run_timers(parts: &DeviceContext) -> io::Result<()> {
     let mut out = parts.via(0);
     let mut tried = Instant::now();
     loop {

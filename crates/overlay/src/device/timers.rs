@@ -9,14 +9,14 @@ use boringtun::noise::TunnResult;
 
 use super::{
     Event,
-    data_plane::{DataPlane, Out},
+    data_plane::{DataPlane, DatagramSink},
     liveness::Due,
     peer::{MESSAGE, Peer},
     status::DropReason,
 };
 
 /// Runs the timers of all peers once. Returns whether any peer needs another run soon.
-pub(super) fn tick(plane: &DataPlane, now: Instant, out: &mut impl Out) -> bool {
+pub(super) fn tick(plane: &DataPlane, now: Instant, out: &mut impl DatagramSink) -> bool {
     for identity in plane.identities().iter() {
         identity.limiter.reset_count();
     }
@@ -30,10 +30,10 @@ pub(super) fn tick(plane: &DataPlane, now: Instant, out: &mut impl Out) -> bool 
 
 /// Initiates a handshake with a peer immediately, regardless of its session. Returns false if its
 /// endpoint is unknown.
-pub(super) fn kick(peer: &Arc<Peer>, now: Instant, out: &mut impl Out) -> bool {
+pub(super) fn kick(peer: &Arc<Peer>, now: Instant, out: &mut impl DatagramSink) -> bool {
     let mut message = [0; MESSAGE];
     let mut state = peer.state.lock();
-    state.life.want();
+    state.life.request_handshake();
     if state.endpoint.is_none() && state.config.endpoint.is_none() {
         return false;
     }
@@ -44,7 +44,7 @@ pub(super) fn kick(peer: &Arc<Peer>, now: Instant, out: &mut impl Out) -> bool {
     true
 }
 
-fn look_after(plane: &DataPlane, peer: &Arc<Peer>, now: Instant, out: &mut impl Out) -> bool {
+fn look_after(plane: &DataPlane, peer: &Arc<Peer>, now: Instant, out: &mut impl DatagramSink) -> bool {
     let mut message = [0; MESSAGE];
     let mut guard = peer.state.lock();
     let state = &mut *guard;
@@ -96,9 +96,9 @@ fn look_after(plane: &DataPlane, peer: &Arc<Peer>, now: Instant, out: &mut impl 
         }
     }
     if state.life.fell_silent() {
-        plane.tell(Event::Silent { peer: peer.key });
+        plane.emit(Event::Silent { peer: peer.key });
     }
-    state.life.is_hurried()
+    state.life.is_fast_retry()
 }
 
 fn is_initiation(datagram: &[u8]) -> bool {

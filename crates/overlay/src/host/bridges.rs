@@ -15,7 +15,7 @@ use std::collections::BTreeSet;
 use super::{
     HostError, HostPlan,
     firewall::refused,
-    ip::Ip,
+    ip::RouteNetlink,
     netlink::Netlink,
     nft::{self, Chain, Expressions, Family, Hook, Interfaces, Side},
 };
@@ -34,7 +34,7 @@ impl Bridges {
     /// is probed once and cached in `knows_kinds`.
     pub(super) async fn find(
         socket: &mut Netlink,
-        ip: &Ip,
+        ip: &RouteNetlink,
         plan: &HostPlan,
         knows_kinds: &mut Option<bool>,
     ) -> Result<Self, HostError> {

@@ -27,7 +27,7 @@ use super::{
     Bridge, Ensured, HostError, HostPlan,
     bridges::Bridges,
     foreign,
-    ip::Ip,
+    ip::RouteNetlink,
     netlink::Netlink,
     nft::{self, Chain, Change, Expressions, Family, Hook, RuleSeen, Set, Side},
     raw,
@@ -164,7 +164,7 @@ fn rules(plan: &HostPlan, bridges: &Bridges) -> Vec<Rule> {
             from_outside.counter().drop(),
             "an address of the overlay from outside of it",
         ));
-        rules.extend(plan.bridges.iter().filter_map(|bridge| pretending(*cidr, bridge)));
+        rules.extend(plan.bridges.iter().filter_map(|bridge| anti_spoofing_rule(*cidr, bridge)));
         let leaving = elsewhere(Side::To).within(Side::To, *cidr);
         rules.push(Rule("guard", leaving.counter().drop(), "unencrypted packets for the overlay"));
     }
@@ -182,7 +182,7 @@ fn rules(plan: &HostPlan, bridges: &Bridges) -> Vec<Rule> {
         }
     }
     for bridge in plan.bridges.iter().filter(|bridge| !bridge.only.is_empty()) {
-        rules.extend(enclose(device, bridge, bridges));
+        rules.extend(isolation_rules(device, bridge, bridges));
     }
     for side in [Side::From, Side::To] {
         let segments = Expressions::new().interface(side, device).tcp_syn().clamp_segments();
@@ -210,7 +210,7 @@ fn rules(plan: &HostPlan, bridges: &Bridges) -> Vec<Rule> {
 /// Returns the rules that separate an isolated network from all other bridges on this host and from
 /// machines that use this host as a router. Published ports stay reachable from outside the host's
 /// bridges.
-fn enclose(device: &str, bridge: &Bridge, bridges: &Bridges) -> Vec<Rule> {
+fn isolation_rules(device: &str, bridge: &Bridge, bridges: &Bridges) -> Vec<Rule> {
     let name = bridge.name.as_str();
     let (outward, inward) = (
         || Expressions::new().interface(Side::From, name).not_interface(Side::To, name),
@@ -236,7 +236,7 @@ fn enclose(device: &str, bridge: &Bridge, bridges: &Bridges) -> Vec<Rule> {
 
 /// Returns the rule that stops containers from using overlay source addresses outside their
 /// bridge's subnets.
-fn pretending(cidr: IpNet, Bridge { name, subnets, .. }: &Bridge) -> Option<Rule> {
+fn anti_spoofing_rule(cidr: IpNet, Bridge { name, subnets, .. }: &Bridge) -> Option<Rule> {
     let same = |net: &&IpNet| net.addr().is_ipv4() == cidr.addr().is_ipv4();
     let own: Vec<&IpNet> = subnets.iter().filter(same).collect();
     if own.is_empty() {
@@ -251,7 +251,7 @@ fn pretending(cidr: IpNet, Bridge { name, subnets, .. }: &Bridge) -> Option<Rule
 fn direct(plan: &HostPlan, bridges: &Bridges) -> Vec<Rule> {
     let mut rules = Vec::new();
     for cidr in &plan.cidrs {
-        rules.extend(plan.bridges.iter().filter_map(|bridge| pretending(*cidr, bridge)));
+        rules.extend(plan.bridges.iter().filter_map(|bridge| anti_spoofing_rule(*cidr, bridge)));
         let inner = Expressions::new().within(Side::From, *cidr).within(Side::To, *cidr);
         let inner = inner.keep_source(*cidr);
         rules.push(Rule("postrouting", inner, "packets between containers keep their source"));
@@ -293,20 +293,20 @@ fn direct(plan: &HostPlan, bridges: &Bridges) -> Vec<Rule> {
 #[derive(Debug, Default)]
 pub(super) struct Installed {
     plan: Option<(HostPlan, Bridges)>,
-    shown: Shown,
+    shown: TableListing,
     /// Whether the kernel can match on interface kinds; `None` until probed.
     knows_kinds: Option<bool>,
 }
 
 /// Our table as listed by the kernel.
 #[derive(Debug, Default, PartialEq, Eq)]
-struct Shown {
+struct TableListing {
     chains: Vec<String>,
-    rules: Vec<Seen>,
+    rules: Vec<ListedRule>,
     sets: Vec<Vec<u8>>,
 }
 
-impl Shown {
+impl TableListing {
     /// Returns whether the table has exactly these rules, in order, and no extra chains.
     fn has_only(&self, written: &[Rule]) -> bool {
         let mut written: Vec<_> =
@@ -319,7 +319,7 @@ impl Shown {
 }
 
 /// One of our rules as listed by the kernel: chain, comment and body.
-type Seen = (String, Option<String>, Vec<u8>);
+type ListedRule = (String, Option<String>, Vec<u8>);
 
 /// Returns the part of a plan that the firewall depends on.
 fn relevant(plan: &HostPlan) -> HostPlan {
@@ -342,7 +342,7 @@ impl Installed {
         &mut self,
         tag: &str,
         plan: &HostPlan,
-        ip: &Ip,
+        ip: &RouteNetlink,
         ensured: &mut Ensured,
     ) -> Result<(), HostError> {
         let mut socket = open()?;
@@ -365,7 +365,7 @@ impl Installed {
 
     pub(super) async fn remove(&mut self, tag: &str) -> Result<(), HostError> {
         let mut socket = open()?;
-        (self.plan, self.shown) = (None, Shown::default());
+        (self.plan, self.shown) = (None, TableListing::default());
         let tables = nft::tables(&mut socket, Family::Inet)
             .map_err(|source| refused("list tables", source))?;
         if tables.iter().any(|table| table == tag) {
@@ -417,7 +417,7 @@ fn set_names(plan: &HostPlan, bridges: &Bridges) -> Vec<String> {
     networks.chain(bridges.set().map(|set| set.name.to_owned())).collect()
 }
 
-fn shown(socket: &mut Netlink, tag: &str, sets: &[String]) -> Result<Shown, HostError> {
+fn shown(socket: &mut Netlink, tag: &str, sets: &[String]) -> Result<TableListing, HostError> {
     let read = |source| refused("list smr's firewall rules", source);
     let rules = nft::rules(socket, Family::Inet, tag, None).map_err(read)?.into_iter();
     let rules = rules.map(|RuleSeen { chain, comment, body, .. }| (chain, comment, body));
@@ -427,7 +427,7 @@ fn shown(socket: &mut Netlink, tag: &str, sets: &[String]) -> Result<Shown, Host
     let sets = sets.iter();
     let sets = sets.map(|set| nft::elements(socket, Family::Inet, tag, set).map_err(read));
     let sets = sets.collect::<Result<_, _>>()?;
-    let mut shown = Shown { chains: chains.collect(), rules: rules.collect(), sets };
+    let mut shown = TableListing { chains: chains.collect(), rules: rules.collect(), sets };
     // Order matters within a chain, but not between chains.
     shown.rules.sort_by(|one, two| one.0.cmp(&two.0));
     shown.chains.sort();
@@ -461,7 +461,7 @@ mod tests {
     fn what_somebody_else_adds_is_not_ours() {
         let written = [("forward", "one"), ("guard", "two"), ("forward", "three")];
         let written = written.map(|(chain, comment)| Rule(chain, Expressions::new(), comment));
-        let shown = |rules: &[(&str, Option<&str>)], chains: usize| Shown {
+        let shown = |rules: &[(&str, Option<&str>)], chains: usize| TableListing {
             chains: vec![String::new(); chains],
             rules: rules
                 .iter()

@@ -26,14 +26,14 @@ const FORWARD_HOOK: u32 = 2;
 
 /// The source or destination that an accept rule matches.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum End<'a> {
+pub(super) enum RuleMatch<'a> {
     /// An interface, by name.
     Interface(&'a str),
     /// An address range, on any interface.
     Network(IpNet),
 }
 
-impl fmt::Display for End<'_> {
+impl fmt::Display for RuleMatch<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Interface(name) => f.write_str(name),
@@ -42,7 +42,7 @@ impl fmt::Display for End<'_> {
     }
 }
 
-impl End<'_> {
+impl RuleMatch<'_> {
     /// Adds the match in `iptables-nft` form.
     pub(super) fn condition(self, side: Side, rule: Expressions) -> Expressions {
         match self {
@@ -63,24 +63,24 @@ impl End<'_> {
 }
 
 /// A source and a destination.
-pub(super) type Pair<'a> = (End<'a>, End<'a>);
+pub(super) type Pair<'a> = (RuleMatch<'a>, RuleMatch<'a>);
 
 /// Returns the pairs to accept for one IP version; empty if the overlay does not use that version.
 pub(super) fn pairs(plan: &HostPlan, v4: bool) -> Vec<Pair<'_>> {
-    let cidrs: Vec<End<'_>> = plan
+    let cidrs: Vec<RuleMatch<'_>> = plan
         .cidrs
         .iter()
         .filter(|cidr| cidr.addr().is_ipv4() == v4)
-        .map(|cidr| End::Network(*cidr))
+        .map(|cidr| RuleMatch::Network(*cidr))
         .collect();
-    let device = (!plan.device.is_empty()).then_some(End::Interface(plan.device.as_str()));
+    let device = (!plan.device.is_empty()).then_some(RuleMatch::Interface(plan.device.as_str()));
     // If there is a device, it is the remote end of every pair; our own table filters its traffic.
-    let far: Vec<End<'_>> = match device {
+    let far: Vec<RuleMatch<'_>> = match device {
         Some(device) => cidrs.first().map(|_| device).into_iter().collect(),
         None => cidrs,
     };
     let among = far.iter().filter(|_| device.is_some()).map(|device| (*device, *device));
-    let bridges = plan.bridges.iter().map(|bridge| End::Interface(bridge.name.as_str()));
+    let bridges = plan.bridges.iter().map(|bridge| RuleMatch::Interface(bridge.name.as_str()));
     let ways =
         bridges.flat_map(|bridge| far.iter().flat_map(move |far| [(*far, bridge), (bridge, *far)]));
     among.chain(ways).collect()
@@ -121,7 +121,7 @@ fn ensure_family(
     } else {
         Vec::new()
     };
-    let home = home(&chains, &rules, tag);
+    let home = target_chain(&chains, &rules, tag);
     let ours = |rule: &&RuleSeen| {
         rule.comment.as_deref().is_some_and(|text| text.starts_with(&prefix(tag)))
     };
@@ -185,7 +185,7 @@ fn finish(
 }
 
 /// Returns the chain for our rules, or `None` if no rules are needed.
-fn home<'a>(chains: &'a [ChainSeen], rules: &[RuleSeen], tag: &str) -> Option<&'a str> {
+fn target_chain<'a>(chains: &'a [ChainSeen], rules: &[RuleSeen], tag: &str) -> Option<&'a str> {
     let chain = |name: &str| chains.iter().find(|chain| chain.table == TABLE && chain.name == name);
     let used = rules.iter().any(|rule| {
         rule.chain == FORWARD

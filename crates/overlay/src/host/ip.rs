@@ -30,7 +30,7 @@ use rtnetlink::{
 use smr_mesh::{HostRoute, Origin};
 use tokio::task::JoinHandle;
 
-pub(super) use self::bridge::Remembered;
+pub(super) use self::bridge::BridgeSnapshots;
 use self::service_routes::is_of_services;
 use super::{Ensured, HostError, HostPlan, Uplink};
 
@@ -56,12 +56,12 @@ pub(super) struct Link {
 
 /// An rtnetlink connection.
 #[derive(Debug)]
-pub(super) struct Ip {
+pub(super) struct RouteNetlink {
     handle: Handle,
     connection: JoinHandle<()>,
 }
 
-impl Drop for Ip {
+impl Drop for RouteNetlink {
     fn drop(&mut self) {
         self.connection.abort();
     }
@@ -79,7 +79,7 @@ fn refused(action: impl Into<String>, error: rtnetlink::Error) -> HostError {
     }
 }
 
-impl Ip {
+impl RouteNetlink {
     pub(super) fn open() -> Result<Self, HostError> {
         let (connection, handle, _) = rtnetlink::new_connection()
             .map_err(|source| HostError::Open { family: "route", source })?;
@@ -202,7 +202,7 @@ impl Ip {
             ensured.changes.push(format!("address `{address}` deleted from `{name}`"));
         }
         let gateways = plan.vxlan.iter().flat_map(|vxlan| &vxlan.peers);
-        let wanted: BTreeSet<Wanted> = match plan.vxlan {
+        let wanted: BTreeSet<DesiredRoute> = match plan.vxlan {
             Some(_) => gateways.map(|peer| (peer.subnet, Some(peer.gateway), link.index)).collect(),
             None => plan.routes.iter().map(|route| (*route, None, link.index)).collect(),
         };
@@ -236,7 +236,7 @@ impl Ip {
 
     async fn ensure_routes(
         &self,
-        mut missing: BTreeSet<Wanted>,
+        mut missing: BTreeSet<DesiredRoute>,
         addresses: &[IpNet],
         ensured: &mut Ensured,
     ) -> Result<(), HostError> {
@@ -456,7 +456,7 @@ impl Ip {
 }
 
 /// A desired route: destination, optional gateway and interface index.
-type Wanted = (IpNet, Option<IpAddr>, u32);
+type DesiredRoute = (IpNet, Option<IpAddr>, u32);
 
 struct Route {
     network: IpNet,

@@ -129,7 +129,7 @@ fn ingress_steps(
 async fn ensure_raw(
     program: &str,
     tag: &str,
-    ways: &[raw::Way<'_>],
+    ways: &[raw::InboundPath<'_>],
     ensured: &mut Ensured,
 ) -> Result<(), HostError> {
     let listing = run(program, &["-w", "10", "-t", raw::TABLE, "-S", raw::CHAIN]).await?;
@@ -344,13 +344,13 @@ async fn run(program: &str, arguments: &[&str]) -> Result<String, HostError> {
 
 #[cfg(test)]
 mod tests {
-    use super::{super::foreign::End, *};
+    use super::{super::foreign::RuleMatch, *};
 
     const DOCKER: &str = "-P INPUT ACCEPT\n-P FORWARD DROP\n-N DOCKER-USER\n-A FORWARD -j DOCKER-USER\n\
         -A DOCKER-USER -s 1.2.3.4/32 -m comment --comment \"my \\\"rule\\\"\" -j DROP\n-A DOCKER-USER -j RETURN";
 
     fn pair(from: &'static str, to: &'static str) -> Pair<'static> {
-        (End::Interface(from), End::Interface(to))
+        (RuleMatch::Interface(from), RuleMatch::Interface(to))
     }
 
     fn text(steps: Vec<Vec<String>>) -> Vec<String> {
@@ -359,8 +359,8 @@ mod tests {
 
     #[test]
     fn rules_go_behind_the_operators_and_before_the_return() {
-        let range = End::Network("10.10.0.0/16".parse().unwrap());
-        let ways = [pair("smr0", "br0"), (range, End::Interface("br0"))];
+        let range = RuleMatch::Network("10.10.0.0/16".parse().unwrap());
+        let ways = [pair("smr0", "br0"), (range, RuleMatch::Interface("br0"))];
         let steps = text(steps(DOCKER, "smr", &ways));
         assert_eq!(
             steps,

@@ -16,7 +16,7 @@ use ipnet::IpNet;
 use super::{
     Ensured, HostError, HostPlan,
     firewall::{commit, refused},
-    foreign::{End, prefix},
+    foreign::{RuleMatch, prefix},
     netlink::Netlink,
     nft::{self, Change, Expressions, Family, RuleSeen, Side},
 };
@@ -31,25 +31,25 @@ const BRIDGES_IN: &str = "filter-forward-in__";
 
 /// An inbound path to accept, from the device or the overlay range to a subnet, with the comment of
 /// its rule.
-pub(super) struct Way<'a> {
-    pub(super) from: End<'a>,
+pub(super) struct InboundPath<'a> {
+    pub(super) from: RuleMatch<'a>,
     pub(super) subnet: IpNet,
     pub(super) comment: String,
 }
 
 /// Returns the inbound paths for one IP version.
-pub(super) fn ways<'a>(tag: &str, plan: &'a HostPlan, v4: bool) -> Vec<Way<'a>> {
+pub(super) fn ways<'a>(tag: &str, plan: &'a HostPlan, v4: bool) -> Vec<InboundPath<'a>> {
     let subnets = plan
         .bridges
         .iter()
         .flat_map(|bridge| &bridge.subnets)
         .filter(|net| net.addr().is_ipv4() == v4);
-    let device = (!plan.device.is_empty()).then_some(End::Interface(plan.device.as_str()));
+    let device = (!plan.device.is_empty()).then_some(RuleMatch::Interface(plan.device.as_str()));
     let cidrs = plan.cidrs.iter().filter(|cidr| device.is_none() && cidr.addr().is_ipv4() == v4);
-    let ends: Vec<End<'a>> =
-        device.into_iter().chain(cidrs.map(|cidr| End::Network(*cidr))).collect();
+    let ends: Vec<RuleMatch<'a>> =
+        device.into_iter().chain(cidrs.map(|cidr| RuleMatch::Network(*cidr))).collect();
     let ways = subnets.flat_map(|subnet| ends.iter().map(move |from| (*subnet, *from)));
-    let way = |(subnet, from): (IpNet, End<'a>)| Way {
+    let way = |(subnet, from): (IpNet, RuleMatch<'a>)| InboundPath {
         from,
         subnet,
         comment: format!("{}{from} to {subnet}", prefix(tag)),
@@ -64,11 +64,11 @@ pub(super) fn ways<'a>(tag: &str, plan: &'a HostPlan, v4: bool) -> Vec<Way<'a>> 
 pub(super) fn compare<'a, 'b>(
     rules: &[(Option<&str>, bool)],
     tag: &str,
-    ways: &'b [Way<'a>],
-) -> (Vec<usize>, Vec<&'b Way<'a>>) {
+    ways: &'b [InboundPath<'a>],
+) -> (Vec<usize>, Vec<&'b InboundPath<'a>>) {
     let ours = |comment: Option<&str>| comment.is_some_and(|text| text.starts_with(&prefix(tag)));
     let refusal = rules.iter().position(|(comment, refuses)| *refuses && !ours(*comment));
-    let right = |index: usize, way: &Way<'_>| {
+    let right = |index: usize, way: &InboundPath<'_>| {
         let place = rules.iter().position(|(comment, _)| *comment == Some(way.comment.as_str()));
         place == Some(index) && refusal.is_some_and(|refusal| index < refusal)
     };
@@ -151,8 +151,8 @@ mod tests {
 
     fn check(rules: &[(Option<&str>, bool)]) -> (Vec<usize>, usize) {
         let subnet = "10.10.1.0/24".parse().unwrap();
-        let from = End::Interface("smr0");
-        let ways = [Way { from, subnet, comment: "smr: smr0 to 10.10.1.0/24".to_owned() }];
+        let from = RuleMatch::Interface("smr0");
+        let ways = [InboundPath { from, subnet, comment: "smr: smr0 to 10.10.1.0/24".to_owned() }];
         let (outdated, missing) = compare(rules, "smr", &ways);
         (outdated, missing.len())
     }

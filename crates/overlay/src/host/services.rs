@@ -22,12 +22,12 @@ use ipnet::Ipv4Net;
 use rtnetlink::sys::TokioSocket;
 use tokio::time::Instant;
 
-use self::table::{Frame, Table};
+use self::table::{TableLayout, Table};
 use super::{
     HostError,
     conntrack::{Connections, Handshakes},
     firewall::refused,
-    ip::Ip,
+    ip::RouteNetlink,
     keep::{SETTLE, heard, listen_to_firewall},
     netlink::Netlink,
     nft::{self, Family},
@@ -77,13 +77,13 @@ pub struct ServiceBridge {
 /// The manager of all service rules on this host.
 pub struct ServiceRules {
     table: Table,
-    ip: Ip,
+    ip: RouteNetlink,
     socket: Netlink,
     notices: TokioSocket,
     /// Whether a firewall change was notified and our rules have not been verified since.
     is_suspicious: bool,
     /// The installed state; `None` initially and after an error.
-    made: Option<(Frame, BTreeMap<Ipv4Addr, Service>)>,
+    made: Option<(TableLayout, BTreeMap<Ipv4Addr, Service>)>,
     /// The interface indexes of the bridge ports with hairpin mode enabled.
     reflecting: BTreeSet<u32>,
 }
@@ -100,7 +100,7 @@ impl ServiceRules {
     pub fn new(tag: &str) -> Result<Self, HostError> {
         Ok(Self {
             table: Table::new(tag),
-            ip: Ip::open()?,
+            ip: RouteNetlink::open()?,
             socket: open()?,
             notices: listen_to_firewall()?,
             is_suspicious: false,
@@ -119,7 +119,7 @@ impl ServiceRules {
             return Ok(BTreeSet::new());
         }
         let hiding = self.prepare_bridges(plan).await?;
-        let frame = Frame::new(plan, &hiding);
+        let frame = TableLayout::new(plan, &hiding);
         let before = self.made.take();
         let known =
             before.as_ref().filter(|(made, _)| *made == frame).map(|(_, services)| services);
@@ -220,9 +220,9 @@ impl ServiceRules {
             // The bridge now forwards a translated packet directly to the replica's port, but never
             // out of the port it arrived on. A container that reaches itself therefore needs
             // hairpin mode.
-            for port in Ip::ports(&links, link) {
+            for port in RouteNetlink::ports(&links, link) {
                 if self.reflecting.insert(port)
-                    && let Err(error) = self.ip.reflect(port).await
+                    && let Err(error) = self.ip.enable_hairpin(port).await
                 {
                     self.reflecting.remove(&port);
                     tracing::debug!(%error, port, "cannot enable hairpin mode; a container may be unable to reach \
@@ -236,7 +236,7 @@ impl ServiceRules {
 
     /// Waits until another program has changed our rules. The next [`ensure`](Self::ensure)
     /// recreates them.
-    pub async fn disturbed(&mut self) -> Result<(), HostError> {
+    pub async fn wait_for_drift(&mut self) -> Result<(), HostError> {
         loop {
             if !self.is_suspicious {
                 let notice = heard(&mut self.notices).await;
@@ -272,13 +272,13 @@ fn remove(socket: &mut Netlink, table: &Table) -> Result<(), HostError> {
 
 /// Removes all service rules, including those of an earlier process, and disables filtering on
 /// their bridges.
-pub(super) async fn remove_all(tag: &str, ip: &Ip) -> Result<(), HostError> {
+pub(super) async fn remove_all(tag: &str, ip: &RouteNetlink) -> Result<(), HostError> {
     let (mut socket, table) = (open()?, Table::new(tag));
     let bridges = table.bridges(&mut socket).unwrap_or_default();
     remove(&mut socket, &table)?;
     for name in bridges {
         // The bridge may be gone, or may have been filtered through the global sysctl.
-        let _ = ip.filter_bridge_no_more(&name).await;
+        let _ = ip.unfilter_bridge(&name).await;
     }
     Ok(())
 }

@@ -63,7 +63,7 @@ fn node() {
                 down: &BTreeSet::new(),
             };
             let plan = smr_mesh::plan(&view);
-            device.apply(&PeerConfig::of(&plan));
+            device.apply(&PeerConfig::from_plan(&plan));
             let bridge = Bridge {
                 name: "br0".into(),
                 subnets: subnet(node).networks().collect(),

@@ -287,7 +287,7 @@ fn rules_of_services_are_restored() {
         ] {
             assert_eq!(run(damage), "", "{damage}");
             assert_ne!(shown(), whole, "{damage}");
-            let disturbed = tokio::time::timeout(Duration::from_secs(5), rules.disturbed());
+            let disturbed = tokio::time::timeout(Duration::from_secs(5), rules.wait_for_drift());
             disturbed.await.expect(damage).unwrap();
             rules.ensure(&plan).await.unwrap();
             assert_eq!(shown(), whole, "{damage}");

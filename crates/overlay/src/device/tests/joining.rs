@@ -4,7 +4,7 @@ use proptest::prelude::*;
 
 use tun_rs::{VIRTIO_NET_HDR_LEN, VirtioNetHdr, gso_split};
 
-use crate::device::{checksum, gro::Gro, split::Pieces};
+use crate::device::{checksum, gro::Gro, split::Segments};
 
 /// The parameters of a generated packet.
 #[derive(Debug, Clone)]
@@ -107,13 +107,13 @@ fn packet(made: &Made, sequence: u32, fill: u8) -> Vec<u8> {
 
 /// Segments a packet written to the kernel, using the send path's code.
 fn apart(written: &[u8]) -> Vec<Vec<u8>> {
-    all(Pieces::of(&mut written.to_vec()).unwrap())
+    all(Segments::from_read(&mut written.to_vec()).unwrap())
 }
 
-fn all(mut pieces: Pieces<'_>) -> Vec<Vec<u8>> {
+fn all(mut pieces: Segments<'_>) -> Vec<Vec<u8>> {
     let said = pieces.left();
     let mut all = Vec::new();
-    while let Some(piece) = pieces.piece() {
+    while let Some(piece) = pieces.next_segment() {
         all.push(piece.to_vec());
     }
     assert_eq!((all.len(), pieces.left()), (said, 0));
@@ -230,7 +230,7 @@ proptest! {
             bytes[4..6].copy_from_slice(&segment.to_ne_bytes());
             bytes[6..10].iter_mut().for_each(|byte| *byte %= 64);
         }
-        if let Ok(pieces) = Pieces::of(&mut bytes) {
+        if let Ok(pieces) = Segments::from_read(&mut bytes) {
             all(pieces);
         }
     }

@@ -169,7 +169,7 @@ fn a_key_changes_without_losing_a_packet() {
         stands_for,
         ..Host::new(2).peer()
     };
-    b.plane.keys(first.clone(), Some(second.clone()));
+    b.plane.set_keys(first.clone(), Some(second.clone()));
     says(&mut a, &mut b, "accepted");
     // Announced: A establishes a session with the second key on its own.
     a.plane.apply(&[peer(old, None), peer(new, Some(old))]);
@@ -178,12 +178,12 @@ fn a_key_changes_without_losing_a_packet() {
     exchange(&mut a, &mut b, wire, Wire::default(), now);
     says(&mut a, &mut b, "both have a session");
     // B switches to the second key before A does.
-    b.plane.keys(second.clone(), Some(first));
+    b.plane.set_keys(second.clone(), Some(first));
     says(&mut a, &mut b, "changed over");
     a.plane.apply(&[peer(new, None), peer(old, Some(new))]);
     says(&mut a, &mut b, "followed");
     // The first key is dropped, on one side before the other.
-    b.plane.keys(second, None);
+    b.plane.set_keys(second, None);
     says(&mut a, &mut b, "forgotten");
     a.plane.apply(&[peer(new, None)]);
     says(&mut a, &mut b, "alone");

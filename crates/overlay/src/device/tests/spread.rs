@@ -13,14 +13,14 @@ use tun_rs::VIRTIO_NET_HDR_LEN;
 use super::{Host, Wire, datagram, exchange};
 use crate::device::{
     crypto_workers::{self, CryptoWorkers},
-    data_plane::Out,
+    data_plane::DatagramSink,
 };
 
 /// The counters of data messages, by destination.
 #[derive(Clone, Default)]
 struct Counters(Arc<Mutex<HashMap<SocketAddr, Vec<u64>>>>);
 
-impl Out for Counters {
+impl DatagramSink for Counters {
     fn send(&mut self, to: SocketAddr, datagrams: &[u8], segment: usize) {
         let mut all = self.0.lock().unwrap();
         for datagram in datagrams.chunks(segment) {

@@ -8,15 +8,15 @@ use std::{
 use ipnet::IpNet;
 use rtnetlink::{LinkBridge, LinkUnspec};
 
-use super::{Ip, Link, refused};
+use super::{RouteNetlink, Link, refused};
 use crate::host::{Bridge, Ensured, HostError};
 
 /// The last seen state of each bridge, by name.
 #[derive(Debug, Default)]
-pub(in crate::host) struct Remembered(BTreeMap<String, Seen>);
+pub(in crate::host) struct BridgeSnapshots(BTreeMap<String, BridgeSnapshot>);
 
 #[derive(Debug, Default, Clone, PartialEq, Eq)]
-struct Seen {
+struct BridgeSnapshot {
     index: u32,
     /// The MAC address, by which containers know their gateway.
     mac: Vec<u8>,
@@ -28,7 +28,7 @@ struct Seen {
 /// Returns the addresses to restore on a bridge that has none: its previous ones, or the gateway
 /// addresses if containers are attached. Returns nothing for a bridge that the engine is still
 /// setting up.
-fn lacking(now: &Seen, before: Option<&Seen>, bridge: &Bridge) -> Vec<IpNet> {
+fn lacking(now: &BridgeSnapshot, before: Option<&BridgeSnapshot>, bridge: &Bridge) -> Vec<IpNet> {
     if !now.addresses.is_empty() {
         return Vec::new();
     }
@@ -44,7 +44,7 @@ fn gateway(subnet: &IpNet) -> Option<IpNet> {
     IpNet::new(subnet.hosts().next()?, subnet.prefix_len()).ok()
 }
 
-impl Ip {
+impl RouteNetlink {
     /// Sets the MTU of an existing bridge and restores its address.
     pub(in crate::host) async fn ensure_bridge(
         &self,
@@ -52,7 +52,7 @@ impl Ip {
         link: &Link,
         bridge: &Bridge,
         mtu: u16,
-        remembered: &mut Remembered,
+        remembered: &mut BridgeSnapshots,
         ensured: &mut Ensured,
     ) -> Result<(), HostError> {
         if link.mtu != u32::from(mtu) || !link.up {
@@ -60,7 +60,7 @@ impl Ip {
         }
         let is_v4 = |address: &IpNet| address.addr().is_ipv4();
         let addresses = self.addresses().await?.into_iter();
-        let mut now = Seen {
+        let mut now = BridgeSnapshot {
             index: link.index,
             mac: link.mac.clone(),
             addresses: addresses
@@ -113,7 +113,7 @@ impl Ip {
         &self,
         name: &str,
         gateway: IpNet,
-        remembered: &Remembered,
+        remembered: &BridgeSnapshots,
     ) -> Result<Option<usize>, HostError> {
         if self.link(name).await?.is_some() {
             return Ok(None);
@@ -147,7 +147,7 @@ mod tests {
     fn only_a_bridge_that_had_an_address_gets_one() {
         let net = |text: &str| text.parse::<IpNet>().unwrap();
         let bridge = Bridge { subnets: vec![net("10.10.3.0/24")], ..Bridge::default() };
-        let seen = |index, addresses: &[&str], ports: &[u32]| Seen {
+        let seen = |index, addresses: &[&str], ports: &[u32]| BridgeSnapshot {
             index,
             mac: Vec::new(),
             addresses: addresses.iter().map(|it| net(it)).collect(),

@@ -2,10 +2,10 @@
 
 use rtnetlink::{LinkBridge, LinkBridgePort};
 
-use super::{Ip, Link, refused};
+use super::{RouteNetlink, Link, refused};
 use crate::host::HostError;
 
-impl Ip {
+impl RouteNetlink {
     /// Passes traffic within a bridge through the firewall. Fails if the kernel has no
     /// `br_netfilter`.
     pub(in crate::host) async fn filter_bridge(&self, name: &str) -> Result<(), HostError> {
@@ -13,7 +13,7 @@ impl Ip {
     }
 
     /// Reverts `filter_bridge`.
-    pub(in crate::host) async fn filter_bridge_no_more(&self, name: &str) -> Result<(), HostError> {
+    pub(in crate::host) async fn unfilter_bridge(&self, name: &str) -> Result<(), HostError> {
         self.set_filter(name, false).await
     }
 
@@ -33,7 +33,7 @@ impl Ip {
 
     /// Enables hairpin mode, so that the bridge can send packets back out of the port they arrived
     /// on.
-    pub(in crate::host) async fn reflect(&self, port: u32) -> Result<(), HostError> {
+    pub(in crate::host) async fn enable_hairpin(&self, port: u32) -> Result<(), HostError> {
         let message = LinkBridgePort::new(port).hairpin(true).build();
         let changed = self.handle.link().set_port(message).execute().await;
         changed

@@ -2,10 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use super::{Ip, Link, Route, Wanted, is_ours, read_route};
+use super::{RouteNetlink, Link, Route, DesiredRoute, is_ours, read_route};
 use crate::host::{Ensured, HostError, HostPlan, Warning, sysctl};
 
-impl Ip {
+impl RouteNetlink {
     /// Adds routes to the subnets of on-link nodes, for a backend without a device.
     pub(in crate::host) async fn ensure_gateways(
         &self,
@@ -21,7 +21,7 @@ impl Ip {
             .filter(|message| !is_ours(message))
             .filter_map(read_route)
             .collect();
-        let mut wanted: BTreeSet<Wanted> = BTreeSet::new();
+        let mut wanted: BTreeSet<DesiredRoute> = BTreeSet::new();
         for (subnet, gateway) in &plan.gateways {
             // Keep the administrator's own route to the subnet.
             if others.iter().any(|route| route.network == *subnet) {

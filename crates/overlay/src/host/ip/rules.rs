@@ -13,12 +13,12 @@ use rtnetlink::{
     },
 };
 
-use super::{Ensured, HostError, Ip, PROTOCOL, refused};
+use super::{Ensured, HostError, RouteNetlink, PROTOCOL, refused};
 
 /// The rule priority: ahead of Tailscale's rules, which start at 5210.
 const PRIORITY: u32 = 5153;
 
-impl Ip {
+impl RouteNetlink {
     /// Adds a rule for each range and deletes our other rules. The rules ignore the main table's
     /// default route.
     pub(in super::super) async fn ensure_rules(

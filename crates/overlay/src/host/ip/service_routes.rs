@@ -10,7 +10,7 @@ use std::{collections::BTreeSet, net::Ipv4Addr};
 use ipnet::{IpNet, Ipv4Net};
 use rtnetlink::packet_route::route::RouteMessage;
 
-use super::{Ip, is_ours, read_route, refused, route_message};
+use super::{RouteNetlink, is_ours, read_route, refused, route_message};
 use crate::host::HostError;
 
 /// The interface index of `lo` on every kernel.
@@ -22,7 +22,7 @@ pub(super) fn is_of_services(message: &RouteMessage) -> bool {
     is_ours(message) && leads_back()
 }
 
-impl Ip {
+impl RouteNetlink {
     /// Sets the service routes to cover exactly these addresses.
     pub(in crate::host) async fn ensure_service_routes(
         &self,

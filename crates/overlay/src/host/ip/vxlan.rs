@@ -11,10 +11,10 @@ use rtnetlink::{
     },
 };
 
-use super::{Ip, Link, alias, is_tagged, is_unfinished, refused};
+use super::{RouteNetlink, Link, alias, is_tagged, is_unfinished, refused};
 use crate::host::{Ensured, HostError, Vxlan};
 
-impl Ip {
+impl RouteNetlink {
     /// Creates the VXLAN device, or recreates it if its parameters differ.
     pub(in crate::host) async fn ensure_vxlan(
         &self,

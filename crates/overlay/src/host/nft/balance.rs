@@ -55,12 +55,12 @@ impl Expressions {
     }
 
     /// Translates the destination to this address.
-    pub(in super::super) fn lead_to(self, address: Ipv4Addr) -> Self {
+    pub(in super::super) fn dnat_to(self, address: Ipv4Addr) -> Self {
         self.load(address).translate()
     }
 
     /// Translates the destination to the addresses of the slots, round-robin.
-    pub(in super::super) fn lead_in_turn(self, slots: &Slots) -> Self {
+    pub(in super::super) fn dnat_round_robin(self, slots: &Slots) -> Self {
         const IN_TURN: u32 = 0;
         let count = u32::try_from(slots.addresses.len()).expect("as many as there are replicas");
         let number = Attributes::new().number(1, REGISTER).number(2, count).number(3, IN_TURN);
@@ -73,7 +73,7 @@ impl Expressions {
     }
 
     /// Translates the source to this address.
-    pub(in super::super) fn come_from(self, address: Ipv4Addr) -> Self {
+    pub(in super::super) fn snat_to(self, address: Ipv4Addr) -> Self {
         const FROM: u32 = 0;
         self.load(address).nat(FROM)
     }

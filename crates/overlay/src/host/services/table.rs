@@ -51,7 +51,7 @@ const FIRST_SLOTS: u32 = 1 << 16;
 /// The part of the table that does not depend on the services. Bridges rarely change; when they do,
 /// the whole table is replaced.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Frame {
+pub(super) struct TableLayout {
     bridges: BTreeMap<String, FrameBridge>,
     device: Option<(String, Ipv4Addr)>,
 }
@@ -63,7 +63,7 @@ struct FrameBridge {
     hides_callers: bool,
 }
 
-impl Frame {
+impl TableLayout {
     pub(super) fn new(plan: &ServiceRouting, hiding: &BTreeSet<String>) -> Self {
         let bridge = |(name, bridge): (&String, &super::ServiceBridge)| {
             let hides_callers = hiding.contains(name);
@@ -115,7 +115,7 @@ impl Frame {
                 .begun_to_one_of(&ADDRESSES);
             // Use SNAT: masqueraded connections are dropped with the device when the node process
             // exits.
-            rules.push(("postrouting", rule.come_from(*address), "this host enters the overlay"));
+            rules.push(("postrouting", rule.snat_to(*address), "this host enters the overlay"));
         }
         for (name, bridge) in &self.bridges {
             let Some((first, others)) = bridge.subnets.split_first() else { continue };
@@ -200,7 +200,7 @@ impl Table {
     /// Returns the changes that replace the whole table.
     pub(super) fn whole(
         &self,
-        frame: &Frame,
+        frame: &TableLayout,
         services: &BTreeMap<Ipv4Addr, Service>,
     ) -> Vec<Change> {
         let table = self.name.as_str();
@@ -223,7 +223,7 @@ impl Table {
     /// Returns the changes that update the table from `before` to `after`.
     pub(super) fn changes(
         &self,
-        frame: &Frame,
+        frame: &TableLayout,
         before: &BTreeMap<Ipv4Addr, Service>,
         after: &BTreeMap<Ipv4Addr, Service>,
     ) -> Vec<Change> {
@@ -290,11 +290,11 @@ impl Table {
         let mut replicas = service.replicas.iter();
         let rule = match (replicas.next(), replicas.next()) {
             (None, _) => return changes,
-            (Some(only), None) => Expressions::new().lead_to(*only),
+            (Some(only), None) => Expressions::new().dnat_to(*only),
             _ => {
                 let slots = Slots { id, addresses: service.replicas.iter().copied().collect() };
                 changes.extend(nft::add_slots(INET, table, &slots));
-                Expressions::new().lead_in_turn(&slots)
+                Expressions::new().dnat_round_robin(&slots)
             }
         };
         changes.push(nft::append_rule(INET, table, &chain, rule, &comment(service)));
@@ -321,7 +321,7 @@ impl Table {
     pub(super) fn is_whole(
         &self,
         socket: &mut Netlink,
-        frame: &Frame,
+        frame: &TableLayout,
         services: &BTreeMap<Ipv4Addr, Service>,
     ) -> io::Result<bool> {
         let table = self.name.as_str();
