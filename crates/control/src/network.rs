@@ -148,7 +148,7 @@ impl Control {
             // Update the node's isolated-network leases too: its endpoint is the same for all
             // networks.
             let closed = closed.into_iter().filter_map(|(subnet, present)| {
-                let wanted = lease.clone().of_network(present.network()?);
+                let wanted = lease.clone().for_network(present.network()?);
                 (*present != wanted).then(|| Op::put(subnet.key(), wanted.to_json().into_bytes()))
             });
             let closed: Vec<Op> = closed.collect();

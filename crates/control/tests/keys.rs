@@ -5,7 +5,7 @@
 mod support;
 
 use smr_control::{Control, PendingPeers, Report};
-use smr_mesh::{Lease, NetworkConfig, PublicKey, SubnetKey, rotation::Announced};
+use smr_mesh::{Lease, NetworkConfig, PublicKey, SubnetKey, rotation::AnnouncedKeys};
 use smr_state::{Op, Txn};
 use smr_wire::{EventQuery, KeyRotationRequest};
 use support::{Fixture, cluster::found, control, kim, status};
@@ -45,8 +45,8 @@ async fn kinds(it: &Control) -> Vec<String> {
 async fn an_announcement_waits_for_those_who_have_not_applied_it() {
     let it = network().await;
     let own = it.own_announcement().unwrap().unwrap();
-    assert_eq!((own.keys, own.is_same), (Announced::only(key(1)), true));
-    let next = Announced { next: Some(key(11)), ..own.keys };
+    assert_eq!((own.keys, own.is_same), (AnnouncedKeys::only(key(1)), true));
+    let next = AnnouncedKeys { next: Some(key(11)), ..own.keys };
     assert!(it.announce_keys(&own, &next).await.unwrap());
     assert!(!it.announce_keys(&own, &next).await.unwrap(), "the lease has changed since");
     let own = it.own_announcement().unwrap().unwrap();
@@ -69,7 +69,7 @@ async fn what_is_applied_is_said_only_while_somebody_waits_for_it() {
     let said = || it.store().get("/smr/mesh-keys/1").unwrap().map(|kv| kv.value);
     it.put_keys_applied(it.revision()).await.unwrap();
     assert_eq!(said(), None, "nobody changes a key");
-    let changing = Announced { in_use: key(2), next: Some(key(12)), previous: None };
+    let changing = AnnouncedKeys { in_use: key(2), next: Some(key(12)), previous: None };
     let path = SubnetKey::parse("10.10.2.0-24").unwrap().key();
     let before = it.revision();
     put(&it, &path, lease(2).announcing(&changing).to_json()).await;
@@ -91,11 +91,11 @@ async fn who_asked_for_another_key_is_in_the_event() {
     assert_eq!(asked.nodes.len(), 1);
     assert!(it.is_asked_for_key());
     let own = it.own_announcement().unwrap().unwrap();
-    let next = Announced { next: Some(key(11)), ..own.keys };
+    let next = AnnouncedKeys { next: Some(key(11)), ..own.keys };
     it.announce_keys(&own, &next).await.unwrap();
     assert!(it.is_asked_for_key(), "until there is another one");
     let own = it.own_announcement().unwrap().unwrap();
-    let changed = Announced { in_use: key(11), next: None, previous: Some(key(1)) };
+    let changed = AnnouncedKeys { in_use: key(11), next: None, previous: Some(key(1)) };
     it.announce_keys(&own, &changed).await.unwrap();
     assert!(!it.is_asked_for_key());
     let text = "key_rotated: WireGuard key changed by kim".to_owned();
@@ -111,7 +111,7 @@ async fn nodes_that_have_no_key_are_not_asked() {
     };
     let text = it.request_key_rotation(&ask(&["nobody"]), &kim()).await.unwrap_err().to_string();
     assert_eq!(text, "node `nobody` does not exist");
-    let plain = Lease::plain(1, [10, 77, 0, 1].into());
+    let plain = Lease::host_gw(1, [10, 77, 0, 1].into());
     it.lease_subnet(&config(), None, &plain).await.unwrap();
     let text = it.request_key_rotation(&ask(&[]), &kim()).await.unwrap_err().to_string();
     assert_eq!(text, "node `node-1` has no WireGuard key: its overlay is disabled or unencrypted");

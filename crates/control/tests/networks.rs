@@ -59,13 +59,13 @@ async fn a_subnet_of_a_network_is_leased_once_follows_the_node_and_is_given_back
     assert_eq!(it.lease_network("back", Some(subnet)).await.unwrap(), subnet);
     assert_eq!(it.lease_network("back", None).await.unwrap(), subnet);
     assert_eq!(it.revision(), revision, "nothing to write");
-    assert_eq!(leases(&it, "back"), [(subnet.to_string(), own(51820).of_network("back"))]);
+    assert_eq!(leases(&it, "back"), [(subnet.to_string(), own(51820).for_network("back"))]);
 
     // A port change updates both leases in one transaction and keeps their subnets.
     let main = it.lease_subnet(&config(), None, &own(7)).await.unwrap();
     assert_eq!(main.to_string(), "10.10.1.0-24");
     assert_eq!(it.revision(), revision + 1);
-    assert_eq!(leases(&it, "back"), [(subnet.to_string(), own(7).of_network("back"))]);
+    assert_eq!(leases(&it, "back"), [(subnet.to_string(), own(7).for_network("back"))]);
 
     it.release_network(&main).await.unwrap();
     it.release_network(&subnet).await.unwrap();
@@ -120,7 +120,7 @@ async fn pools_are_checked_when_they_are_applied_and_kept_free() {
 
     // The pool is exhausted.
     it.release_network(&SubnetKey::parse("10.10.2.0-24").unwrap()).await.unwrap();
-    put(&it, "10.10.2.0-24", &lease.of_network("back")).await;
+    put(&it, "10.10.2.0-24", &lease.for_network("back")).await;
     let error = it.lease_network("back", None).await.unwrap_err().to_string();
     assert!(error.starts_with("all 1 /24 subnets in `10.10.2.0/24`, the address pool"), "{error}");
 }

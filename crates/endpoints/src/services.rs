@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use jiff::{SignedDuration, Timestamp};
 use smr_mesh::{
     Addresses, FormerAddresses, Lease, Leases, NetworkConfig, Pools, Service, ServicePlan,
-    ServiceView, SubnetKey, give_addresses,
+    ServiceView, SubnetKey, allocate_addresses,
 };
 use smr_model::{
     FormerServiceAddresses, Kind, SERVICE_ADDRESSES, ServiceAddresses, keyspace, spec::OVERLAY,
@@ -210,7 +210,7 @@ impl Services {
                 let (addresses, is_old) = (it.addresses.clone(), age(it.since) >= OLD);
                 (service.clone(), FormerAddresses { addresses, is_old })
             });
-            give_addresses(&ServiceView {
+            allocate_addresses(&ServiceView {
                 config,
                 leases: range.leases,
                 pools: range.pools,

@@ -6,7 +6,7 @@
 use std::{collections::BTreeSet, time::Instant};
 
 use smr_mesh::{
-    Lease, Leases, LinkReport, NetworkConfig, PublicKey, Reports, View, choose_subnet, plan,
+    Lease, Leases, LinkReport, NetworkConfig, PublicKey, Reports, PlanInput, choose_subnet, plan,
 };
 
 const NODES: u64 = 200;
@@ -35,7 +35,7 @@ fn main() {
     for (name, reports) in [("all links work", Reports::new()), ("every node misses three", cuts)] {
         let started = Instant::now();
         for _ in 0..ROUNDS {
-            let view = View {
+            let view = PlanInput {
                 me: 1,
                 config: &config,
                 leases: &leases,

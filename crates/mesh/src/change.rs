@@ -11,7 +11,7 @@ use crate::{Leases, NetworkConfig, SubnetKey, subnet::overlap};
 /// A rejected configuration change.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 #[error("cannot change the network from `{network}`: {}", reasons.join("; "))]
-pub struct Refused {
+pub struct ChangeRejected {
     /// The range that is in use.
     pub network: Ipv4Net,
     /// All reasons, each with its remedy.
@@ -20,19 +20,19 @@ pub struct Refused {
 
 /// The current users of the network's addresses.
 #[derive(Debug, Clone, Copy)]
-pub struct Users<'a> {
+pub struct RangeUsers<'a> {
     /// All subnet leases.
     pub leases: &'a Leases,
     /// Descriptions of the objects with addresses in the `cluster` network, such as `` `shop/web`
     /// (2 containers) ``.
     pub containers: &'a [String],
     /// Networks with fixed ranges, both overlay and node-local.
-    pub fixed: &'a [Fixed],
+    pub fixed: &'a [FixedRange],
 }
 
 /// A network with an explicitly configured range.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Fixed {
+pub struct FixedRange {
     /// The network name.
     pub name: String,
     /// The configured range.
@@ -43,7 +43,7 @@ pub struct Fixed {
 
 /// The effects of an accepted change.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct Moves {
+pub struct ChangeEffects {
     /// Nodes that get another subnet, by id.
     pub nodes: BTreeSet<u64>,
     /// Whether services get other virtual addresses.
@@ -59,24 +59,24 @@ pub struct Moves {
 pub fn check_change(
     current: &NetworkConfig,
     wanted: &NetworkConfig,
-    users: &Users<'_>,
-) -> Result<Moves, Refused> {
+    users: &RangeUsers<'_>,
+) -> Result<ChangeEffects, ChangeRejected> {
     let leases = users.leases;
-    let is_used = leases.values().any(|lease| !lease.is_of_services());
+    let is_used = leases.values().any(|lease| !lease.is_service_lease());
     let mut reasons = Vec::new();
     if let Err(error) = wanted.check() {
-        return Err(Refused { network: current.network, reasons: vec![error.to_string()] });
+        return Err(ChangeRejected { network: current.network, reasons: vec![error.to_string()] });
     }
     if wanted == current {
         let len = current.subnet_len();
         reasons.push(format!("it is already `{}` with /{len} subnets", current.network));
     }
-    let mut moves = Moves::default();
+    let mut moves = ChangeEffects::default();
     let (mut foreign, mut isolated) = (Vec::new(), BTreeSet::new());
     // A subnet can be inside the range but have the wrong length; its node still has to move.
     for (subnet, lease) in leases.iter().filter(|(subnet, _)| !subnet.fits(wanted)) {
         match (lease.node(), lease.network()) {
-            _ if lease.is_of_services() => moves.services = true,
+            _ if lease.is_service_lease() => moves.services = true,
             (None, _) if stays(subnet, wanted) => {}
             (None, _) => foreign.push(format!("`{}` at `{}`", subnet.v4, lease.address())),
             (Some(_), Some(name)) => drop(isolated.insert(format!("`{name}`"))),
@@ -100,7 +100,7 @@ pub fn check_change(
         ));
     }
     for fixed in users.fixed {
-        let Fixed { name, range, is_inside } = fixed;
+        let FixedRange { name, range, is_inside } = fixed;
         if *is_inside && !wanted.network.contains(range) {
             reasons.push(format!(
                 "network `{name}` has the address pool `{range}`, which is not part of `{}`: choose a range that \
@@ -136,7 +136,7 @@ pub fn check_change(
             wanted.backend.kind
         ));
     }
-    if reasons.is_empty() { Ok(moves) } else { Err(Refused { network: current.network, reasons }) }
+    if reasons.is_empty() { Ok(moves) } else { Err(ChangeRejected { network: current.network, reasons }) }
 }
 
 /// Returns whether a subnet is inside the wanted ranges.
@@ -172,11 +172,11 @@ mod tests {
         (1..=count).map(|node| (subnet(node), lease(node))).collect()
     }
 
-    fn users(leases: &Leases) -> Users<'_> {
-        Users { leases, containers: &[], fixed: &[] }
+    fn users(leases: &Leases) -> RangeUsers<'_> {
+        RangeUsers { leases, containers: &[], fixed: &[] }
     }
 
-    fn refused(wanted: &NetworkConfig, users: &Users<'_>) -> String {
+    fn refused(wanted: &NetworkConfig, users: &RangeUsers<'_>) -> String {
         check_change(&config("10.10.0.0/16", 24), wanted, users).unwrap_err().to_string()
     }
 
@@ -187,16 +187,16 @@ mod tests {
             &config("172.30.0.0/16", 26),
             &users(&Leases::new()),
         );
-        assert_eq!(changed, Ok(Moves::default()));
+        assert_eq!(changed, Ok(ChangeEffects::default()));
     }
 
     #[test]
     fn a_used_network_may_grow_and_nobody_moves() {
         let leases = leases(3);
         let containers = ["`shop/web` (1 container)".to_owned()];
-        let users = Users { containers: &containers, ..users(&leases) };
+        let users = RangeUsers { containers: &containers, ..users(&leases) };
         let grown = check_change(&config("10.10.0.0/16", 24), &config("10.8.0.0/13", 24), &users);
-        assert_eq!(grown, Ok(Moves::default()));
+        assert_eq!(grown, Ok(ChangeEffects::default()));
     }
 
     #[test]
@@ -214,7 +214,7 @@ mod tests {
         let leases = leases(2);
         let containers: Vec<String> =
             (1..=7).map(|at| format!("`shop/web{at}` (1 container)")).collect();
-        let users = Users { containers: &containers, ..users(&leases) };
+        let users = RangeUsers { containers: &containers, ..users(&leases) };
         assert_eq!(
             refused(&config("10.20.0.0/16", 24), &users),
             "cannot change the network from `10.10.0.0/16`: containers would lose their addresses \
@@ -230,13 +230,13 @@ mod tests {
         let mut stranger = lease(50);
         stranger.backend_data.node = None;
         leases.insert(SubnetKey::parse("10.10.77.0-24").unwrap(), stranger);
-        leases.insert(SubnetKey::parse("10.10.9.0-24").unwrap(), lease(1).of_network("back"));
+        leases.insert(SubnetKey::parse("10.10.9.0-24").unwrap(), lease(1).for_network("back"));
         let fixed = [
-            Fixed { name: "pool".into(), range: "10.10.64.0/20".parse().unwrap(), is_inside: true },
-            Fixed { name: "lan".into(), range: "10.20.5.0/24".parse().unwrap(), is_inside: false },
-            Fixed { name: "far".into(), range: "10.30.5.0/24".parse().unwrap(), is_inside: false },
+            FixedRange { name: "pool".into(), range: "10.10.64.0/20".parse().unwrap(), is_inside: true },
+            FixedRange { name: "lan".into(), range: "10.20.5.0/24".parse().unwrap(), is_inside: false },
+            FixedRange { name: "far".into(), range: "10.30.5.0/24".parse().unwrap(), is_inside: false },
         ];
-        let users = Users { fixed: &fixed, ..users(&leases) };
+        let users = RangeUsers { fixed: &fixed, ..users(&leases) };
         assert_eq!(
             refused(&config("10.20.0.0/16", 24), &users),
             "cannot change the network from `10.10.0.0/16`: external peers have subnets outside \

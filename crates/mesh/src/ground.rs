@@ -11,16 +11,16 @@ const NAMED: usize = 4;
 
 /// An address that must stay reachable.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Landmark {
+pub struct EssentialAddress {
     /// The owner of the address.
-    pub what: What,
+    pub what: AddressOwner,
     /// The address.
     pub address: IpAddr,
 }
 
 /// The owner of an essential address.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub enum What {
+pub enum AddressOwner {
     /// A node of the cluster, by its name.
     Node(String),
     /// The host itself, by the name of its interface.
@@ -33,18 +33,18 @@ pub enum What {
 
 /// A range that cannot be used for containers because it contains essential addresses.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Occupied {
+pub struct RangeConflict {
     /// The range.
     pub range: IpNet,
     /// The essential addresses in the range.
-    pub by: Vec<Landmark>,
+    pub by: Vec<EssentialAddress>,
 }
 
 /// Returns the `landmarks` that a container network with this range would make unreachable, if any.
 ///
 /// `routes` are the host's routes: an address covered by a more specific route stays reachable. If
 /// `routes` is empty, every address in the range counts.
-pub fn occupied(range: IpNet, landmarks: &[Landmark], routes: &[IpNet]) -> Option<Occupied> {
+pub fn occupied(range: IpNet, landmarks: &[EssentialAddress], routes: &[IpNet]) -> Option<RangeConflict> {
     let keeps_its_way = |address: IpAddr| {
         let leads = |route: &&IpNet| {
             route.prefix_len() > range.prefix_len()
@@ -55,14 +55,14 @@ pub fn occupied(range: IpNet, landmarks: &[Landmark], routes: &[IpNet]) -> Optio
         };
         routes.iter().any(|route| leads(&route))
     };
-    let mut by: Vec<Landmark> = landmarks
+    let mut by: Vec<EssentialAddress> = landmarks
         .iter()
         .filter(|it| range.contains(&it.address) && !keeps_its_way(it.address))
         .cloned()
         .collect();
     by.sort();
     by.dedup();
-    (!by.is_empty()).then_some(Occupied { range, by })
+    (!by.is_empty()).then_some(RangeConflict { range, by })
 }
 
 /// Returns whether two ranges overlap.
@@ -70,7 +70,7 @@ pub fn overlaps(one: IpNet, two: IpNet) -> bool {
     overlap(one, two)
 }
 
-impl fmt::Display for Occupied {
+impl fmt::Display for RangeConflict {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "`{}` contains addresses that nodes need: ", self.range)?;
         for (index, landmark) in self.by.iter().take(NAMED).enumerate() {
@@ -87,14 +87,14 @@ impl fmt::Display for Occupied {
     }
 }
 
-impl fmt::Display for Landmark {
+impl fmt::Display for EssentialAddress {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let address = self.address;
         match &self.what {
-            What::Node(name) => write!(f, "`{address}` of node `{name}`"),
-            What::Interface(name) => write!(f, "`{address}` of interface `{name}`"),
-            What::Router => write!(f, "`{address}` of a router"),
-            What::Resolver => write!(f, "`{address}` of a name server"),
+            AddressOwner::Node(name) => write!(f, "`{address}` of node `{name}`"),
+            AddressOwner::Interface(name) => write!(f, "`{address}` of interface `{name}`"),
+            AddressOwner::Router => write!(f, "`{address}` of a router"),
+            AddressOwner::Resolver => write!(f, "`{address}` of a name server"),
         }
     }
 }
@@ -107,16 +107,16 @@ mod tests {
         text.parse().unwrap()
     }
 
-    fn at(address: &str, what: What) -> Landmark {
-        Landmark { address: address.parse().unwrap(), what }
+    fn at(address: &str, what: AddressOwner) -> EssentialAddress {
+        EssentialAddress { address: address.parse().unwrap(), what }
     }
 
-    fn host() -> Vec<Landmark> {
+    fn host() -> Vec<EssentialAddress> {
         vec![
-            at("10.74.0.2", What::Node("n2".to_owned())),
-            at("10.74.0.1", What::Interface("eth0".to_owned())),
-            at("10.74.0.254", What::Router),
-            at("192.0.2.53", What::Resolver),
+            at("10.74.0.2", AddressOwner::Node("n2".to_owned())),
+            at("10.74.0.1", AddressOwner::Interface("eth0".to_owned())),
+            at("10.74.0.254", AddressOwner::Router),
+            at("192.0.2.53", AddressOwner::Resolver),
         ]
     }
 
@@ -149,8 +149,8 @@ mod tests {
 
     #[test]
     fn of_many_some_are_named() {
-        let node = |n: u8| at(&format!("10.74.0.{n}"), What::Node(format!("n{n}")));
-        let many: Vec<Landmark> = (1..=9).map(node).collect();
+        let node = |n: u8| at(&format!("10.74.0.{n}"), AddressOwner::Node(format!("n{n}")));
+        let many: Vec<EssentialAddress> = (1..=9).map(node).collect();
         let text = occupied(net("10.74.0.0/24"), &many, &[]).unwrap().to_string();
         assert!(text.contains("node `n4` and 5 more; this network"), "{text}");
     }

@@ -145,7 +145,7 @@ fn holder(lease: &Lease) -> String {
     match (lease.node(), lease.network()) {
         (Some(node), Some(network)) => format!("node {node} for network `{network}`"),
         (Some(node), None) => format!("node {node} for the `cluster` network"),
-        (None, _) if lease.is_of_services() => "the cluster for virtual IPs".to_owned(),
+        (None, _) if lease.is_service_lease() => "the cluster for virtual IPs".to_owned(),
         (None, _) => format!("an external peer at {}", lease.address()),
     }
 }
@@ -155,7 +155,7 @@ fn holder(lease: &Lease) -> String {
 pub fn reserved(leases: &Leases, pools: &Pools, except: Option<&str>) -> Leases {
     let mut taken = leases.clone();
     for (_, pool) in pools.iter().filter(|(name, _)| Some(name.as_str()) != except) {
-        let nobody = Lease::plain(0, std::net::Ipv4Addr::UNSPECIFIED.into());
+        let nobody = Lease::host_gw(0, std::net::Ipv4Addr::UNSPECIFIED.into());
         taken.entry(SubnetKey::new(*pool)).or_insert(nobody);
     }
     taken
@@ -251,7 +251,7 @@ mod tests {
     fn leases(of: &[(&str, u64, Option<&str>)]) -> Leases {
         let lease = |node: u64, network: Option<&str>| {
             let lease = Lease::wireguard(node, [10, 0, 0, 1].into(), 51820, PublicKey([1; 32]));
-            network.map_or(lease.clone(), |network| lease.of_network(network))
+            network.map_or(lease.clone(), |network| lease.for_network(network))
         };
         of.iter()
             .map(|(subnet, node, network)| (SubnetKey::new(net(subnet)), lease(*node, *network)))

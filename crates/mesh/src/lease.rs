@@ -4,7 +4,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
 use serde::{Deserialize, Serialize};
 
-use crate::{NetworkConfig, ParseError, PublicKey, rotation::Announced};
+use crate::{NetworkConfig, ParseError, PublicKey, rotation::AnnouncedKeys};
 
 /// The backend type of isolated network leases. Flannel creates no peer for an unknown type but
 /// still treats the subnet as leased. With the normal type, a second lease for the same key would
@@ -108,7 +108,7 @@ impl Lease {
     }
 
     /// Creates the lease of a `host-gw` node.
-    pub fn plain(node: u64, address: IpAddr) -> Self {
+    pub fn host_gw(node: u64, address: IpAddr) -> Self {
         Self::new("host-gw", address, BackendData { node: Some(node), ..BackendData::default() })
     }
 
@@ -123,7 +123,7 @@ impl Lease {
     }
 
     /// Returns whether the subnet is reserved for virtual addresses.
-    pub fn is_of_services(&self) -> bool {
+    pub fn is_service_lease(&self) -> bool {
         self.backend_type == SERVICES
     }
 
@@ -174,7 +174,7 @@ impl Lease {
     /// Converts this into a lease for an isolated network. A node has one lease per network that it
     /// runs containers in, all with the same key and address.
     #[must_use]
-    pub fn of_network(mut self, name: &str) -> Self {
+    pub fn for_network(mut self, name: &str) -> Self {
         CLOSED.clone_into(&mut self.backend_type);
         self.backend_data.network = Some(name.to_owned());
         self
@@ -182,7 +182,7 @@ impl Lease {
 
     /// Returns the lease with these keys.
     #[must_use]
-    pub fn announcing(mut self, keys: &Announced) -> Self {
+    pub fn announcing(mut self, keys: &AnnouncedKeys) -> Self {
         self.backend_data.public_key = Some(keys.in_use);
         self.backend_data.next_public_key = keys.next;
         self.backend_data.previous_public_key = keys.previous;

@@ -4,7 +4,7 @@
 //! leases, link reports and node health. The other entry points are:
 //!
 //! - [`choose_subnet`] and [`choose_isolated`] choose a node's subnets.
-//! - [`give_addresses`] allocates the virtual addresses of services.
+//! - [`allocate_addresses`] allocates the virtual addresses of services.
 //! - [`LinkReport::observe`] builds a node's report on its links, and [`trace`] finds the path
 //!   between nodes.
 //! - [`conflicts`] and [`occupied`] detect ranges that clash with host networks or essential
@@ -33,11 +33,11 @@ pub mod rotation;
 mod services;
 mod subnet;
 
-pub use change::{Fixed, Moves, Refused, Users, check_change};
+pub use change::{FixedRange, ChangeEffects, ChangeRejected, RangeUsers, check_change};
 pub use config::{Backend, DEFAULT_PORT, NetworkConfig};
 pub use conflict::{Conflict, HostRoute, Origin, Severity, conflicts};
 pub use error::ParseError;
-pub use ground::{Landmark, Occupied, What, occupied, overlaps};
+pub use ground::{EssentialAddress, RangeConflict, AddressOwner, occupied, overlaps};
 pub use isolated::{
     NoSubnet, PoolError, Pools, check_pool, choose_isolated, is_isolated_bridge, isolated_bridge,
     reserved,
@@ -45,10 +45,10 @@ pub use isolated::{
 pub use key::{PresharedKey, PublicKey};
 pub use lease::{BackendData, Lease};
 pub use mtu::{MINIMUM_MTU, mtu};
-pub use plan::{Peer, Plan, Problem, View, VxlanPeer, gateways, plan, trace, vxlan_peers};
+pub use plan::{Peer, Plan, Problem, PlanInput, VxlanPeer, gateways, plan, trace, vxlan_peers};
 pub use report::{Leases, LinkReport, Observation, Reports};
 pub use services::{
-    Addresses, FormerAddresses, Service, ServicePlan, ServiceView, give_addresses, service_block,
+    Addresses, FormerAddresses, Service, ServicePlan, ServiceView, allocate_addresses, service_block,
 };
 pub use subnet::{Exhausted, SubnetKey, choose_subnet, subnets_of};
 

@@ -19,7 +19,7 @@ const KEEPALIVE: u16 = 25;
 
 /// The input of a plan. It is all committed state, so nodes at the same revision agree.
 #[derive(Debug, Clone, Copy)]
-pub struct View<'a> {
+pub struct PlanInput<'a> {
     /// Id of the node the plan is for.
     pub me: u64,
     /// The network configuration.
@@ -100,11 +100,11 @@ pub struct VxlanPeer {
 
 /// Returns the usable leases and the problems with the others. Leases for virtual addresses have no
 /// holder and are skipped.
-fn usable<'a>(view: &View<'a>) -> (Vec<(SubnetKey, &'a Lease)>, Vec<Problem>) {
+fn usable<'a>(view: &PlanInput<'a>) -> (Vec<(SubnetKey, &'a Lease)>, Vec<Problem>) {
     let networks = view.config.networks();
     let mut used: Vec<(SubnetKey, &Lease)> = Vec::new();
     let mut problems = Vec::new();
-    for (subnet, lease) in view.leases.iter().filter(|(_, lease)| !lease.is_of_services()) {
+    for (subnet, lease) in view.leases.iter().filter(|(_, lease)| !lease.is_service_lease()) {
         let inside =
             subnet.networks().all(|net| networks.iter().any(|network| network.contains(&net)));
         // Leases are sorted by IPv4 address, so an IPv4 subnet can overlap only its predecessor; an
@@ -144,7 +144,7 @@ fn usable<'a>(view: &View<'a>) -> (Vec<(SubnetKey, &'a Lease)>, Vec<Problem>) {
 /// assert_eq!(plan.peers[&PublicKey([2; 32])].allowed_ips, ["10.10.2.0/24".parse()?]);
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
-pub fn plan(view: &View<'_>) -> Plan {
+pub fn plan(view: &PlanInput<'_>) -> Plan {
     let (leases, mut problems) = usable(view);
     let keepalive = match view.config.backend.persistent_keepalive_interval {
         None | Some(0) => KEEPALIVE,
@@ -229,14 +229,14 @@ pub fn plan(view: &View<'_>) -> Plan {
     Plan { peers, routes: view.config.networks(), problems }
 }
 
-fn hops(view: &View<'_>, from: u64, nodes: &BTreeSet<u64>) -> BTreeMap<u64, u64> {
+fn hops(view: &PlanInput<'_>, from: u64, nodes: &BTreeSet<u64>) -> BTreeMap<u64, u64> {
     let relays = nodes.difference(view.down).copied().collect();
     next_hops(from, nodes, &relays, &Blocked::new(view.reports, nodes))
 }
 
 /// Returns the nodes on the path from this node to `to`, including both ends, or `None` if `to` is
 /// unreachable or has no lease.
-pub fn trace(view: &View<'_>, to: u64) -> Option<Vec<u64>> {
+pub fn trace(view: &PlanInput<'_>, to: u64) -> Option<Vec<u64>> {
     let nodes: BTreeSet<u64> = usable(view)
         .0
         .iter()
@@ -258,7 +258,7 @@ pub fn trace(view: &View<'_>, to: u64) -> Option<Vec<u64>> {
 /// Reports omit endpoints that match the lease, so a node that reports nothing votes for the leased
 /// endpoint, unless it is down or cannot reach the peer. If this node cannot reach the peer, the
 /// leased endpoint is only a last resort.
-fn endpoint(view: &View<'_>, nodes: &BTreeSet<u64>, lease: &Lease) -> SocketAddr {
+fn endpoint(view: &PlanInput<'_>, nodes: &BTreeSet<u64>, lease: &Lease) -> SocketAddr {
     let said = lease.endpoint(view.config);
     let Some(node) = lease.node() else { return said };
     let own = view.reports.get(&view.me);
@@ -285,7 +285,7 @@ fn endpoint(view: &View<'_>, nodes: &BTreeSet<u64>, lease: &Lease) -> SocketAddr
 
 /// Returns the other nodes' leases for this backend, and a problem for each lease of another
 /// backend. Leases of isolated networks name no backend and inherit their node's.
-fn others<'a>(view: &View<'a>, backend: &str) -> (Vec<(SubnetKey, &'a Lease)>, Vec<Problem>) {
+fn others<'a>(view: &PlanInput<'a>, backend: &str) -> (Vec<(SubnetKey, &'a Lease)>, Vec<Problem>) {
     let (leases, mut problems) = usable(view);
     let others = leases.into_iter().filter(|(_, lease)| lease.node() != Some(view.me));
     let (isolated, open): (Vec<_>, Vec<_>) =
@@ -304,7 +304,7 @@ fn others<'a>(view: &View<'a>, backend: &str) -> (Vec<(SubnetKey, &'a Lease)>, V
 
 /// Returns the other nodes' subnets with their addresses, for on-link routes with the `host-gw`
 /// backend.
-pub fn gateways(view: &View<'_>) -> (Vec<(IpNet, IpAddr)>, Vec<Problem>) {
+pub fn gateways(view: &PlanInput<'_>) -> (Vec<(IpNet, IpAddr)>, Vec<Problem>) {
     let (leases, problems) = others(view, "host-gw");
     let gateways = leases.into_iter().flat_map(|(subnet, lease)| {
         let address = lease.address();
@@ -315,7 +315,7 @@ pub fn gateways(view: &View<'_>) -> (Vec<(IpNet, IpAddr)>, Vec<Problem>) {
 }
 
 /// Returns the peers of a node's VXLAN device.
-pub fn vxlan_peers(view: &View<'_>) -> (Vec<VxlanPeer>, Vec<Problem>) {
+pub fn vxlan_peers(view: &PlanInput<'_>) -> (Vec<VxlanPeer>, Vec<Problem>) {
     let (leases, problems) = others(view, "vxlan");
     let peers = leases.into_iter().filter_map(|(subnet, lease)| {
         let mac = lease.backend_data.vtep_address()?;

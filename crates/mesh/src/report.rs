@@ -7,7 +7,7 @@ use std::{
 
 use serde::{Deserialize, Serialize};
 
-use crate::{Lease, ParseError, SubnetKey, View};
+use crate::{Lease, ParseError, SubnetKey, PlanInput};
 
 /// All leases of the network.
 pub type Leases = BTreeMap<SubnetKey, Lease>;
@@ -42,7 +42,7 @@ impl LinkReport {
     /// A node that is down is not reported as unreachable, because the link is not at fault. The
     /// previous entry is kept for a node whose state is not known yet. An endpoint is reported only
     /// if it differs from the lease.
-    pub fn observe(view: &View<'_>, seen: &BTreeMap<u64, Observation>) -> Self {
+    pub fn observe(view: &PlanInput<'_>, seen: &BTreeMap<u64, Observation>) -> Self {
         let before = view.reports.get(&view.me);
         let mut report = Self::default();
         for lease in view.leases.values() {
@@ -105,7 +105,7 @@ mod tests {
             endpoints: [(4, "9.9.9.9:9".parse().unwrap())].into(),
         };
         let (reports, down) = ([(1, before)].into(), [5].into());
-        let view = View { me: 1, config: &config, leases: &leases, reports: &reports, down: &down };
+        let view = PlanInput { me: 1, config: &config, leases: &leases, reports: &reports, down: &down };
         let report = LinkReport::observe(&view, &seen);
         assert_eq!(
             report.to_json(),
@@ -113,7 +113,7 @@ mod tests {
         );
         let reports = [(1, report.clone())].into();
         assert_eq!(
-            LinkReport::observe(&View { reports: &reports, ..view }, &seen),
+            LinkReport::observe(&PlanInput { reports: &reports, ..view }, &seen),
             report,
             "it settles"
         );

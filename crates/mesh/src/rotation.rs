@@ -23,7 +23,7 @@ use std::{
 use crate::{Lease, Leases, PublicKey};
 
 /// The maximum time that each step waits for a live node to catch up.
-pub const PATIENCE: Duration = Duration::from_secs(600);
+pub const STEP_TIMEOUT: Duration = Duration::from_secs(600);
 /// How long the previous key is accepted after all nodes have switched, for packets in flight.
 pub const LINGER: Duration = Duration::from_secs(2);
 /// The same period if there are foreign peers, which do not report when they have switched.
@@ -31,7 +31,7 @@ pub const LINGER_FOREIGN: Duration = Duration::from_secs(30);
 
 /// A node's keys as published in its lease.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Announced {
+pub struct AnnouncedKeys {
     /// The key that peers send with.
     pub in_use: PublicKey,
     /// The key that will be used next.
@@ -40,14 +40,14 @@ pub struct Announced {
     pub previous: Option<PublicKey>,
 }
 
-impl Announced {
+impl AnnouncedKeys {
     /// Returns an announcement of a single key.
     pub fn only(key: PublicKey) -> Self {
         Self { in_use: key, next: None, previous: None }
     }
 
     /// Returns the keys in a lease, or `None` if it is not a WireGuard lease.
-    pub fn of(lease: &Lease) -> Option<Self> {
+    pub fn from_lease(lease: &Lease) -> Option<Self> {
         let data = &lease.backend_data;
         Some(Self {
             in_use: data.public_key?,
@@ -73,7 +73,7 @@ pub struct OwnKeys {
 
 impl OwnKeys {
     /// Returns the key that the device must send with, and the other key it must accept.
-    pub fn of_device(&self, lease: &Announced) -> (PublicKey, Option<PublicKey>) {
+    pub fn device_keys(&self, lease: &AnnouncedKeys) -> (PublicKey, Option<PublicKey>) {
         match self.second {
             Some(second) if lease.in_use == second => {
                 (second, lease.previous.filter(|key| *key == self.first))
@@ -84,26 +84,26 @@ impl OwnKeys {
 
     /// Returns the keys to announce when the lease is rewritten for another reason: the same as
     /// before, limited to the keys on disk.
-    pub fn kept(&self, lease: Option<&Announced>) -> Announced {
+    pub fn announcement_to_keep(&self, lease: Option<&AnnouncedKeys>) -> AnnouncedKeys {
         match (lease, self.second) {
-            (Some(lease), Some(second)) if lease.in_use == second => Announced {
+            (Some(lease), Some(second)) if lease.in_use == second => AnnouncedKeys {
                 in_use: second,
                 next: None,
                 previous: lease.previous.filter(|key| *key == self.first),
             },
-            (Some(lease), Some(second)) if lease.in_use == self.first => Announced {
+            (Some(lease), Some(second)) if lease.in_use == self.first => AnnouncedKeys {
                 in_use: self.first,
                 next: lease.next.filter(|key| *key == second),
                 previous: None,
             },
-            _ => Announced::only(self.first),
+            _ => AnnouncedKeys::only(self.first),
         }
     }
 }
 
 /// The progress of peers in applying the last announcement.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct Audience {
+pub struct PeerProgress {
     /// The number of live nodes that have not applied it yet.
     pub behind: usize,
     /// Whether there are foreign peers, which do not report their progress.
@@ -116,39 +116,39 @@ pub struct Audience {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Step {
     /// Wait until something changes.
-    Rest,
+    Wait,
     /// Generate a second key and write it to disk.
-    Make,
+    GenerateKey,
     /// Write these keys to the lease.
-    Announce(Announced),
+    Announce(AnnouncedKeys),
     /// Replace the first key on disk with the second.
     Finish,
 }
 
 /// Returns the next step for these keys on disk and this lease. `due` means that the key has
 /// reached its lifetime or that a rotation was requested.
-pub fn step(keys: &OwnKeys, lease: &Announced, due: bool, audience: &Audience) -> Step {
+pub fn step(keys: &OwnKeys, lease: &AnnouncedKeys, due: bool, audience: &PeerProgress) -> Step {
     let first = keys.first;
     // No rotation is in progress: repair the lease if needed, or start one when it is due.
     let Some(second) = keys.second else {
-        return match *lease == Announced::only(first) {
-            false => Step::Announce(Announced::only(first)),
-            true if due => Step::Make,
-            true => Step::Rest,
+        return match *lease == AnnouncedKeys::only(first) {
+            false => Step::Announce(AnnouncedKeys::only(first)),
+            true if due => Step::GenerateKey,
+            true => Step::Wait,
         };
     };
     let after = |least: Duration, announced| {
         let heard = audience.behind == 0 && audience.waited >= least;
-        if heard || audience.waited >= PATIENCE { Step::Announce(announced) } else { Step::Rest }
+        if heard || audience.waited >= STEP_TIMEOUT { Step::Announce(announced) } else { Step::Wait }
     };
-    let both = Announced { in_use: first, next: Some(second), previous: None };
-    let changed = Announced { in_use: second, next: None, previous: Some(first) };
+    let both = AnnouncedKeys { in_use: first, next: Some(second), previous: None };
+    let changed = AnnouncedKeys { in_use: second, next: None, previous: Some(first) };
     // Advance from the state in the lease; the last two branches repair any other state.
-    if *lease == Announced::only(second) {
+    if *lease == AnnouncedKeys::only(second) {
         Step::Finish
     } else if *lease == changed {
         let linger = if audience.foreign { LINGER_FOREIGN } else { LINGER };
-        after(linger, Announced::only(second))
+        after(linger, AnnouncedKeys::only(second))
     } else if *lease == both {
         after(Duration::ZERO, changed)
     } else if lease.in_use == second {
@@ -170,12 +170,12 @@ pub fn lifetime(interval: Duration, key: &PublicKey) -> Duration {
 
 /// Maps each next or previous key of another node to that node's current key. A key that is already
 /// some lease's current key is skipped.
-pub fn stand_ins(leases: &Leases, me: u64) -> BTreeMap<PublicKey, PublicKey> {
+pub fn secondary_keys(leases: &Leases, me: u64) -> BTreeMap<PublicKey, PublicKey> {
     let taken: BTreeSet<PublicKey> =
         leases.values().filter_map(|lease| lease.backend_data.public_key).collect();
     let mut found = BTreeMap::new();
     let others = leases.values().filter(|lease| lease.node().is_some_and(|node| node != me));
-    for keys in others.filter_map(Announced::of) {
+    for keys in others.filter_map(AnnouncedKeys::from_lease) {
         for other in keys.next.into_iter().chain(keys.previous) {
             if !taken.contains(&other) {
                 found.entry(other).or_insert(keys.in_use);
@@ -194,16 +194,16 @@ mod tests {
         PublicKey([number; 32])
     }
 
-    const HEARD: Audience = Audience { behind: 0, foreign: false, waited: LINGER };
+    const HEARD: PeerProgress = PeerProgress { behind: 0, foreign: false, waited: LINGER };
 
     #[test]
     fn a_key_is_changed_in_four_announcements() {
         let mut keys = OwnKeys { first: key(1), second: None };
-        let mut lease = Announced::only(key(1));
-        assert_eq!(step(&keys, &lease, false, &HEARD), Step::Rest);
-        assert_eq!(step(&keys, &lease, true, &HEARD), Step::Make);
+        let mut lease = AnnouncedKeys::only(key(1));
+        assert_eq!(step(&keys, &lease, false, &HEARD), Step::Wait);
+        assert_eq!(step(&keys, &lease, true, &HEARD), Step::GenerateKey);
         keys.second = Some(key(2));
-        assert_eq!(keys.of_device(&lease), (key(1), Some(key(2))), "accepted before anybody knows");
+        assert_eq!(keys.device_keys(&lease), (key(1), Some(key(2))), "accepted before anybody knows");
         let mut said = Vec::new();
         while let Step::Announce(next) = step(&keys, &lease, false, &HEARD) {
             said.push((next.in_use, next.next, next.previous));
@@ -213,42 +213,42 @@ mod tests {
             said,
             [(key(1), Some(key(2)), None), (key(2), None, Some(key(1))), (key(2), None, None)]
         );
-        assert_eq!(keys.of_device(&lease), (key(2), None));
+        assert_eq!(keys.device_keys(&lease), (key(2), None));
         assert_eq!(step(&keys, &lease, true, &HEARD), Step::Finish);
     }
 
     #[test]
     fn who_is_alive_is_waited_for_but_not_for_ever() {
         let keys = OwnKeys { first: key(1), second: Some(key(2)) };
-        let lease = Announced { in_use: key(1), next: Some(key(2)), previous: None };
-        let mut audience = Audience { behind: 1, ..HEARD };
-        assert_eq!(step(&keys, &lease, true, &audience), Step::Rest);
-        audience.waited = PATIENCE;
+        let lease = AnnouncedKeys { in_use: key(1), next: Some(key(2)), previous: None };
+        let mut audience = PeerProgress { behind: 1, ..HEARD };
+        assert_eq!(step(&keys, &lease, true, &audience), Step::Wait);
+        audience.waited = STEP_TIMEOUT;
         assert!(matches!(step(&keys, &lease, true, &audience), Step::Announce(_)));
     }
 
     #[test]
     fn the_former_key_is_accepted_longer_where_foreign_peers_are() {
         let keys = OwnKeys { first: key(1), second: Some(key(2)) };
-        let lease = Announced { in_use: key(2), next: None, previous: Some(key(1)) };
-        let last = Step::Announce(Announced::only(key(2)));
+        let lease = AnnouncedKeys { in_use: key(2), next: None, previous: Some(key(1)) };
+        let last = Step::Announce(AnnouncedKeys::only(key(2)));
         assert_eq!(step(&keys, &lease, false, &HEARD), last);
-        let early = Audience { waited: LINGER / 2, ..HEARD };
-        assert_eq!(step(&keys, &lease, false, &early), Step::Rest);
-        let foreign = Audience { foreign: true, ..HEARD };
-        assert_eq!(step(&keys, &lease, false, &foreign), Step::Rest);
-        let late = Audience { waited: LINGER_FOREIGN, ..foreign };
+        let early = PeerProgress { waited: LINGER / 2, ..HEARD };
+        assert_eq!(step(&keys, &lease, false, &early), Step::Wait);
+        let foreign = PeerProgress { foreign: true, ..HEARD };
+        assert_eq!(step(&keys, &lease, false, &foreign), Step::Wait);
+        let late = PeerProgress { waited: LINGER_FOREIGN, ..foreign };
         assert_eq!(step(&keys, &lease, false, &late), last);
     }
 
     #[test]
     fn keys_that_somebody_put_there_by_hand_are_announced() {
-        let lease = Announced { in_use: key(8), next: Some(key(9)), previous: None };
+        let lease = AnnouncedKeys { in_use: key(8), next: Some(key(9)), previous: None };
         let keys = OwnKeys { first: key(1), second: None };
-        let only = Announced::only(key(1));
+        let only = AnnouncedKeys::only(key(1));
         assert_eq!(step(&keys, &lease, false, &HEARD), Step::Announce(only));
-        assert_eq!(keys.kept(Some(&lease)), only);
-        assert_eq!(keys.kept(None), only);
+        assert_eq!(keys.announcement_to_keep(Some(&lease)), only);
+        assert_eq!(keys.announcement_to_keep(None), only);
     }
 
     #[test]
@@ -266,11 +266,11 @@ mod tests {
 
     #[test]
     fn the_other_key_of_a_node_stands_in_for_it_unless_somebody_has_it() {
-        let lease = |node: u8, keys: Announced| {
+        let lease = |node: u8, keys: AnnouncedKeys| {
             let address = [10, 77, 0, node].into();
             Lease::wireguard(node.into(), address, 51820, keys.in_use).announcing(&keys)
         };
-        let keys = |in_use, next, previous| Announced { in_use, next, previous };
+        let keys = |in_use, next, previous| AnnouncedKeys { in_use, next, previous };
         let leases: Leases = [
             (1, lease(1, keys(key(1), Some(key(11)), None))),
             (2, lease(2, keys(key(2), None, Some(key(12))))),
@@ -280,20 +280,20 @@ mod tests {
         .into_iter()
         .map(|(node, lease)| (SubnetKey::parse(&format!("10.10.{node}.0-24")).unwrap(), lease))
         .collect();
-        assert_eq!(stand_ins(&leases, 1), [(key(12), key(2))].into());
-        assert_eq!(stand_ins(&leases, 9), [(key(11), key(1)), (key(12), key(2))].into());
+        assert_eq!(secondary_keys(&leases, 1), [(key(12), key(2))].into());
+        assert_eq!(secondary_keys(&leases, 9), [(key(11), key(1)), (key(12), key(2))].into());
     }
 
     #[test]
     fn a_lease_in_change_is_flannels_json_still() {
-        let keys = Announced { in_use: key(1), next: Some(key(2)), previous: None };
+        let keys = AnnouncedKeys { in_use: key(1), next: Some(key(2)), previous: None };
         let lease = Lease::wireguard(3, [10, 77, 0, 2].into(), 51820, key(9)).announcing(&keys);
         let json = lease.to_json();
         assert!(json.contains(r#""PublicKey":"AQEB"#), "{json}");
         assert!(json.contains(r#""NextPublicKey":"AgIC"#), "{json}");
         let read =
             Lease::parse("/coreos.com/network/subnets/10.10.3.0-24", json.as_bytes()).unwrap();
-        assert_eq!(Announced::of(&read), Some(keys));
-        assert!(!lease.announcing(&Announced::only(key(1))).to_json().contains("Next"));
+        assert_eq!(AnnouncedKeys::from_lease(&read), Some(keys));
+        assert!(!lease.announcing(&AnnouncedKeys::only(key(1))).to_json().contains("Next"));
     }
 }

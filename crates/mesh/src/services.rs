@@ -77,9 +77,9 @@ pub struct ServicePlan {
 /// A service keeps its addresses unless the overlay range has changed, and a recreated service gets
 /// its previous addresses back. Addresses of removed services are not reused for a while, so that a
 /// client that cached one does not reach another service.
-pub fn give_addresses(view: &ServiceView<'_>) -> ServicePlan {
+pub fn allocate_addresses(view: &ServiceView<'_>) -> ServicePlan {
     let mut subnets = Subnets::from_view(view);
-    let mut space = Space::new(view.config);
+    let mut space = AddressSpace::new(view.config);
     let mut plan = ServicePlan::default();
     let is_on = |service: &Service, network: &String| {
         view.services.get(service).is_some_and(|networks| networks.contains(network))
@@ -116,14 +116,14 @@ pub fn give_addresses(view: &ServiceView<'_>) -> ServicePlan {
             }
             let address = space.next(service, network).or_else(|| space.oldest(network));
             let address = address.or_else(|| {
-                space.add(subnets.further()?.v4);
+                space.add(subnets.lease_another()?.v4);
                 space.next(service, network)
             });
             plan.is_full |= address.is_none();
             given.extend(address.map(|address| (network.clone(), address)));
         }
     }
-    let of_services = view.leases.iter().filter(|(_, lease)| lease.is_of_services());
+    let of_services = view.leases.iter().filter(|(_, lease)| lease.is_service_lease());
     let is_used = |subnet: &SubnetKey| {
         subnets.leased.contains(subnet)
             && space.blocks.keys().any(|block| subnet.v4.contains(block))
@@ -149,7 +149,7 @@ impl<'a> Subnets<'a> {
         let leased = view
             .leases
             .iter()
-            .filter(|(subnet, lease)| lease.is_of_services() && subnet.fits(view.config));
+            .filter(|(subnet, lease)| lease.is_service_lease() && subnet.fits(view.config));
         let leased = leased.map(|(subnet, _)| *subnet).collect();
         Self { view, leased, new: Vec::new(), taken: reserved(view.leases, view.pools, None) }
     }
@@ -188,7 +188,7 @@ impl<'a> Subnets<'a> {
     }
 
     /// Leases another subnet: the last free one, away from those that nodes get by ID.
-    fn further(&mut self) -> Option<SubnetKey> {
+    fn lease_another(&mut self) -> Option<SubnetKey> {
         let config = self.view.config;
         let count = config.count();
         if self.leased.len() >= (count / SHARE).max(1) as usize
@@ -206,7 +206,7 @@ fn config_address(config: &NetworkConfig, offset: u32) -> Ipv4Addr {
 }
 
 /// The addresses of all subnets.
-struct Space<'a> {
+struct AddressSpace<'a> {
     config: &'a NetworkConfig,
     /// Blocks that belong to a network.
     blocks: BTreeMap<Ipv4Net, String>,
@@ -220,7 +220,7 @@ struct Space<'a> {
     left: BTreeMap<String, Vec<(Service, Ipv4Addr, bool)>>,
 }
 
-impl<'a> Space<'a> {
+impl<'a> AddressSpace<'a> {
     fn new(config: &'a NetworkConfig) -> Self {
         Self {
             config,

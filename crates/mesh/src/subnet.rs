@@ -305,7 +305,7 @@ mod tests {
         let mut leases = leases(&[("10.10.1.0-24", 1), ("10.10.2.0-24", 2)]);
         let further = choose_subnet(&config, &leases, None, 1).unwrap();
         assert_eq!(further, key("10.10.3.0-24"));
-        let lease = leases[&key("10.10.1.0-24")].clone().of_network("backend");
+        let lease = leases[&key("10.10.1.0-24")].clone().for_network("backend");
         assert!(lease.to_json().contains(r#""Node":1,"Network":"backend"}"#));
         leases.insert(further, lease);
         let net = |text: &str| text.parse::<IpNet>().unwrap();

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 
 use proptest::prelude::*;
 use smr_mesh::{
-    Lease, Leases, NetworkConfig, NoSubnet, Pools, PublicKey, Reports, SubnetKey, View, check_pool,
+    Lease, Leases, NetworkConfig, NoSubnet, Pools, PublicKey, Reports, SubnetKey, PlanInput, check_pool,
     choose_isolated, choose_subnet, plan, reserved, subnets_of,
 };
 
@@ -54,7 +54,7 @@ fn step(leases: &mut Leases, node: u64, network: u8, release: bool) -> Result<()
         Ok(subnet) => {
             prop_assert!(before.is_none_or(|before| before == subnet), "{:?} {}", before, subnet);
             prop_assert!(pools.get(&name).is_none_or(|pool| pool.contains(&subnet.v4)));
-            leases.insert(subnet, lease(node).of_network(&name));
+            leases.insert(subnet, lease(node).for_network(&name));
         }
         Err(error) => {
             let full = pools.get(&name).is_some_and(|pool| {
@@ -94,7 +94,7 @@ proptest! {
         }
         let (reports, down) = (Reports::new(), BTreeSet::new());
         for me in 1..7 {
-            let view = View { me, config: &config, leases: &leases, reports: &reports, down: &down };
+            let view = PlanInput { me, config: &config, leases: &leases, reports: &reports, down: &down };
             let plan = plan(&view);
             prop_assert_eq!(plan.problems.len(), 0);
             for (subnet, lease) in leases.iter().filter(|(_, it)| it.node() != Some(me)) {

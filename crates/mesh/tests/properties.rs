@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use proptest::prelude::*;
 use smr_mesh::{
-    Lease, Leases, LinkReport, NetworkConfig, Plan, Problem, PublicKey, Reports, SubnetKey, View,
+    Lease, Leases, LinkReport, NetworkConfig, Plan, Problem, PublicKey, Reports, SubnetKey, PlanInput,
     choose_subnet, plan,
 };
 
@@ -53,7 +53,7 @@ fn plans(
     let config = config();
     nodes
         .iter()
-        .map(|me| (*me, plan(&View { me: *me, config: &config, leases, reports, down })))
+        .map(|me| (*me, plan(&PlanInput { me: *me, config: &config, leases, reports, down })))
         .collect()
 }
 

@@ -7,7 +7,7 @@ use std::{collections::BTreeSet, time::Duration};
 use proptest::prelude::*;
 use smr_mesh::{
     PublicKey,
-    rotation::{Announced, Audience, LINGER, OwnKeys, Step, step},
+    rotation::{AnnouncedKeys, PeerProgress, LINGER, OwnKeys, Step, step},
 };
 
 fn key(number: u8) -> PublicKey {
@@ -19,11 +19,11 @@ struct World {
     /// The keys on disk.
     keys: OwnKeys,
     /// The lease in the keyspace, with its revision.
-    lease: (Announced, u64),
+    lease: (AnnouncedKeys, u64),
     /// The keys last set on the node's device; `None` while the node is down.
     device: Option<(PublicKey, Option<PublicKey>)>,
     /// The lease that the peer has applied.
-    heard: (Announced, u64),
+    heard: (AnnouncedKeys, u64),
     made: u8,
     waited: Duration,
     finished: u32,
@@ -43,7 +43,7 @@ enum Act {
 
 impl World {
     fn new() -> Self {
-        let lease = (Announced::only(key(1)), 1);
+        let lease = (AnnouncedKeys::only(key(1)), 1);
         let mut world = Self {
             keys: OwnKeys { first: key(1), second: None },
             lease,
@@ -59,13 +59,13 @@ impl World {
 
     /// Starts the node, which rewrites its lease as on every start.
     fn start(&mut self) {
-        let kept = self.keys.kept(Some(&self.lease.0));
+        let kept = self.keys.announcement_to_keep(Some(&self.lease.0));
         self.announce(kept);
         self.waited = Duration::ZERO;
-        self.device = Some(self.keys.of_device(&self.lease.0));
+        self.device = Some(self.keys.device_keys(&self.lease.0));
     }
 
-    fn announce(&mut self, announced: Announced) {
+    fn announce(&mut self, announced: AnnouncedKeys) {
         if announced != self.lease.0 {
             self.lease = (announced, self.lease.1 + 1);
             self.waited = Duration::ZERO;
@@ -78,10 +78,10 @@ impl World {
             return;
         }
         let behind = usize::from(self.heard.1 < self.lease.1);
-        let audience = Audience { behind, foreign: false, waited: self.waited };
+        let audience = PeerProgress { behind, foreign: false, waited: self.waited };
         match step(&self.keys, &self.lease.0, due, &audience) {
-            Step::Rest => {}
-            Step::Make => {
+            Step::Wait => {}
+            Step::GenerateKey => {
                 self.made += 1;
                 self.keys.second = Some(key(self.made));
             }
@@ -91,7 +91,7 @@ impl World {
                 self.finished += 1;
             }
         }
-        self.device = (!crash).then(|| self.keys.of_device(&self.lease.0));
+        self.device = (!crash).then(|| self.keys.device_keys(&self.lease.0));
     }
 
     fn act(&mut self, act: Act, due: bool) {
@@ -107,7 +107,7 @@ impl World {
     fn check(&self) {
         let disk: BTreeSet<PublicKey> =
             std::iter::once(self.keys.first).chain(self.keys.second).collect();
-        let told = |lease: &Announced| -> BTreeSet<PublicKey> {
+        let told = |lease: &AnnouncedKeys| -> BTreeSet<PublicKey> {
             std::iter::once(lease.in_use).chain(lease.next).chain(lease.previous).collect()
         };
         assert!(told(&self.lease.0).is_subset(&disk), "what is announced is on disk");
@@ -145,7 +145,7 @@ proptest! {
             }
         }
         prop_assert_eq!(world.keys, OwnKeys { first: key(world.made), second: None });
-        prop_assert_eq!(world.lease.0, Announced::only(key(world.made)));
+        prop_assert_eq!(world.lease.0, AnnouncedKeys::only(key(world.made)));
         prop_assert_eq!(world.device, Some((key(world.made), None)));
         prop_assert_eq!(world.heard.0, world.lease.0);
     }

@@ -11,7 +11,7 @@ use std::{
 use proptest::prelude::*;
 use smr_mesh::{
     Addresses, FormerAddresses, Lease, Leases, NetworkConfig, Pools, Service, ServicePlan,
-    ServiceView, SubnetKey, choose_subnet, give_addresses, service_block,
+    ServiceView, SubnetKey, choose_subnet, allocate_addresses, service_block,
 };
 
 /// The stored state, including the addresses of removed services.
@@ -42,7 +42,7 @@ impl Cluster {
     }
 
     fn plan(&self) -> ServicePlan {
-        give_addresses(&ServiceView {
+        allocate_addresses(&ServiceView {
             config: &self.config,
             leases: &self.leases,
             pools: &Pools::new(),
@@ -80,7 +80,7 @@ impl Cluster {
             let block = service_block(&self.config, *address);
             assert_eq!(blocks.entry(block).or_insert(network), &network, "{block}");
             let holds = |(subnet, lease): (&SubnetKey, &Lease)| {
-                lease.is_of_services() && subnet.v4.contains(address)
+                lease.is_service_lease() && subnet.v4.contains(address)
             };
             assert!(self.leases.iter().any(holds), "{address} is of no subnet that is leased");
         }
@@ -172,7 +172,7 @@ proptest! {
                 1 => {
                     // A node leases its own subnet.
                     let subnet = choose_subnet(&cluster.config, &cluster.leases, None, number.into());
-                    let lease = Lease::plain(number.into(), Ipv4Addr::LOCALHOST.into());
+                    let lease = Lease::host_gw(number.into(), Ipv4Addr::LOCALHOST.into());
                     cluster.leases.extend(subnet.ok().map(|subnet| (subnet, lease)));
                 }
                 _ => {

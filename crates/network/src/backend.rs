@@ -8,7 +8,7 @@ use std::{collections::BTreeSet, net::IpAddr, sync::Arc};
 
 use async_trait::async_trait;
 use smr_config::Backend as Word;
-use smr_mesh::{Lease, NetworkConfig, Plan, SubnetKey, View, rotation::Announced};
+use smr_mesh::{Lease, NetworkConfig, Plan, SubnetKey, PlanInput, rotation::AnnouncedKeys};
 use smr_overlay::{
     device::PrivateKey,
     host::{Ensured, HostNet, HostPlan, Warning},
@@ -28,7 +28,7 @@ pub(crate) struct Said<'a> {
     /// The cluster's network configuration.
     pub(crate) network: &'a NetworkConfig,
     /// The node's WireGuard keys.
-    pub(crate) keys: Announced,
+    pub(crate) keys: AnnouncedKeys,
 }
 
 /// A transport for packets between nodes.
@@ -75,7 +75,7 @@ pub(crate) trait Backend: Send + Sync {
     fn fit(
         &self,
         public: IpAddr,
-        view: &View<'_>,
+        view: &PlanInput<'_>,
         plan: &mut Plan,
         host: &mut HostPlan,
     ) -> Vec<NetworkPeer> {
@@ -130,7 +130,7 @@ pub(crate) fn lost_bridges(ensured: &Ensured) -> BTreeSet<String> {
 }
 
 /// Describes a peer that is reached through a kernel route.
-fn routed(view: &View<'_>, subnet: &ipnet::IpNet, endpoint: String) -> NetworkPeer {
+fn routed(view: &PlanInput<'_>, subnet: &ipnet::IpNet, endpoint: String) -> NetworkPeer {
     let key = SubnetKey::parse(&subnet.to_string().replace('/', "-")).ok();
     NetworkPeer {
         node: key.and_then(|key| view.leases.get(&key)).and_then(Lease::node),
@@ -152,7 +152,7 @@ mod tests {
         let leases: Leases = [(subnet, lease)].into();
         let (reports, down) = (Reports::new(), BTreeSet::new());
         let view =
-            View { me: 1, config: &network, leases: &leases, reports: &reports, down: &down };
+            PlanInput { me: 1, config: &network, leases: &leases, reports: &reports, down: &down };
         let mut plan = smr_mesh::plan(&view);
         let mut host = HostPlan {
             device: "smr0".to_owned(),
@@ -177,7 +177,7 @@ mod tests {
 
     #[test]
     fn nothing_has_gateways_and_no_device() {
-        let (plan, host, known) = fitted(Word::HostGw, Lease::plain(2, [10, 77, 0, 2].into()));
+        let (plan, host, known) = fitted(Word::HostGw, Lease::host_gw(2, [10, 77, 0, 2].into()));
         assert_eq!((host.device.as_str(), host.confine, host.gateways.len()), ("", false, 1));
         assert_eq!((known[0].node, known[0].endpoint.as_str()), (Some(2), "10.77.0.2"));
         assert!(plan.problems.is_empty());

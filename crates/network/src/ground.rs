@@ -12,7 +12,7 @@ use std::{
 use ipnet::IpNet;
 use smr_config::Config;
 use smr_control::{Control, HostReservations, Listening};
-use smr_mesh::{HostRoute, Landmark, What, occupied};
+use smr_mesh::{HostRoute, EssentialAddress, AddressOwner, occupied};
 use smr_model::Protocol;
 use smr_overlay::host::{HostError, HostNet};
 
@@ -55,16 +55,16 @@ impl Surroundings {
 
     /// Returns the addresses that must stay reachable, other than those of cluster nodes. Addresses
     /// of the interface `besides` are omitted.
-    fn landmarks(&self, besides: Option<&str>) -> Vec<Landmark> {
+    fn landmarks(&self, besides: Option<&str>) -> Vec<EssentialAddress> {
         let own = self.addresses.iter().filter(|(name, address)| {
             name != "lo" && Some(name.as_str()) != besides && !address.is_loopback()
         });
-        let own = own.map(|(name, address)| Landmark {
+        let own = own.map(|(name, address)| EssentialAddress {
             address: *address,
-            what: What::Interface(name.clone()),
+            what: AddressOwner::Interface(name.clone()),
         });
-        let router = |address| Landmark { address, what: What::Router };
-        let resolver = |address: &IpAddr| Landmark { address: *address, what: What::Resolver };
+        let router = |address| EssentialAddress { address, what: AddressOwner::Router };
+        let resolver = |address: &IpAddr| EssentialAddress { address: *address, what: AddressOwner::Resolver };
         own.chain(self.routers().into_iter().map(router))
             .chain(self.resolvers.iter().map(resolver))
             .collect()

@@ -11,7 +11,7 @@ use anyhow::Context as _;
 use jiff::Timestamp;
 use smr_mesh::{
     PublicKey,
-    rotation::{Announced, OwnKeys},
+    rotation::{AnnouncedKeys, OwnKeys},
 };
 use smr_overlay::device::PrivateKey;
 use smr_pki::{PkiError, write_private};
@@ -84,10 +84,10 @@ impl Keys {
 
     /// Returns the key that the device must send with and the other key it must accept, according
     /// to the lease.
-    pub(crate) fn of_device(&self, lease: Option<&Announced>) -> (PrivateKey, Option<PrivateKey>) {
+    pub(crate) fn of_device(&self, lease: Option<&AnnouncedKeys>) -> (PrivateKey, Option<PrivateKey>) {
         let own = self.own();
-        let kept = lease.copied().unwrap_or_else(|| own.kept(None));
-        let (current, other) = own.of_device(&kept);
+        let kept = lease.copied().unwrap_or_else(|| own.announcement_to_keep(None));
+        let (current, other) = own.device_keys(&kept);
         let inner = self.inner();
         let all = [Some(&inner.first), inner.second.as_ref()];
         let secret = |public: PublicKey| {
@@ -176,7 +176,7 @@ mod tests {
         }
         let again = Keys::load(dir.path()).unwrap();
         assert_eq!(again.own(), OwnKeys { first, second: Some(second) });
-        let changed = Announced { in_use: second, next: None, previous: Some(first) };
+        let changed = AnnouncedKeys { in_use: second, next: None, previous: Some(first) };
         let (current, other) = again.of_device(Some(&changed));
         assert_eq!(PublicKey::from(current.public()), second);
         assert_eq!(other.map(|key| key.public().into()), Some(first));

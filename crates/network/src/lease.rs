@@ -101,7 +101,7 @@ pub(crate) async fn take(
     let public = public_address(config, host).await?;
     let (node, port) = (control.node_id(), config.overlay.port);
     let said = control.own_announcement()?.map(|own| own.keys);
-    let keys = keys.own().kept(said.as_ref());
+    let keys = keys.own().announcement_to_keep(said.as_ref());
     let backend = backend::of(config.overlay.backend);
     let lease = backend.lease(&Said { node, public, port, network: &network, keys });
     let file = config.data.dir.join("overlay.subnet");

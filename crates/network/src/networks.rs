@@ -219,7 +219,7 @@ fn found(
             if !is_used {
                 found.release.push(*subnet);
             }
-        } else if own.is_none_or(|own| own.clone().of_network(name) == *lease)
+        } else if own.is_none_or(|own| own.clone().for_network(name) == *lease)
             && !found.here.contains_key(name)
             && !found.lease.contains_key(name)
         {
@@ -347,7 +347,7 @@ mod tests {
     fn state(of: &[(&str, u64, &str)]) -> NetworkState {
         let one = |(subnet, node, network): &(&str, u64, &str)| {
             let lease = lease(*node);
-            let lease = if network.is_empty() { lease } else { lease.of_network(network) };
+            let lease = if network.is_empty() { lease } else { lease.for_network(network) };
             (SubnetKey::parse(subnet).unwrap(), lease)
         };
         NetworkState { leases: of.iter().map(one).collect(), ..NetworkState::default() }
@@ -408,8 +408,8 @@ mod tests {
     fn a_lease_of_a_former_key_is_written_anew() {
         let mut state = state(&[("10.10.1.0-24", 1, ""), ("10.10.130.0-24", 1, "back")]);
         let subnet = SubnetKey::parse("10.10.130.0-24").unwrap();
-        state.leases.insert(subnet, lease(9).of_network("back"));
-        let mut own = lease(1).of_network("back");
+        state.leases.insert(subnet, lease(9).for_network("back"));
+        let mut own = lease(1).for_network("back");
         own.backend_data.port = Some(7);
         state.leases.insert(subnet, own);
         let found = look(&state, &["back"], &[], &there(&[]));

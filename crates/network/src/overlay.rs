@@ -9,7 +9,7 @@ use std::{
 use futures_util::future::BoxFuture;
 use smr_agent::{CLUSTER, CLUSTER_GROUP, ClusterNetwork, HostPorts};
 use smr_control::{Control, NetworkState, Reflector, keyspace};
-use smr_mesh::{LinkReport, Plan, PublicKey, View, plan, rotation::stand_ins};
+use smr_mesh::{LinkReport, Plan, PublicKey, PlanInput, plan, rotation::secondary_keys};
 use smr_model::Health;
 use smr_overlay::{
     device::{Event, PeerConfig, PeerStatus},
@@ -345,9 +345,9 @@ impl Mesh {
             own.unreachable.extend(&self.report.unreachable);
         }
         let view =
-            View { me, config: &config, leases: &state.leases, reports: &reports, down: &down };
+            PlanInput { me, config: &config, leases: &state.leases, reports: &reports, down: &down };
         let mut plan = plan(&view);
-        let stand_ins = stand_ins(&state.leases, me);
+        let stand_ins = secondary_keys(&state.leases, me);
         self.apply(&plan, &stand_ins, &down);
         self.applied.send_replace(state.revision);
         let routes = config.networks();

@@ -10,7 +10,7 @@ use jiff::Timestamp;
 use smr_control::{PendingPeers, OwnAnnouncement, Reflector, keyspace};
 use smr_mesh::{
     PublicKey,
-    rotation::{Audience, LINGER, Step, lifetime, step},
+    rotation::{PeerProgress, LINGER, Step, lifetime, step},
 };
 use smr_store::KeyRange;
 use tokio::sync::watch;
@@ -112,19 +112,19 @@ impl Rotation {
             None => PendingPeers::default(),
         };
         let audience =
-            Audience { behind: hearers.behind.len(), foreign: hearers.foreign, waited: now - at };
+            PeerProgress { behind: hearers.behind.len(), foreign: hearers.foreign, waited: now - at };
         let due = self.due();
         let is_due = control.is_asked_for_key() || due.is_some_and(|due| due <= Timestamp::now());
         self.tell_device(&own)?;
         self.show(&own, &hearers, due);
         match step(&keys, &own.keys, is_due, &audience) {
-            Step::Rest if !own.is_same => {
+            Step::Wait if !own.is_same => {
                 let keys = own.keys;
                 self.announce(&own, &keys).await
             }
-            Step::Rest if keys.second.is_some() => Ok(Some(LINGER / 4)),
-            Step::Rest => Ok(Some(LOOK)),
-            Step::Make => {
+            Step::Wait if keys.second.is_some() => Ok(Some(LINGER / 4)),
+            Step::Wait => Ok(Some(LOOK)),
+            Step::GenerateKey => {
                 self.keys.make()?;
                 tracing::info!("rotating this node's WireGuard key");
                 Ok(None)
@@ -141,7 +141,7 @@ impl Rotation {
     async fn announce(
         &self,
         own: &OwnAnnouncement,
-        keys: &smr_mesh::rotation::Announced,
+        keys: &smr_mesh::rotation::AnnouncedKeys,
     ) -> anyhow::Result<Option<Duration>> {
         let is_done = self.part.control.announce_keys(own, keys).await?;
         Ok((!is_done).then_some(BEHIND))

@@ -358,7 +358,7 @@ mod tests {
             }
             Step::Lease { node, address } => {
                 let lease =
-                    address.map(|it| Lease::plain(node, [198, 51, 100, it].into()).to_json());
+                    address.map(|it| Lease::host_gw(node, [198, 51, 100, it].into()).to_json());
                 let key = format!("{}10.10.{node}.0-24", smr_mesh::SUBNETS_PREFIX);
                 (key, lease.map(|lease| lease.parse().unwrap()))
             }

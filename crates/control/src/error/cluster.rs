@@ -110,7 +110,7 @@ pub enum ClusterError {
     },
     /// The range of the overlay is in use.
     #[error(transparent)]
-    NetworkStays(#[from] smr_mesh::Refused),
+    NetworkStays(#[from] smr_mesh::ChangeRejected),
     /// There is no overlay.
     #[error("the cluster has no overlay network yet: no node with `overlay.enabled` has started")]
     NoNetwork,

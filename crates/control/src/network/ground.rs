@@ -7,7 +7,7 @@ use std::{
 };
 
 use serde::{Deserialize, Serialize};
-use smr_mesh::{Landmark, What};
+use smr_mesh::{EssentialAddress, AddressOwner};
 use smr_model::Protocol;
 use smr_state::{Op, RangeQuery, Txn};
 
@@ -107,11 +107,11 @@ impl Control {
     }
 
     /// Returns the addresses at which the nodes reach each other.
-    pub fn node_addresses(&self) -> Result<Vec<Landmark>, Error> {
+    pub fn node_addresses(&self) -> Result<Vec<EssentialAddress>, Error> {
         let mut found = Vec::new();
         let names: BTreeMap<u64, String> =
             self.members()?.into_iter().map(|member| (member.id, member.name)).collect();
-        let node = |name: &String, address| Landmark { address, what: What::Node(name.clone()) };
+        let node = |name: &String, address| EssentialAddress { address, what: AddressOwner::Node(name.clone()) };
         for member in self.members()? {
             let host = member.peer.rsplit_once(':').map_or("", |(host, _)| host);
             let address = host.trim_matches(['[', ']']).parse().ok();
@@ -125,22 +125,22 @@ impl Control {
     }
 
     /// Returns all addresses that must stay reachable: node addresses, gateways and name servers.
-    pub(super) fn landmarks(&self) -> Result<Vec<Landmark>, Error> {
+    pub(super) fn landmarks(&self) -> Result<Vec<EssentialAddress>, Error> {
         let mut found = self.node_addresses()?;
-        let node = |name: &String, address| Landmark { address, what: What::Node(name.clone()) };
+        let node = |name: &String, address| EssentialAddress { address, what: AddressOwner::Node(name.clone()) };
         for (name, ground) in self.grounds()? {
             let Some(ground) = ground else { continue };
             found.extend(ground.addresses.into_iter().map(|address| node(&name, address)));
-            let router = |address| Landmark { address, what: What::Router };
+            let router = |address| EssentialAddress { address, what: AddressOwner::Router };
             found.extend(ground.routers.into_iter().map(router));
-            let resolver = |address| Landmark { address, what: What::Resolver };
+            let resolver = |address| EssentialAddress { address, what: AddressOwner::Resolver };
             found.extend(ground.resolvers.into_iter().map(resolver));
         }
         Ok(sorted(found))
     }
 }
 
-fn sorted(mut found: Vec<Landmark>) -> Vec<Landmark> {
+fn sorted(mut found: Vec<EssentialAddress>) -> Vec<EssentialAddress> {
     // Loopback and unspecified addresses belong to no network.
     found.retain(|it| !it.address.is_loopback() && !it.address.is_unspecified());
     found.sort();

@@ -144,7 +144,7 @@ impl Control {
                 choose_isolated(config, &state.leases, &pools, name, known.or(previous), me)?;
             let key = subnet.key();
             let present = self.inner.store.get(&key)?;
-            let value = own.clone().of_network(name).to_json().into_bytes();
+            let value = own.clone().for_network(name).to_json().into_bytes();
             let is_new = present.as_ref().is_none_or(|kv| kv.value != value);
             let others: Vec<&SubnetKey> = mine.iter().filter(|it| **it != subnet).collect();
             if !is_new && others.is_empty() {

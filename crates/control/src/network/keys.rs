@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
-use smr_mesh::{Lease, SUBNETS_PREFIX, rotation::Announced};
+use smr_mesh::{Lease, SUBNETS_PREFIX, rotation::AnnouncedKeys};
 use smr_model::Health;
 use smr_state::{Op, Revision, Txn};
 use smr_wire::{KeyRotation, KeyRotationRequest};
@@ -20,7 +20,7 @@ use crate::{
 #[derive(Debug, Clone)]
 pub struct OwnAnnouncement {
     /// The keys.
-    pub keys: Announced,
+    pub keys: AnnouncedKeys,
     /// Whether all of the node's leases announce the same keys.
     pub is_same: bool,
     /// Revision of the most recent lease change.
@@ -57,7 +57,7 @@ impl Control {
         let mut own: Option<OwnAnnouncement> = None;
         for kv in self.inner.store.list(SUBNETS_PREFIX)?.kvs {
             let Ok(lease) = Lease::parse(&kv.key, &kv.value) else { continue };
-            let Some(keys) = Announced::of(&lease).filter(|_| lease.node() == Some(self.node_id()))
+            let Some(keys) = AnnouncedKeys::from_lease(&lease).filter(|_| lease.node() == Some(self.node_id()))
             else {
                 continue;
             };
@@ -90,7 +90,7 @@ impl Control {
     pub async fn announce_keys(
         &self,
         own: &OwnAnnouncement,
-        keys: &Announced,
+        keys: &AnnouncedKeys,
     ) -> Result<bool, Error> {
         let mut txn = Txn::new();
         for (key, revision, lease) in &own.leases {
@@ -150,7 +150,7 @@ impl Control {
         let mut awaited = 0;
         for kv in self.inner.store.list(SUBNETS_PREFIX)?.kvs {
             let Ok(lease) = Lease::parse(&kv.key, &kv.value) else { continue };
-            let changing = Announced::of(&lease).is_some_and(|keys| keys.is_changing());
+            let changing = AnnouncedKeys::from_lease(&lease).is_some_and(|keys| keys.is_changing());
             if changing && lease.node().is_some_and(|node| node != self.node_id()) {
                 awaited = awaited.max(kv.mod_revision);
             }

@@ -1,7 +1,7 @@
 //! Checking and changing the address range of the cluster network.
 
 use ipnet::Ipv4Net;
-use smr_mesh::{CONFIG_KEY, Fixed, NetworkConfig, Refused, SUBNETS_PREFIX, Users, check_change};
+use smr_mesh::{CONFIG_KEY, FixedRange, NetworkConfig, ChangeRejected, SUBNETS_PREFIX, RangeUsers, check_change};
 use smr_model::{Kind, Spec};
 use smr_state::{Op, Revision, Txn};
 
@@ -58,7 +58,7 @@ impl Control {
         (wanted.subnet_min, wanted.subnet_max) = (None, None);
         let containers = self.containers_on_cluster().await?;
         let fixed = self.fixed_networks().await?;
-        let users = Users { leases: &state.leases, containers: &containers, fixed: &fixed };
+        let users = RangeUsers { leases: &state.leases, containers: &containers, fixed: &fixed };
         let (found, reasons) = match check_change(&current, &wanted, &users) {
             Ok(moves) => (moves, Vec::new()),
             Err(refused) => (Default::default(), refused.reasons),
@@ -77,7 +77,7 @@ impl Control {
     pub async fn change_network(&self, judged: &RangeChangePlan, actor: &Actor) -> Result<Revision, Error> {
         let RangeChangePlan { current, wanted, reasons, seen, revision, .. } = judged;
         if !reasons.is_empty() {
-            let refused = Refused { network: current.network, reasons: reasons.clone() };
+            let refused = ChangeRejected { network: current.network, reasons: reasons.clone() };
             return Err(ClusterError::from(refused).into());
         }
         // Fail if a lease, network or member has appeared that the check did not cover.
@@ -125,7 +125,7 @@ impl Control {
     }
 
     /// Returns the networks with an explicit address range.
-    async fn fixed_networks(&self) -> Result<Vec<Fixed>, Error> {
+    async fn fixed_networks(&self) -> Result<Vec<FixedRange>, Error> {
         let mut found = Vec::new();
         for object in self.objects().await?.objects {
             let definition = &object.definition;
@@ -134,7 +134,7 @@ impl Control {
             let key = definition.key();
             if key.kind == Kind::Network && (key.group.as_str(), key.name.as_str()) != CLUSTER {
                 let is_inside = spec.driver == OVERLAY;
-                found.push(Fixed { name: key.name, range, is_inside });
+                found.push(FixedRange { name: key.name, range, is_inside });
             }
         }
         Ok(found)

@@ -4,7 +4,7 @@
 use std::{collections::BTreeMap, net::IpAddr};
 
 use ipnet::IpNet;
-use smr_mesh::{Landmark, occupied, overlaps};
+use smr_mesh::{EssentialAddress, occupied, overlaps};
 use smr_model::{
     Definition, ObjectKey, PortBinding, Spec, ports,
     spec::{ContainersSpec, NetworkSpec, VolumeType},
@@ -21,7 +21,7 @@ const BRIDGE: &str = "bridge";
 /// conflict.
 #[derive(Debug, Default)]
 pub(crate) struct ConflictCheck {
-    landmarks: Vec<Landmark>,
+    landmarks: Vec<EssentialAddress>,
     /// The range of the cluster network.
     overlay: Option<IpNet>,
     /// Ranges of bridge networks, both stored and in this request.

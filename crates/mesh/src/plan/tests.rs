@@ -19,8 +19,8 @@ impl Net {
         Self { config, leases, reports: Reports::new(), down: BTreeSet::new() }
     }
 
-    fn view(&self, me: u64) -> View<'_> {
-        View {
+    fn view(&self, me: u64) -> PlanInput<'_> {
+        PlanInput {
             me,
             config: &self.config,
             leases: &self.leases,
@@ -203,7 +203,7 @@ fn a_preshared_key_is_that_of_all_peers_and_does_not_print() {
 fn vxlan_peers_come_from_their_leases() {
     let mut net = Net::new(1);
     net.leases.insert(subnet(2), Lease::vxlan(2, [10, 77, 0, 2].into(), 1, [2, 0, 0, 0, 0, 2]));
-    let view = View {
+    let view = PlanInput {
         me: 1,
         config: &net.config,
         leases: &net.leases,
@@ -224,16 +224,16 @@ fn vxlan_peers_come_from_their_leases() {
 fn gateways_are_the_addresses_of_the_others_and_other_backends_are_told() {
     let mut net = Net::new(1);
     net.config.backend.kind = "host-gw".to_owned();
-    net.leases.insert(subnet(2), Lease::plain(2, [10, 77, 0, 2].into()));
+    net.leases.insert(subnet(2), Lease::host_gw(2, [10, 77, 0, 2].into()));
     let foreign = r#"{"PublicIP":"10.77.0.3","BackendType":"host-gw","BackendData":null}"#;
     let key = subnet(3).key();
     net.leases.insert(subnet(3), Lease::parse(&key, foreign.as_bytes()).unwrap());
     let other = Lease::vxlan(4, [10, 77, 0, 4].into(), 1, [2, 0, 0, 0, 0, 4]);
     net.leases.insert(subnet(4), other.clone());
     // Subnets of isolated networks are routed like their nodes.
-    let isolated = Lease::plain(2, [10, 77, 0, 2].into()).of_network("back");
-    net.leases.extend([(subnet(128), isolated), (subnet(129), other.of_network("back"))]);
-    let view = View {
+    let isolated = Lease::host_gw(2, [10, 77, 0, 2].into()).for_network("back");
+    net.leases.extend([(subnet(128), isolated), (subnet(129), other.for_network("back"))]);
+    let view = PlanInput {
         me: 1,
         config: &net.config,
         leases: &net.leases,

@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 
-use smr_mesh::{Lease, NetworkConfig, Plan, View, gateways};
+use smr_mesh::{Lease, NetworkConfig, Plan, PlanInput, gateways};
 use smr_overlay::host::HostPlan;
 use smr_wire::NetworkPeer;
 
@@ -28,13 +28,13 @@ impl Backend for Routes {
     }
 
     fn lease(&self, said: &Said<'_>) -> Lease {
-        Lease::plain(said.node, said.public)
+        Lease::host_gw(said.node, said.public)
     }
 
     fn fit(
         &self,
         _: IpAddr,
-        view: &View<'_>,
+        view: &PlanInput<'_>,
         plan: &mut Plan,
         host: &mut HostPlan,
     ) -> Vec<NetworkPeer> {

@@ -2,7 +2,7 @@
 
 use std::net::{IpAddr, SocketAddr};
 
-use smr_mesh::{DEFAULT_PORT, Lease, NetworkConfig, Plan, View, vxlan_peers};
+use smr_mesh::{DEFAULT_PORT, Lease, NetworkConfig, Plan, PlanInput, vxlan_peers};
 use smr_overlay::host::{HostPlan, Vxlan};
 use smr_wire::NetworkPeer;
 
@@ -43,7 +43,7 @@ impl Backend for Kernel {
     fn fit(
         &self,
         public: IpAddr,
-        view: &View<'_>,
+        view: &PlanInput<'_>,
         plan: &mut Plan,
         host: &mut HostPlan,
     ) -> Vec<NetworkPeer> {

@@ -10,7 +10,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use smr_mesh::{Lease, Leases, LinkReport, NetworkConfig, Reports, SubnetKey, View};
+use smr_mesh::{Lease, Leases, LinkReport, NetworkConfig, Reports, SubnetKey, PlanInput};
 use smr_overlay::{
     device::{Device, DeviceOptions, PeerConfig, PrivateKey},
     host::{Bridge, HostNet, HostPlan},
@@ -55,7 +55,7 @@ fn node() {
         let config = NetworkConfig::new("10.10.0.0/16".parse().unwrap(), 24, "wireguard");
         for line in std::io::stdin().lock().lines() {
             let reports: Reports = serde_json::from_str(&line.unwrap()).unwrap();
-            let view = View {
+            let view = PlanInput {
                 me: node.into(),
                 config: &config,
                 leases: &leases(),
