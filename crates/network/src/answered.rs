@@ -49,14 +49,14 @@ impl Progress {
 
 /// A handle for waiting until this node's DNS and service rules have caught up.
 #[derive(Debug, Clone)]
-pub struct Answered {
+pub struct AppliedRevisions {
     pub(crate) names: Progress,
     pub(crate) services: Progress,
     /// The group and name of each object that this node routes through a virtual address.
     pub(crate) led: Arc<watch::Sender<BTreeSet<(String, String)>>>,
 }
 
-impl Answered {
+impl AppliedRevisions {
     /// Creates the tracker. The flags say which components are running.
     pub(crate) fn new(names: bool, services: bool) -> Self {
         let led = Arc::new(watch::Sender::default());
@@ -65,13 +65,13 @@ impl Answered {
 
     /// Waits up to a second for both components to apply `revision`. Returns the revision that both
     /// have reached.
-    pub async fn reached(&self, revision: u64) -> u64 {
+    pub async fn wait_for_revision(&self, revision: u64) -> u64 {
         self.both(|applied| applied.revision >= revision).await;
         self.names.0.borrow().revision.min(self.services.0.borrow().revision)
     }
 
     /// Waits up to a second for both components to apply this version of the local endpoints.
-    pub(crate) async fn reached_own(&self, number: u64) {
+    pub(crate) async fn wait_for_local(&self, number: u64) {
         self.both(|applied| applied.own >= number).await;
     }
 
@@ -90,13 +90,13 @@ mod tests {
 
     #[tokio::test]
     async fn answers_are_as_new_as_the_older_part() {
-        let answered = Answered::new(true, true);
+        let answered = AppliedRevisions::new(true, true);
         answered.names.reached(0, 7);
-        assert_eq!(answered.reached(0).await, 0);
+        assert_eq!(answered.wait_for_revision(0).await, 0);
         answered.services.reached(0, 5);
-        assert_eq!(answered.reached(5).await, 5);
+        assert_eq!(answered.wait_for_revision(5).await, 5);
         answered.services.ended();
-        assert_eq!(answered.reached(5).await, 7);
-        assert_eq!(Answered::new(false, false).reached(9).await, u64::MAX);
+        assert_eq!(answered.wait_for_revision(5).await, 7);
+        assert_eq!(AppliedRevisions::new(false, false).wait_for_revision(9).await, u64::MAX);
     }
 }

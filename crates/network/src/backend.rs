@@ -15,10 +15,10 @@ use smr_overlay::{
 };
 use smr_wire::NetworkPeer;
 
-use crate::{Part, lease::Place, status::Carrier};
+use crate::{NetworkContext, lease::NodeSubnet, status::TunnelDevice};
 
 /// The input for building a node's lease.
-pub(crate) struct Said<'a> {
+pub(crate) struct LeaseInput<'a> {
     /// The node ID.
     pub(crate) node: u64,
     /// The address that other nodes send to.
@@ -55,24 +55,24 @@ pub(crate) trait Backend: Send + Sync {
     fn port(&self, own: u16, network: Option<&NetworkConfig>) -> u16;
 
     /// Builds this node's lease.
-    fn lease(&self, said: &Said<'_>) -> Lease;
+    fn lease(&self, said: &LeaseInput<'_>) -> Lease;
 
     /// Creates the device that carries packets. Returns `None` if that fails or the host plan alone
     /// sets up the transport.
-    async fn carrier(
+    async fn create_device(
         &self,
-        part: &Part,
+        part: &NetworkContext,
         host: Option<&HostNet>,
-        place: &Place,
+        place: &NodeSubnet,
         key: &PrivateKey,
-    ) -> Option<Arc<Carrier>> {
+    ) -> Option<Arc<TunnelDevice>> {
         let _ = (part, host, place, key);
         None
     }
 
     /// Adapts the plans, which assume WireGuard, to this backend. Returns the peers that are
     /// reached through kernel routes. `public` is the address that other nodes send to.
-    fn fit(
+    fn adapt_plan(
         &self,
         public: IpAddr,
         view: &PlanInput<'_>,
@@ -85,7 +85,7 @@ pub(crate) trait Backend: Send + Sync {
 }
 
 /// Returns the backend for a value of `overlay.backend`.
-pub(crate) fn of(word: Word) -> &'static dyn Backend {
+pub(crate) fn for_kind(word: Word) -> &'static dyn Backend {
     match word {
         Word::Wireguard => &wireguard::Wireguard { in_kernel: false },
         Word::WireguardKernel => &wireguard::Wireguard { in_kernel: true },
@@ -95,7 +95,7 @@ pub(crate) fn of(word: Word) -> &'static dyn Backend {
 }
 
 /// Returns the values of `overlay.backend` that are compatible with a network, for error messages.
-pub(crate) fn words(network: &NetworkConfig) -> &str {
+pub(crate) fn compatible_names(network: &NetworkConfig) -> &str {
     match network.backend.family() {
         "wireguard" => "wireguard` or `wireguard-kernel",
         other => other,
@@ -104,7 +104,7 @@ pub(crate) fn words(network: &NetworkConfig) -> &str {
 
 /// Logs a startup warning if the backend does not encrypt.
 pub(crate) fn warn(word: Word) {
-    if !of(word).is_encrypted() {
+    if !for_kind(word).is_encrypted() {
         tracing::warn!(
             "overlay backend `{}` does not encrypt traffic: anyone on the path between two nodes can read and modify \
              container traffic",
@@ -147,7 +147,7 @@ mod tests {
     use super::*;
 
     fn fitted(backend: Word, lease: Lease) -> (Plan, HostPlan, Vec<NetworkPeer>) {
-        let network = NetworkConfig::new("10.10.0.0/16".parse().unwrap(), 24, of(backend).kind());
+        let network = NetworkConfig::new("10.10.0.0/16".parse().unwrap(), 24, for_kind(backend).kind());
         let subnet = SubnetKey::parse("10.10.2.0-24").unwrap();
         let leases: Leases = [(subnet, lease)].into();
         let (reports, down) = (Reports::new(), BTreeSet::new());
@@ -160,7 +160,7 @@ mod tests {
             confine: true,
             ..HostPlan::default()
         };
-        let known = of(backend).fit([10, 77, 0, 1].into(), &view, &mut plan, &mut host);
+        let known = for_kind(backend).adapt_plan([10, 77, 0, 1].into(), &view, &mut plan, &mut host);
         (plan, host, known)
     }
 

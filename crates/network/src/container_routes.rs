@@ -5,11 +5,11 @@ use std::sync::Arc;
 use smr_agent::Way;
 use smr_overlay::container_routes::{ContainerRoute, ensure};
 
-use crate::{overlay::explained, status::Shared};
+use crate::{overlay::error_chain, status::NetworkShared};
 
 /// The implementation of `smr_agent::Interior`.
 pub(crate) struct Interior {
-    pub(crate) shared: Arc<Shared>,
+    pub(crate) shared: Arc<NetworkShared>,
 }
 
 #[async_trait::async_trait]
@@ -22,10 +22,10 @@ impl smr_agent::Interior for Interior {
             gateway: way.gateway,
         };
         let outcomes = ensure(ways.into_iter().map(route).collect()).await;
-        outcomes.into_iter().map(|it| it.map_err(|error| explained(&error))).collect()
+        outcomes.into_iter().map(|it| it.map_err(|error| error_chain(&error))).collect()
     }
 
     fn problems(&self, problems: Vec<String>) {
-        self.shared.problems("inside", problems);
+        self.shared.set_problems("inside", problems);
     }
 }

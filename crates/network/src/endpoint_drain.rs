@@ -10,7 +10,7 @@ use smr_model::Health;
 use smr_overlay::host::has_busy_connections;
 use smr_peer::Peers;
 
-use crate::{Answered, overlay::explained};
+use crate::{AppliedRevisions, overlay::error_chain};
 
 /// The maximum time that a stop waits for other nodes.
 const PATIENCE: Duration = Duration::from_millis(1000);
@@ -23,14 +23,14 @@ const LOOK: Duration = Duration::from_millis(200);
 pub(crate) struct DrainBarrier {
     pub(crate) control: Control,
     pub(crate) peers: Peers,
-    pub(crate) answered: Answered,
+    pub(crate) answered: AppliedRevisions,
 }
 
 #[async_trait::async_trait]
 impl smr_agent::DrainBarrier for DrainBarrier {
     async fn drained(&self, withdrawn: Withdrawn) {
         let Withdrawn { replica, addresses, number, revision } = withdrawn;
-        self.answered.reached_own(number).await;
+        self.answered.wait_for_local(number).await;
         self.others_reached(revision).await;
         // Only clients of a virtual address reconnect to another replica automatically.
         if self.answered.led.borrow().contains(&(replica.group, replica.name)) {
@@ -48,7 +48,7 @@ async fn quiet(addresses: &[IpAddr]) {
             Ok(true) => {}
             Ok(false) => return,
             Err(error) => {
-                tracing::debug!(error = %explained(&error), "cannot wait for open connections to close");
+                tracing::debug!(error = %error_chain(&error), "cannot wait for open connections to close");
                 return;
             }
         }

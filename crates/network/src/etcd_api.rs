@@ -12,7 +12,7 @@ use smr_etcd::{Etcd, MemberInfo, Options};
 use smr_overlay::container_routes::own_addresses;
 use tokio::sync::watch;
 
-use crate::Part;
+use crate::NetworkContext;
 
 /// Port at which containers expect etcd.
 pub(crate) const PORT: u16 = 2379;
@@ -22,7 +22,7 @@ const RETRY: Duration = Duration::from_secs(5);
 /// Serves until the node stops. In a container with its own network, also serves the restricted
 /// view on the container's addresses, so that a published port reaches it.
 pub(crate) async fn run(
-    part: Part,
+    part: NetworkContext,
     mut networks: watch::Receiver<Networks>,
     has_own_network: bool,
 ) {
@@ -59,7 +59,7 @@ pub(crate) async fn run(
             }
         }
         let again = !problems.is_empty();
-        part.shared.problems("etcd", problems);
+        part.shared.set_problems("etcd", problems);
         part.shared.set_etcd(running.values().map(Etcd::address).collect());
         tokio::select! {
             () = stop.cancelled() => break,
@@ -83,7 +83,7 @@ fn explained(error: &dyn std::error::Error) -> String {
     text
 }
 
-fn options(part: &Part, listen: SocketAddr, full: bool) -> Options {
+fn options(part: &NetworkContext, listen: SocketAddr, full: bool) -> Options {
     let control = part.control.clone();
     let id = control.cluster_id().ok().flatten().unwrap_or_default();
     let id = u64::from_str_radix(id.get(..15).unwrap_or_default(), 16).unwrap_or(1);

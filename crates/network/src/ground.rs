@@ -17,8 +17,8 @@ use smr_model::Protocol;
 use smr_overlay::host::{HostError, HostNet};
 
 use crate::{
-    Part, backend, dns_listener::DnsAddresses, names::host_resolver, overlay::explained,
-    status::Shared,
+    NetworkContext, backend, dns_listener::DnsAddresses, names::host_resolver, overlay::error_chain,
+    status::NetworkShared,
 };
 
 /// The polling interval: the host's addresses and name servers can change without notification.
@@ -27,13 +27,13 @@ const RETRY: Duration = Duration::from_secs(1);
 
 /// The host's addresses, routes and name servers.
 #[derive(Debug, Default)]
-struct Surroundings {
+struct HostFacts {
     addresses: Vec<(String, IpAddr)>,
     routes: Vec<HostRoute>,
     resolvers: Vec<IpAddr>,
 }
 
-impl Surroundings {
+impl HostFacts {
     async fn look(host: &HostNet) -> Result<Self, HostError> {
         let resolvers = host_resolver().upstreams.into_iter().map(|server| server.ip());
         let resolvers = resolvers.filter(|it| !it.is_loopback()).collect();
@@ -95,7 +95,7 @@ fn ports(config: &Config, resolver: &[SocketAddr]) -> Vec<Listening> {
         .collect();
     let overlay = &config.overlay;
     // Default ports move when a replica publishes them, so only explicit ones are reserved.
-    if overlay.enabled && overlay.is_port_set && backend::of(overlay.backend).is_encrypted() {
+    if overlay.enabled && overlay.is_port_set && backend::for_kind(overlay.backend).is_encrypted() {
         ports.push(listening("overlay.port", Protocol::Udp, overlay.port, None));
     }
     for protocol in [Protocol::Tcp, Protocol::Udp] {
@@ -108,7 +108,7 @@ fn ports(config: &Config, resolver: &[SocketAddr]) -> Vec<Listening> {
 }
 
 /// Publishes this node's requirements until the node stops.
-pub(crate) async fn run(part: Part) {
+pub(crate) async fn run(part: NetworkContext) {
     let stop = part.stop.clone();
     let mut addresses = part.shared.dns_addresses();
     // Finds the resolver's sockets on the default bridge: its address by network name, then the
@@ -121,10 +121,10 @@ pub(crate) async fn run(part: Part) {
     loop {
         let resolver = of_bridge(&addresses.borrow_and_update());
         let host =
-            async { Surroundings::look(&HostNet::new(&part.config.overlay.interface)?).await };
+            async { HostFacts::look(&HostNet::new(&part.config.overlay.interface)?).await };
         let surroundings = host.await.unwrap_or_else(|error| {
-            tracing::debug!(error = %explained(&error), "cannot read the host's network configuration");
-            Surroundings::default()
+            tracing::debug!(error = %error_chain(&error), "cannot read the host's network configuration");
+            HostFacts::default()
         });
         let ground = HostReservations {
             addresses: surroundings.uplinks().into_iter().collect(),
@@ -148,18 +148,18 @@ fn absolute(path: &Path) -> String {
 }
 
 /// The implementation of `smr_agent::Host`.
-pub(crate) struct Hand {
+pub(crate) struct HostAccess {
     pub(crate) config: Config,
     pub(crate) control: Control,
-    pub(crate) shared: Arc<Shared>,
+    pub(crate) shared: Arc<NetworkShared>,
 }
 
 #[async_trait::async_trait]
-impl smr_agent::Host for Hand {
+impl smr_agent::Host for HostAccess {
     async fn objection(&self, range: IpNet, besides: Option<&str>) -> Option<String> {
         let mut landmarks = self.control.node_addresses().unwrap_or_default();
         let look =
-            async { Surroundings::look(&HostNet::new(&self.config.overlay.interface)?).await };
+            async { HostFacts::look(&HostNet::new(&self.config.overlay.interface)?).await };
         let mut routes = Vec::new();
         match look.await {
             Ok(surroundings) => {
@@ -174,7 +174,7 @@ impl smr_agent::Host for Hand {
             }
             // The addresses of the nodes can still be checked.
             Err(error) => {
-                tracing::debug!(error = %explained(&error), "cannot read the host's network configuration");
+                tracing::debug!(error = %error_chain(&error), "cannot read the host's network configuration");
             }
         }
         occupied(range, &landmarks, &routes).map(|it| it.to_string())
@@ -184,7 +184,7 @@ impl smr_agent::Host for Hand {
         let Some(host) = self.shared.host() else {
             return Err("cannot configure the host network".to_owned());
         };
-        host.restore_bridge(name, gateway).await.map_err(|error| explained(&error))
+        host.restore_bridge(name, gateway).await.map_err(|error| error_chain(&error))
     }
 }
 
@@ -194,7 +194,7 @@ mod tests {
 
     use super::*;
 
-    fn surroundings() -> Surroundings {
+    fn surroundings() -> HostFacts {
         let ip = |text: &str| text.parse::<IpAddr>().unwrap();
         let route = |network: &str, interface: &str, gateway: Option<&str>| HostRoute {
             network: network.parse().unwrap(),
@@ -202,7 +202,7 @@ mod tests {
             gateway: gateway.map(ip),
             origin: Origin::Route,
         };
-        Surroundings {
+        HostFacts {
             addresses: vec![
                 ("lo".to_owned(), ip("127.0.0.1")),
                 ("eth0".to_owned(), ip("192.0.2.7")),

@@ -12,10 +12,10 @@ use smr_engine::Network;
 use smr_overlay::host::{Ingress, Protocol, keep_ingress};
 use tokio::sync::watch;
 
-use crate::{Part, etcd_api, overlay::explained};
+use crate::{NetworkContext, etcd_api, overlay::error_chain};
 
 /// Maintains the rules until the node stops. They remain afterwards, like the overlay's rules.
-pub(crate) async fn run(part: Part, mut networks: watch::Receiver<Networks>) {
+pub(crate) async fn run(part: NetworkContext, mut networks: watch::Receiver<Networks>) {
     let stop = part.stop.clone();
     let (wanted, kept) = watch::channel(Vec::new());
     let report = |outcome: Result<Vec<String>, _>| {
@@ -27,10 +27,10 @@ pub(crate) async fn run(part: Part, mut networks: watch::Receiver<Networks>) {
                 Vec::new()
             }
             Err(error) => {
-                vec![format!("DNS queries from containers may fail: {}", explained(&error))]
+                vec![format!("DNS queries from containers may fail: {}", error_chain(&error))]
             }
         };
-        part.shared.problems("firewall", problems);
+        part.shared.set_problems("firewall", problems);
     };
     let tag = part.config.overlay.interface.clone();
     let keep = keep_ingress(&tag, kept, report);
@@ -57,7 +57,7 @@ pub(crate) async fn run(part: Part, mut networks: watch::Receiver<Networks>) {
         () = stop.cancelled() => {}
         () = follow => {}
         ended = keep => if let Err(error) = ended {
-            part.shared.problems("firewall", vec![explained(&error)]);
+            part.shared.set_problems("firewall", vec![error_chain(&error)]);
         },
     }
 }

@@ -78,13 +78,13 @@ impl Keys {
     }
 
     /// Returns when the primary key was created, according to its file.
-    pub(crate) fn made(&self) -> Timestamp {
+    pub(crate) fn created_at(&self) -> Timestamp {
         self.inner().made
     }
 
     /// Returns the key that the device must send with and the other key it must accept, according
     /// to the lease.
-    pub(crate) fn of_device(&self, lease: Option<&AnnouncedKeys>) -> (PrivateKey, Option<PrivateKey>) {
+    pub(crate) fn device_keys(&self, lease: Option<&AnnouncedKeys>) -> (PrivateKey, Option<PrivateKey>) {
         let own = self.own();
         let kept = lease.copied().unwrap_or_else(|| own.announcement_to_keep(None));
         let (current, other) = own.device_keys(&kept);
@@ -97,7 +97,7 @@ impl Keys {
     }
 
     /// Generates the next key and persists it before returning.
-    pub(crate) fn make(&self) -> anyhow::Result<()> {
+    pub(crate) fn generate_next(&self) -> anyhow::Result<()> {
         let key = PrivateKey::generate();
         write(&self.dir.join(SECOND), &key)?;
         self.inner().second = Some(key);
@@ -168,7 +168,7 @@ mod tests {
         let keys = Keys::load(dir.path()).unwrap();
         let first = keys.own().first;
         assert_eq!(Keys::load(dir.path()).unwrap().own(), OwnKeys { first, second: None });
-        keys.make().unwrap();
+        keys.generate_next().unwrap();
         let second = keys.own().second.unwrap();
         for name in [FIRST, SECOND] {
             let mode = fs::metadata(dir.path().join(name)).unwrap().permissions().mode();
@@ -177,7 +177,7 @@ mod tests {
         let again = Keys::load(dir.path()).unwrap();
         assert_eq!(again.own(), OwnKeys { first, second: Some(second) });
         let changed = AnnouncedKeys { in_use: second, next: None, previous: Some(first) };
-        let (current, other) = again.of_device(Some(&changed));
+        let (current, other) = again.device_keys(Some(&changed));
         assert_eq!(PublicKey::from(current.public()), second);
         assert_eq!(other.map(|key| key.public().into()), Some(first));
         again.finish().unwrap();

@@ -15,15 +15,15 @@ use smr_overlay::host::HostNet;
 use smr_pki::write_private;
 
 use crate::{
-    Part,
-    backend::{self, Said},
+    NetworkContext,
+    backend::{self, LeaseInput},
     keys::Keys,
     networks,
 };
 
 /// This node's settings in the overlay: network, subnet, public address and MTU.
 #[derive(Debug, Clone)]
-pub(crate) struct Place {
+pub(crate) struct NodeSubnet {
     pub(crate) network: NetworkConfig,
     pub(crate) subnet: SubnetKey,
     pub(crate) public: IpAddr,
@@ -46,23 +46,23 @@ const OTHERS: [Ipv4Net; 4] = [
 /// Returns the network configuration that this node's settings specify, with this range.
 fn wanted(config: &Config, range: Ipv4Net) -> NetworkConfig {
     let overlay = &config.overlay;
-    let backend = backend::of(overlay.backend);
+    let backend = backend::for_kind(overlay.backend);
     let mut network = NetworkConfig::new(range, overlay.subnet_len, backend.kind());
     backend.set_port(&mut network, overlay.port);
     network
 }
 
 /// Leases a subnet at startup, in a range that does not conflict with the host.
-pub(crate) async fn begin(
+pub(crate) async fn acquire_at_startup(
     config: &Config,
     control: &Control,
     host: Option<&HostNet>,
     keys: &Keys,
-) -> anyhow::Result<Place> {
+) -> anyhow::Result<NodeSubnet> {
     let Some(known) = host else {
-        return take(config, control, host, keys, config.overlay.cidr).await;
+        return acquire(config, control, host, keys, config.overlay.cidr).await;
     };
-    let place = take(config, control, host, keys, range(config, control, known).await?).await?;
+    let place = acquire(config, control, host, keys, range(config, control, known).await?).await?;
     // Another node may have created the network concurrently, with a range checked only against its
     // own host.
     ensure!(
@@ -73,13 +73,13 @@ pub(crate) async fn begin(
 }
 
 /// Leases the subnet. If the network does not exist yet, creates it with this range.
-pub(crate) async fn take(
+pub(crate) async fn acquire(
     config: &Config,
     control: &Control,
     host: Option<&HostNet>,
     keys: &Keys,
     range: Ipv4Net,
-) -> anyhow::Result<Place> {
+) -> anyhow::Result<NodeSubnet> {
     let wanted = wanted(config, range);
     let network = control.init_network(&wanted).await?;
     let differs = (config.overlay.is_cidr_set && network.network != config.overlay.cidr)
@@ -92,7 +92,7 @@ pub(crate) async fn take(
              remove them. To change the cluster's range, use `smrctl net set`",
             network.network,
             network.subnet_len(),
-            backend::words(&network),
+            backend::compatible_names(&network),
             config.overlay.cidr,
             wanted.subnet_len(),
             config.overlay.backend.as_str()
@@ -102,8 +102,8 @@ pub(crate) async fn take(
     let (node, port) = (control.node_id(), config.overlay.port);
     let said = control.own_announcement()?.map(|own| own.keys);
     let keys = keys.own().announcement_to_keep(said.as_ref());
-    let backend = backend::of(config.overlay.backend);
-    let lease = backend.lease(&Said { node, public, port, network: &network, keys });
+    let backend = backend::for_kind(config.overlay.backend);
+    let lease = backend.lease(&LeaseInput { node, public, port, network: &network, keys });
     let file = config.data.dir.join("overlay.subnet");
     let remembered = std::fs::read_to_string(&file).ok();
     let previous = remembered.as_deref().and_then(|text| SubnetKey::parse(text.trim()).ok());
@@ -118,11 +118,11 @@ pub(crate) async fn take(
         Some(mtu) => mtu,
         None => mtu_of(config, host, public).await,
     };
-    Ok(Place { network, subnet, public, mtu })
+    Ok(NodeSubnet { network, subnet, public, mtu })
 }
 
 /// Publishes this node's subnet and range to the status and the agent.
-pub(crate) fn settle(part: &Part, place: &Place) {
+pub(crate) fn publish_subnet(part: &NetworkContext, place: &NodeSubnet) {
     part.shared.set_place(place.clone());
     let here = ClusterNetwork::Here {
         subnet: place.subnet.v4.to_string(),
@@ -146,7 +146,7 @@ async fn range(config: &Config, control: &Control, host: &HostNet) -> anyhow::Re
     let range = known.unwrap_or(config.overlay.cidr);
     let Ok(mut routes) = host.routes().await else { return Ok(range) };
     // With `host-gw`, the administrator's routes lead to other nodes and are not conflicts.
-    let backend = backend::of(config.overlay.backend);
+    let backend = backend::for_kind(config.overlay.backend);
     routes.retain(|route| !backend.has_foreign_routes() || route.origin == Origin::Address);
     let bridge = config.overlay.bridge();
     let interfaces = routes.iter().filter_map(|route| route.interface.as_deref());
@@ -184,7 +184,7 @@ async fn mtu_of(config: &Config, host: Option<&HostNet>, public: IpAddr) -> u16 
     };
     // Cap the MTU, because loopback's is larger than any real network's.
     let link = link.map_or(ETHERNET, |link| link.mtu).min(9216);
-    smr_mesh::mtu(link, backend::of(config.overlay.backend).kind())
+    smr_mesh::mtu(link, backend::for_kind(config.overlay.backend).kind())
 }
 
 /// Returns the address that other nodes send packets to.

@@ -54,10 +54,10 @@ mod trace;
 mod trace_names;
 mod zone_diff;
 
-pub use answered::Answered;
+pub use answered::AppliedRevisions;
 pub use network::Network;
-pub(crate) use network::Part;
+pub(crate) use network::NetworkContext;
 pub use own_network::has_own_network;
 pub use purge::{purge_network, remove_rules};
 pub use runtime::OtherNodes;
-pub use status::Shared;
+pub use status::NetworkShared;

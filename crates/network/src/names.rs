@@ -16,10 +16,10 @@ use smr_model::ReplicaKey;
 use tokio::sync::watch;
 
 use crate::{
-    Answered, Part,
+    AppliedRevisions, NetworkContext,
     askers::askers,
     dns_listener::DnsListener,
-    zone_diff::{Diff, Surroundings, ZoneDiff},
+    zone_diff::{Diff, ZoneSettings, ZoneDiff},
 };
 
 /// The host's resolver configuration.
@@ -30,11 +30,11 @@ const BEHIND_RESOLVED: &str = "/run/systemd/resolve/resolv.conf";
 /// The interval for retrying after a failure and for rereading the files.
 const RETRY: Duration = Duration::from_secs(5);
 /// The DNS component.
-pub(crate) struct Names {
-    pub(crate) part: Part,
+pub(crate) struct DnsService {
+    pub(crate) part: NetworkContext,
     pub(crate) own: watch::Receiver<Arc<LocalEndpoints>>,
     pub(crate) networks: watch::Receiver<Networks>,
-    pub(crate) answered: Answered,
+    pub(crate) answered: AppliedRevisions,
     /// The clients that get answers for cluster names only.
     pub(crate) referred: HashSet<IpAddr>,
     /// The virtual addresses that are currently routed to replicas.
@@ -47,13 +47,13 @@ pub(crate) struct Names {
     pub(crate) listener: DnsListener,
 }
 
-impl Names {
+impl DnsService {
     /// Serves DNS until the node stops.
     pub(crate) async fn run(mut self) {
         let server = match self.start() {
             Ok(server) => Arc::new(server),
             Err(error) => {
-                self.part.shared.problems("dns", vec![error]);
+                self.part.shared.set_problems("dns", vec![error]);
                 self.part.shared.facts.send_modify(|facts| facts.resolver_pending = false);
                 self.answered.names.ended();
                 return;
@@ -131,7 +131,7 @@ impl Names {
         let cidr = place.map_or(self.part.config.overlay.cidr, |it| it.network.network);
         endpoints.know_range(cidr.into());
         let own = Arc::clone(&self.own.borrow_and_update());
-        let around = Surroundings {
+        let around = ZoneSettings {
             domain: self.part.config.dns.domain.clone(),
             suffixes: host.search.clone(),
             here: server.listening().iter().map(SocketAddr::ip).collect(),
@@ -146,7 +146,7 @@ impl Names {
                 zone.revise(revision);
             }),
             Err(error) => {
-                self.part.shared.problems("names", vec![error.to_string()]);
+                self.part.shared.set_problems("names", vec![error.to_string()]);
             }
         }
         if self.containers != own.containers {
@@ -185,7 +185,7 @@ impl Names {
         let (addresses, errors) =
             self.listener.listen(server, &bridges.keys().copied().collect(), port);
         let failed: Vec<String> = errors.iter().map(ToString::to_string).collect();
-        self.part.shared.problems("dns", failed);
+        self.part.shared.set_problems("dns", failed);
         let listens =
             addresses.asked.iter().map(SocketAddr::ip).filter_map(|address| match address {
                 IpAddr::V4(bridge) => Some((bridges.get(&bridge)?.clone(), address)),

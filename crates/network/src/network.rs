@@ -13,7 +13,7 @@ use tokio::{sync::watch, task::JoinHandle};
 use tokio_util::sync::CancellationToken;
 
 use crate::{
-    Answered, OtherNodes, Shared, container_routes, dns_listener, endpoint_drain::DrainBarrier,
+    AppliedRevisions, OtherNodes, NetworkShared, container_routes, dns_listener, endpoint_drain::DrainBarrier,
     etcd_api, ground, ingress, names, networks, overlay, own_network::REMEDY,
     runtime::NodeNetworkControl, services, zone_diff::ZoneDiff,
 };
@@ -23,8 +23,8 @@ pub struct Network {
     config: Config,
     control: Control,
     peers: Peers,
-    shared: Arc<Shared>,
-    answered: Answered,
+    shared: Arc<NetworkShared>,
+    answered: AppliedRevisions,
     /// Whether this process is outside the host's network namespace.
     has_own_network: bool,
     tasks: Vec<JoinHandle<()>>,
@@ -39,7 +39,7 @@ impl Network {
         config: &Config,
         control: &Control,
         peers: &Peers,
-        names: &OnceLock<Answered>,
+        names: &OnceLock<AppliedRevisions>,
         has_own_network: bool,
     ) -> Self {
         let has_names = config.dns.enabled && !has_own_network;
@@ -52,13 +52,13 @@ impl Network {
         };
         let initial =
             NodeNetwork { cluster, resolver_pending: has_names, ..NodeNetwork::default() };
-        let answered = Answered::new(has_names, !has_own_network);
+        let answered = AppliedRevisions::new(has_names, !has_own_network);
         let _ = names.set(answered.clone());
         Self {
             config: config.clone(),
             control: control.clone(),
             peers: peers.clone(),
-            shared: Arc::new(Shared::new(initial)),
+            shared: Arc::new(NetworkShared::new(initial)),
             answered,
             has_own_network,
             tasks: Vec::new(),
@@ -88,7 +88,7 @@ impl Network {
 
     /// Returns the handle that checks ranges against the host and restores deleted bridges.
     pub fn host(&self) -> Arc<dyn smr_agent::Host> {
-        Arc::new(ground::Hand {
+        Arc::new(ground::HostAccess {
             config: self.config.clone(),
             control: self.control.clone(),
             shared: Arc::clone(&self.shared),
@@ -107,20 +107,20 @@ impl Network {
     }
 
     /// Returns the shared status.
-    pub fn shared(&self) -> Arc<Shared> {
+    pub fn shared(&self) -> Arc<NetworkShared> {
         Arc::clone(&self.shared)
     }
 
     /// Starts all components.
     pub fn start(&mut self, agent: &Agent) {
-        let parts = Part {
+        let parts = NetworkContext {
             config: self.config.clone(),
             control: self.control.clone(),
             shared: Arc::clone(&self.shared),
             stop: self.stop.clone(),
         };
         if self.has_own_network {
-            self.shared.problems("container", vec![REMEDY.to_owned()]);
+            self.shared.set_problems("container", vec![REMEDY.to_owned()]);
             if self.config.etcd.enabled {
                 self.tasks.push(tokio::spawn(etcd_api::run(parts, agent.networks(), true)));
             }
@@ -136,7 +136,7 @@ impl Network {
         self.tasks.push(tokio::spawn(services.run()));
         if self.config.overlay.enabled {
             self.tasks.push(tokio::spawn(overlay::run(parts.clone(), agent.published_ports())));
-            let closed = networks::Closed {
+            let closed = networks::IsolatedNetworks {
                 part: parts.clone(),
                 asked: agent.needed_networks(),
                 there: agent.networks(),
@@ -145,13 +145,13 @@ impl Network {
             self.tasks.push(tokio::spawn(closed.run()));
         }
         if self.config.dns.enabled {
-            let names = names::Names {
+            let names = names::DnsService {
                 part: parts.clone(),
                 own: agent.own(),
                 networks: agent.networks(),
                 answered: self.answered.clone(),
                 referred: HashSet::new(),
-                led: self.shared.led_addresses(),
+                led: self.shared.routed_addresses(),
                 containers: BTreeMap::new(),
                 diff: ZoneDiff::default(),
                 published: agent.published_ports(),
@@ -179,9 +179,9 @@ impl Network {
 
 /// The context shared by all components.
 #[derive(Clone)]
-pub(crate) struct Part {
+pub(crate) struct NetworkContext {
     pub(crate) config: Config,
     pub(crate) control: Control,
-    pub(crate) shared: Arc<Shared>,
+    pub(crate) shared: Arc<NetworkShared>,
     pub(crate) stop: CancellationToken,
 }

@@ -22,7 +22,7 @@ use smr_store::KeyRange;
 use smr_wire::{NetworkService, NetworkSubnet};
 use tokio::sync::watch;
 
-use crate::{Part, lease::Place, status::Shared};
+use crate::{NetworkContext, lease::NodeSubnet, status::NetworkShared};
 
 /// The retry delay after a failure.
 const RETRY: Duration = Duration::from_secs(1);
@@ -30,8 +30,8 @@ const RETRY: Duration = Duration::from_secs(1);
 const NETWORK: &str = "/coreos.com/network/";
 
 /// The component that leases subnets for isolated networks.
-pub(crate) struct Closed {
-    pub(crate) part: Part,
+pub(crate) struct IsolatedNetworks {
+    pub(crate) part: NetworkContext,
     /// The names of the networks that local replicas need.
     pub(crate) asked: watch::Receiver<BTreeSet<String>>,
     /// The engine's networks.
@@ -42,7 +42,7 @@ pub(crate) struct Closed {
 
 /// The difference between this node's leases and its needs.
 #[derive(Debug, Default, PartialEq, Eq)]
-struct Found {
+struct LeaseDiff {
     /// Subnets whose leases are up to date.
     here: BTreeMap<String, SubnetKey>,
     /// Networks to lease a subnet for, with the previous subnet.
@@ -51,7 +51,7 @@ struct Found {
     release: Vec<SubnetKey>,
 }
 
-impl Closed {
+impl IsolatedNetworks {
     /// Runs until the node stops.
     pub(crate) async fn run(mut self) {
         let stop = self.part.stop.clone();
@@ -76,12 +76,12 @@ impl Closed {
                 Ok(()) = facts.changed() => {}
                 () = tokio::time::sleep(RETRY), if again => {}
             }
-            again = self.keep().await;
+            again = self.reconcile().await;
         }
     }
 
     /// Reconciles the leases and publishes the result. Returns whether a retry is needed.
-    async fn keep(&mut self) -> bool {
+    async fn reconcile(&mut self) -> bool {
         let Some(place) = self.part.shared.place() else { return false };
         let control = self.part.control.clone();
         let me = control.node_id();
@@ -97,11 +97,11 @@ impl Closed {
         };
         let asked = self.asked.borrow_and_update().clone();
         let there = self.there.borrow_and_update().clone();
-        let Found { mut here, lease, release } = found(me, &state, &networks, &asked, &there);
+        let LeaseDiff { mut here, lease, release } = diff_leases(me, &state, &networks, &asked, &there);
         let mut again = false;
         // Publish the existing subnets before any call that may block.
         self.missing.retain(|name, _| lease.contains_key(name));
-        self.tell(&place, &state, &networks, &here);
+        self.publish(&place, &state, &networks, &here);
         for (name, previous) in lease {
             match control.lease_network(&name, previous).await {
                 Ok(subnet) => {
@@ -115,7 +115,7 @@ impl Closed {
                     here.extend(
                         previous.filter(|it| is_mine(me, &state, it)).map(|it| (name.clone(), it)),
                     );
-                    self.missing.insert(name, super::overlay::explained(&error));
+                    self.missing.insert(name, super::overlay::error_chain(&error));
                 }
             }
         }
@@ -128,7 +128,7 @@ impl Closed {
                 }
             }
         }
-        self.tell(&place, &state, &networks, &here);
+        self.publish(&place, &state, &networks, &here);
         again
     }
 
@@ -138,9 +138,9 @@ impl Closed {
     }
 
     /// Publishes the subnets to the agent and the problems to the status.
-    fn tell(
+    fn publish(
         &self,
-        place: &Place,
+        place: &NodeSubnet,
         state: &NetworkState,
         networks: &BTreeMap<String, OverlayNetwork>,
         here: &BTreeMap<String, SubnetKey>,
@@ -160,7 +160,7 @@ impl Closed {
             Some((name.clone(), network))
         }));
         let told = missing.iter().map(|(name, why)| format!("network `{name}`: {why}")).collect();
-        self.part.shared.problems("networks", told);
+        self.part.shared.set_problems("networks", told);
         let spanned = |name: &String| {
             let subnets = subnets_of(&state.leases, Some(name)).into_iter().collect();
             (name.clone(), subnets)
@@ -201,15 +201,15 @@ fn is_mine(me: u64, state: &NetworkState, subnet: &SubnetKey) -> bool {
 }
 
 /// Compares this node's leases with the networks it needs.
-fn found(
+fn diff_leases(
     me: u64,
     state: &NetworkState,
     networks: &BTreeMap<String, OverlayNetwork>,
     asked: &BTreeSet<String>,
     there: &Networks,
-) -> Found {
+) -> LeaseDiff {
     let own = state.leases.values().find(|it| it.node() == Some(me) && it.network().is_none());
-    let mut found = Found::default();
+    let mut found = LeaseDiff::default();
     for (subnet, lease) in state.leases.iter().filter(|(_, lease)| lease.node() == Some(me)) {
         let Some(name) = lease.network() else { continue };
         // Keep the lease if the engine still has the network or has not been listed yet.
@@ -272,7 +272,7 @@ pub(crate) fn ours<'a>(
 
 /// Returns the status of each `overlay` network, for display.
 pub(crate) fn subnets(
-    shared: &Shared,
+    shared: &NetworkShared,
     control: &Control,
     state: &NetworkState,
 ) -> Vec<NetworkSubnet> {
@@ -306,8 +306,8 @@ pub(crate) fn subnets(
 const NAMED: usize = 5;
 
 /// Returns the virtual addresses of services, and messages for the services that have none.
-pub(crate) fn services(shared: &Shared, control: &Control) -> (Vec<NetworkService>, Vec<String>) {
-    let led = shared.led_addresses().borrow().clone();
+pub(crate) fn services(shared: &NetworkShared, control: &Control) -> (Vec<NetworkService>, Vec<String>) {
+    let led = shared.routed_addresses().borrow().clone();
     let (mut found, mut without) = (Vec::new(), BTreeMap::<String, Vec<String>>::new());
     for ((group, name), record) in control.service_addresses().unwrap_or_default() {
         let object = format!("{group}/{name}");
@@ -371,9 +371,9 @@ mod tests {
         of.iter().map(one).collect()
     }
 
-    fn look(state: &NetworkState, names: &[&str], asked: &[&str], there: &Networks) -> Found {
+    fn look(state: &NetworkState, names: &[&str], asked: &[&str], there: &Networks) -> LeaseDiff {
         let asked = asked.iter().map(|name| (*name).to_owned()).collect();
-        found(1, state, &objects(names), &asked, there)
+        diff_leases(1, state, &objects(names), &asked, there)
     }
 
     #[test]
@@ -400,7 +400,7 @@ mod tests {
             (there(&[("back", "172.20.0.0/16")]), vec![subnet]),
         ] {
             let found = look(&state, &[], &["back"], &engine);
-            assert_eq!(found, Found { release: released, ..Found::default() });
+            assert_eq!(found, LeaseDiff { release: released, ..LeaseDiff::default() });
         }
     }
 

@@ -22,13 +22,13 @@ use tokio::{
 };
 
 use crate::{
-    Part, backend,
+    NetworkContext, backend,
     keys::Keys,
-    lease::{self, Place},
+    lease::{self, NodeSubnet},
     networks,
     own_ports::overlay_port,
     rotation::Rotation,
-    status::Carrier,
+    status::TunnelDevice,
 };
 
 /// The retry delay after a failure.
@@ -41,7 +41,7 @@ const LOOK: Duration = Duration::from_secs(5);
 pub(crate) const NETWORK: &str = "/coreos.com/network/";
 
 /// Runs until the node stops.
-pub(crate) async fn run(part: Part, published: watch::Receiver<HostPorts>) {
+pub(crate) async fn run(part: NetworkContext, published: watch::Receiver<HostPorts>) {
     tokio::select! {
         () = carry(&part, published) => {}
         // Create the object even before there is a subnet, so that containers wait for it instead
@@ -50,7 +50,7 @@ pub(crate) async fn run(part: Part, published: watch::Receiver<HostPorts>) {
     }
 }
 
-async fn carry(configured: &Part, mut published: watch::Receiver<HostPorts>) {
+async fn carry(configured: &NetworkContext, mut published: watch::Receiver<HostPorts>) {
     let stop = configured.stop.clone();
     loop {
         let port_beside =
@@ -64,7 +64,7 @@ async fn carry(configured: &Part, mut published: watch::Receiver<HostPorts>) {
         // Without a device, retry periodically: the missing module or port can become available
         // without notification.
         let lacks_device =
-            mesh.carrier.is_none() && backend::of(part.config.overlay.backend).is_encrypted();
+            mesh.carrier.is_none() && backend::for_kind(part.config.overlay.backend).is_encrypted();
         let deleted = Arc::clone(&mesh.deleted);
         let is_over = tokio::select! {
             () = stop.cancelled() => true,
@@ -86,7 +86,7 @@ async fn carry(configured: &Part, mut published: watch::Receiver<HostPorts>) {
 
 /// Returns the context with the port actually in use. If the port has moved, `net status` reports
 /// which one to open.
-fn with_port(configured: &Part, port: u16) -> Part {
+fn with_port(configured: &NetworkContext, port: u16) -> NetworkContext {
     let usual = configured.config.overlay.port;
     let moved = (port != usual).then(|| {
         format!(
@@ -94,7 +94,7 @@ fn with_port(configured: &Part, port: u16) -> Part {
              firewalls, or set `overlay.port`"
         )
     });
-    configured.shared.problems("moved port", moved.into_iter().collect());
+    configured.shared.set_problems("moved port", moved.into_iter().collect());
     configured.shared.set_overlay_port(port);
     let mut part = configured.clone();
     part.config.overlay.port = port;
@@ -102,24 +102,24 @@ fn with_port(configured: &Part, port: u16) -> Part {
 }
 
 /// Leases the subnet and sets up as much of the overlay as the machine supports.
-async fn begin(part: &Part) -> Mesh {
+async fn begin(part: &NetworkContext) -> Mesh {
     let overlay = &part.config.overlay;
     let host = match HostNet::new(&overlay.interface) {
         Ok(host) => Some(Arc::new(host)),
         Err(error) => {
-            part.shared.problems("host", vec![explained(&error)]);
+            part.shared.set_problems("host", vec![error_chain(&error)]);
             None
         }
     };
     let keys = loop {
         match Keys::load(&part.config.data.dir) {
             Ok(keys) => break Arc::new(keys),
-            Err(error) => part.shared.problems("key", vec![format!("{error:#}")]),
+            Err(error) => part.shared.set_problems("key", vec![format!("{error:#}")]),
         }
         tokio::time::sleep(RETRY * 10).await;
     };
     let place = loop {
-        match lease::begin(&part.config, &part.control, host.as_deref(), &keys).await {
+        match lease::acquire_at_startup(&part.config, &part.control, host.as_deref(), &keys).await {
             Ok(place) => break place,
             Err(error) => {
                 let text = format!("{error:#}");
@@ -129,21 +129,21 @@ async fn begin(part: &Part) -> Mesh {
                     facts.cluster = missing;
                     changed
                 });
-                part.shared.problems("lease", vec![text]);
+                part.shared.set_problems("lease", vec![text]);
             }
         }
         tokio::time::sleep(RETRY).await;
     };
-    part.shared.problems("lease", Vec::new());
+    part.shared.set_problems("lease", Vec::new());
     part.shared.set_host(host.clone());
-    lease::settle(part, &place);
+    lease::publish_subnet(part, &place);
     let said = part.control.own_announcement().ok().flatten().map(|own| own.keys);
-    let (key, other) = keys.of_device(said.as_ref());
-    let backend = backend::of(overlay.backend);
-    let carrier = backend.carrier(part, host.as_deref(), &place, &key).await;
+    let (key, other) = keys.device_keys(said.as_ref());
+    let backend = backend::for_kind(overlay.backend);
+    let carrier = backend.create_device(part, host.as_deref(), &place, &key).await;
     backend::warn(overlay.backend);
     let events = match carrier.as_deref() {
-        Some(Carrier::Device(device)) => {
+        Some(TunnelDevice::Device(device)) => {
             device.keys(key, other);
             Some(device.events())
         }
@@ -166,11 +166,11 @@ async fn begin(part: &Part) -> Mesh {
             if backend.has_foreign_routes()
                 && let Err(error) = host.remove_device(&interface).await
             {
-                tracing::warn!(error = %explained(&error), "cannot remove interface `{interface}`");
+                tracing::warn!(error = %error_chain(&error), "cannot remove interface `{interface}`");
             }
             let report = |outcome: Result<smr_overlay::host::Ensured, _>| {
                 if !backend.is_encrypted() {
-                    shared.set_carrier(outcome.is_ok().then(|| Arc::new(Carrier::Routes)));
+                    shared.set_carrier(outcome.is_ok().then(|| Arc::new(TunnelDevice::Routes)));
                 }
                 let problems = match outcome {
                     Ok(ensured) => {
@@ -184,12 +184,12 @@ async fn begin(part: &Part) -> Mesh {
                         shared.set_lost_bridges(backend::lost_bridges(&ensured));
                         backend::warnings(&ensured, shared.has_problem("device"))
                     }
-                    Err(error) => vec![explained(&error)],
+                    Err(error) => vec![error_chain(&error)],
                 };
-                shared.problems("host", problems);
+                shared.set_problems("host", problems);
             };
             if let Err(error) = host.keep(planned, report).await {
-                shared.problems("host", vec![explained(&error)]);
+                shared.set_problems("host", vec![error_chain(&error)]);
             }
         })
     });
@@ -229,7 +229,7 @@ async fn keep_object(control: &Control) {
     }
 }
 
-pub(crate) fn explained(error: &dyn std::error::Error) -> String {
+pub(crate) fn error_chain(error: &dyn std::error::Error) -> String {
     let mut text = error.to_string();
     let mut source = error.source();
     while let Some(cause) = source {
@@ -241,8 +241,8 @@ pub(crate) fn explained(error: &dyn std::error::Error) -> String {
 
 /// The state of the running overlay.
 struct Mesh {
-    part: Part,
-    place: Place,
+    part: NetworkContext,
+    place: NodeSubnet,
     keys: Arc<Keys>,
     rotation: Option<JoinHandle<()>>,
     /// The revision last applied to the device.
@@ -252,7 +252,7 @@ struct Mesh {
     /// Whether the last attempt to retake the lease failed.
     is_unsettled: bool,
     host: Option<Arc<HostNet>>,
-    carrier: Option<Arc<Carrier>>,
+    carrier: Option<Arc<TunnelDevice>>,
     events: Option<broadcast::Receiver<Event>>,
     plans: watch::Sender<Option<HostPlan>>,
     keeper: Option<JoinHandle<()>>,
@@ -272,7 +272,7 @@ struct Mesh {
 impl Mesh {
     async fn follow(&mut self) {
         let mut look = tokio::time::interval(LOOK);
-        let is_kernel = matches!(self.carrier.as_deref(), Some(Carrier::Kernel(_)));
+        let is_kernel = matches!(self.carrier.as_deref(), Some(TunnelDevice::Kernel(_)));
         let objects = smr_control::network_objects();
         let ranges = [NETWORK, smr_mesh::REPORTS_PREFIX, keyspace::HEALTH, objects.as_str()];
         let store = self.part.control.store();
@@ -289,12 +289,12 @@ impl Mesh {
             tokio::select! {
                 () = changes.changed() => self.update().await,
                 _ = look.tick(), if is_kernel => {
-                    if self.look() {
+                    if self.poll_kernel_peers() {
                         self.update().await;
                     }
                 }
                 event = next_event(&mut self.events) => {
-                    if self.heard(event) {
+                    if self.handle_event(event) {
                         self.update().await;
                     }
                     self.look_at_port().await;
@@ -305,7 +305,7 @@ impl Mesh {
                     self.reported = told.as_ref() == Some(&self.report);
                 }
                 () = tokio::time::sleep(GATHER), if !self.reported && is_idle => {
-                    telling = Some(self.tell());
+                    telling = Some(self.store_link_report());
                 }
             }
         }
@@ -316,7 +316,7 @@ impl Mesh {
     /// store it.
     async fn update(&mut self) {
         self.follow_plan().await;
-        if self.review() {
+        if self.update_link_report() {
             self.follow_plan().await;
         }
     }
@@ -371,8 +371,8 @@ impl Mesh {
             vxlan: None,
             gateways: Vec::new(),
         };
-        let backend = backend::of(self.part.config.overlay.backend);
-        let routed = backend.fit(self.place.public, &view, &mut plan, &mut host_plan);
+        let backend = backend::for_kind(self.part.config.overlay.backend);
+        let routed = backend.adapt_plan(self.place.public, &view, &mut plan, &mut host_plan);
         self.part.shared.set_routed(routed);
         self.plans.send_if_modified(|present| {
             let changed = present.as_ref() != Some(&host_plan);
@@ -386,14 +386,14 @@ impl Mesh {
             self.stand_ins = stand_ins;
             // Events for a key that was not yet current matched no node, so reread the device's
             // status.
-            self.heard(None);
+            self.handle_event(None);
         }
     }
 
     fn apply(&self, plan: &Plan, stand_ins: &BTreeMap<PublicKey, PublicKey>, down: &BTreeSet<u64>) {
         let Some(carrier) = self.carrier.as_deref() else { return };
         match carrier {
-            Carrier::Device(device) => {
+            TunnelDevice::Device(device) => {
                 if *plan != self.plan || *stand_ins != self.stand_ins {
                     device.apply(&PeerConfig::with_stand_ins(plan, stand_ins));
                 }
@@ -405,14 +405,14 @@ impl Mesh {
                     device.kick(&(*key).into());
                 }
             }
-            Carrier::Kernel(kernel) => {
+            TunnelDevice::Kernel(kernel) => {
                 let mut kernel = kernel.lock().unwrap_or_else(PoisonError::into_inner);
                 match kernel.apply(plan) {
-                    Ok(()) => self.part.shared.problems("device", Vec::new()),
-                    Err(error) => self.part.shared.problems("device", vec![explained(&error)]),
+                    Ok(()) => self.part.shared.set_problems("device", Vec::new()),
+                    Err(error) => self.part.shared.set_problems("device", vec![error_chain(&error)]),
                 }
             }
-            Carrier::Routes => {}
+            TunnelDevice::Routes => {}
         }
     }
 
@@ -430,11 +430,11 @@ impl Mesh {
         }
         let (config, host) = (&self.part.config, self.host.as_deref());
         let range = self.place.network.network;
-        let taken = lease::take(config, &self.part.control, host, &self.keys, range);
+        let taken = lease::acquire(config, &self.part.control, host, &self.keys, range);
         match taken.await {
             Ok(place) => {
-                self.part.shared.problems("lease", Vec::new());
-                lease::settle(&self.part, &place);
+                self.part.shared.set_problems("lease", Vec::new());
+                lease::publish_subnet(&self.part, &place);
                 if place.network != self.place.network {
                     let (range, subnet) = (place.network.network, place.subnet.v4);
                     tracing::info!(
@@ -454,14 +454,14 @@ impl Mesh {
                         facts.cluster = ClusterNetwork::Missing(text.clone());
                     });
                 }
-                self.part.shared.problems("lease", vec![text]);
+                self.part.shared.set_problems("lease", vec![text]);
             }
         }
     }
 
     /// Handles a device event, or resynchronizes for `None`. Returns whether the link report
     /// changed.
-    fn heard(&mut self, event: Option<Event>) -> bool {
+    fn handle_event(&mut self, event: Option<Event>) -> bool {
         let node = |key: smr_overlay::device::PublicKey, plan: &Plan| {
             plan.peers.get(&key.into()).and_then(|peer| peer.node)
         };
@@ -483,7 +483,7 @@ impl Mesh {
             }
             // Events were missed: read the state from the device.
             None => {
-                let Some(Carrier::Device(device)) = self.carrier.as_deref() else { return false };
+                let Some(TunnelDevice::Device(device)) = self.carrier.as_deref() else { return false };
                 self.silent = device
                     .status()
                     .peers
@@ -493,12 +493,12 @@ impl Mesh {
                     .collect();
             }
         }
-        self.review()
+        self.update_link_report()
     }
 
     /// If nothing arrives from peers, reports the firewall chains that probably block the port.
     async fn look_at_port(&self) {
-        let (Some(Carrier::Device(device)), Some(host)) =
+        let (Some(TunnelDevice::Device(device)), Some(host)) =
             (self.carrier.as_deref(), self.host.as_deref())
         else {
             return;
@@ -510,7 +510,7 @@ impl Mesh {
         let port = self.part.config.overlay.port;
         let found = if is_deaf { host.closed_port(port).await } else { Ok(Vec::new()) };
         let closed = found.unwrap_or_else(|error| {
-            tracing::debug!(error = %explained(&error), "cannot inspect the host firewall");
+            tracing::debug!(error = %error_chain(&error), "cannot inspect the host firewall");
             Vec::new()
         });
         let text = |it: &ClosedPort| {
@@ -520,12 +520,12 @@ impl Mesh {
                 it.chain, it.command
             )
         };
-        self.part.shared.problems("port", closed.iter().map(text).collect());
+        self.part.shared.set_problems("port", closed.iter().map(text).collect());
     }
 
     /// Polls kernel WireGuard, which emits no events. Returns whether the link report changed.
-    fn look(&mut self) -> bool {
-        let Some(Carrier::Kernel(kernel)) = self.carrier.as_deref() else { return false };
+    fn poll_kernel_peers(&mut self) -> bool {
+        let Some(TunnelDevice::Kernel(kernel)) = self.carrier.as_deref() else { return false };
         let peers = kernel.lock().unwrap_or_else(PoisonError::into_inner).status();
         for peer in peers.unwrap_or_default() {
             let Some(node) = self.plan.peers.get(&peer.key).and_then(|peer| peer.node) else {
@@ -540,11 +540,11 @@ impl Mesh {
                 (None, _) => {}
             }
         }
-        self.review()
+        self.update_link_report()
     }
 
     /// Recomputes this node's link report. Returns whether it changed.
-    fn review(&mut self) -> bool {
+    fn update_link_report(&mut self) -> bool {
         let peers: BTreeMap<u64, &smr_mesh::Peer> =
             self.plan.peers.values().filter_map(|peer| Some((peer.node?, peer))).collect();
         let known = |node: &u64| peers.contains_key(node);
@@ -571,7 +571,7 @@ impl Mesh {
 
     /// Returns a future that stores the report and yields it on success. It runs concurrently with
     /// link handling, because it can take long without a leader.
-    fn tell(&self) -> BoxFuture<'static, Option<LinkReport>> {
+    fn store_link_report(&self) -> BoxFuture<'static, Option<LinkReport>> {
         let (control, report) = (self.part.control.clone(), self.report.clone());
         Box::pin(async move {
             match control.put_link_report(&report).await {

@@ -13,7 +13,7 @@ use smr_model::Health;
 use smr_overlay::host::HostNet;
 use smr_wire::{ApiError, Code, NetworkChange, NetworkChanged, NetworkFit, NetworkRange};
 
-use crate::{backend, overlay::explained};
+use crate::{backend, overlay::error_chain};
 
 /// The timeout for a node's conflict check.
 const ANSWER: Duration = Duration::from_secs(15);
@@ -47,13 +47,13 @@ pub(crate) async fn fit(
     let mut routes = match routes.await {
         Ok(routes) => routes,
         Err(error) => {
-            let text = format!("cannot list the host's routes: {}", explained(&error));
+            let text = format!("cannot list the host's routes: {}", error_chain(&error));
             fit.warnings.push(text);
             return Ok(fit);
         }
     };
     // With `host-gw`, the administrator's routes lead to other nodes and are not conflicts.
-    let backend = backend::of(overlay.backend);
+    let backend = backend::for_kind(overlay.backend);
     routes.retain(|route| !backend.has_foreign_routes() || route.origin == Origin::Address);
     let is_ours = |name: &str| {
         name == overlay.interface
@@ -104,7 +104,7 @@ pub(crate) async fn change(
                     let answer = tokio::time::timeout(ANSWER, client.network_fit(to)).await;
                     let answer = answer.map_err(|_| "it is not responding".to_owned());
                     answer.and_then(|answer| {
-                        answer.map_err(|error| format!("the request failed: {}", explained(&error)))
+                        answer.map_err(|error| format!("the request failed: {}", error_chain(&error)))
                     })
                 }
             };

@@ -16,10 +16,10 @@ use smr_store::KeyRange;
 use tokio::sync::watch;
 
 use crate::{
-    Part,
+    NetworkContext,
     keys::Keys,
     overlay::NETWORK,
-    status::{Carrier, KeyFacts},
+    status::{TunnelDevice, KeyFacts},
 };
 
 /// The retry delay after a failure.
@@ -31,9 +31,9 @@ const LOOK: Duration = Duration::from_secs(600);
 
 /// The key rotation task.
 pub(crate) struct Rotation {
-    part: Part,
+    part: NetworkContext,
     keys: Arc<Keys>,
-    carrier: Option<Arc<Carrier>>,
+    carrier: Option<Arc<TunnelDevice>>,
     /// The revision of the peer configuration last applied to the device.
     applied: watch::Receiver<u64>,
     /// The revision of the last announcement, and when this process first saw it.
@@ -44,9 +44,9 @@ pub(crate) struct Rotation {
 
 impl Rotation {
     pub(crate) fn new(
-        part: Part,
+        part: NetworkContext,
         keys: Arc<Keys>,
-        carrier: Option<Arc<Carrier>>,
+        carrier: Option<Arc<TunnelDevice>>,
         applied: watch::Receiver<u64>,
     ) -> Self {
         Self { part, keys, carrier, applied, seen: None, told: None }
@@ -83,12 +83,12 @@ impl Rotation {
             match self.step().await {
                 Ok(None) => {}
                 Ok(Some(pause)) => {
-                    self.part.shared.problems("key", Vec::new());
+                    self.part.shared.set_problems("key", Vec::new());
                     return pause;
                 }
                 Err(error) => {
                     let text = format!("cannot rotate the WireGuard key: {error:#}");
-                    self.part.shared.problems("key", vec![text]);
+                    self.part.shared.set_problems("key", vec![text]);
                     return RETRY;
                 }
             }
@@ -125,7 +125,7 @@ impl Rotation {
             Step::Wait if keys.second.is_some() => Ok(Some(LINGER / 4)),
             Step::Wait => Ok(Some(LOOK)),
             Step::GenerateKey => {
-                self.keys.make()?;
+                self.keys.generate_next()?;
                 tracing::info!("rotating this node's WireGuard key");
                 Ok(None)
             }
@@ -150,12 +150,12 @@ impl Rotation {
     /// Returns when the next rotation is due.
     fn due(&self) -> Option<Timestamp> {
         let interval = self.part.config.overlay.key_rotation?;
-        self.keys.made().checked_add(lifetime(interval, &self.keys.own().first)).ok()
+        self.keys.created_at().checked_add(lifetime(interval, &self.keys.own().first)).ok()
     }
 
     /// Configures the device to send with the lease's current key and accept the other one.
     fn tell_device(&mut self, own: &OwnAnnouncement) -> anyhow::Result<()> {
-        let (current, other) = self.keys.of_device(Some(&own.keys));
+        let (current, other) = self.keys.device_keys(Some(&own.keys));
         let public = |key: &smr_overlay::device::PrivateKey| PublicKey::from(key.public());
         let wanted = (public(&current), other.as_ref().map(public));
         let told = self.told.replace(wanted);
@@ -163,10 +163,10 @@ impl Rotation {
             return Ok(());
         }
         match self.carrier.as_deref() {
-            Some(Carrier::Device(device)) => device.keys(current, other),
+            Some(TunnelDevice::Device(device)) => device.keys(current, other),
             // A kernel device has only one key: it switches immediately, and peers establish new
             // sessions.
-            Some(Carrier::Kernel(kernel)) if told.map(|(key, _)| key) != Some(wanted.0) => {
+            Some(TunnelDevice::Kernel(kernel)) if told.map(|(key, _)| key) != Some(wanted.0) => {
                 let mut kernel = kernel.lock().unwrap_or_else(PoisonError::into_inner);
                 if let Err(error) = kernel.configure(&current, self.part.config.overlay.port) {
                     self.told = told;
@@ -195,6 +195,6 @@ impl Rotation {
                 .collect();
             change = format!("{change}; waiting for {}", names.join(", "));
         }
-        self.part.shared.set_key(KeyFacts { made: Some(self.keys.made()), due, change });
+        self.part.shared.set_key(KeyFacts { made: Some(self.keys.created_at()), due, change });
     }
 }

@@ -12,7 +12,7 @@ use smr_wire::{
 };
 use tokio::sync::watch;
 
-use crate::{Shared, range, trace::trace};
+use crate::{NetworkShared, range, trace::trace};
 
 /// A function that returns a control API client for a node, and the node's name.
 pub type OtherNodes = Arc<dyn Fn(u64) -> Result<(Client, String), ApiError> + Send + Sync>;
@@ -21,7 +21,7 @@ pub type OtherNodes = Arc<dyn Fn(u64) -> Result<(Client, String), ApiError> + Se
 pub(crate) struct NodeNetworkControl {
     pub(crate) config: Config,
     pub(crate) control: Control,
-    pub(crate) shared: Arc<Shared>,
+    pub(crate) shared: Arc<NetworkShared>,
     pub(crate) local: watch::Receiver<Arc<LocalEndpoints>>,
     pub(crate) others: OtherNodes,
 }

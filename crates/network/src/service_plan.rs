@@ -14,7 +14,7 @@ pub(crate) type Object = (String, String);
 
 /// The inputs of the service rules other than endpoints.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct ServiceSurroundings {
+pub(crate) struct HostInterfaces {
     /// The bridges of this node, by the name of their network.
     pub(crate) bridges: BTreeMap<String, (String, ServiceBridge)>,
     /// The overlay's device with its address.
@@ -59,7 +59,7 @@ impl ServicePlanner {
     }
 
     /// Returns the desired routing.
-    pub(crate) fn plan(&self, around: &ServiceSurroundings) -> ServiceRouting {
+    pub(crate) fn plan(&self, around: &HostInterfaces) -> ServiceRouting {
         let device = around.device.clone();
         let mut plan = ServiceRouting { device, ..ServiceRouting::default() };
         for ((group, name), services) in &self.objects {
@@ -168,9 +168,9 @@ mod tests {
         })
     }
 
-    fn around() -> ServiceSurroundings {
+    fn around() -> HostInterfaces {
         let bridge = |name: &str| (name.to_owned(), ServiceBridge::default());
-        ServiceSurroundings {
+        HostInterfaces {
             bridges: [("cluster".to_owned(), bridge("br-smr0"))].into(),
             device: None,
         }

@@ -19,10 +19,10 @@ use smr_overlay::host::{HostError, ServiceBridge, ServiceRouting, ServiceRules};
 use tokio::sync::watch;
 
 use crate::{
-    Answered, Part,
-    overlay::explained,
+    AppliedRevisions, NetworkContext,
+    overlay::error_chain,
     purge::BRIDGE_NAME,
-    service_plan::{ServicePlanner, ServiceSurroundings},
+    service_plan::{ServicePlanner, HostInterfaces},
 };
 
 /// The retry delay after a failure.
@@ -30,10 +30,10 @@ const RETRY: Duration = Duration::from_secs(2);
 
 /// The service routing component.
 pub(crate) struct Services {
-    pub(crate) part: Part,
+    pub(crate) part: NetworkContext,
     pub(crate) own: watch::Receiver<Arc<LocalEndpoints>>,
     pub(crate) networks: watch::Receiver<Networks>,
-    pub(crate) answered: Answered,
+    pub(crate) answered: AppliedRevisions,
 }
 
 impl Services {
@@ -53,10 +53,10 @@ impl Services {
     fn refused(&self, error: &HostError) {
         let text = format!(
             "service names resolve to replica addresses instead of virtual IPs: {}",
-            explained(error)
+            error_chain(error)
         );
-        self.part.shared.problems("services", vec![text]);
-        self.part.shared.set_led_addresses(BTreeSet::new());
+        self.part.shared.set_problems("services", vec![text]);
+        self.part.shared.set_routed_addresses(BTreeSet::new());
     }
 
     /// Applies the rules and publishes the routed addresses. Returns the plan on success.
@@ -67,8 +67,8 @@ impl Services {
     ) -> Option<ServiceRouting> {
         match rules.ensure(&plan).await {
             Ok(hiding) => {
-                self.part.shared.problems("services", hidden(&hiding));
-                self.part.shared.set_led_addresses(plan.services.keys().copied().collect());
+                self.part.shared.set_problems("services", hidden(&hiding));
+                self.part.shared.set_routed_addresses(plan.services.keys().copied().collect());
                 Some(plan)
             }
             Err(error) => {
@@ -99,7 +99,7 @@ impl Services {
                 if let IpAddr::V4(address) = it.addr() { Some((interface, address)) } else { None }
             });
             let around =
-                ServiceSurroundings { bridges: bridges(&self.part.config, &networks), device };
+                HostInterfaces { bridges: bridges(&self.part.config, &networks), device };
             let plan = planner.plan(&around);
             // Keep the previous process's rules until the engine's networks and the overlay are
             // known.
@@ -122,7 +122,7 @@ impl Services {
                 () = tokio::time::sleep(RETRY), if made.is_none() => {}
                 disturbed = rules.wait_for_drift() => {
                     if let Err(error) = disturbed {
-                        tracing::warn!(error = %explained(&error), "cannot watch the service rules");
+                        tracing::warn!(error = %error_chain(&error), "cannot watch the service rules");
                         tokio::time::sleep(RETRY).await;
                     } else {
                         tracing::warn!("another program changed the service rules; restoring them");

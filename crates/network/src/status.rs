@@ -21,10 +21,10 @@ use smr_overlay::{
 use smr_wire::{NetworkDns, NetworkLease, NetworkPeer, NetworkStatus};
 use tokio::sync::watch;
 
-use crate::{backend, dns_listener::DnsAddresses, lease::Place};
+use crate::{backend, dns_listener::DnsAddresses, lease::NodeSubnet};
 
 /// The transport that carries packets to other nodes.
-pub(crate) enum Carrier {
+pub(crate) enum TunnelDevice {
     /// Userspace WireGuard.
     Device(Device),
     /// Kernel WireGuard.
@@ -34,7 +34,7 @@ pub(crate) enum Carrier {
 }
 
 /// The state that the network components publish.
-pub struct Shared {
+pub struct NetworkShared {
     /// The network settings for containers.
     pub(crate) facts: watch::Sender<NodeNetwork>,
     dns_addresses: watch::Sender<DnsAddresses>,
@@ -54,11 +54,11 @@ pub(crate) struct KeyFacts {
 
 #[derive(Default)]
 struct State {
-    place: Option<Place>,
+    place: Option<NodeSubnet>,
     /// The port that the overlay uses, once it has started.
     overlay_port: Option<u16>,
     key: KeyFacts,
-    carrier: Option<Arc<Carrier>>,
+    carrier: Option<Arc<TunnelDevice>>,
     /// The manager of the host's network configuration.
     host: Option<Arc<HostNet>>,
     plan: Plan,
@@ -70,7 +70,7 @@ struct State {
     etcd: Vec<SocketAddr>,
 }
 
-impl Shared {
+impl NetworkShared {
     pub(crate) fn new(initial: NodeNetwork) -> Self {
         Self {
             facts: watch::Sender::new(initial),
@@ -85,7 +85,7 @@ impl Shared {
     }
 
     /// Replaces a component's problems and logs the new ones.
-    pub(crate) fn problems(&self, part: &'static str, problems: Vec<String>) {
+    pub(crate) fn set_problems(&self, part: &'static str, problems: Vec<String>) {
         let known = self.state().problems.insert(part, problems.clone()).unwrap_or_default();
         for problem in problems.iter().filter(|problem| !known.contains(problem)) {
             tracing::warn!(part, "network: {problem}");
@@ -101,11 +101,11 @@ impl Shared {
         self.state().routed = peers;
     }
 
-    pub(crate) fn place(&self) -> Option<Place> {
+    pub(crate) fn place(&self) -> Option<NodeSubnet> {
         self.state().place.clone()
     }
 
-    pub(crate) fn set_place(&self, place: Place) {
+    pub(crate) fn set_place(&self, place: NodeSubnet) {
         let range = BTreeSet::from([IpNet::from(place.network.network)]);
         self.state().place = Some(place);
         self.facts.send_if_modified(|facts| {
@@ -121,7 +121,7 @@ impl Shared {
         self.state().key = key;
     }
 
-    pub(crate) fn set_carrier(&self, carrier: Option<Arc<Carrier>>) {
+    pub(crate) fn set_carrier(&self, carrier: Option<Arc<TunnelDevice>>) {
         self.state().carrier = carrier;
     }
 
@@ -165,7 +165,7 @@ impl Shared {
 
     /// Sets the virtual addresses that this node's kernel rules route to replicas. DNS returns a
     /// virtual address only while it is in this set, so call this after changing the rules.
-    pub fn set_led_addresses(&self, addresses: BTreeSet<Ipv4Addr>) {
+    pub fn set_routed_addresses(&self, addresses: BTreeSet<Ipv4Addr>) {
         self.led_addresses.send_if_modified(|known| {
             let changed = **known != addresses;
             if changed {
@@ -176,7 +176,7 @@ impl Shared {
     }
 
     /// Subscribes to the virtual addresses that this node routes to replicas.
-    pub fn led_addresses(&self) -> watch::Receiver<Arc<BTreeSet<Ipv4Addr>>> {
+    pub fn routed_addresses(&self) -> watch::Receiver<Arc<BTreeSet<Ipv4Addr>>> {
         self.led_addresses.subscribe()
     }
 
@@ -197,13 +197,13 @@ impl Shared {
         let Some(carrier) = carrier else { return Vec::new() };
         let planned = |key: smr_mesh::PublicKey| plan.peers.get(&key);
         let mut peers: Vec<NetworkPeer> = match carrier.as_ref() {
-            Carrier::Device(device) => {
+            TunnelDevice::Device(device) => {
                 let peers = device.status().peers.into_iter();
                 // Hide the entry for a rotating peer's second key.
                 let peers = peers.filter(|peer| peer.stands_for.is_none());
                 peers.map(|peer| of_device(&peer, planned)).collect()
             }
-            Carrier::Kernel(kernel) => {
+            TunnelDevice::Kernel(kernel) => {
                 let mut kernel = kernel.lock().unwrap_or_else(PoisonError::into_inner);
                 let peers = kernel.status().unwrap_or_default();
                 let peer = |peer: &smr_overlay::host::KernelPeerStatus| NetworkPeer {
@@ -219,7 +219,7 @@ impl Shared {
                 };
                 peers.iter().map(peer).collect()
             }
-            Carrier::Routes => routed,
+            TunnelDevice::Routes => routed,
         };
         for peer in &mut peers {
             peer.name = peer.node.and_then(|node| names.get(&node).cloned()).unwrap_or_default();
@@ -234,7 +234,7 @@ impl Shared {
             let state = self.state();
             (state.carrier.clone(), state.server.clone())
         };
-        if let Some(Carrier::Device(device)) = carrier.as_deref() {
+        if let Some(TunnelDevice::Device(device)) = carrier.as_deref() {
             let _ = writeln!(text, "# TYPE smr_overlay_dropped_packets_total counter");
             for (reason, count) in device.status().drops {
                 let reason = reason.label();
@@ -279,8 +279,8 @@ impl Shared {
         let own = self.state();
         let place = own.place.as_ref();
         let device = own.carrier.as_deref().and_then(|carrier| match carrier {
-            Carrier::Device(device) => Some(device.status()),
-            Carrier::Kernel(_) | Carrier::Routes => None,
+            TunnelDevice::Device(device) => Some(device.status()),
+            TunnelDevice::Kernel(_) | TunnelDevice::Routes => None,
         });
         let own_key = place
             .and_then(|place| state.leases.get(&place.subnet))
@@ -312,7 +312,7 @@ impl Shared {
             subnet: place.map(|place| place.subnet.v4.to_string()).unwrap_or_default(),
             gateway: place.map(|place| place.subnet.gateway().to_string()).unwrap_or_default(),
             public_address: place.map(|place| place.public.to_string()).unwrap_or_default(),
-            port: backend::of(overlay.backend)
+            port: backend::for_kind(overlay.backend)
                 .port(own.overlay_port.unwrap_or(overlay.port), place.map(|place| &place.network)),
             public_key: device
                 .as_ref()

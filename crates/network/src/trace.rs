@@ -7,13 +7,13 @@ use smr_endpoints::{Endpoints, LocalEndpoints};
 use smr_wire::{NetworkPeer, NetworkTrace, TraceStep};
 
 use crate::{
-    status::{Shared, is_unheard, unheard},
+    status::{NetworkShared, is_unheard, unheard},
     trace_names::{Explained, Names},
 };
 
 /// Resolves a host name or address and traces the path to each target.
 pub(crate) fn trace(
-    shared: &Shared,
+    shared: &NetworkShared,
     control: &Control,
     own: &LocalEndpoints,
     domain: &str,
@@ -21,7 +21,7 @@ pub(crate) fn trace(
 ) -> Result<NetworkTrace, Error> {
     let mut endpoints = Endpoints::new(control.node_id());
     read(control.store(), &mut endpoints)?;
-    let led = shared.led_addresses().borrow().clone();
+    let led = shared.routed_addresses().borrow().clone();
     let mut explained = Names { endpoints: &endpoints, own, led: &led, domain }.explain(host);
     let is_service = !explained.steps.is_empty() && endpoints.node(host).is_none();
     if let Some(node) = endpoints.node(host) {

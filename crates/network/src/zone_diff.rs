@@ -19,7 +19,7 @@ const SOME: usize = 256;
 
 /// The inputs of the zone other than endpoints.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct Surroundings {
+pub(crate) struct ZoneSettings {
     /// The cluster's DNS domain.
     pub(crate) domain: String,
     /// Search domains of the host.
@@ -41,7 +41,7 @@ pub(crate) enum Diff {
 /// The inputs of the last update, for computing the next one.
 #[derive(Debug, Default)]
 pub(crate) struct ZoneDiff {
-    told: Option<(Surroundings, Arc<LocalEndpoints>)>,
+    told: Option<(ZoneSettings, Arc<LocalEndpoints>)>,
 }
 
 impl ZoneDiff {
@@ -50,14 +50,14 @@ impl ZoneDiff {
         &mut self,
         endpoints: &mut Endpoints,
         local: &Arc<LocalEndpoints>,
-        around: &Surroundings,
+        around: &ZoneSettings,
     ) -> Result<Diff, NameError> {
         let mut changed = endpoints.take_changed();
         for key in &changed.damaged {
             tracing::error!(key, "the status of a replica cannot be read");
         }
         let now = (around.clone(), Arc::clone(local));
-        let is_same = |told: &Surroundings| {
+        let is_same = |told: &ZoneSettings| {
             (&told.domain, &told.suffixes) == (&around.domain, &around.suffixes)
         };
         // Taking `told` forces a full rebuild after an error.
@@ -97,7 +97,7 @@ impl ZoneDiff {
 fn whole(
     endpoints: &Endpoints,
     local: &LocalEndpoints,
-    around: &Surroundings,
+    around: &ZoneSettings,
 ) -> Result<Zone, NameError> {
     let mut builder = ZoneBuilder::new(&around.domain)?;
     for suffix in &around.suffixes {
@@ -114,7 +114,7 @@ fn whole(
 fn parts(
     endpoints: &Endpoints,
     local: &LocalEndpoints,
-    around: &Surroundings,
+    around: &ZoneSettings,
     changed: Changed,
 ) -> Result<Vec<(String, Part)>, NameError> {
     let mut parts = Vec::new();
@@ -452,7 +452,7 @@ mod tests {
         for (revision, step) in (1..).zip(&steps) {
             take(&mut endpoints, revision, step);
         }
-        let around = Surroundings { domain: "private".to_owned(), ..Surroundings::default() };
+        let around = ZoneSettings { domain: "private".to_owned(), ..ZoneSettings::default() };
         let zone = whole(&endpoints, &LocalEndpoints::default(), &around).unwrap();
         for (node, address) in
             [(1, Some([192, 0, 2, 1])), (2, Some([198, 51, 100, 2])), (3, None::<[u8; 4]>)]
@@ -468,7 +468,7 @@ mod tests {
     #[test]
     fn a_change_of_one_replica_concerns_it_and_its_object() {
         let (mut endpoints, own) = (Endpoints::default(), Arc::new(LocalEndpoints::default()));
-        let around = Surroundings { domain: "private".to_owned(), ..Surroundings::default() };
+        let around = ZoneSettings { domain: "private".to_owned(), ..ZoneSettings::default() };
         let mut diff = ZoneDiff::default();
         for (revision, (object, index)) in (1..).zip([(0, 1), (0, 2), (2, 1)]) {
             take(
@@ -494,7 +494,7 @@ mod tests {
         fn what_is_new_is_enough(steps in proptest::collection::vec((step(), any::<bool>()), 1..40)) {
             let (mut endpoints, mut own) = (Endpoints::new(1), LocalEndpoints::default());
             let (mut happened, mut ranges) = (Vec::new(), BTreeSet::new());
-            let mut around = Surroundings { domain: "private".to_owned(), ..Surroundings::default() };
+            let mut around = ZoneSettings { domain: "private".to_owned(), ..ZoneSettings::default() };
             let mut diff = ZoneDiff::default();
             let mut zone = Zone::unready("private").unwrap();
             for (revision, (step, is_told)) in (1..).zip(steps) {

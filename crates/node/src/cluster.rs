@@ -11,7 +11,7 @@ use smr_agent::EngineStatus;
 use smr_config::Config;
 use smr_control::{Actor, Control, MemberFacts, Reflector, Registration, keyspace};
 use smr_data_dir::{FIRST_NODE, NodeRecord, repair_advice, store_dir};
-use smr_network::Answered;
+use smr_network::AppliedRevisions;
 use smr_peer::{
     ClientTls, Deadlines, Limits, Listener, ListenerConfig, Peers, PeersConfig, RegisterRequest,
     Run, ServerTls,
@@ -95,7 +95,7 @@ pub(crate) struct Links {
     pub(crate) circle: Circle,
     pub(crate) engine: Arc<OnceLock<watch::Receiver<EngineStatus>>>,
     pub(crate) images: Arc<OnceLock<OwnImages>>,
-    pub(crate) names: Arc<OnceLock<Answered>>,
+    pub(crate) names: Arc<OnceLock<AppliedRevisions>>,
     /// Other members' claims that this node was removed or is a copy.
     pub(crate) claims: RemovalClaims,
     listener: Option<Listener>,

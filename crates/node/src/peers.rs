@@ -13,7 +13,7 @@ use smr_control::{
     Control, MemberFacts, Reflector, Registration, RegistrationRefused, RemovedMember, keyspace,
 };
 use smr_model::{ImageOffer, ImageQuery, ImageRequest, Member};
-use smr_network::Answered;
+use smr_network::AppliedRevisions;
 use smr_peer::{
     Caller, EnrolAnswer, EnrolRequest, ImageStream, Membership, Peers, Ping, Pong, ProbeResult,
     RegisterRequest, Run, Service, ServiceError,
@@ -209,7 +209,7 @@ pub(crate) struct NodeService {
     /// The engine's images, set once the engine client exists.
     pub(crate) images: Arc<OnceLock<OwnImages>>,
     /// The revision of this node's DNS answers, set once it serves DNS.
-    pub(crate) names: Arc<OnceLock<Answered>>,
+    pub(crate) names: Arc<OnceLock<AppliedRevisions>>,
 }
 
 impl NodeService {
@@ -281,7 +281,7 @@ impl Service for NodeService {
 
     async fn zone(&self, _: u64, revision: u64) -> u64 {
         match self.names.get() {
-            Some(names) => names.reached(revision).await,
+            Some(names) => names.wait_for_revision(revision).await,
             None => u64::MAX,
         }
     }

@@ -8,12 +8,12 @@ use std::{collections::BTreeMap, fmt::Write as _, sync::Arc};
 use futures_util::FutureExt as _;
 use metrics_exporter_prometheus::PrometheusBuilder;
 use smr_control::Control;
-use smr_network::Shared;
+use smr_network::NetworkShared;
 use smr_server::RenderMetrics;
 
 /// Returns a function that renders all metrics: those recorded by components and those derived from
 /// the keyspace.
-pub(crate) fn renderer(control: Control, network: Arc<Shared>) -> RenderMetrics {
+pub(crate) fn renderer(control: Control, network: Arc<NetworkShared>) -> RenderMetrics {
     // A process can install only one recorder. Further nodes in it, as in tests, report only
     // derived metrics.
     let recorder = PrometheusBuilder::new().install_recorder().ok();
@@ -26,7 +26,7 @@ pub(crate) fn renderer(control: Control, network: Arc<Shared>) -> RenderMetrics 
     })
 }
 
-fn network_facts(network: &Shared, text: &mut String) {
+fn network_facts(network: &NetworkShared, text: &mut String) {
     let peers = network.peers(&BTreeMap::new());
     let kinds = [
         ("smr_overlay_peer_up", "gauge"),

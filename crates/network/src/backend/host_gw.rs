@@ -6,7 +6,7 @@ use smr_mesh::{Lease, NetworkConfig, Plan, PlanInput, gateways};
 use smr_overlay::host::HostPlan;
 use smr_wire::NetworkPeer;
 
-use super::{Backend, Said, routed};
+use super::{Backend, LeaseInput, routed};
 
 /// The backend that adds routes to on-link nodes. Routes to other nodes are up to the
 /// administrator.
@@ -27,11 +27,11 @@ impl Backend for Routes {
         0
     }
 
-    fn lease(&self, said: &Said<'_>) -> Lease {
+    fn lease(&self, said: &LeaseInput<'_>) -> Lease {
         Lease::host_gw(said.node, said.public)
     }
 
-    fn fit(
+    fn adapt_plan(
         &self,
         _: IpAddr,
         view: &PlanInput<'_>,

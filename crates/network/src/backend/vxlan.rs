@@ -6,7 +6,7 @@ use smr_mesh::{DEFAULT_PORT, Lease, NetworkConfig, Plan, PlanInput, vxlan_peers}
 use smr_overlay::host::{HostPlan, Vxlan};
 use smr_wire::NetworkPeer;
 
-use super::{Backend, Said, routed};
+use super::{Backend, LeaseInput, routed};
 
 /// The default VXLAN network identifier, the same as flannel's.
 const VNI: u32 = 1;
@@ -36,11 +36,11 @@ impl Backend for Kernel {
         network.and_then(|it| it.backend.port).unwrap_or(PORT)
     }
 
-    fn lease(&self, said: &Said<'_>) -> Lease {
+    fn lease(&self, said: &LeaseInput<'_>) -> Lease {
         Lease::vxlan(said.node, said.public, vni(said.network), Vxlan::mac_of(said.node))
     }
 
-    fn fit(
+    fn adapt_plan(
         &self,
         public: IpAddr,
         view: &PlanInput<'_>,

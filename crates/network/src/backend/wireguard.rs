@@ -9,8 +9,8 @@ use smr_overlay::{
     host::HostNet,
 };
 
-use super::{Backend, Said};
-use crate::{Part, lease::Place, overlay::explained, status::Carrier};
+use super::{Backend, LeaseInput};
+use crate::{NetworkContext, lease::NodeSubnet, overlay::error_chain, status::TunnelDevice};
 
 pub(super) struct Wireguard {
     /// Whether to use the kernel's device instead of the userspace one, which needs only TUN
@@ -38,17 +38,17 @@ impl Backend for Wireguard {
         own
     }
 
-    fn lease(&self, said: &Said<'_>) -> Lease {
+    fn lease(&self, said: &LeaseInput<'_>) -> Lease {
         Lease::wireguard(said.node, said.public, said.port, said.keys.in_use).announcing(&said.keys)
     }
 
-    async fn carrier(
+    async fn create_device(
         &self,
-        part: &Part,
+        part: &NetworkContext,
         host: Option<&HostNet>,
-        place: &Place,
+        place: &NodeSubnet,
         key: &PrivateKey,
-    ) -> Option<Arc<Carrier>> {
+    ) -> Option<Arc<TunnelDevice>> {
         if self.in_kernel {
             kernel(part, host, key).await
         } else {
@@ -58,17 +58,17 @@ impl Backend for Wireguard {
 }
 
 async fn device(
-    part: &Part,
+    part: &NetworkContext,
     host: Option<&HostNet>,
-    place: &Place,
+    place: &NodeSubnet,
     key: &PrivateKey,
-) -> Option<Arc<Carrier>> {
+) -> Option<Arc<TunnelDevice>> {
     let overlay = &part.config.overlay;
     // Another backend may have left an interface with this name.
     if let Some(host) = host
         && let Err(error) = host.remove_device(&overlay.interface).await
     {
-        tracing::warn!(error = %explained(&error), "cannot remove interface `{}`", overlay.interface);
+        tracing::warn!(error = %error_chain(&error), "cannot remove interface `{}`", overlay.interface);
     }
     let mut options = DeviceOptions::new(overlay.interface.clone(), key.clone());
     options.port = overlay.port;
@@ -78,7 +78,7 @@ async fn device(
     plain.uapi = None;
     let started = Device::start(options).or_else(|error| {
         let device = Device::start(plain)?;
-        tracing::warn!(error = %explained(&error), "`wg show` will not list the overlay interface");
+        tracing::warn!(error = %error_chain(&error), "`wg show` will not list the overlay interface");
         Ok::<_, smr_overlay::device::Error>(device)
     });
     match started {
@@ -88,21 +88,21 @@ async fn device(
                 port = device.port(),
                 "the overlay interface is up"
             );
-            part.shared.problems("device", Vec::new());
-            Some(Arc::new(Carrier::Device(device)))
+            part.shared.set_problems("device", Vec::new());
+            Some(Arc::new(TunnelDevice::Device(device)))
         }
         Err(error) => {
             let text = format!(
                 "{}; containers on this node cannot reach containers on other nodes",
-                explained(&error)
+                error_chain(&error)
             );
-            part.shared.problems("device", vec![text]);
+            part.shared.set_problems("device", vec![text]);
             None
         }
     }
 }
 
-async fn kernel(part: &Part, host: Option<&HostNet>, key: &PrivateKey) -> Option<Arc<Carrier>> {
+async fn kernel(part: &NetworkContext, host: Option<&HostNet>, key: &PrivateKey) -> Option<Arc<TunnelDevice>> {
     let made = async {
         let host = host.ok_or_else(|| anyhow::anyhow!("cannot configure the host network"))?;
         let mut kernel = host.kernel_device(&part.config.overlay.interface).await?;
@@ -111,14 +111,14 @@ async fn kernel(part: &Part, host: Option<&HostNet>, key: &PrivateKey) -> Option
     };
     match made.await {
         Ok(kernel) => {
-            part.shared.problems("device", Vec::new());
-            Some(Arc::new(Carrier::Kernel(Mutex::new(kernel))))
+            part.shared.set_problems("device", Vec::new());
+            Some(Arc::new(TunnelDevice::Kernel(Mutex::new(kernel))))
         }
         Err(error) => {
             let text = format!(
                 "{error:#}; containers on this node cannot reach containers on other nodes"
             );
-            part.shared.problems("device", vec![text]);
+            part.shared.set_problems("device", vec![text]);
             None
         }
     }
