@@ -3,7 +3,7 @@
 use crate::{
     name::{self, NameError},
     wire::{self, OPT_LENGTH, Query, flag, kind, rcode},
-    zone::{Asker, Found, Node, RrSet, Zone},
+    zone::{ClientContainer, NameLookup, Node, RrSet, Zone},
 };
 
 /// Writes the zone's response to a query, at most `limit` bytes long. `turn` rotates the records.
@@ -17,13 +17,13 @@ pub(crate) fn answer(
     limit: usize,
 ) -> bool {
     let (node, apex) = match zone.find(query.name()) {
-        Found::Elsewhere => return false,
-        Found::NotReady => {
+        NameLookup::Elsewhere => return false,
+        NameLookup::NotReady => {
             wire::bare(out, query, packet, 0, rcode::SERVFAIL);
             return true;
         }
-        Found::Node { node, apex } => (Some(node), apex),
-        Found::Missing { apex } => (None, apex),
+        NameLookup::Node { node, apex } => (Some(node), apex),
+        NameLookup::Missing { apex } => (None, apex),
     };
     write(out, packet, query, zone, (node, apex), turn, limit);
     true
@@ -35,7 +35,7 @@ pub(crate) fn answer_short(
     out: &mut Vec<u8>,
     packet: &[u8],
     query: &Query,
-    (zone, asker): (&Zone, &Asker),
+    (zone, asker): (&Zone, &ClientContainer),
     turn: usize,
     limit: usize,
 ) -> bool {
@@ -152,7 +152,7 @@ impl Zone {
         &self,
         name: &str,
         kind: u16,
-        asker: &Asker,
+        asker: &ClientContainer,
     ) -> Result<Option<Vec<u8>>, NameError> {
         let (packet, query) = question(name, kind)?;
         let mut out = Vec::new();

@@ -51,7 +51,7 @@ pub(crate) struct Forwarder {
     own: RwLock<BTreeSet<SocketAddr>>,
     /// Other addresses that reach this server.
     aliases: RwLock<BTreeSet<SocketAddr>>,
-    in_flight: Mutex<HashMap<Box<[u8]>, watch::Receiver<Asked>>>,
+    in_flight: Mutex<HashMap<Box<[u8]>, watch::Receiver<ForwardState>>>,
     permits: Arc<Semaphore>,
     /// The names of probes in flight, and whether each looped back to us.
     probes: Mutex<HashMap<Vec<u8>, bool>>,
@@ -63,7 +63,7 @@ pub(crate) struct Forwarder {
 
 /// The state of a forwarded query.
 #[derive(Debug, Clone)]
-enum Asked {
+enum ForwardState {
     Pending,
     Answered(Arc<Entry>),
     Failed,
@@ -153,15 +153,15 @@ impl Forwarder {
         let wait = if stale.is_some() { self.options.stale_after } else { self.options.deadline };
         let asked = match self.join(query) {
             Some(mut receiver) => {
-                let done = receiver.wait_for(|asked| !matches!(asked, Asked::Pending));
+                let done = receiver.wait_for(|asked| !matches!(asked, ForwardState::Pending));
                 match timeout(wait, done).await {
                     Ok(Ok(asked)) => asked.clone(),
-                    _ => Asked::Failed,
+                    _ => ForwardState::Failed,
                 }
             }
-            None => Asked::Failed,
+            None => ForwardState::Failed,
         };
-        if let Asked::Answered(entry) = asked {
+        if let ForwardState::Answered(entry) = asked {
             // Prefer an expired response to an upstream error.
             let useless = matches!(entry.reply.rcode, rcode::SERVFAIL | rcode::REFUSED);
             if !useless || stale.is_none() {
@@ -176,10 +176,10 @@ impl Forwarder {
 
     /// Joins an identical query in flight or starts a new one. Returns `None` if too many are in
     /// flight.
-    fn join(self: &Arc<Self>, query: &Query) -> Option<watch::Receiver<Asked>> {
+    fn join(self: &Arc<Self>, query: &Query) -> Option<watch::Receiver<ForwardState>> {
         let mut in_flight = lock(&self.in_flight);
         // If the sender is gone, its task has ended and no response will arrive.
-        let alive = |it: &&watch::Receiver<Asked>| it.has_changed().is_ok();
+        let alive = |it: &&watch::Receiver<ForwardState>| it.has_changed().is_ok();
         if let Some(receiver) = in_flight.get(query.key()).filter(alive) {
             self.counters.coalesced.fetch_add(1, Relaxed);
             return Some(receiver.clone());
@@ -188,14 +188,14 @@ impl Forwarder {
             self.counters.overloaded.fetch_add(1, Relaxed);
             return None;
         };
-        let (sender, receiver) = watch::channel(Asked::Pending);
+        let (sender, receiver) = watch::channel(ForwardState::Pending);
         in_flight.insert(query.key().into(), receiver.clone());
         drop(in_flight);
         let (this, query) = (Arc::clone(self), query.clone());
         self.tasks.spawn(async move {
             let asked = tokio::select! {
                 asked = this.fetch(&query) => asked,
-                () = this.stop.cancelled() => Asked::Failed,
+                () = this.stop.cancelled() => ForwardState::Failed,
             };
             lock(&this.in_flight).remove(query.key());
             sender.send_replace(asked);
@@ -205,19 +205,19 @@ impl Forwarder {
     }
 
     /// Queries the upstreams and caches the response.
-    async fn fetch(&self, query: &Query) -> Asked {
+    async fn fetch(&self, query: &Query) -> ForwardState {
         self.counters.forwarded.fetch_add(1, Relaxed);
         let reply = self.ask(query).await;
         let now = self.now();
         if !reply.as_ref().is_some_and(is_good) {
             self.counters.failed.fetch_add(1, Relaxed);
             if let Some(old) = self.cache.get(query.key()).filter(|old| old.is_usable(now)) {
-                old.retry_at.store(now + self.options.rest.as_millis() as u64, Relaxed);
-                return Asked::Failed;
+                old.retry_at.store(now + self.options.failure_backoff.as_millis() as u64, Relaxed);
+                return ForwardState::Failed;
             }
         }
-        reply.map_or(Asked::Failed, |reply| {
-            Asked::Answered(self.cache.keep(query.key(), reply, now))
+        reply.map_or(ForwardState::Failed, |reply| {
+            ForwardState::Answered(self.cache.keep(query.key(), reply, now))
         })
     }
 
@@ -295,7 +295,7 @@ impl Forwarder {
 
     /// Probes upstreams: new ones immediately, failing or looping ones until they recover, and all
     /// of them periodically.
-    pub(crate) async fn tend(self: Arc<Self>) {
+    pub(crate) async fn probe_upstreams(self: Arc<Self>) {
         let mut pause = self.options.probe;
         let mut everyone = false;
         loop {
@@ -335,7 +335,7 @@ impl Forwarder {
         let query = Query::ask(0, &name, kind::TXT);
         lock(&self.probes).insert(name.clone(), false);
         let asked = tokio::select! {
-            asked = upstream.exchange(&query, self.options.patience) => asked,
+            asked = upstream.exchange(&query, self.options.probe_timeout) => asked,
             () = self.stop.cancelled() => return,
         };
         let came_back = lock(&self.probes).remove(&name).unwrap_or_default();

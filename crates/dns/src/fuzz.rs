@@ -14,16 +14,16 @@ use crate::{
     access::Access,
     forward::Forwarder,
     reply::Reply,
-    server::answering::{Answering, Fast, Transport, View},
-    slow_path::{self, Judged},
+    server::answering::{QueryHandler, FastOutcome, Transport, ServerState},
+    slow_path::{self, SlowPathOutcome},
     stats::Counters,
     wire::{self, Query, Scan},
 };
 
-static ANSWERING: LazyLock<Answering> = LazyLock::new(answering);
+static ANSWERING: LazyLock<QueryHandler> = LazyLock::new(answering);
 
 /// Returns a server without sockets.
-fn answering() -> Answering {
+fn answering() -> QueryHandler {
     let mut builder = ZoneBuilder::new("private").unwrap();
     for index in 1..60_u8 {
         builder.replica(&Replica {
@@ -37,9 +37,9 @@ fn answering() -> Answering {
         });
     }
     let (zone, access) = (builder.build(), Access::new(&[]));
-    let asker = Arc::new(crate::Asker::new("g", ["c"]).unwrap());
+    let asker = Arc::new(crate::ClientContainer::new("g", ["c"]).unwrap());
     let askers = [(std::net::IpAddr::from([127, 0, 0, 1]), asker)].into();
-    let view = View {
+    let view = ServerState {
         zone,
         access,
         elsewhere: std::collections::HashSet::new(),
@@ -49,7 +49,7 @@ fn answering() -> Answering {
     let (tasks, stop) = (TaskTracker::new(), CancellationToken::new());
     let forward = ForwardOptions::default();
     let forwarder = Forwarder::new(CacheOptions::default(), forward.clone(), tasks, stop);
-    Answering::new(view, Arc::new(forwarder), forward, TcpOptions::default())
+    QueryHandler::new(view, Arc::new(forwarder), forward, TcpOptions::default())
 }
 
 /// Generates valid queries, to be corrupted.
@@ -98,25 +98,25 @@ fn damaged(whole: impl Strategy<Value = Vec<u8>>) -> impl Strategy<Value = Vec<u
 }
 
 /// Runs a message through all paths that need no upstream.
-fn feed(answering: &Answering, packet: &[u8], transport: Transport) {
+fn feed(answering: &QueryHandler, packet: &[u8], transport: Transport) {
     let source: SocketAddr = "127.0.0.1:1000".parse().unwrap();
     let mut out = Vec::new();
     let view = answering.view();
     let counters = Counters::default();
     let fast = answering.fast(&view, &counters, packet, source, transport, (0, 0), &mut out);
-    if fast == Fast::Later {
+    if fast == FastOutcome::Later {
         if !matches!(wire::scan(packet), Scan::Odd) {
             return;
         }
-        match slow_path::judge(packet) {
-            Judged::Refused(answer) => out = answer,
-            Judged::Plain(plain) => {
+        match slow_path::normalize(packet) {
+            SlowPathOutcome::Refused(answer) => out = answer,
+            SlowPathOutcome::Plain(plain) => {
                 assert!(matches!(wire::scan(&plain), Scan::Query(_)));
                 return;
             }
         }
     }
-    if fast != Fast::Silent {
+    if fast != FastOutcome::Silent {
         assert_eq!(out[..2], packet[..2], "the id comes back");
         assert_ne!(out[2] & 0x80, 0, "it is an answer");
         let limit = if transport == Transport::Udp { 1232 } else { 65535 };

@@ -1,7 +1,7 @@
 //! A node's DNS server: authoritative for cluster names, and a caching forwarder for all others.
 //!
 //! A [`ZoneBuilder`] collects ready replicas and nodes into a [`Zone`] with pre-encoded records, or
-//! into a [`Part`] of one, so that the cost of an update depends only on what changed. A [`Server`]
+//! into a [`ZonePart`] of one, so that the cost of an update depends only on what changed. A [`Server`]
 //! serves the zone over UDP and TCP on addresses that can change at runtime. Start reading at
 //! `zone.rs` and `server.rs`; the path of a query is in `server/answering.rs`.
 //!
@@ -33,6 +33,6 @@ pub use options::{CacheOptions, ForwardOptions, Options, TcpOptions};
 pub use server::Server;
 pub use stats::Stats;
 pub use zone::{
-    Asker, DOMAIN, Part, Port, Protocol, Replica, SHORT, Zone, ZoneBuilder, headless_name,
+    ClientContainer, DOMAIN, ZonePart, Port, Protocol, Replica, SHORT, Zone, ZoneBuilder, headless_name,
     replica_name, search_domains,
 };

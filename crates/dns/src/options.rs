@@ -45,7 +45,7 @@ pub struct CacheOptions {
 #[derive(Debug, Clone)]
 pub struct ForwardOptions {
     /// The timeout of a probe.
-    pub patience: Duration,
+    pub probe_timeout: Duration,
     /// The overall timeout across all upstreams. Clients retry after 5 s.
     pub deadline: Duration,
     /// The delay after which the next upstream is queried in parallel.
@@ -53,7 +53,7 @@ pub struct ForwardOptions {
     /// The delay after which an expired response is served, if there is one.
     pub stale_after: Duration,
     /// How long an expired response is served without retrying after all upstreams failed for it.
-    pub rest: Duration,
+    pub failure_backoff: Duration,
     /// The initial probe interval for an unresponsive upstream.
     pub probe: Duration,
     /// The maximum number of forwarded queries in flight; further ones get SERVFAIL.
@@ -104,11 +104,11 @@ impl Default for CacheOptions {
 impl Default for ForwardOptions {
     fn default() -> Self {
         Self {
-            patience: Duration::from_secs(2),
+            probe_timeout: Duration::from_secs(2),
             deadline: Duration::from_millis(4500),
             hedge: Duration::from_millis(400),
             stale_after: Duration::from_millis(1800),
-            rest: Duration::from_secs(5),
+            failure_backoff: Duration::from_secs(5),
             probe: Duration::from_secs(2),
             in_flight: 512,
             waiting: 4096,

@@ -19,14 +19,14 @@ use tokio::runtime::Handle;
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 use crate::{
-    Asker, Options, Zone,
+    ClientContainer, Options, Zone,
     access::Access,
     error::{ListenError, StartError},
     forward::Forwarder,
     name,
     stats::{Counters, Stats},
 };
-use answering::{Answering, View};
+use answering::{QueryHandler, ServerState};
 use udp::Worker;
 
 /// The default maximum number of UDP threads.
@@ -35,7 +35,7 @@ const WORKERS: usize = 4;
 /// A running server. Dropping it stops it; [`Server::stop`] also waits for that.
 #[derive(Debug)]
 pub struct Server {
-    answering: Arc<Answering>,
+    answering: Arc<QueryHandler>,
     workers: Vec<Worker>,
     listeners: Mutex<BTreeMap<SocketAddr, Listener>>,
     runtime: Handle,
@@ -66,20 +66,20 @@ impl Server {
         );
         forwarder.set_upstreams(&options.upstreams);
         let forwarder = Arc::new(forwarder);
-        tasks.spawn_on(Arc::clone(&forwarder).tend(), &runtime);
+        tasks.spawn_on(Arc::clone(&forwarder).probe_upstreams(), &runtime);
         let count = match options.workers {
             0 => thread::available_parallelism().map_or(1, NonZero::get).min(WORKERS),
             count => count,
         };
         let access = Access::new(&options.allow);
-        let view = View {
+        let view = ServerState {
             zone: options.zone,
             access,
             elsewhere: HashSet::new(),
             askers: HashMap::new(),
             search: Arc::default(),
         };
-        let answering = Arc::new(Answering::new(view, forwarder, options.forward, options.tcp));
+        let answering = Arc::new(QueryHandler::new(view, forwarder, options.forward, options.tcp));
         let mut server = Self {
             answering,
             workers: Vec::new(),
@@ -98,7 +98,7 @@ impl Server {
 
     /// Replaces the zone. Blocks, usually for microseconds, until responses in progress are sent.
     /// After this returns, no ordinary UDP query is answered from the previous zone.
-    pub fn zone(&self, zone: Zone) {
+    pub fn set_zone(&self, zone: Zone) {
         let former = self.answering.change(|view| std::mem::replace(&mut view.zone, zone));
         // Drop the old zone outside the lock; freeing it is too slow to block queries for.
         drop(former);
@@ -118,12 +118,12 @@ impl Server {
 
     /// Replaces the clients that are served cluster names only. They have their own resolvers for
     /// other names and fall back to those on REFUSED.
-    pub fn refer(&self, addresses: HashSet<IpAddr>) {
+    pub fn set_cluster_only_clients(&self, addresses: HashSet<IpAddr>) {
         self.answering.change(|view| view.elsewhere = addresses);
     }
 
     /// Replaces the containers that may use short names, by address.
-    pub fn set_askers(&self, askers: HashMap<IpAddr, Arc<Asker>>) {
+    pub fn set_askers(&self, askers: HashMap<IpAddr, Arc<ClientContainer>>) {
         let former = self.answering.change(|view| std::mem::replace(&mut view.askers, askers));
         drop(former);
         self.answering.askers_changed.send_replace(());
@@ -138,7 +138,7 @@ impl Server {
     }
 
     /// Replaces the upstreams, keeping the cache and the health state of those that remain.
-    pub fn upstreams(&self, addresses: &[SocketAddr]) {
+    pub fn set_upstreams(&self, addresses: &[SocketAddr]) {
         self.answering.forwarder.set_upstreams(addresses);
     }
 

@@ -9,7 +9,7 @@ use crate::wire::{self, Edns, HEADER, Scan, flag, kind, rcode, u16_at};
 
 /// The outcome for an unusual query.
 #[derive(Debug)]
-pub(crate) enum Judged {
+pub(crate) enum SlowPathOutcome {
     /// The same query in normalized form.
     Plain(Vec<u8>),
     /// An error response.
@@ -18,7 +18,7 @@ pub(crate) enum Judged {
 
 /// Rejects or normalizes a message that [`wire::scan`] classified as odd. The message has a header
 /// and is not a response.
-pub(crate) fn judge(packet: &[u8]) -> Judged {
+pub(crate) fn normalize(packet: &[u8]) -> SlowPathOutcome {
     let flags = u16_at(packet, 2).unwrap_or_default();
     if flags & flag::OPCODE != 0 {
         return refuse(packet, rcode::NOTIMP, None);
@@ -54,13 +54,13 @@ pub(crate) fn judge(packet: &[u8]) -> Judged {
     }
     match plain.to_vec() {
         // A query for an unsupported type is still odd after normalizing.
-        Ok(bytes) if matches!(wire::scan(&bytes), Scan::Query(_)) => Judged::Plain(bytes),
+        Ok(bytes) if matches!(wire::scan(&bytes), Scan::Query(_)) => SlowPathOutcome::Plain(bytes),
         _ => refuse(packet, rcode::FORMERR, edns),
     }
 }
 
 /// Builds an error response, echoing the question if it can be parsed.
-fn refuse(packet: &[u8], code: u16, edns: Option<Edns>) -> Judged {
+fn refuse(packet: &[u8], code: u16, edns: Option<Edns>) -> SlowPathOutcome {
     let mut out = packet[..2].to_vec();
     let came = u16_at(packet, 2).unwrap_or_default();
     let flags = flag::QR | flag::RA | (came & (flag::OPCODE | flag::RD | flag::CD)) | (code & 15);
@@ -72,7 +72,7 @@ fn refuse(packet: &[u8], code: u16, edns: Option<Edns>) -> Judged {
     }
     let opt = wire::push_opt(&mut out, edns, (code >> 4) as u8);
     wire::set_counts(&mut out, [0, 0, opt]);
-    Judged::Refused(out)
+    SlowPathOutcome::Refused(out)
 }
 
 /// Returns the single question of a message, if its name is not compressed.

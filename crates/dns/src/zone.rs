@@ -9,11 +9,11 @@ mod tests;
 
 use std::{collections::BTreeMap, sync::Arc};
 
-pub use builder::{Part, Port, Protocol, Replica, ZoneBuilder};
+pub use builder::{ZonePart, Port, Protocol, Replica, ZoneBuilder};
 use records::Records;
 pub(crate) use records::record;
 pub(crate) use records::{Node, RrSet};
-pub use short::Asker;
+pub use short::ClientContainer;
 use short::Groups;
 use table::Table;
 
@@ -51,7 +51,7 @@ pub struct Zone {
 }
 
 /// The result of looking up a name.
-pub(crate) enum Found<'z> {
+pub(crate) enum NameLookup<'z> {
     /// The name is outside the zone.
     Elsewhere,
     /// The name is in the zone, but the cluster state has not been loaded yet.
@@ -87,7 +87,7 @@ impl Zone {
 
     /// Replaces the part with this key. A name that occurs in several parts has the records of all
     /// of them.
-    pub fn exchange(&mut self, key: &str, part: Part) {
+    pub fn replace_part(&mut self, key: &str, part: ZonePart) {
         let key = Arc::from(key);
         self.names.exchange(&key, part.names);
         self.reverse.exchange(&key, part.reverse);
@@ -100,7 +100,7 @@ impl Zone {
     }
 
     /// Sets the revision of the cluster state that the zone reflects.
-    pub fn revise(&mut self, revision: u64) {
+    pub fn set_revision(&mut self, revision: u64) {
         self.revision = revision;
         let apex = self.apexes.first().map(|apex| &**apex).unwrap_or_default();
         // The SOA data: server, mailbox, serial, refresh, retry, expire and negative TTL.
@@ -149,22 +149,22 @@ impl Zone {
     }
 
     /// Looks up an absolute name in lower case.
-    pub(crate) fn find(&self, name: &[u8]) -> Found<'_> {
+    pub(crate) fn find(&self, name: &[u8]) -> NameLookup<'_> {
         for apex in &self.apexes {
             if let Some(at) = name::suffix_at(name, apex) {
                 if !self.ready {
-                    return Found::NotReady;
+                    return NameLookup::NotReady;
                 }
                 return match self.names.get(&name[..at]) {
-                    Some(node) => Found::Node { node, apex: at },
-                    None => Found::Missing { apex: at },
+                    Some(node) => NameLookup::Node { node, apex: at },
+                    None => NameLookup::Missing { apex: at },
                 };
             }
         }
         match self.reverse.get(name) {
             // We own only this one name of the reverse zone, so it is its own apex.
-            Some(node) => Found::Node { node, apex: 0 },
-            None => Found::Elsewhere,
+            Some(node) => NameLookup::Node { node, apex: 0 },
+            None => NameLookup::Elsewhere,
         }
     }
 }

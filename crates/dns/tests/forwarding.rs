@@ -118,7 +118,7 @@ async fn a_dead_upstream_costs_little_and_is_left_out_until_it_answers() {
     let (server, address) = serve(|it| {
         it.upstreams = vec![dead.address, well.address];
         it.forward.hedge = Duration::from_millis(100);
-        it.forward.patience = Duration::from_secs(1);
+        it.forward.probe_timeout = Duration::from_secs(1);
         it.forward.probe = Duration::from_millis(50);
     });
     let began = Instant::now();
@@ -149,9 +149,9 @@ async fn an_upstream_that_refuses_is_not_the_last_word() {
     let (server, address) =
         serve(|it| it.upstreams = vec![refuses.address, fails.address, well.address]);
     assert_eq!(said(&ask(address, "a.example.").await), (ResponseCode::NoError, here()));
-    server.upstreams(&[refuses.address]);
+    server.set_upstreams(&[refuses.address]);
     assert_eq!(said(&ask(address, "b.example.").await).0, ResponseCode::Refused);
-    server.upstreams(&[]);
+    server.set_upstreams(&[]);
     assert_eq!(said(&ask(address, "c.example.").await).0, ResponseCode::ServFail);
 }
 
@@ -172,7 +172,7 @@ async fn answers_with_another_id_or_question_are_not_believed() {
     .await;
     let (server, address) = serve(|it| it.upstreams = vec![upstream.address]);
     assert_eq!(said(&ask(address, "a.example.").await), (ResponseCode::NoError, here()));
-    assert_eq!(server.stats().upstreams[0].lied, 3);
+    assert_eq!(server.stats().upstreams[0].mismatched, 3);
 }
 
 #[tokio::test]
@@ -239,7 +239,7 @@ async fn an_old_answer_is_better_than_none() {
 async fn a_question_does_not_go_round_in_circles() {
     let (first, a) = serve(|it| it.forward.deadline = Duration::from_secs(1));
     let (second, b) = serve(|it| it.upstreams = vec![a]);
-    first.upstreams(&[b]);
+    first.set_upstreams(&[b]);
     until("it is noticed", || {
         first.stats().upstreams[0].looping || second.stats().upstreams[0].looping
     })
@@ -247,10 +247,10 @@ async fn a_question_does_not_go_round_in_circles() {
     assert_eq!(said(&ask(a, "a.example.").await).0, ResponseCode::ServFail);
     let well = good().await;
     let loops = if first.stats().upstreams[0].looping { (&first, a, b) } else { (&second, b, a) };
-    loops.0.upstreams(&[loops.2, well.address]);
+    loops.0.set_upstreams(&[loops.2, well.address]);
     assert_eq!(said(&ask(loops.1, "b.example.").await).1, here());
     // A server never uses itself as an upstream, even before a probe.
-    first.upstreams(&[a]);
+    first.set_upstreams(&[a]);
     assert_eq!(said(&ask(a, "c.example.").await).0, ResponseCode::ServFail);
     until("it is said", || first.stats().upstreams[0].looping).await;
 }
@@ -275,14 +275,14 @@ async fn who_has_other_resolvers_is_sent_to_them() {
     let upstream = good().await;
     let (server, address) = serve(|it| it.upstreams = vec![upstream.address]);
     ask(address, "a.example.").await;
-    server.refer([IpAddr::from([127, 0, 0, 1])].into());
+    server.set_cluster_only_clients([IpAddr::from([127, 0, 0, 1])].into());
     for name in ["a.example.", "b.example."] {
         assert_eq!(said(&ask(address, name).await).0, ResponseCode::Refused, "{name}");
         assert_eq!(said(&ask_tcp(address, name).await).0, ResponseCode::Refused, "{name}");
     }
     assert_eq!(said(&ask(address, "nobody.private.").await).0, ResponseCode::NXDomain);
     assert_eq!(upstream.asked(), 1);
-    server.refer(HashSet::new());
+    server.set_cluster_only_clients(HashSet::new());
     assert_eq!(said(&ask(address, "b.example.").await).0, ResponseCode::NoError);
     server.stop().await;
 }

@@ -23,7 +23,7 @@ fn one(address: SocketAddr) -> BTreeSet<SocketAddr> {
 async fn no_answer_is_from_the_zone_before() {
     let (server, address) = serve(|_| {});
     for revision in 2..=200_u8 {
-        server.zone(zone(u64::from(revision), [10, 10, 0, revision]));
+        server.set_zone(zone(u64::from(revision), [10, 10, 0, revision]));
         let answer = said(&ask(address, WEB).await).1;
         assert_eq!(answer, [(format!("10.10.0.{revision}"), 5)]);
     }

@@ -7,7 +7,7 @@ mod support;
 use std::{collections::HashMap, net::IpAddr, sync::Arc};
 
 use hickory_proto::op::ResponseCode;
-use smr_dns::{Asker, Server};
+use smr_dns::{ClientContainer, Server};
 use support::{Upstream, answer_to, ask, said, serve, until};
 
 /// Starts an upstream that knows only `intranet.corp.example`.
@@ -25,7 +25,7 @@ async fn upstream() -> Upstream {
 
 /// Registers the test process as a container in a group.
 fn asks(server: &Server, group: &str) {
-    let asker = Arc::new(Asker::new(group, ["cluster"]).unwrap());
+    let asker = Arc::new(ClientContainer::new(group, ["cluster"]).unwrap());
     server.set_askers(HashMap::from([(IpAddr::from([127, 0, 0, 1]), asker)]));
 }
 

@@ -6,20 +6,20 @@ use std::{
     sync::Arc,
 };
 
-use smr_dns::Asker;
+use smr_dns::ClientContainer;
 use smr_endpoints::{CLUSTER, LocalEndpoints};
 
 /// The engine's default network, which is local to the node.
 const BRIDGE: &str = "bridge";
 
 /// Returns this node's containers by address.
-pub(crate) fn askers(own: &LocalEndpoints) -> HashMap<IpAddr, Arc<Asker>> {
-    let mut found: HashMap<IpAddr, Arc<Asker>> = HashMap::new();
+pub(crate) fn askers(own: &LocalEndpoints) -> HashMap<IpAddr, Arc<ClientContainer>> {
+    let mut found: HashMap<IpAddr, Arc<ClientContainer>> = HashMap::new();
     let mut doubtful = HashSet::new();
     for (key, containers) in &own.containers {
         for addresses in containers {
             // smr does not create such names; treat the container as unmanaged.
-            let Ok(asker) = Asker::new(&key.group, in_order(addresses.keys().map(String::as_str)))
+            let Ok(asker) = ClientContainer::new(&key.group, in_order(addresses.keys().map(String::as_str)))
             else {
                 continue;
             };
@@ -75,10 +75,10 @@ mod tests {
         };
         let found = askers(&own);
         let of = |ip: &str| found.get(&ip.parse().unwrap()).map(|it| (**it).clone());
-        let all = Asker::new("shop", ["cluster", "back", "bridge"]).unwrap();
+        let all = ClientContainer::new("shop", ["cluster", "back", "bridge"]).unwrap();
         assert_eq!(of("172.17.0.2"), Some(all.clone()));
         assert_eq!(of("10.10.1.2"), Some(all));
-        assert_eq!(of("172.17.0.3"), Some(Asker::new("shop", ["bridge"]).unwrap()));
+        assert_eq!(of("172.17.0.3"), Some(ClientContainer::new("shop", ["bridge"]).unwrap()));
         assert_eq!((of("172.17.0.4"), found.len()), (None, 4));
     }
 }

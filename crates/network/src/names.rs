@@ -104,7 +104,7 @@ impl DnsService {
                     let changed = now != host;
                     if changed {
                         host = now;
-                        server.upstreams(&self.upstreams(&host));
+                        server.set_upstreams(&self.upstreams(&host));
                         server.set_search(&host.search);
                     }
                     self.listen(server, &host, &addresses);
@@ -138,12 +138,12 @@ impl DnsService {
             led: Arc::clone(&self.led.borrow_and_update()),
         };
         match self.diff.next(endpoints, &own, &around) {
-            Ok(Diff::Whole(zone)) => server.zone(*zone),
+            Ok(Diff::Whole(zone)) => server.set_zone(*zone),
             Ok(Diff::Parts(parts, revision)) => server.change_zone(|zone| {
                 for (key, part) in parts {
-                    zone.exchange(&key, part);
+                    zone.replace_part(&key, part);
                 }
-                zone.revise(revision);
+                zone.set_revision(revision);
             }),
             Err(error) => {
                 self.part.shared.set_problems("names", vec![error.to_string()]);
@@ -155,7 +155,7 @@ impl DnsService {
         }
         let referred = endpoints.with_resolvers();
         if referred != self.referred {
-            server.refer(referred.clone());
+            server.set_cluster_only_clients(referred.clone());
             self.referred = referred;
         }
         self.answered.names.reached(own.number, endpoints.revision());

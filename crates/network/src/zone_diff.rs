@@ -6,7 +6,7 @@ use std::{
     sync::Arc,
 };
 
-use smr_dns::{NameError, Part, Port, Protocol, Replica, Zone, ZoneBuilder};
+use smr_dns::{NameError, ZonePart, Port, Protocol, Replica, Zone, ZoneBuilder};
 use smr_endpoints::{Changed, Endpoint, Endpoints, LocalEndpoints};
 use smr_model::PortMapping;
 
@@ -35,7 +35,7 @@ pub(crate) enum Diff {
     /// A full zone that replaces the current one.
     Whole(Box<Zone>),
     /// Replacements for these parts; the rest is unchanged at this revision.
-    Parts(Vec<(String, Part)>, u64),
+    Parts(Vec<(String, ZonePart)>, u64),
 }
 
 /// The inputs of the last update, for computing the next one.
@@ -105,9 +105,9 @@ fn whole(
     }
     let mut zone = builder.build();
     for (key, part) in parts(endpoints, local, around, endpoints.everything(local))? {
-        zone.exchange(&key, part);
+        zone.replace_part(&key, part);
     }
-    zone.revise(endpoints.revision());
+    zone.set_revision(endpoints.revision());
     Ok(zone)
 }
 
@@ -116,7 +116,7 @@ fn parts(
     local: &LocalEndpoints,
     around: &ZoneSettings,
     changed: Changed,
-) -> Result<Vec<(String, Part)>, NameError> {
+) -> Result<Vec<(String, ZonePart)>, NameError> {
     let mut parts = Vec::new();
     let mut make = |key: String, fill: &dyn Fn(&mut ZoneBuilder)| {
         let mut builder = ZoneBuilder::new(&around.domain)?;
@@ -403,7 +403,7 @@ mod tests {
             .map(|(name, kind)| (format!("{name} {kind}"), zone.answer(name, kind).unwrap()))
             .collect();
         for group in ["a", "a-b", "z"] {
-            let asker = smr_dns::Asker::new(group, ["cluster", "bridge"]).unwrap();
+            let asker = smr_dns::ClientContainer::new(group, ["cluster", "bridge"]).unwrap();
             for name in ["b-c", "c", "d", "x", "c.a-b", "x.a", "tasks.c", "tasks.d"] {
                 let answer = zone.answer_short(name, 1, &asker).unwrap();
                 answers.insert(format!("{name} for {group}"), answer);
@@ -533,9 +533,9 @@ mod tests {
                     Diff::Whole(whole) => zone = *whole,
                     Diff::Parts(parts, revision) => {
                         for (key, part) in parts {
-                            zone.exchange(&key, part);
+                            zone.replace_part(&key, part);
                         }
-                        zone.revise(revision);
+                        zone.set_revision(revision);
                     }
                 }
                 let all = whole(&endpoints, &own, &around).unwrap();

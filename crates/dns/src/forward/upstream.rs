@@ -22,10 +22,10 @@ use crate::{
 };
 
 /// The number of consecutive unanswered queries after which an upstream is marked down.
-const PATIENCE: u32 = 3;
+const MAX_FAILURES: u32 = 3;
 
 /// The number of mismatched responses to one query before switching to TCP, which resists spoofing.
-const LIES: u32 = 16;
+const MAX_MISMATCHES: u32 = 16;
 
 /// An upstream server.
 #[derive(Debug)]
@@ -61,7 +61,7 @@ pub struct UpstreamStats {
     /// The number of unanswered queries.
     pub failed: u64,
     /// The number of responses that did not match their query.
-    pub lied: u64,
+    pub mismatched: u64,
     /// The exponentially weighted average response time.
     pub round_trip: Option<Duration>,
 }
@@ -99,7 +99,7 @@ impl Upstream {
             looping: health.looping,
             answered: self.answered.load(Relaxed),
             failed: self.failed.load(Relaxed),
-            lied: self.lied.load(Relaxed),
+            mismatched: self.lied.load(Relaxed),
             round_trip: health.round_trip,
         }
     }
@@ -142,7 +142,7 @@ impl Upstream {
         self.failed.fetch_add(1, Relaxed);
         let mut health = self.health();
         health.failures = health.failures.saturating_add(1);
-        let falls = !health.down && health.failures >= PATIENCE;
+        let falls = !health.down && health.failures >= MAX_FAILURES;
         if falls {
             health.down = true;
             tracing::warn!(address = %self.address, "upstream `{}` is not responding", self.address);
@@ -214,7 +214,7 @@ impl Upstream {
         socket.connect(self.address).await?;
         socket.send(message).await?;
         let mut buffer = [0; 4096];
-        for _ in 0..LIES {
+        for _ in 0..MAX_MISMATCHES {
             let length = socket.recv(&mut buffer).await?;
             match Reply::parse(&buffer[..length], query) {
                 Ok(reply) => return Ok(Some(reply)),

@@ -11,22 +11,22 @@ use std::{
 
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 
-use super::short::Strangers;
+use super::short::UnmanagedClients;
 use crate::{
-    Asker, Zone,
+    ClientContainer, Zone,
     access::Access,
     answer,
     forward::Forwarder,
     options::{ForwardOptions, TcpOptions},
-    slow_path::{self, Judged},
+    slow_path::{self, SlowPathOutcome},
     stats::Counters,
     wire::{self, Query, Scan, flag, rcode},
 };
 
 /// The state shared by all threads.
 #[derive(Debug)]
-pub(crate) struct Answering {
-    view: RwLock<View>,
+pub(crate) struct QueryHandler {
+    view: RwLock<ServerState>,
     pub(crate) forwarder: Arc<Forwarder>,
     /// Counters for work done outside the UDP threads.
     pub(crate) counters: Counters,
@@ -36,23 +36,23 @@ pub(crate) struct Answering {
     turn: AtomicUsize,
     /// Signalled when the set of known containers changes.
     pub(super) askers_changed: watch::Sender<()>,
-    pub(super) strangers: Strangers,
+    pub(super) strangers: UnmanagedClients,
 }
 
 /// The state that can be replaced at runtime.
 #[derive(Debug)]
-pub(crate) struct View {
+pub(crate) struct ServerState {
     pub(crate) zone: Zone,
     pub(crate) access: Access,
     /// The clients that are served cluster names only.
     pub(crate) elsewhere: HashSet<IpAddr>,
     /// The containers by address, for resolving short names.
-    pub(crate) askers: HashMap<IpAddr, Arc<Asker>>,
+    pub(crate) askers: HashMap<IpAddr, Arc<ClientContainer>>,
     /// Search domains of the host, absolute.
     pub(crate) search: Arc<[Vec<u8>]>,
 }
 
-impl View {
+impl ServerState {
     pub(super) fn refers(&self, source: SocketAddr) -> bool {
         !self.elsewhere.is_empty() && self.elsewhere.contains(&source.ip().to_canonical())
     }
@@ -76,22 +76,22 @@ impl Transport {
 
 /// A permit to wait for a slow response, released when the response is sent.
 #[derive(Debug)]
-pub(crate) struct Place(#[expect(dead_code, reason = "held")] OwnedSemaphorePermit);
+pub(crate) struct WaitPermit(#[expect(dead_code, reason = "held")] OwnedSemaphorePermit);
 
 /// The outcome of the fast path.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Fast {
+pub(crate) enum FastOutcome {
     /// The response has been written.
     Answered,
     /// No response is sent.
     Silent,
-    /// The query needs [`Answering::slow`].
+    /// The query needs [`QueryHandler::slow`].
     Later,
 }
 
-impl Answering {
+impl QueryHandler {
     pub(crate) fn new(
-        view: View,
+        view: ServerState,
         forwarder: Arc<Forwarder>,
         forward: ForwardOptions,
         tcp: TcpOptions,
@@ -104,46 +104,46 @@ impl Answering {
             waiting: Arc::new(Semaphore::new(forward.waiting)),
             turn: AtomicUsize::new(0),
             askers_changed: watch::Sender::default(),
-            strangers: Strangers::default(),
+            strangers: UnmanagedClients::default(),
         }
     }
 
     /// Locks the view for reading. Threads hold the guard until their responses are sent.
-    pub(crate) fn view(&self) -> RwLockReadGuard<'_, View> {
+    pub(crate) fn view(&self) -> RwLockReadGuard<'_, ServerState> {
         self.view.read().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Modifies the view after all responses in progress have been sent.
-    pub(crate) fn change<T>(&self, change: impl FnOnce(&mut View) -> T) -> T {
+    pub(crate) fn change<T>(&self, change: impl FnOnce(&mut ServerState) -> T) -> T {
         change(&mut self.view.write().unwrap_or_else(PoisonError::into_inner))
     }
 
     /// Answers from the zone or the cache, without waiting. `now` is on the forwarder's clock.
     pub(crate) fn fast(
         &self,
-        view: &View,
+        view: &ServerState,
         counters: &Counters,
         packet: &[u8],
         source: SocketAddr,
         transport: Transport,
         (turn, now): (usize, u64),
         out: &mut Vec<u8>,
-    ) -> Fast {
+    ) -> FastOutcome {
         counters.queries.fetch_add(1, Relaxed);
         // Source port 0 is invalid and cannot be replied to.
         if source.port() == 0 {
             counters.noise.fetch_add(1, Relaxed);
-            return Fast::Silent;
+            return FastOutcome::Silent;
         }
         let scan = wire::scan(packet);
         if matches!(scan, Scan::Noise) {
             counters.noise.fetch_add(1, Relaxed);
-            return Fast::Silent;
+            return FastOutcome::Silent;
         }
         if !view.access.admits(source.ip()) {
             counters.refused.fetch_add(1, Relaxed);
             refuse(out, packet);
-            return Fast::Answered;
+            return FastOutcome::Answered;
         }
         match scan {
             Scan::Query(query) => {
@@ -152,63 +152,63 @@ impl Answering {
             }
             Scan::Odd | Scan::Noise => {
                 counters.odd.fetch_add(1, Relaxed);
-                Fast::Later
+                FastOutcome::Later
             }
         }
     }
 
     fn look_up(
         &self,
-        view: &View,
+        view: &ServerState,
         counters: &Counters,
         packet: &[u8],
         query: &Query,
         (source, transport): (SocketAddr, Transport),
         (turn, now): (usize, u64),
         out: &mut Vec<u8>,
-    ) -> Fast {
+    ) -> FastOutcome {
         let limit = transport.limit(query);
         if answer::answer(out, packet, query, &view.zone, turn, limit) {
             counters.local.fetch_add(1, Relaxed);
-            return Fast::Answered;
+            return FastOutcome::Answered;
         }
         if view.zone.may_be_short(query.name()) {
             if let Some(asker) = view.asker(source)
                 && answer::answer_short(out, packet, query, (&view.zone, asker), turn, limit)
             {
                 counters.local.fetch_add(1, Relaxed);
-                return Fast::Answered;
+                return FastOutcome::Answered;
             }
             if view.takes_longer(query, source, (&self.strangers, now)) {
-                return Fast::Later;
+                return FastOutcome::Later;
             }
         }
         if view.refers(source) {
             counters.refused.fetch_add(1, Relaxed);
             wire::bare(out, query, packet, 0, rcode::REFUSED);
-            return Fast::Answered;
+            return FastOutcome::Answered;
         }
         match self.forwarder.cache.get(query.key()).filter(|entry| entry.is_fresh(now)) {
             Some(entry) => {
                 counters.cached.fetch_add(1, Relaxed);
                 entry.write(out, packet, query, now, limit);
-                Fast::Answered
+                FastOutcome::Answered
             }
             // The client disabled recursion, and there is no local answer.
             None if !query.has(flag::RD) => {
                 counters.refused.fetch_add(1, Relaxed);
                 wire::bare(out, query, packet, 0, rcode::REFUSED);
-                Fast::Answered
+                FastOutcome::Answered
             }
-            None => Fast::Later,
+            None => FastOutcome::Later,
         }
     }
 
     /// Acquires a permit to wait; the permits bound memory use. If none is left, writes an error
     /// response (normally SERVFAIL), so that the client tries another server at once.
-    pub(crate) fn place(&self, packet: &[u8], out: &mut Vec<u8>) -> Option<Place> {
+    pub(crate) fn acquire_wait_permit(&self, packet: &[u8], out: &mut Vec<u8>) -> Option<WaitPermit> {
         if let Ok(permit) = Arc::clone(&self.waiting).try_acquire_owned() {
-            return Some(Place(permit));
+            return Some(WaitPermit(permit));
         }
         self.counters.overloaded.fetch_add(1, Relaxed);
         match wire::scan(packet) {
@@ -218,22 +218,22 @@ impl Answering {
         None
     }
 
-    /// Answers a query that [`Answering::fast`] could not. Returns `None` if there is no response
+    /// Answers a query that [`QueryHandler::fast`] could not. Returns `None` if there is no response
     /// to send.
     pub(crate) async fn slow(
         &self,
         packet: &[u8],
         (source, transport): (SocketAddr, Transport),
-        _place: &Place,
+        _place: &WaitPermit,
     ) -> Option<Vec<u8>> {
         let mut out = Vec::with_capacity(256);
         let plain;
         let (packet, query) = match wire::scan(packet) {
             Scan::Query(query) => (packet, query),
             Scan::Noise => return None,
-            Scan::Odd => match slow_path::judge(packet) {
-                Judged::Refused(answer) => return Some(answer),
-                Judged::Plain(bytes) => {
+            Scan::Odd => match slow_path::normalize(packet) {
+                SlowPathOutcome::Refused(answer) => return Some(answer),
+                SlowPathOutcome::Plain(bytes) => {
                     plain = bytes;
                     let Scan::Query(query) = wire::scan(&plain) else { return None };
                     let turn = self.turn.fetch_add(1, Relaxed);
@@ -249,7 +249,7 @@ impl Answering {
                         &mut out,
                     );
                     drop(view);
-                    if done == Fast::Answered {
+                    if done == FastOutcome::Answered {
                         return Some(out);
                     }
                     (plain.as_slice(), query)

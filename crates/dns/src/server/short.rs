@@ -15,12 +15,12 @@ use std::{
 use hickory_proto::{op::Message, rr::RData};
 use tokio::time::timeout;
 
-use super::answering::{Answering, Transport, View};
+use super::answering::{QueryHandler, Transport, ServerState};
 use crate::{
     answer::answer_short,
     name::LONGEST,
     wire::{self, OPT_LENGTH, Query, flag, kind, rcode},
-    zone::{Asker, record},
+    zone::{ClientContainer, record},
 };
 
 /// The maximum wait for a querying container to be reported. Clients retry after 5 s.
@@ -31,9 +31,9 @@ const STRANGER: Duration = Duration::from_secs(60);
 
 /// The addresses of containers that smr did not start, each with its expiry.
 #[derive(Debug, Default)]
-pub(super) struct Strangers(Mutex<HashMap<IpAddr, u64>>);
+pub(super) struct UnmanagedClients(Mutex<HashMap<IpAddr, u64>>);
 
-impl Strangers {
+impl UnmanagedClients {
     fn has(&self, address: IpAddr, now: u64) -> bool {
         self.all().get(&address.to_canonical()).is_some_and(|until| now < *until)
     }
@@ -49,9 +49,9 @@ impl Strangers {
     }
 }
 
-impl View {
+impl ServerState {
     /// Returns the container that sent the query.
-    pub(super) fn asker(&self, source: SocketAddr) -> Option<&Arc<Asker>> {
+    pub(super) fn asker(&self, source: SocketAddr) -> Option<&Arc<ClientContainer>> {
         self.askers.get(&source.ip().to_canonical())
     }
 
@@ -60,7 +60,7 @@ impl View {
         &self,
         query: &Query,
         source: SocketAddr,
-        (strangers, now): (&Strangers, u64),
+        (strangers, now): (&UnmanagedClients, u64),
     ) -> bool {
         if !query.has(flag::RD) {
             return false;
@@ -77,7 +77,7 @@ impl View {
     }
 }
 
-impl Answering {
+impl QueryHandler {
     /// Answers a short name. Returns `None` if the query should be forwarded unchanged.
     pub(super) async fn short(
         &self,

@@ -19,20 +19,20 @@ use tokio_util::{
     task::TaskTracker,
 };
 
-use super::answering::{Answering, Fast, Transport};
+use super::answering::{QueryHandler, FastOutcome, Transport};
 
 /// The number of connections per client address.
 type Clients = Arc<Mutex<HashMap<IpAddr, usize>>>;
 
 /// A guard that counts one connection against the limits.
-struct Seat {
+struct ConnectionSlot {
     clients: Clients,
     client: IpAddr,
 }
 
 /// Accepts connections until `stop` is cancelled.
 pub(super) async fn serve(
-    answering: Arc<Answering>,
+    answering: Arc<QueryHandler>,
     listener: TcpListener,
     tasks: TaskTracker,
     stop: CancellationToken,
@@ -44,7 +44,7 @@ pub(super) async fn serve(
             () = stop.cancelled() => return,
         };
         let admitted = answering.view().access.admits(source.ip());
-        let seat = admitted.then(|| Seat::take(&clients, source.ip(), &answering));
+        let seat = admitted.then(|| ConnectionSlot::take(&clients, source.ip(), &answering));
         let Some(Some(seat)) = seat else {
             answering.counters.refused.fetch_add(1, Relaxed);
             continue;
@@ -52,7 +52,7 @@ pub(super) async fn serve(
         let (answering, stop) = (Arc::clone(&answering), stop.clone());
         tasks.spawn(async move {
             tokio::select! {
-                () = converse(&answering, stream, source) => {}
+                () = serve_connection(&answering, stream, source) => {}
                 () = stop.cancelled() => {}
             }
             drop(seat);
@@ -61,7 +61,7 @@ pub(super) async fn serve(
 }
 
 /// Answers the queries of one connection.
-async fn converse(answering: &Arc<Answering>, stream: TcpStream, source: SocketAddr) {
+async fn serve_connection(answering: &Arc<QueryHandler>, stream: TcpStream, source: SocketAddr) {
     let codec = LengthDelimitedCodec::builder().length_field_length(2).new_codec();
     let (mut answers, mut queries) = Framed::new(stream, codec).split();
     let mut running = FuturesUnordered::new();
@@ -91,7 +91,7 @@ async fn converse(answering: &Arc<Answering>, stream: TcpStream, source: SocketA
 /// Returns the response to one query, or `None` for a message that is not a query, which closes the
 /// connection.
 async fn answer(
-    answering: &Arc<Answering>,
+    answering: &Arc<QueryHandler>,
     query: BytesMut,
     source: SocketAddr,
 ) -> Option<Vec<u8>> {
@@ -104,17 +104,17 @@ async fn answer(
         answering.fast(&view, counters, &query, source, Transport::Tcp, at, &mut out)
     };
     match fast {
-        Fast::Answered => Some(out),
-        Fast::Silent => None,
-        Fast::Later => match answering.place(&query, &mut out) {
+        FastOutcome::Answered => Some(out),
+        FastOutcome::Silent => None,
+        FastOutcome::Later => match answering.acquire_wait_permit(&query, &mut out) {
             Some(place) => answering.slow(&query, (source, Transport::Tcp), &place).await,
             None => Some(out),
         },
     }
 }
 
-impl Seat {
-    fn take(clients: &Clients, client: IpAddr, answering: &Answering) -> Option<Self> {
+impl ConnectionSlot {
+    fn take(clients: &Clients, client: IpAddr, answering: &QueryHandler) -> Option<Self> {
         let mut counts = clients.lock().unwrap_or_else(PoisonError::into_inner);
         let all: usize = counts.values().sum();
         let own = counts.get(&client).copied().unwrap_or_default();
@@ -126,7 +126,7 @@ impl Seat {
     }
 }
 
-impl Drop for Seat {
+impl Drop for ConnectionSlot {
     fn drop(&mut self) {
         let mut counts = self.clients.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(count) = counts.get_mut(&self.client) {

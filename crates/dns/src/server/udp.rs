@@ -21,7 +21,7 @@ use socket2::SockRef;
 use tokio::runtime::Handle;
 use tokio_util::task::TaskTracker;
 
-use super::answering::{Answering, Fast, Place, Transport, source_of};
+use super::answering::{QueryHandler, FastOutcome, WaitPermit, Transport, source_of};
 use crate::stats::Counters;
 
 /// Datagrams per system call.
@@ -45,7 +45,7 @@ pub(super) struct Worker {
 
 #[derive(Debug)]
 struct Inner {
-    answering: Arc<Answering>,
+    answering: Arc<QueryHandler>,
     counters: Counters,
     sockets: Mutex<Sockets>,
     epoll: OwnedFd,
@@ -71,7 +71,7 @@ struct Bound {
 impl Worker {
     pub(super) fn start(
         number: usize,
-        answering: &Arc<Answering>,
+        answering: &Arc<QueryHandler>,
         runtime: &Handle,
         tasks: &TaskTracker,
     ) -> io::Result<Self> {
@@ -191,9 +191,9 @@ impl Inner {
                     out,
                 );
                 match fast {
-                    Fast::Answered => batch.finish(index, source),
-                    Fast::Silent => {}
-                    Fast::Later => match self.answering.place(packet, out) {
+                    FastOutcome::Answered => batch.finish(index, source),
+                    FastOutcome::Silent => {}
+                    FastOutcome::Later => match self.answering.acquire_wait_permit(packet, out) {
                         Some(place) => self.later(&bound.socket, packet.to_vec(), source, place),
                         None => batch.finish(index, source),
                     },
@@ -209,7 +209,7 @@ impl Inner {
     }
 
     /// Spawns a task for a query that has to wait.
-    fn later(&self, socket: &Arc<UdpSocket>, packet: Vec<u8>, source: SocketAddr, place: Place) {
+    fn later(&self, socket: &Arc<UdpSocket>, packet: Vec<u8>, source: SocketAddr, place: WaitPermit) {
         let (answering, socket) = (Arc::clone(&self.answering), Arc::clone(socket));
         let task = async move {
             let answer = answering.slow(&packet, (source, Transport::Udp), &place).await;

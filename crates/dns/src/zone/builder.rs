@@ -69,7 +69,7 @@ impl Protocol {
 
 /// A set of names that is replaced as a unit in a [`Zone`]; see [`ZoneBuilder::part`].
 #[derive(Debug, Default)]
-pub struct Part {
+pub struct ZonePart {
     pub(super) names: Vec<(Box<[u8]>, Node)>,
     pub(super) reverse: Vec<(Box<[u8]>, Node)>,
     pub(super) objects: Vec<ObjectName>,
@@ -218,19 +218,19 @@ impl ZoneBuilder {
     pub fn build(&self) -> Zone {
         let apexes = std::iter::once(&self.apex).chain(&self.suffixes);
         let mut zone = Zone::new(apexes.map(|it| it.as_slice().into()).collect(), self.ttl);
-        zone.exchange("all", self.part());
-        zone.revise(self.revision);
+        zone.replace_part("all", self.part());
+        zone.set_revision(self.revision);
         zone
     }
 
     /// Builds the names as a separately replaceable part of a zone with the same domain.
-    pub fn part(&self) -> Part {
+    pub fn part(&self) -> ZonePart {
         let encoded = |names: &BTreeMap<Vec<u8>, Records>| {
             let each = names.iter();
             each.map(|(path, it)| (path.as_slice().into(), it.encode(self.ttl, &self.apex)))
                 .collect()
         };
-        Part {
+        ZonePart {
             names: encoded(&self.names),
             reverse: encoded(&self.reverse),
             objects: self.objects.iter().cloned().collect(),

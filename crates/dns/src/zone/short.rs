@@ -21,7 +21,7 @@ type Labels = Box<[u8]>;
 
 /// A querying container: its group and networks.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Asker {
+pub struct ClientContainer {
     group: Labels,
     networks: Box<[Labels]>,
 }
@@ -33,7 +33,7 @@ pub(super) struct ObjectName {
     pub(super) group: Labels,
 }
 
-impl Asker {
+impl ClientContainer {
     /// Creates a container in a group. If it shares several networks with an object, the first one
     /// on which the object has an address is used.
     pub fn new<'n>(
@@ -113,7 +113,7 @@ impl Zone {
 
     /// Resolves an absolute lowercase name outside the domain for a container. Returns `None` if no
     /// object matches, or if objects in several other groups do.
-    pub(crate) fn find_short(&self, name: &[u8], asker: &Asker) -> Option<&Node> {
+    pub(crate) fn find_short(&self, name: &[u8], asker: &ClientContainer) -> Option<&Node> {
         let name = name.strip_suffix(&[0]).filter(|name| !name.is_empty())?;
         let own = self.object(name, &asker.group, asker, Lookup::Service);
         let Some((first, group)) = split_last(name) else {
@@ -132,7 +132,7 @@ impl Zone {
     /// Returns the object with this name if exactly one other group has one on the container's
     /// networks. Dotted names are excluded: an alias such as `api.example.com` must not divert the
     /// traffic of other groups.
-    fn of_other_group(&self, name: &[u8], asker: &Asker, lookup: Lookup) -> Option<&Node> {
+    fn of_other_group(&self, name: &[u8], asker: &ClientContainer, lookup: Lookup) -> Option<&Node> {
         if split_last(name).is_some() {
             return None;
         }
@@ -144,7 +144,7 @@ impl Zone {
 
     /// Looks up an object on the first of the container's networks where it has addresses, or else
     /// the first where it exists.
-    fn object(&self, name: &[u8], group: &[u8], asker: &Asker, lookup: Lookup) -> Option<&Node> {
+    fn object(&self, name: &[u8], group: &[u8], asker: &ClientContainer, lookup: Lookup) -> Option<&Node> {
         if !self.groups.has(name, group) {
             return None;
         }
@@ -241,7 +241,7 @@ mod tests {
 
     /// Returns the addresses that a container receives for a name.
     fn said(zone: &Zone, group: &str, networks: &[&str], name: &str) -> String {
-        let asker = Asker::new(group, networks.iter().copied()).unwrap();
+        let asker = ClientContainer::new(group, networks.iter().copied()).unwrap();
         let Some(bytes) = zone.answer_short(name, kind::A, &asker).unwrap() else {
             return "elsewhere".to_owned();
         };
@@ -296,7 +296,7 @@ mod tests {
     #[test]
     fn names_go_with_their_part() {
         let mut zone = zone();
-        zone.exchange("all", crate::Part::default());
+        zone.replace_part("all", crate::ZonePart::default());
         assert_eq!(said(&zone, "shop", &["cluster"], "app"), "elsewhere");
         assert!(zone.groups.by_name.is_empty() && zone.groups.parts.is_empty());
     }

@@ -19,14 +19,14 @@ pub(super) struct Table {
 struct Entry {
     /// The records that are served.
     node: Node,
-    by: By,
+    by: Owners,
     /// The number of direct children.
     below: u32,
 }
 
 /// The parts that contain a name.
 #[derive(Debug, Default)]
-enum By {
+enum Owners {
     /// No part: the name exists only because it has children.
     #[default]
     Nobody,
@@ -69,19 +69,19 @@ impl Table {
         self.exist(&name);
         let entry = self.entries.entry(name).or_default();
         entry.by = match std::mem::take(&mut entry.by) {
-            By::Nobody => {
+            Owners::Nobody => {
                 entry.node = node;
-                By::One(Arc::clone(part))
+                Owners::One(Arc::clone(part))
             }
-            By::One(other) => {
+            Owners::One(other) => {
                 let said = vec![(other, std::mem::take(&mut entry.node)), (Arc::clone(part), node)];
                 entry.node = Node::of_all(said.iter().map(|(_, node)| node));
-                By::Several(said)
+                Owners::Several(said)
             }
-            By::Several(mut said) => {
+            Owners::Several(mut said) => {
                 said.push((Arc::clone(part), node));
                 entry.node = Node::of_all(said.iter().map(|(_, node)| node));
-                By::Several(said)
+                Owners::Several(said)
             }
         };
     }
@@ -89,22 +89,22 @@ impl Table {
     fn remove(&mut self, name: &[u8], part: &Arc<str>) {
         let Some(entry) = self.entries.get_mut(name) else { return };
         entry.by = match std::mem::take(&mut entry.by) {
-            By::Several(mut said) => {
+            Owners::Several(mut said) => {
                 said.retain(|(other, _)| other != part);
                 if let [_] = said.as_slice()
                     && let Some((other, node)) = said.pop()
                 {
                     entry.node = node;
-                    By::One(other)
+                    Owners::One(other)
                 } else {
                     entry.node = Node::of_all(said.iter().map(|(_, node)| node));
-                    By::Several(said)
+                    Owners::Several(said)
                 }
             }
-            By::One(other) if other != *part => By::One(other),
-            By::One(_) | By::Nobody => {
+            Owners::One(other) if other != *part => Owners::One(other),
+            Owners::One(_) | Owners::Nobody => {
                 entry.node = Node::default();
-                By::Nobody
+                Owners::Nobody
             }
         };
         self.forget(name);
@@ -126,7 +126,7 @@ impl Table {
     fn forget(&mut self, name: &[u8]) {
         let mut name = name;
         while let Some(entry) = self.entries.get(name)
-            && matches!(entry.by, By::Nobody)
+            && matches!(entry.by, Owners::Nobody)
             && entry.below == 0
         {
             self.entries.remove(name);

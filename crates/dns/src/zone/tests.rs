@@ -251,7 +251,7 @@ fn objects() -> impl Strategy<Value = (usize, BTreeMap<u8, u8>)> {
 
 const OBJECTS: [(&str, &str); 3] = [("a", "b-c"), ("a-b", "c"), ("a", "d")];
 
-fn part_of(object: usize, replicas: &BTreeMap<u8, u8>) -> Part {
+fn part_of(object: usize, replicas: &BTreeMap<u8, u8>) -> ZonePart {
     let mut builder = ZoneBuilder::new("private").unwrap();
     add(&mut builder, object, replicas);
     builder.part()
@@ -300,14 +300,14 @@ proptest! {
         let mut zone = ZoneBuilder::new("private").unwrap().build();
         let mut now = BTreeMap::new();
         for (revision, (object, replicas)) in changes.into_iter().enumerate() {
-            zone.exchange(&object.to_string(), part_of(object, &replicas));
-            zone.revise(revision as u64);
+            zone.replace_part(&object.to_string(), part_of(object, &replicas));
+            zone.set_revision(revision as u64);
             now.insert(object, replicas);
             let mut new = ZoneBuilder::new("private").unwrap().build();
             for (object, replicas) in &now {
-                new.exchange(&object.to_string(), part_of(*object, replicas));
+                new.replace_part(&object.to_string(), part_of(*object, replicas));
             }
-            new.revise(revision as u64);
+            new.set_revision(revision as u64);
             prop_assert_eq!(everything(&zone), everything(&new));
             prop_assert_eq!(zone.len(), new.len());
         }
@@ -320,7 +320,7 @@ proptest! {
         let mut zone = ZoneBuilder::new("private").unwrap().build();
         let mut whole = ZoneBuilder::new("private").unwrap();
         for (object, replicas) in &parts {
-            zone.exchange(&object.to_string(), part_of(*object, replicas));
+            zone.replace_part(&object.to_string(), part_of(*object, replicas));
             add(&mut whole, *object, replicas);
         }
         prop_assert_eq!(everything(&zone), everything(&whole.build()));
