@@ -108,7 +108,7 @@ impl EndpointPublisher {
                 before.values().filter_map(|it| it.parse().ok()).collect::<Vec<IpAddr>>()
             });
             let own = Arc::make_mut(own);
-            own.number = number;
+            own.version = number;
             match serving {
                 Some(serving) => own.replicas.insert(key.clone(), serving.clone()),
                 None => own.replicas.remove(key),

@@ -52,12 +52,12 @@ pub struct Endpoints {
     /// The overlay's ranges. An address within them is reachable from all nodes.
     ranges: Vec<IpNet>,
     revision: Revision,
-    changed: Changed,
+    changed: EndpointChanges,
 }
 
 /// The parts of the endpoints that may have changed.
 #[derive(Debug, Default)]
-pub struct Changed {
+pub struct EndpointChanges {
     /// Whether everything may have changed.
     pub all: bool,
     /// Whether nodes or their addresses changed.
@@ -85,10 +85,10 @@ impl Cache for Endpoints {
         for kv in kvs {
             self.put(kv);
         }
-        self.changed = Changed {
+        self.changed = EndpointChanges {
             all: true,
             damaged: std::mem::take(&mut self.changed.damaged),
-            ..Changed::default()
+            ..EndpointChanges::default()
         };
     }
 
@@ -118,12 +118,12 @@ impl Endpoints {
     }
 
     /// Returns the changes since the last call.
-    pub fn take_changed(&mut self) -> Changed {
+    pub fn take_changed(&mut self) -> EndpointChanges {
         std::mem::take(&mut self.changed)
     }
 
     /// Adds a range of the overlay.
-    pub fn know_range(&mut self, range: IpNet) {
+    pub fn add_range(&mut self, range: IpNet) {
         if !self.ranges.contains(&range) {
             self.ranges.push(range);
             self.changed.all = true;
@@ -162,7 +162,7 @@ impl Endpoints {
             self.changed.objects.insert(object);
         } else if let Some(node) = keyspace::parse_id(keyspace::HEALTH, &kv.key) {
             let state = serde_json::from_slice::<NodeHealth>(&kv.value).map(|health| health.state);
-            self.node_is(node, matches!(state, Ok(Health::Down)));
+            self.set_node_down(node, matches!(state, Ok(Health::Down)));
         } else if let Some(node) = keyspace::parse_id(keyspace::MEMBERS, &kv.key)
             && let Ok(member) = serde_json::from_slice::<Member>(&kv.value)
         {
@@ -178,7 +178,7 @@ impl Endpoints {
         } else if kv.key == CONFIG_KEY
             && let Ok(config) = NetworkConfig::parse(&kv.value)
         {
-            config.networks().into_iter().for_each(|range| self.know_range(range));
+            config.networks().into_iter().for_each(|range| self.add_range(range));
         }
     }
 
@@ -198,7 +198,7 @@ impl Endpoints {
             self.service_addresses.remove(&object);
             self.changed.objects.insert(object);
         } else if let Some(node) = keyspace::parse_id(keyspace::HEALTH, key) {
-            self.node_is(node, false);
+            self.set_node_down(node, false);
         } else if let Some(node) = keyspace::parse_id(keyspace::MEMBERS, key) {
             self.changed.members = true;
             self.members.remove(&node);
@@ -215,7 +215,7 @@ impl Endpoints {
         self.changed.members |= before != said;
     }
 
-    fn node_is(&mut self, node: u64, down: bool) {
+    fn set_node_down(&mut self, node: u64, down: bool) {
         let changed = if down { self.down.insert(node) } else { self.down.remove(&node) };
         if changed {
             let there = self.statuses.keys().filter(|(_, at)| *at == node);
@@ -230,7 +230,7 @@ impl Endpoints {
     }
 
     /// Like `all`, for the replicas of one object.
-    pub fn of_object<'a>(
+    pub fn for_object<'a>(
         &'a self,
         local: &'a LocalEndpoints,
         group: &str,
@@ -241,7 +241,7 @@ impl Endpoints {
     }
 
     /// Like `all`, for one replica.
-    pub fn of_replica<'a>(
+    pub fn for_replica<'a>(
         &'a self,
         local: &'a LocalEndpoints,
         key: &ReplicaKey,
@@ -274,12 +274,12 @@ impl Endpoints {
                 .filter_map(move |(network, address)| {
                     Some(Endpoint { replica, node, network, address: address.parse().ok()? })
                 })
-                .filter(|it| it.node == self.me || it.network == CLUSTER || self.spans(it.address))
+                .filter(|it| it.node == self.me || it.network == CLUSTER || self.is_in_overlay(it.address))
         })
     }
 
     /// Returns whether an address is in the overlay, and thus reachable from all nodes.
-    fn spans(&self, address: IpAddr) -> bool {
+    fn is_in_overlay(&self, address: IpAddr) -> bool {
         self.ranges.iter().any(|range| range.contains(&address))
     }
 
@@ -353,13 +353,13 @@ impl Endpoints {
     }
 
     /// Returns a change set with every object and replica that may have endpoints.
-    pub fn everything(&self, local: &LocalEndpoints) -> Changed {
+    pub fn everything(&self, local: &LocalEndpoints) -> EndpointChanges {
         let replicas = self.statuses.keys().map(|(key, _)| key).chain(local.replicas.keys());
-        Changed {
+        EndpointChanges {
             members: true,
             objects: self.objects.keys().chain(self.service_addresses.keys()).cloned().collect(),
             replicas: replicas.cloned().collect(),
-            ..Changed::default()
+            ..EndpointChanges::default()
         }
     }
 

@@ -17,7 +17,7 @@ mod local;
 mod record;
 mod services;
 
-pub use endpoints::{Changed, Endpoint, Endpoints};
+pub use endpoints::{EndpointChanges, Endpoint, Endpoints};
 pub use local::LocalEndpoints;
 pub use services::{AddressRange, ServiceChanges, Services};
 

@@ -8,7 +8,7 @@ use smr_model::ReplicaKey;
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct LocalEndpoints {
     /// A version that increases with every change.
-    pub number: u64,
+    pub version: u64,
     /// The addresses of each serving replica, by network name.
     pub replicas: BTreeMap<ReplicaKey, BTreeMap<String, String>>,
     /// The addresses of each container of a replica, ready or not, for identifying DNS clients.

@@ -31,7 +31,7 @@ pub(crate) struct Definition {
 #[derive(Default, Deserialize)]
 #[serde(default)]
 pub(crate) struct Spec {
-    networks: Vec<Joined>,
+    networks: Vec<NetworkRef>,
     network_mode: String,
     pub(crate) dns: Vec<String>,
     pub(crate) aliases: BTreeSet<String>,
@@ -43,7 +43,7 @@ pub(crate) struct Spec {
 
 #[derive(Default, Deserialize)]
 #[serde(default)]
-struct Joined {
+struct NetworkRef {
     name: String,
 }
 

@@ -32,7 +32,7 @@ const RECORDS: usize = 200;
 /// The leader's cache of objects and their virtual addresses.
 #[derive(Debug, Default)]
 pub struct Services {
-    objects: BTreeMap<Service, Known>,
+    objects: BTreeMap<Service, ObjectInfo>,
     /// Isolated networks.
     isolated: BTreeSet<String>,
     present: BTreeMap<Service, (ServiceAddresses, Revision)>,
@@ -45,7 +45,7 @@ pub struct Services {
 
 /// The fields of an object that affect its addresses.
 #[derive(Debug, PartialEq, Eq)]
-struct Known {
+struct ObjectInfo {
     /// The object's key in the keyspace.
     key: String,
     networks: BTreeSet<String>,
@@ -121,7 +121,7 @@ impl Services {
             let read = || serde_json::from_slice::<Object>(&kv.value).unwrap_or_default();
             match object.kind {
                 Kind::Containers => {
-                    let known = Known::new(kv.key.clone(), read().definition.spec);
+                    let known = ObjectInfo::new(kv.key.clone(), read().definition.spec);
                     let service = (object.group, object.name);
                     let changed = self.objects.get(&service) != Some(&known);
                     self.objects.insert(service, known);
@@ -181,7 +181,7 @@ impl Services {
     /// Returns the objects that should have virtual addresses, each with its networks.
     fn wanted(&self) -> BTreeMap<Service, BTreeSet<String>> {
         let is_known = self.nodes.values().all(|version| *version >= SERVICE_ADDRESSES.into());
-        let has = |service: &Service, object: &Known| match object.endpoint.as_str() {
+        let has = |service: &Service, object: &ObjectInfo| match object.endpoint.as_str() {
             "dns" => false,
             "vip" if is_known => true,
             _ => self.present.contains_key(service),
@@ -191,7 +191,7 @@ impl Services {
     }
 
     /// Returns the networks of an object's containers.
-    fn networks(&self, object: &Known) -> BTreeSet<String> {
+    fn networks(&self, object: &ObjectInfo) -> BTreeSet<String> {
         let mut networks = object.networks.clone();
         if object.is_plain && networks.iter().any(|name| self.isolated.contains(name)) {
             networks.retain(|name| name != "bridge");
@@ -234,10 +234,10 @@ impl Services {
             let addresses = addresses.remove(service).unwrap_or_default();
             let lacks = networks.iter().any(|name| !addresses.contains_key(name));
             let problem = if lacks { problem.clone() } else { String::new() };
-            records.extend(self.given(service, ServiceAddresses { addresses, problem }, now));
+            records.extend(self.store_txn(service, ServiceAddresses { addresses, problem }, now));
         }
         let gone = self.present.keys().filter(|service| !services.contains_key(*service));
-        records.extend(gone.map(|service| self.taken_back(service, now)));
+        records.extend(gone.map(|service| self.release_txn(service, now)));
         changes.count = records.len();
         if records.is_empty() {
             records.extend(self.former.iter().filter_map(|(service, (former, seen))| {
@@ -259,7 +259,7 @@ impl Services {
 
     /// Returns the transaction that stores an object's addresses, or `None` if they are unchanged.
     /// Addresses that it loses stay reserved for it.
-    fn given(&self, service: &Service, record: ServiceAddresses, now: Timestamp) -> Option<Txn> {
+    fn store_txn(&self, service: &Service, record: ServiceAddresses, now: Timestamp) -> Option<Txn> {
         let (before, seen) = match self.present.get(service) {
             Some((before, _)) if *before == record => return None,
             Some((before, seen)) => (before.addresses.clone(), *seen),
@@ -270,21 +270,21 @@ impl Services {
             .when(unchanged(&key, seen))
             .when(Compare::exists(self.objects.get(service)?.key.clone()))
             .then(Op::put(key, encode(&record)));
-        Some(self.keep(txn, service, before, &record.addresses, now))
+        Some(self.reserve_former(txn, service, before, &record.addresses, now))
     }
 
     /// Returns the transaction that removes the record of an object that no longer has virtual
     /// addresses.
-    fn taken_back(&self, service: &Service, now: Timestamp) -> Txn {
+    fn release_txn(&self, service: &Service, now: Timestamp) -> Txn {
         let key = keyspace::service_addresses(&service.0, &service.1);
         let (before, seen) = self.present.get(service).cloned().unwrap_or_default();
         let txn = Txn::new().when(unchanged(&key, seen)).then(Op::delete(key));
-        self.keep(txn, service, before.addresses, &Addresses::new(), now)
+        self.reserve_former(txn, service, before.addresses, &Addresses::new(), now)
     }
 
     /// Extends a transaction to reserve the addresses that an object loses, so that it can get them
     /// back and no other object does.
-    fn keep(
+    fn reserve_former(
         &self,
         txn: Txn,
         service: &Service,
@@ -312,7 +312,7 @@ impl Services {
     }
 }
 
-impl Known {
+impl ObjectInfo {
     fn new(key: String, spec: Spec) -> Self {
         let (is_plain, endpoint) = (spec.is_plain(), spec.endpoint.clone());
         Self { key, networks: spec.networks(), is_plain, endpoint }

@@ -129,7 +129,7 @@ impl DnsService {
         // The network may be set up after DNS, and its range may change.
         let place = self.part.shared.place();
         let cidr = place.map_or(self.part.config.overlay.cidr, |it| it.network.network);
-        endpoints.know_range(cidr.into());
+        endpoints.add_range(cidr.into());
         let own = Arc::clone(&self.own.borrow_and_update());
         let around = ZoneSettings {
             domain: self.part.config.dns.domain.clone(),
@@ -158,7 +158,7 @@ impl DnsService {
             server.set_cluster_only_clients(referred.clone());
             self.referred = referred;
         }
-        self.answered.names.reached(own.number, endpoints.revision());
+        self.answered.names.reached(own.version, endpoints.revision());
     }
 
     /// Listens on the existing bridges and publishes the resolver settings for containers.

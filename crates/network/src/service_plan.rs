@@ -87,7 +87,7 @@ fn services(
 ) -> BTreeMap<Ipv4Addr, (String, BTreeSet<Ipv4Addr>)> {
     let addresses = endpoints.service_addresses(group, name);
     let service = |(network, address): (&str, Ipv4Addr)| {
-        let there = endpoints.of_object(local, group, name).filter(|it| it.network == network);
+        let there = endpoints.for_object(local, group, name).filter(|it| it.network == network);
         let replicas = there.filter_map(|it| match it.address {
             IpAddr::V4(replica) => Some(replica),
             IpAddr::V6(_) => None,
@@ -209,7 +209,7 @@ mod tests {
                     Step::Down(node, false) => drop(down.remove(&node)),
                     Step::Here(object, address) => {
                         replicas.insert((object, 1), address);
-                        local.number += 1;
+                        local.version += 1;
                         let key = ReplicaKey::new("shop", name(object), 2);
                         match address {
                             Some(it) => drop(local.replicas.insert(key, serving(1, it))),

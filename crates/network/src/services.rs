@@ -90,7 +90,7 @@ impl Services {
             let place = self.part.shared.place();
             let cidr =
                 place.as_ref().map_or(self.part.config.overlay.cidr, |it| it.network.network);
-            endpoints.know_range(cidr.into());
+            endpoints.add_range(cidr.into());
             let own = Arc::clone(&self.own.borrow_and_update());
             planner.update(&mut endpoints, &own);
             let networks = self.networks.borrow_and_update().clone();
@@ -112,7 +112,7 @@ impl Services {
                 self.answered.led.send_replace(planner.objects());
                 // Report progress even if the kernel rejected the rules: DNS then returns replica
                 // addresses instead.
-                self.answered.services.reached(own.number, endpoints.revision());
+                self.answered.services.reached(own.version, endpoints.revision());
             }
             tokio::select! {
                 () = changes.update(&mut endpoints) => {}

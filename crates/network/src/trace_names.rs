@@ -177,7 +177,7 @@ impl Names<'_> {
         network: Option<&str>,
         explained: &mut Explained,
     ) {
-        let found = self.endpoints.of_object(self.own, group, name);
+        let found = self.endpoints.for_object(self.own, group, name);
         let found = found.filter(|it| Some(it.network) == network);
         explained.targets.extend(found.map(|it| it.address));
     }

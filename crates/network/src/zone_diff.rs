@@ -7,7 +7,7 @@ use std::{
 };
 
 use smr_dns::{NameError, ZonePart, Port, Protocol, Replica, Zone, ZoneBuilder};
-use smr_endpoints::{Changed, Endpoint, Endpoints, LocalEndpoints};
+use smr_endpoints::{EndpointChanges, Endpoint, Endpoints, LocalEndpoints};
 use smr_model::PortMapping;
 
 /// The key of the zone part that holds node names. Keys of objects contain a slash.
@@ -115,7 +115,7 @@ fn parts(
     endpoints: &Endpoints,
     local: &LocalEndpoints,
     around: &ZoneSettings,
-    changed: Changed,
+    changed: EndpointChanges,
 ) -> Result<Vec<(String, ZonePart)>, NameError> {
     let mut parts = Vec::new();
     let mut make = |key: String, fill: &dyn Fn(&mut ZoneBuilder)| {
@@ -136,7 +136,7 @@ fn parts(
     for key in changed.replicas {
         let part = format!("{}/{}/{}", key.group, key.name, key.index);
         make(part, &|zone| {
-            name(endpoints, endpoints.of_replica(local, &key), |it| {
+            name(endpoints, endpoints.for_replica(local, &key), |it| {
                 zone.own(it);
             });
         })?;
@@ -157,7 +157,7 @@ fn parts(
                 let names: Vec<&str> = names().collect();
                 zone.service_address(network, &group, &names, address);
             }
-            let all = endpoints.of_object(local, &group, &object);
+            let all = endpoints.for_object(local, &group, &object);
             name(endpoints, all, |it| {
                 for name in names() {
                     zone.shared(&Replica { name, ..*it });
@@ -503,17 +503,17 @@ mod tests {
                 match step {
                     Step::Range(net) => {
                         let range = format!("10.10.{net}.0/24").parse().unwrap();
-                        endpoints.know_range(range);
+                        endpoints.add_range(range);
                         ranges.insert(range);
                     }
                     Step::Anew => {
                         endpoints.replace(revision, &kept(&happened));
                         for range in &ranges {
-                            endpoints.know_range(*range);
+                            endpoints.add_range(*range);
                         }
                     }
                     Step::Own { object, index, address } => {
-                        own.number += 1;
+                        own.version += 1;
                         match address {
                             Some(it) => own.replicas.insert(replica(object, index), serving(it)),
                             None => own.replicas.remove(&replica(object, index)),
