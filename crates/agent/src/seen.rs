@@ -48,7 +48,7 @@ pub(crate) fn problem(error: &Error) -> Problem {
 
 /// Describes the process that holds a host port. `port` may be prefixed with an address.
 fn holder(port: &str) -> Option<String> {
-    let PortHolder { name, process } = PortHolder::of(port.rsplit(':').next()?.parse().ok()?)?;
+    let PortHolder { name, process } = PortHolder::find_any(port.rsplit(':').next()?.parse().ok()?)?;
     Some(match name.as_str() {
         PROXY => "another container".to_owned(),
         name => format!("`{name}` (process {process})"),

@@ -24,7 +24,7 @@ impl Attempts {
     /// Counts an attempt before the lookup, so that concurrent requests cannot bypass the limit.
     pub(crate) fn count(&self, from: IpAddr, now: Instant) -> Result<(), ApiError> {
         let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let network = smr_listener::network(from);
+        let network = smr_listener::limit_key(from);
         if !known.contains_key(&network) && known.len() >= NETWORKS {
             known.retain(|_, (begin, _)| now.duration_since(*begin) < WINDOW);
         }
@@ -49,7 +49,7 @@ impl Attempts {
     /// Uncounts an attempt whose code was valid or could not be checked.
     pub(crate) fn forgive(&self, from: IpAddr) {
         let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some((_, count)) = known.get_mut(&smr_listener::network(from)) {
+        if let Some((_, count)) = known.get_mut(&smr_listener::limit_key(from)) {
             *count = count.saturating_sub(1);
         }
     }

@@ -10,7 +10,7 @@ use tokio::{
 use tokio_rustls::server::TlsStream;
 use tokio_util::{either::Either, sync::CancellationToken};
 
-use crate::handshake_limit::Place;
+use crate::handshake_limit::HandshakeSlot;
 
 /// A plain or TLS stream.
 pub type Stream = Either<TcpStream, TlsStream<TcpStream>>;
@@ -23,24 +23,24 @@ pub struct Connection {
     /// The remote address.
     pub address: SocketAddr,
     /// The shutdown signals.
-    pub ending: Ending,
-    pub(crate) stranger: Option<Stranger>,
-    pub(crate) places: Arc<Semaphore>,
+    pub ending: ShutdownSignals,
+    pub(crate) stranger: Option<UnauthenticatedPermits>,
+    pub(crate) serving_permits: Arc<Semaphore>,
 }
 
 /// The permits that an unauthenticated connection holds, released on drop.
-pub struct Stranger {
+pub struct UnauthenticatedPermits {
     pub(crate) _pending: OwnedSemaphorePermit,
-    pub(crate) _place: Option<Place>,
+    pub(crate) _place: Option<HandshakeSlot>,
 }
 
 /// The shutdown signals for connections.
 #[derive(Debug, Clone, Default)]
-pub struct Ending {
+pub struct ShutdownSignals {
     /// Graceful shutdown: finish the requests in progress and accept no new ones.
     pub closed: CancellationToken,
     /// Immediate shutdown.
-    pub cut: CancellationToken,
+    pub abort: CancellationToken,
 }
 
 impl Connection {
@@ -67,7 +67,7 @@ impl Connection {
 
     /// Returns the stream without admitting it, together with the permits to hold while it is in
     /// use.
-    pub fn unadmitted(self) -> (Stream, Option<Stranger>) {
+    pub fn unadmitted(self) -> (Stream, Option<UnauthenticatedPermits>) {
         (self.stream, self.stranger)
     }
 
@@ -75,6 +75,6 @@ impl Connection {
     /// serving permit, which it returns.
     pub async fn admit(&mut self) -> Option<OwnedSemaphorePermit> {
         self.stranger = None;
-        Arc::clone(&self.places).acquire_owned().await.ok()
+        Arc::clone(&self.serving_permits).acquire_owned().await.ok()
     }
 }

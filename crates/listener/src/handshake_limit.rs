@@ -27,7 +27,7 @@ struct Entry {
 }
 
 /// A connection's slot in its address's quota, released on drop.
-pub(crate) struct Place {
+pub(crate) struct HandshakeSlot {
     network: IpAddr,
     turns: Arc<Semaphore>,
     table: Arc<Mutex<Table>>,
@@ -40,8 +40,8 @@ impl HandshakeLimit {
 
     /// Reserves a slot. Returns `None` if too many connections from this address are already
     /// waiting.
-    pub(crate) fn enter(&self, address: IpAddr) -> Option<Place> {
-        let network = network(address);
+    pub(crate) fn enter(&self, address: IpAddr) -> Option<HandshakeSlot> {
+        let network = limit_key(address);
         let mut table = self.table.lock().unwrap_or_else(PoisonError::into_inner);
         let new = || Entry { turns: Arc::new(Semaphore::new(self.limit)), count: 0 };
         let entry = table.entry(network).or_insert_with(new);
@@ -50,18 +50,18 @@ impl HandshakeLimit {
         }
         entry.count += 1;
         let turns = Arc::clone(&entry.turns);
-        Some(Place { network, turns, table: Arc::clone(&self.table) })
+        Some(HandshakeSlot { network, turns, table: Arc::clone(&self.table) })
     }
 }
 
-impl Place {
+impl HandshakeSlot {
     /// Waits until this connection may start its handshake.
     pub(crate) async fn turn(&self) -> Option<SemaphorePermit<'_>> {
         self.turns.acquire().await.ok()
     }
 }
 
-impl Drop for Place {
+impl Drop for HandshakeSlot {
     fn drop(&mut self) {
         let mut table = self.table.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(entry) = table.get_mut(&self.network) {
@@ -75,7 +75,7 @@ impl Drop for Place {
 
 /// Returns the key that limits apply to: the IPv4 address, or the IPv6 /64, which is what one
 /// subscriber gets.
-pub fn network(address: IpAddr) -> IpAddr {
+pub fn limit_key(address: IpAddr) -> IpAddr {
     match address.to_canonical() {
         IpAddr::V6(v6) => {
             let [a, b, c, d, ..] = v6.segments();
@@ -97,7 +97,7 @@ mod tests {
         let here: IpAddr = "2001:db8::1".parse().unwrap();
         let beside: IpAddr = "2001:db8::2:0:0:1".parse().unwrap();
         let elsewhere: IpAddr = "2001:db8:0:1::1".parse().unwrap();
-        let places: Vec<Place> = (0..8).map(|_| addresses.enter(here).unwrap()).collect();
+        let places: Vec<HandshakeSlot> = (0..8).map(|_| addresses.enter(here).unwrap()).collect();
         assert!(addresses.enter(here).is_none());
         assert!(addresses.enter(beside).is_none(), "the same network");
         assert!(addresses.enter(elsewhere).is_some());

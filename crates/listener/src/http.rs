@@ -14,7 +14,7 @@ use hyper_util::{
 };
 use tokio::io::{AsyncRead, AsyncWrite};
 
-use crate::{Connection, Ending, FirstByteTimeout};
+use crate::{Connection, ShutdownSignals, FirstByteTimeout};
 
 /// The maximum number of headers in a request.
 const HEADERS: usize = 100;
@@ -79,7 +79,7 @@ impl Http {
 
     /// Serves requests on a stream until it ends. The stream must be already admitted or
     /// in-process.
-    pub async fn serve_stream<I, S, B>(&self, stream: I, ending: Ending, service: S)
+    pub async fn serve_stream<I, S, B>(&self, stream: I, ending: ShutdownSignals, service: S)
     where
         I: AsyncRead + AsyncWrite + Unpin + Send + 'static,
         S: Service<Request<Incoming>, Response = Response<B>> + Send + 'static,
@@ -100,7 +100,7 @@ impl Http {
 }
 
 /// Drives a connection to completion, honouring the shutdown signals.
-pub async fn run<C>(connection: C, ending: Ending)
+pub async fn run<C>(connection: C, ending: ShutdownSignals)
 where
     C: GracefulConnection,
     C::Error: Display,
@@ -120,7 +120,7 @@ where
                 closing = true;
                 connection.as_mut().graceful_shutdown();
             }
-            () = ending.cut.cancelled() => return,
+            () = ending.abort.cancelled() => return,
         }
     }
 }

@@ -25,10 +25,10 @@ mod socket;
 
 pub use abortable::Abortable;
 pub use accept::accept;
-pub use connection::{Connection, Ending, Stranger, Stream};
+pub use connection::{Connection, ShutdownSignals, UnauthenticatedPermits, Stream};
 pub use error::Error;
 pub use first_byte_timeout::FirstByteTimeout;
-pub use handshake_limit::network;
+pub use handshake_limit::limit_key;
 pub use http::{Http, run};
 pub use listener::{Limits, Listener, Tls};
 pub use port_holder::PortHolder;

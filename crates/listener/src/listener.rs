@@ -12,9 +12,9 @@ use tokio_rustls::TlsAcceptor;
 use tokio_util::{either::Either, task::TaskTracker};
 
 use crate::{
-    Connection, Ending, accept,
-    connection::Stranger,
-    handshake_limit::{HandshakeLimit, Place},
+    Connection, ShutdownSignals, accept,
+    connection::UnauthenticatedPermits,
+    handshake_limit::{HandshakeLimit, HandshakeSlot},
 };
 
 /// A provider of TLS settings. It is called for each connection, so a renewed certificate takes
@@ -56,7 +56,7 @@ struct Shared {
     handshakes: Semaphore,
     by_address: HandshakeLimit,
     places: Arc<Semaphore>,
-    ending: Ending,
+    ending: ShutdownSignals,
     tasks: TaskTracker,
 }
 
@@ -85,7 +85,7 @@ impl Listener {
                 limits.waiting_per_address,
             ),
             places: Arc::new(Semaphore::new(limits.connections)),
-            ending: Ending::default(),
+            ending: ShutdownSignals::default(),
             tasks: TaskTracker::new(),
         });
         let mut addresses = Vec::with_capacity(sockets.len());
@@ -102,7 +102,7 @@ impl Listener {
     }
 
     /// Returns the shutdown signals of the connections.
-    pub fn ending(&self) -> &Ending {
+    pub fn ending(&self) -> &ShutdownSignals {
         &self.shared.ending
     }
 
@@ -116,7 +116,7 @@ impl Listener {
             Ok(()) => 0,
             Err(_) => tasks.len(),
         };
-        ending.cut.cancel();
+        ending.abort.cancel();
         tasks.wait().await;
         left
     }
@@ -124,7 +124,7 @@ impl Listener {
     /// Stops accepting and aborts all connections immediately.
     pub fn abort(&self) {
         self.shared.ending.closed.cancel();
-        self.shared.ending.cut.cancel();
+        self.shared.ending.abort.cancel();
     }
 }
 
@@ -184,15 +184,15 @@ async fn connect(
         stream,
         address,
         ending: shared.ending.clone(),
-        stranger: Some(Stranger { _pending: pending, _place: place }),
-        places: Arc::clone(&shared.places),
+        stranger: Some(UnauthenticatedPermits { _pending: pending, _place: place }),
+        serving_permits: Arc::clone(&shared.places),
     })
 }
 
 async fn handshake(
     stream: TcpStream,
     tls: &Tls,
-    place: &Place,
+    place: &HandshakeSlot,
     shared: &Shared,
 ) -> std::io::Result<tokio_rustls::server::TlsStream<TcpStream>> {
     let _turn = place.turn().await;

@@ -21,12 +21,12 @@ pub struct PortHolder {
 
 impl PortHolder {
     /// Returns the process that listens on a TCP port.
-    pub fn of_tcp(port: u16) -> Option<Self> {
+    pub fn find_tcp(port: u16) -> Option<Self> {
         Self::find(Path::new("/proc"), port, &LISTS[..2])
     }
 
     /// Returns the process that holds a TCP or UDP port.
-    pub fn of(port: u16) -> Option<Self> {
+    pub fn find_any(port: u16) -> Option<Self> {
         Self::find(Path::new("/proc"), port, &LISTS)
     }
 

@@ -59,7 +59,7 @@ fn is_no_ipv6(error: &io::Error) -> bool {
 fn failure(address: SocketAddr, source: io::Error) -> Error {
     match source.kind() {
         io::ErrorKind::AddrInUse => {
-            Error::InUse { address, holder: PortHolder::of_tcp(address.port()), source }
+            Error::InUse { address, holder: PortHolder::find_tcp(address.port()), source }
         }
         io::ErrorKind::PermissionDenied => Error::NotAllowed { address, source },
         _ => Error::Listen { address, source },

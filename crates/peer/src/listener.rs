@@ -14,7 +14,7 @@ use futures_util::{FutureExt as _, future::BoxFuture};
 use http::{Request, Response};
 use http_body_util::BodyExt as _;
 use hyper::body::Body as HttpBody;
-use smr_listener::{Ending, Tls};
+use smr_listener::{ShutdownSignals, Tls};
 use tokio_util::sync::CancellationToken;
 use tower::{Service as TowerService, ServiceExt as _};
 
@@ -176,10 +176,10 @@ impl Drop for Listener {
 
 impl Shared {
     /// Returns the shutdown signals for the connections of node `id`.
-    fn ending_of(&self, id: u64, all: &Ending) -> Ending {
+    fn ending_of(&self, id: u64, all: &ShutdownSignals) -> ShutdownSignals {
         let mut nodes = self.nodes.lock().unwrap_or_else(PoisonError::into_inner);
-        let cut = nodes.entry(id).or_insert_with(|| all.cut.child_token()).clone();
-        Ending { closed: all.closed.clone(), cut }
+        let cut = nodes.entry(id).or_insert_with(|| all.abort.child_token()).clone();
+        ShutdownSignals { closed: all.closed.clone(), abort: cut }
     }
 }
 

@@ -23,7 +23,7 @@ use message::{Begin, addresses, plain};
 use proof::{Proof, Rejection, TOLERANCE};
 use serde_json::Value;
 use smr_control::{Actor, Control};
-use smr_listener::{Connection, Error, Http, Limits, Listener, network};
+use smr_listener::{Connection, Error, Http, Limits, Listener, limit_key};
 use smr_wire::{Code, GitopsAction};
 
 use crate::{
@@ -130,7 +130,7 @@ impl Callers {
     /// because it is a proxy for many clients.
     fn enter(&self, address: IpAddr) -> Option<Place> {
         let limit = if address.to_canonical().is_loopback() { usize::MAX } else { OF_ONE_ADDRESS };
-        let network = network(address);
+        let network = limit_key(address);
         let mut table = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let count = table.entry(network).or_default();
         if *count >= limit {

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use axum::Router;
-use smr_listener::{Ending, Http};
+use smr_listener::{ShutdownSignals, Http};
 use smr_pki::Identity;
 use tokio::io::DuplexStream;
 
@@ -17,7 +17,7 @@ const BUFFER: usize = 64 * 1024;
 pub struct Within {
     pub(crate) router: Router,
     pub(crate) http: Arc<Http>,
-    pub(crate) ending: Ending,
+    pub(crate) ending: ShutdownSignals,
 }
 
 impl Within {

@@ -13,7 +13,7 @@ use hyper_util::{
     rt::{TokioExecutor, TokioIo, TokioTimer},
     server::conn::auto,
 };
-use smr_listener::{Abortable, Connection, Ending, Stream, Tls, run};
+use smr_listener::{Abortable, Connection, ShutdownSignals, Stream, Tls, run};
 use socket2::{SockRef, TcpKeepalive};
 
 use super::{
@@ -78,7 +78,7 @@ fn converse(
     stream: Stream,
     is_h1: bool,
     guest: Arc<Guest>,
-    ending: Ending,
+    ending: ShutdownSignals,
     shared: Arc<Shared>,
 ) -> BoxFuture<'static, ()> {
     let limits = shared.limits;
@@ -91,7 +91,7 @@ fn converse(
     if is_h1 {
         let mut http = auto::Builder::new(TokioExecutor::new()).http1_only();
         http.http1().timer(TokioTimer::new()).header_read_timeout(limits.handshake_timeout);
-        let stream = TokioIo::new(Abortable::new(stream, ending.cut.clone()));
+        let stream = TokioIo::new(Abortable::new(stream, ending.abort.clone()));
         let served = http.serve_connection_with_upgrades(stream, service).into_owned();
         return Box::pin(run(served, ending));
     }
