@@ -11,7 +11,7 @@ use std::{
 use jiff::{SignedDuration, Timestamp};
 use smr_wire::{Alert, Told, ToldState};
 
-use crate::condition::{Condition, Survey};
+use crate::condition::{Condition, Evaluation};
 
 /// How long a resolved alert is remembered. Each time it fires again within this period, its quiet
 /// time doubles, so that a flapping condition causes fewer notifications.
@@ -29,19 +29,19 @@ pub(crate) struct Timing {
 
 /// The set of all alerts.
 #[derive(Debug, Default)]
-pub(crate) struct Book {
+pub(crate) struct AlertState {
     alerts: BTreeMap<String, Alert>,
     /// When each problem that is not yet an alert was first seen.
-    wrong: BTreeMap<String, Timestamp>,
+    failing_since: BTreeMap<String, Timestamp>,
     /// When each object with an unresolved alert was first seen healthy.
-    well: BTreeMap<String, Timestamp>,
+    healthy_since: BTreeMap<String, Timestamp>,
     /// The alerts with unpersisted changes.
     changed: BTreeSet<String>,
 }
 
 /// The pending notifications for one receiver.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct News {
+pub(crate) struct Notifications {
     pub(crate) begun: Vec<Alert>,
     pub(crate) ended: Vec<Alert>,
 }
@@ -50,21 +50,21 @@ pub(crate) struct News {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Delivery {
     /// The receiver accepted the message.
-    Taken,
+    Accepted,
     /// The message did not arrive or was rejected.
     Refused,
     /// The message may or may not have arrived.
     Unknown,
 }
 
-impl News {
+impl Notifications {
     /// Returns the time of the oldest notification, or `None` if there is none.
     pub(crate) fn since(&self) -> Option<Timestamp> {
         self.begun.iter().chain(&self.ended).map(|alert| alert.noted).min()
     }
 }
 
-impl Book {
+impl AlertState {
     /// Restores the book from the stored alerts.
     pub(crate) fn open(stored: Vec<Alert>) -> Self {
         let alerts = stored.into_iter().map(|alert| (alert.object.clone(), alert)).collect();
@@ -73,16 +73,16 @@ impl Book {
 
     /// Updates the alerts from the current conditions. Returns when to evaluate again if nothing
     /// changes.
-    pub(crate) fn follow(
+    pub(crate) fn evaluate(
         &mut self,
-        survey: &Survey,
+        survey: &Evaluation,
         receivers: &[String],
         timing: &Timing,
         now: Timestamp,
     ) -> Option<Timestamp> {
         let mut wake: Vec<Timestamp> = survey.unsettled.values().flatten().copied().collect();
-        self.wrong.retain(|object, _| !survey.is_well(object));
-        self.well.retain(|object, _| survey.is_well(object));
+        self.failing_since.retain(|object, _| !survey.is_healthy(object));
+        self.healthy_since.retain(|object, _| survey.is_healthy(object));
         // Update active alerts, and fire those whose condition has lasted long enough.
         for (object, condition) in &survey.conditions {
             if let Some(alert) = self.alerts.get_mut(object).filter(|it| it.ended.is_none()) {
@@ -92,27 +92,27 @@ impl Book {
                 continue;
             }
             let patience = if condition.waits { timing.waiting } else { timing.after };
-            let due = later(seen(&mut self.wrong, object, now), patience);
+            let due = later(seen(&mut self.failing_since, object, now), patience);
             if due > now {
                 wake.push(due);
                 continue;
             }
-            self.wrong.remove(object);
+            self.failing_since.remove(object);
             self.begin(object, condition, now);
         }
         // Resolve alerts whose object was removed or has been healthy long enough.
         for (object, alert) in &mut self.alerts {
-            if alert.ended.is_some() || !survey.is_well(object) {
+            if alert.ended.is_some() || !survey.is_healthy(object) {
                 continue;
             }
-            let since = seen(&mut self.well, object, now);
-            let due = later(since, patience_of(alert, timing));
+            let since = seen(&mut self.healthy_since, object, now);
+            let due = later(since, resolve_delay(alert, timing));
             alert.removed = survey.removed.contains(object);
             if due > now && !alert.removed {
                 wake.push(due);
                 continue;
             }
-            self.well.remove(object);
+            self.healthy_since.remove(object);
             (alert.ended, alert.noted) = (Some(since), now);
             self.changed.insert(object.clone());
         }
@@ -127,12 +127,12 @@ impl Book {
     }
 
     /// Returns the notifications that the receiver has not received yet.
-    pub(crate) fn news(&self, receiver: &str) -> News {
-        let mut news = News::default();
+    pub(crate) fn pending_for(&self, receiver: &str) -> Notifications {
+        let mut news = Notifications::default();
         for alert in self.alerts.values() {
             match (alert.ended, alert.told.get(receiver).map(|told| told.state)) {
                 // The problem has cleared; report it only if it returns before the alert resolves.
-                (None, _) if self.well.contains_key(&alert.object) => {}
+                (None, _) if self.healthy_since.contains_key(&alert.object) => {}
                 (None, None | Some(ToldState::Sending | ToldState::End)) => {
                     news.begun.push(alert.clone());
                 }
@@ -146,23 +146,23 @@ impl Book {
     }
 
     /// Records that a message is about to be sent. This must be persisted before sending.
-    pub(crate) fn sending(&mut self, receiver: &str, news: &News, now: Timestamp) {
+    pub(crate) fn sending(&mut self, receiver: &str, news: &Notifications, now: Timestamp) {
         for alert in news.begun.iter().chain(&news.ended) {
-            self.tell(receiver, &alert.object, Some(ToldState::Sending), now);
+            self.set_told(receiver, &alert.object, Some(ToldState::Sending), now);
         }
     }
 
     /// Records the outcome of a message.
-    pub(crate) fn sent(&mut self, receiver: &str, news: &News, became: Delivery, now: Timestamp) {
+    pub(crate) fn sent(&mut self, receiver: &str, news: &Notifications, became: Delivery, now: Timestamp) {
         let begun = news.begun.iter().map(|alert| (alert, ToldState::Begin));
         for (alert, told) in begun.chain(news.ended.iter().map(|alert| (alert, ToldState::End))) {
             let state = match became {
-                Delivery::Taken => Some(told),
+                Delivery::Accepted => Some(told),
                 // Restore the previous state: an earlier message may have arrived.
                 Delivery::Refused => alert.told.get(receiver).map(|told| told.state),
                 Delivery::Unknown => Some(ToldState::Sending),
             };
-            self.tell(receiver, &alert.object, state, now);
+            self.set_told(receiver, &alert.object, state, now);
         }
     }
 
@@ -200,7 +200,7 @@ impl Book {
         self.changed.insert(object.to_owned());
     }
 
-    fn tell(&mut self, receiver: &str, object: &str, state: Option<ToldState>, time: Timestamp) {
+    fn set_told(&mut self, receiver: &str, object: &str, state: Option<ToldState>, time: Timestamp) {
         let Some(alert) = self.alerts.get_mut(object) else { return };
         match state {
             Some(state) => alert.told.insert(receiver.to_owned(), Told { state, time }),
@@ -245,7 +245,7 @@ fn later(time: Timestamp, by: Duration) -> Timestamp {
 }
 
 /// Returns how long the object must be healthy before the alert resolves.
-fn patience_of(alert: &Alert, timing: &Timing) -> Duration {
+fn resolve_delay(alert: &Alert, timing: &Timing) -> Duration {
     let longest = timing.quiet.max(REMEMBERED.unsigned_abs());
     timing.quiet.saturating_mul(1 << alert.times.saturating_sub(1).min(16)).min(longest)
 }

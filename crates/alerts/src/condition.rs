@@ -23,7 +23,7 @@ const NAMED: usize = 5;
 
 /// The cluster state that conditions are derived from.
 #[derive(Debug, Default)]
-pub(crate) struct View {
+pub(crate) struct ClusterView {
     pub(crate) replicas: Vec<ReplicaStatus>,
     pub(crate) nodes: Vec<NodeView>,
     pub(crate) rollouts: Rollouts,
@@ -50,7 +50,7 @@ pub(crate) type Conditions = BTreeMap<String, Condition>;
 
 /// The result of one evaluation of the cluster.
 #[derive(Debug, Default)]
-pub(crate) struct Survey {
+pub(crate) struct Evaluation {
     pub(crate) conditions: Conditions,
     /// Objects that are unhealthy but have no condition of their own; their alerts neither fire nor
     /// resolve. The value is when the object counts as healthy, if that depends only on time.
@@ -59,16 +59,16 @@ pub(crate) struct Survey {
     pub(crate) removed: BTreeSet<String>,
 }
 
-impl Survey {
-    pub(crate) fn is_well(&self, object: &str) -> bool {
+impl Evaluation {
+    pub(crate) fn is_healthy(&self, object: &str) -> bool {
         !self.conditions.contains_key(object) && !self.unsettled.contains_key(object)
     }
 }
 
-impl View {
+impl ClusterView {
     /// Evaluates all conditions. `active` holds the objects that have an alert.
-    pub(crate) fn survey(&self, active: &BTreeSet<String>, now: Timestamp) -> Survey {
-        let mut survey = Survey { removed: self.removed(active), ..Survey::default() };
+    pub(crate) fn survey(&self, active: &BTreeSet<String>, now: Timestamp) -> Evaluation {
+        let mut survey = Evaluation { removed: self.removed(active), ..Evaluation::default() };
         survey.conditions.extend(self.nodes.iter().filter_map(|node| self.node(node, now)));
         survey.conditions.extend(self.rollouts());
         survey.conditions.extend(self.certificates(now));
@@ -85,7 +85,7 @@ impl View {
         survey
     }
 
-    fn survey_replicas(&self, survey: &mut Survey, active: &BTreeSet<String>, now: Timestamp) {
+    fn survey_replicas(&self, survey: &mut Evaluation, active: &BTreeSet<String>, now: Timestamp) {
         let down: BTreeSet<u64> =
             self.nodes.iter().filter(|node| is_down(node)).map(|node| node.status.id).collect();
         for status in &self.replicas {

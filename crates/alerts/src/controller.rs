@@ -10,8 +10,8 @@ use smr_wire::{AlertAnswer, AlertReceiver, AlertTest, ReplicaQuery};
 use tokio::task::{JoinError, JoinSet};
 
 use crate::{
-    book::{Book, Delivery, News, Timing},
-    condition::View,
+    book::{AlertState, Delivery, Notifications, Timing},
+    condition::ClusterView,
     deliver::{Failure, deliver},
     message::Message,
 };
@@ -42,7 +42,7 @@ pub struct Alerting {
 }
 
 /// The result of sending: receiver name, notifications and outcome.
-type Sent = (String, News, Result<String, Failure>);
+type Sent = (String, Notifications, Result<String, Failure>);
 
 impl Alerting {
     /// Creates the service for the cluster of `control`, with this node's `[alerts]` settings.
@@ -73,7 +73,7 @@ impl Alerting {
             let wake = driver.step().await;
             let pause = wake.min(Timestamp::now() + LONGEST).duration_since(Timestamp::now());
             tokio::select! {
-                () = changes.changed() => driver.look_soon(),
+                () = changes.changed() => driver.schedule_evaluation(),
                 Some(ended) = driver.sending.join_next() => driver.done(ended),
                 () = tokio::time::sleep(pause.max(SignedDuration::ZERO).unsigned_abs()) => {}
             }
@@ -106,7 +106,7 @@ impl Alerting {
 }
 
 /// The delivery state of one receiver.
-struct Line {
+struct ReceiverState {
     receiver: Receiver,
     is_busy: bool,
     /// The earliest time for the next message.
@@ -119,12 +119,12 @@ struct Line {
 struct Driver {
     alerting: Alerting,
     term: u64,
-    book: Book,
-    lines: BTreeMap<String, Line>,
+    book: AlertState,
+    lines: BTreeMap<String, ReceiverState>,
     /// The receiver states as last persisted.
     stored: Vec<AlertReceiver>,
     sending: JoinSet<Sent>,
-    view: View,
+    view: ClusterView,
     looked: Timestamp,
     /// The time of the next evaluation.
     look: Timestamp,
@@ -140,15 +140,15 @@ impl Driver {
         let line = |receiver: &Receiver| {
             let error = error(&receiver.name);
             let receiver = receiver.clone();
-            let line = Line { receiver, is_busy: false, next: now, failures: 0, error };
+            let line = ReceiverState { receiver, is_busy: false, next: now, failures: 0, error };
             (line.receiver.name.clone(), line)
         };
         Ok(Self {
             lines: alerting.config.receivers.iter().map(line).collect(),
-            book: Book::open(noted.items),
+            book: AlertState::open(noted.items),
             stored: noted.receivers,
             sending: JoinSet::new(),
-            view: View::default(),
+            view: ClusterView::default(),
             looked: Timestamp::MIN,
             look: now,
             certificates: now,
@@ -158,7 +158,7 @@ impl Driver {
     }
 
     /// Schedules an evaluation after a change in the keyspace.
-    fn look_soon(&mut self) {
+    fn schedule_evaluation(&mut self) {
         let next = self.looked.saturating_add(self.alerting.gather()).unwrap_or(Timestamp::MIN);
         self.look = self.look.min(next.max(Timestamp::now()));
     }
@@ -169,7 +169,7 @@ impl Driver {
         // Also evaluate before sending: changes are read with a delay, and a message must not
         // report a problem that has cleared.
         if (self.look <= now || !self.due(now).0.is_empty())
-            && let Err(error) = self.look(now).await
+            && let Err(error) = self.evaluate(now).await
         {
             tracing::warn!(%error, "cannot evaluate alert conditions, retrying");
             self.look = now + PAUSE;
@@ -192,7 +192,7 @@ impl Driver {
         next.map_or(self.look, |next| next.min(self.look))
     }
 
-    async fn look(&mut self, now: Timestamp) -> Result<(), Error> {
+    async fn evaluate(&mut self, now: Timestamp) -> Result<(), Error> {
         let control = &self.alerting.control;
         if self.certificates <= now {
             self.view.certificates = control.certificates(now).await?.items;
@@ -210,18 +210,18 @@ impl Driver {
         let timing = Timing { after: config.after, waiting: config.waiting, quiet: config.quiet };
         let receivers: Vec<String> = self.lines.keys().cloned().collect();
         let survey = self.view.survey(&self.book.active(), now);
-        let wake = self.book.follow(&survey, &receivers, &timing, now);
+        let wake = self.book.evaluate(&survey, &receivers, &timing, now);
         self.looked = now;
         self.look = wake.unwrap_or(Timestamp::MAX).min(self.certificates);
         Ok(())
     }
 
     /// Returns the messages that are due now, by receiver, and when the next one is due.
-    fn due(&self, now: Timestamp) -> (Vec<(String, News)>, Option<Timestamp>) {
+    fn due(&self, now: Timestamp) -> (Vec<(String, Notifications)>, Option<Timestamp>) {
         let mut due = Vec::new();
         let mut next: Option<Timestamp> = None;
         for (name, line) in self.lines.iter().filter(|(_, line)| !line.is_busy) {
-            let news = self.book.news(name);
+            let news = self.book.pending_for(name);
             let Some(since) = news.since() else { continue };
             // Cap at `now`, so that a clock that was set back does not delay the message.
             let at = line.next.max(since.min(now) + self.alerting.gather());
@@ -234,7 +234,7 @@ impl Driver {
         (due, next)
     }
 
-    fn send(&mut self, name: String, news: News) {
+    fn send(&mut self, name: String, news: Notifications) {
         let Some(line) = self.lines.get_mut(&name) else { return };
         line.is_busy = true;
         let (control, receiver) = (self.alerting.control.clone(), line.receiver.clone());
@@ -263,9 +263,9 @@ impl Driver {
             Ok(_) => {
                 (line.failures, line.error) = (0, None);
                 line.next = after(now, self.alerting.config.quiet);
-                Delivery::Taken
+                Delivery::Accepted
             }
-            Err(Failure { message, became }) => {
+            Err(Failure { message, delivery: became }) => {
                 let pause = RETRY.saturating_mul(1 << line.failures.min(16)).min(LONGEST_RETRY);
                 line.next = after(now, pause);
                 line.failures = line.failures.saturating_add(1);
@@ -289,7 +289,7 @@ impl Driver {
                 None => Op::delete(keyspace::alert(object)),
             })
             .collect();
-        let receivers: Vec<AlertReceiver> = self.lines.values().map(Line::state).collect();
+        let receivers: Vec<AlertReceiver> = self.lines.values().map(ReceiverState::state).collect();
         if receivers != self.stored {
             let key = keyspace::ALERT_RECEIVERS;
             ops.push(Op::put(key, value(serde_json::to_vec(&receivers))));
@@ -309,7 +309,7 @@ impl Driver {
     }
 }
 
-impl Line {
+impl ReceiverState {
     fn state(&self) -> AlertReceiver {
         AlertReceiver {
             name: self.receiver.name.clone(),

@@ -19,12 +19,12 @@ const ANSWER: usize = 120;
 pub(crate) struct Failure {
     pub(crate) message: String,
     /// Whether the message may have arrived anyway.
-    pub(crate) became: Delivery,
+    pub(crate) delivery: Delivery,
 }
 
 impl Failure {
     pub(crate) fn refused(message: impl Into<String>) -> Self {
-        Self { message: message.into(), became: Delivery::Refused }
+        Self { message: message.into(), delivery: Delivery::Refused }
     }
 }
 
@@ -108,7 +108,7 @@ async fn post(mut url: Url, authorities: Option<&[u8]>, post: Post) -> Result<St
         } else {
             cause(&error)
         };
-        Failure { message, became }
+        Failure { message, delivery: became }
     })?;
     let status = answer.status();
     let said = if status.is_success() { String::new() } else { first_line(answer, &secrets).await };

@@ -92,7 +92,7 @@ pub(crate) async fn send(
     let _ = timeout(QUIT, connection.abort()).await;
     let answer = answer.map_err(|error| {
         let became = if error.status().is_some() { Delivery::Refused } else { Delivery::Unknown };
-        Failure { message: describe(&error), became }
+        Failure { message: describe(&error), delivery: became }
     })?;
     let said = answer.message().next().unwrap_or_default();
     Ok(format!("responded with {} {said}", answer.code()).trim().to_owned())

@@ -5,7 +5,7 @@ use std::fmt::Write as _;
 use serde_json::{Value, json};
 use smr_wire::Alert;
 
-use crate::{book::News, condition::minute};
+use crate::{book::Notifications, condition::minute};
 
 /// The maximum number of alerts described in the text; the rest are only counted.
 const SHOWN: usize = 10;
@@ -29,8 +29,8 @@ pub(crate) struct Message {
 
 impl Message {
     /// Builds the message for these notifications. `node` is the sender.
-    pub(crate) fn new(news: &News, node: &str) -> Self {
-        let News { begun, ended } = news;
+    pub(crate) fn new(news: &Notifications, node: &str) -> Self {
+        let Notifications { begun, ended } = news;
         let title = match (begun.as_slice(), ended.as_slice()) {
             ([one], []) => format!("{}: {}", one.object, one.state),
             ([], [one]) => format!("{}: {}", one.object, ending(one)),

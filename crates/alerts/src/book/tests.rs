@@ -25,31 +25,31 @@ fn wrong(waits: bool) -> Condition {
     }
 }
 
-fn found(objects: &[&str]) -> Survey {
+fn found(objects: &[&str]) -> Evaluation {
     let conditions = objects.iter().map(|object| ((*object).to_owned(), wrong(false))).collect();
-    Survey { conditions, ..Survey::default() }
+    Evaluation { conditions, ..Evaluation::default() }
 }
 
 struct Story {
-    book: Book,
+    book: AlertState,
     receivers: Vec<String>,
 }
 
 impl Story {
     fn new() -> Self {
-        Self { book: Book::default(), receivers: vec!["ops".to_owned()] }
+        Self { book: AlertState::default(), receivers: vec!["ops".to_owned()] }
     }
 
     fn look(&mut self, second: i64, objects: &[&str]) -> Option<i64> {
-        let wake = self.book.follow(&found(objects), &self.receivers, &TIMING, at(second));
+        let wake = self.book.evaluate(&found(objects), &self.receivers, &TIMING, at(second));
         wake.map(|wake| wake.as_second() - at(0).as_second())
     }
 
     /// Sends the pending notifications to `ops`. Returns the numbers of fired and resolved alerts.
     fn send(&mut self, second: i64) -> (usize, usize) {
-        let news = self.book.news("ops");
+        let news = self.book.pending_for("ops");
         self.book.sending("ops", &news, at(second));
-        self.book.sent("ops", &news, Delivery::Taken, at(second));
+        self.book.sent("ops", &news, Delivery::Accepted, at(second));
         (news.begun.len(), news.ended.len())
     }
 }
@@ -80,12 +80,12 @@ fn what_is_short_is_never_told_and_what_waits_has_more_time() {
     it.look(20, &["a"]);
     it.look(29, &[]);
     assert!(it.book.unstored().is_empty());
-    let waits = Survey { conditions: [("w".to_owned(), wrong(true))].into(), ..Survey::default() };
-    let mut follow = |second| it.book.follow(&waits, &[], &TIMING, at(second));
+    let waits = Evaluation { conditions: [("w".to_owned(), wrong(true))].into(), ..Evaluation::default() };
+    let mut follow = |second| it.book.evaluate(&waits, &[], &TIMING, at(second));
     follow(40);
     assert_eq!(follow(99), Some(at(100)));
     follow(100);
-    assert_eq!(it.book.news("ops").begun.len(), 1);
+    assert_eq!(it.book.pending_for("ops").begun.len(), 1);
 }
 
 #[test]
@@ -107,13 +107,13 @@ fn a_message_that_was_refused_comes_again_and_no_end_without_a_begin() {
     let mut it = Story::new();
     it.look(0, &["a"]);
     it.look(10, &["a"]);
-    let news = it.book.news("ops");
+    let news = it.book.pending_for("ops");
     it.book.sending("ops", &news, at(10));
     it.book.sent("ops", &news, Delivery::Refused, at(11));
-    assert_eq!(it.book.news("ops").begun.len(), 1);
+    assert_eq!(it.book.pending_for("ops").begun.len(), 1);
     it.look(20, &[]);
     it.look(80, &[]);
-    assert_eq!(it.book.news("ops"), News::default(), "nobody knows of it");
+    assert_eq!(it.book.pending_for("ops"), Notifications::default(), "nobody knows of it");
 }
 
 #[test]
@@ -144,7 +144,7 @@ fn step() -> impl Strategy<Value = Step> {
     prop_oneof![
         (0_usize..3).prop_map(Step::Turn),
         (1_i64..200).prop_map(Step::Pass),
-        Just(Step::Send(Delivery::Taken, true)),
+        Just(Step::Send(Delivery::Accepted, true)),
         Just(Step::Send(Delivery::Refused, false)),
         any::<bool>().prop_map(|arrived| Step::Send(Delivery::Unknown, arrived)),
         any::<bool>().prop_map(Step::Die),
@@ -165,9 +165,9 @@ proptest! {
         let mut now = 0;
         let last = [
             Step::Pass(200),
-            Step::Send(Delivery::Taken, true),
+            Step::Send(Delivery::Accepted, true),
             Step::Pass(7200),
-            Step::Send(Delivery::Taken, true),
+            Step::Send(Delivery::Accepted, true),
         ];
         for step in steps.into_iter().chain(last) {
             let mut arrives = None;
@@ -186,7 +186,7 @@ proptest! {
                 Step::Send(became, arrived) => arrives = Some((Some(became), arrived)),
                 Step::Die(arrived) => arrives = Some((None, arrived)),
             }
-            let mut save = |book: &mut Book| {
+            let mut save = |book: &mut AlertState| {
                 for (object, alert) in book.unstored() {
                     match alert {
                         Some(alert) => drop(stored.insert(object.to_owned(), alert.clone())),
@@ -197,7 +197,7 @@ proptest! {
             };
             save(&mut it.book);
             if let Some((became, arrived)) = arrives {
-                let news = it.book.news("ops");
+                let news = it.book.pending_for("ops");
                 it.book.sending("ops", &news, at(now));
                 save(&mut it.book);
                 if arrived {
@@ -213,7 +213,7 @@ proptest! {
                         it.book.sent("ops", &news, became, at(now));
                         save(&mut it.book);
                     }
-                    None => it.book = Book::open(stored.values().cloned().collect()),
+                    None => it.book = AlertState::open(stored.values().cloned().collect()),
                 }
                 if became.is_none_or(|became| became == Delivery::Unknown) {
                     excused += news.begun.len() + news.ended.len();

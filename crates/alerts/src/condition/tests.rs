@@ -4,7 +4,7 @@ use serde_json::json;
 use smr_model::{ObjectKey, Reason, ReplicaKey, Rollout};
 
 use super::*;
-use crate::book::{Book, Delivery, Timing};
+use crate::book::{AlertState, Delivery, Timing};
 
 fn now() -> Timestamp {
     "2026-12-21T21:04:00Z".parse().unwrap()
@@ -59,7 +59,7 @@ fn repository(name: &str, state: GitopsState) -> GitopsView {
     }
 }
 
-fn objects(view: &View) -> Vec<String> {
+fn objects(view: &ClusterView) -> Vec<String> {
     let found = view.survey(&BTreeSet::new(), now()).conditions;
     found.iter().map(|(object, it)| format!("{object} {}", it.state)).collect()
 }
@@ -71,7 +71,7 @@ fn replicas_in_trouble_and_those_that_wait_are_found() {
     let mut replicas: Vec<ReplicaStatus> =
         (1..).zip(states).map(|(index, state)| status(index, 1, state)).collect();
     replicas[1].reason = Some(Reason::new("CrashLoop", "exit code 137, six times in a row"));
-    let view = View { replicas, nodes: vec![node(1, |_| ())], ..View::default() };
+    let view = ClusterView { replicas, nodes: vec![node(1, |_| ())], ..ClusterView::default() };
     let found = view.survey(&BTreeSet::new(), now()).conditions;
     let shown = ["backoff", "pending", "failed"];
     assert_eq!(found.values().map(|it| it.state.as_str()).collect::<Vec<_>>(), shown);
@@ -85,7 +85,7 @@ fn replicas_in_trouble_and_those_that_wait_are_found() {
 fn a_node_that_is_down_is_one_alert_with_what_runs_there() {
     let replicas = vec![status(1, 2, ReplicaState::Backoff), status(2, 2, ReplicaState::Pending)];
     let mut view =
-        View { replicas, nodes: vec![node(1, |_| ()), node(2, down)], ..View::default() };
+        ClusterView { replicas, nodes: vec![node(1, |_| ()), node(2, down)], ..ClusterView::default() };
     let found = view.survey(&BTreeSet::new(), now()).conditions;
     assert_eq!(found.len(), 1);
     assert_eq!(
@@ -106,7 +106,7 @@ fn a_node_without_its_engine_is_found() {
         view.status.engine_ready = false;
         view.status.version.clear();
     });
-    let view = View { nodes: vec![silent, new], ..View::default() };
+    let view = ClusterView { nodes: vec![silent, new], ..ClusterView::default() };
     assert_eq!(objects(&view), ["node/node-1 no engine"], "the other has not started yet");
 }
 
@@ -119,7 +119,7 @@ fn rollouts_that_stopped_themselves_are_found_and_those_that_people_paused_are_n
         ("on", rollout(RolloutState::Updating, vec![1])),
     ];
     let rollouts = rollouts.map(|(name, it)| (("shop".to_owned(), name.to_owned()), (it, 1)));
-    let view = View { rollouts: rollouts.into(), ..View::default() };
+    let view = ClusterView { rollouts: rollouts.into(), ..ClusterView::default() };
     assert_eq!(objects(&view), ["rollout/shop/back rolled_back", "rollout/shop/by-itself paused"]);
 }
 
@@ -130,7 +130,7 @@ fn repositories_that_fail_or_stay_different_are_found() {
         repository("b", GitopsState::Drifted),
         repository("c", GitopsState::GitInvalid),
     ];
-    let view = View { gitops, ..View::default() };
+    let view = ClusterView { gitops, ..ClusterView::default() };
     assert_eq!(objects(&view), ["gitops/shop/b drifted", "gitops/shop/c git_invalid"]);
     assert!(view.survey(&BTreeSet::new(), now()).conditions["gitops/shop/b"].waits);
 }
@@ -165,7 +165,7 @@ fn the_newest_certificate_of_a_member_counts() {
         not_after: Some(not_after.parse().unwrap()),
     };
     let authorities = vec![authority("2036-01-01T00:00:00Z")];
-    let mut view = View { nodes, certificates, authorities, ..View::default() };
+    let mut view = ClusterView { nodes, certificates, authorities, ..ClusterView::default() };
     assert_eq!(objects(&view), ["certificate/node-2 ends"], "the third is no member any more");
     view.authorities = vec![authority("2027-01-31T00:00:00Z")];
     assert_eq!(objects(&view).len(), 2);
@@ -177,14 +177,14 @@ fn at(second: i64) -> Timestamp {
 
 /// Returns the messages sent during 20 minutes with the default timing, given the cluster state at
 /// each second.
-fn messages(cluster: impl Fn(i64) -> View) -> Vec<String> {
+fn messages(cluster: impl Fn(i64) -> ClusterView) -> Vec<String> {
     let [after, waiting, quiet] = [10, 60, 60].map(std::time::Duration::from_secs);
     let timing = Timing { after, waiting, quiet };
-    let (mut book, mut sent) = (Book::default(), Vec::new());
+    let (mut book, mut sent) = (AlertState::default(), Vec::new());
     for second in 0..1200 {
-        book.follow(&cluster(second).survey(&book.active(), at(second)), &[], &timing, at(second));
-        let news = book.news("ops");
-        book.sent("ops", &news, Delivery::Taken, at(second));
+        book.evaluate(&cluster(second).survey(&book.active(), at(second)), &[], &timing, at(second));
+        let news = book.pending_for("ops");
+        book.sent("ops", &news, Delivery::Accepted, at(second));
         sent.extend(news.begun.iter().map(|it| format!("{second} begun {}", it.object)));
         sent.extend(news.ended.iter().map(|it| format!("{second} ended {}", it.object)));
     }
@@ -192,14 +192,14 @@ fn messages(cluster: impl Fn(i64) -> View) -> Vec<String> {
 }
 
 /// Returns a rollout of `shop/web` to generation 2, with crashing replicas of these generations.
-fn changing(state: RolloutState, generations: &[u64]) -> View {
+fn changing(state: RolloutState, generations: &[u64]) -> ClusterView {
     let crashing = |(index, &generation)| ReplicaStatus {
         generation,
         ..status(index, 1, ReplicaState::Backoff)
     };
     let failed = if state == RolloutState::Updating { Vec::new() } else { vec![1] };
     let rollouts = [(("shop".to_owned(), "web".to_owned()), (rollout(state, failed), 1))].into();
-    View { replicas: (1..).zip(generations).map(crashing).collect(), rollouts, ..View::default() }
+    ClusterView { replicas: (1..).zip(generations).map(crashing).collect(), rollouts, ..ClusterView::default() }
 }
 
 #[test]
@@ -228,7 +228,7 @@ fn a_rollout_does_not_hide_failures_that_it_did_not_cause() {
 fn the_alert_of_a_removed_rollout_ends_at_once() {
     let sent = messages(|second| match second {
         ..100 => changing(RolloutState::RolledBack, &[]),
-        _ => View::default(),
+        _ => ClusterView::default(),
     });
     assert_eq!(sent, ["10 begun rollout/shop/web", "100 ended rollout/shop/web"]);
 }
@@ -242,7 +242,7 @@ fn a_crash_loop_is_one_alert_until_the_container_outlives_its_last_pause() {
                 if second < started { ReplicaState::Backoff } else { ReplicaState::Running };
             let since = at(started.min(second));
             let replica = ReplicaStatus { quick_deaths, since, ..status(1, 1, state) };
-            View { replicas: vec![replica], ..View::default() }
+            ClusterView { replicas: vec![replica], ..ClusterView::default() }
         })
     };
     assert_eq!(crashing(7, 3, 3, 1000), ["12 begun containers/shop/shop-web-1"]);
@@ -253,10 +253,10 @@ fn a_crash_loop_is_one_alert_until_the_container_outlives_its_last_pause() {
 
 #[test]
 fn a_failing_replica_is_not_well_again_because_its_node_goes_down() {
-    let sent = messages(|second| View {
+    let sent = messages(|second| ClusterView {
         replicas: vec![status(1, 1, ReplicaState::Backoff)],
         nodes: vec![if second < 100 { node(1, |_| ()) } else { node(1, down) }],
-        ..View::default()
+        ..ClusterView::default()
     });
     assert_eq!(sent, ["10 begun containers/shop/shop-web-1", "110 begun node/node-1"]);
 }
@@ -270,7 +270,7 @@ fn a_short_outage_of_a_git_host_is_no_message() {
                 it.status.state = GitopsState::GitInvalid;
                 (it.status.reason, it.status.failures) = (Some(Reason::new(code, "")), failures);
             }
-            View { gitops: vec![it], ..View::default() }
+            ClusterView { gitops: vec![it], ..ClusterView::default() }
         })
     };
     assert_eq!(outage("Unreachable", 1, 900), [""; 0], "one failure, with a long `Retry-After`");

@@ -23,7 +23,7 @@ pub(crate) fn alert(index: usize) -> Alert {
 
 #[test]
 fn a_message_says_what_why_since_when_and_what_helps() {
-    let news = News { begun: vec![alert(7)], ended: Vec::new() };
+    let news = Notifications { begun: vec![alert(7)], ended: Vec::new() };
     let message = Message::new(&news, "node-2");
     assert_eq!(message.title, "containers/shop/shop-web-7: backoff");
     let expected = "\
@@ -34,7 +34,7 @@ containers/shop/shop-web-7 on node-1: backoff since 2026-12-21 21:04 UTC
     assert_eq!(message.text, expected);
     assert_eq!(message.data["begun"][0]["help"], "smrctl logs containers/shop/shop-web-7");
     let ended = Some("2026-12-21T21:30:00Z".parse().unwrap());
-    let news = News { begun: Vec::new(), ended: vec![Alert { ended, ..alert(7) }] };
+    let news = Notifications { begun: Vec::new(), ended: vec![Alert { ended, ..alert(7) }] };
     let message = Message::new(&news, "node-2");
     assert_eq!(message.title, "containers/shop/shop-web-7: resolved");
     assert!(
@@ -47,7 +47,7 @@ containers/shop/shop-web-7 on node-1: backoff since 2026-12-21 21:04 UTC
 
 #[test]
 fn many_alerts_are_one_message_that_stays_readable() {
-    let news = News { begun: (0..1000).map(alert).collect(), ended: Vec::new() };
+    let news = Notifications { begun: (0..1000).map(alert).collect(), ended: Vec::new() };
     let message = Message::new(&news, "node-2");
     assert_eq!(message.title, "1000 alerts");
     assert!(message.text.contains("and 990 more"));
