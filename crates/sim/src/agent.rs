@@ -16,8 +16,8 @@ use self::reporter::Reporter;
 use crate::{
     Ms,
     bug::Bug,
-    context::{Context, Out},
-    engine::{Engine, Job, What},
+    context::{Context, WorldEffect},
+    engine::{Engine, Job, EngineOp},
     mirror::Mirror,
 };
 
@@ -220,8 +220,8 @@ impl Agent {
                 if let Action::Claim { claims } = action {
                     return self.claims.push(Claim { key, job: self.jobs, claims });
                 }
-                let job = Job { number: self.jobs, what: What::of(action) };
-                cx.out.push(Out::Engine { node: self.me, key, job });
+                let job = Job { number: self.jobs, what: EngineOp::from_action(action) };
+                cx.out.push(WorldEffect::Engine { node: self.me, key, job });
             }
             Command::Cancel(key) => {
                 let Some((_, kind)) = self.busy.remove(&key) else { return };

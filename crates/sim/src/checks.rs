@@ -157,7 +157,7 @@ impl World {
         let objects = mirror.objects.values();
         objects
             .filter_map(|object| self.object_unsettled(object, &mirror, &members))
-            .chain(self.too_much(&mirror, &members))
+            .chain(self.find_surplus(&mirror, &members))
             .next()
             .or_else(|| self.wrong_endpoints(&mirror))
     }
@@ -225,7 +225,7 @@ impl World {
     }
 
     /// Returns the first assignment, status or container that should not exist.
-    fn too_much(&self, mirror: &Mirror, members: &BTreeSet<u64>) -> Option<Failure> {
+    fn find_surplus(&self, mirror: &Mirror, members: &BTreeSet<u64>) -> Option<Failure> {
         let fails = |what: String| Some(Failure { check: Check::NothingElseRuns, what });
         for (key, (it, _)) in &mirror.assignments {
             let object = mirror.objects.get(&key.object());

@@ -8,15 +8,15 @@ use crate::{
     bug::Bug,
     check::Check,
     engine::Job,
-    invariants::Judge,
-    log::{Answer, Message},
+    invariants::InvariantChecker,
+    log::{LeaderResponse, Message},
     random::Random,
-    story::Story,
+    story::Trace,
 };
 
 /// An effect outside the node.
 #[derive(Debug)]
-pub(crate) enum Out {
+pub(crate) enum WorldEffect {
     Send {
         from: u64,
         to: u64,
@@ -32,7 +32,7 @@ pub(crate) enum Out {
     User {
         node: u64,
         request: u64,
-        answer: Answer,
+        answer: LeaderResponse,
     },
 }
 
@@ -40,15 +40,15 @@ pub(crate) enum Out {
 pub(crate) struct Context<'a> {
     pub(crate) now: Ms,
     pub(crate) random: &'a mut Random,
-    pub(crate) out: &'a mut Vec<Out>,
-    pub(crate) judge: &'a mut Judge,
-    pub(crate) story: &'a mut Story,
+    pub(crate) out: &'a mut Vec<WorldEffect>,
+    pub(crate) judge: &'a mut InvariantChecker,
+    pub(crate) story: &'a mut Trace,
     pub(crate) bug: Option<Bug>,
 }
 
 impl Context<'_> {
     pub(crate) fn send(&mut self, from: u64, to: u64, message: Message) {
-        self.out.push(Out::Send { from, to, message });
+        self.out.push(WorldEffect::Send { from, to, message });
     }
 
     pub(crate) fn log(&mut self, who: u64, line: impl FnOnce() -> String) {

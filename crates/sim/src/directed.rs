@@ -31,7 +31,7 @@ pub fn power_cut(options: Options) -> Report {
     let Some(leader) = until(&mut world, 60_000, all_vote) else { return lost(world, "no voters") };
     run(&mut world, 5000);
     for id in 1..=3 {
-        world.at(id, |node, _| node.raft.disk.slow = true);
+        world.with_node(id, |node, _| node.raft.disk.slow = true);
     }
     run(&mut world, 1000);
     let before = world.judge.acknowledged;

@@ -35,7 +35,7 @@ pub(crate) struct Disk {
 
 /// The state that a node recovers at startup.
 #[derive(Debug, Default)]
-pub(crate) struct Found {
+pub(crate) struct RecoveredState {
     pub(crate) term: u64,
     pub(crate) vote: Option<u64>,
     pub(crate) snapshot: Option<Rc<Snapshot>>,
@@ -85,8 +85,8 @@ impl Disk {
     }
 
     /// Replays all records and compacts those that a snapshot made obsolete.
-    pub(crate) fn read(&mut self) -> Found {
-        let mut found = Found::default();
+    pub(crate) fn read(&mut self) -> RecoveredState {
+        let mut found = RecoveredState::default();
         for record in &self.records {
             match record {
                 Record::Vote { term, vote } => (found.term, found.vote) = (*term, *vote),

@@ -38,12 +38,12 @@ pub(crate) struct Container {
 #[derive(Debug)]
 pub(crate) struct Job {
     pub(crate) number: u64,
-    pub(crate) what: What,
+    pub(crate) what: EngineOp,
 }
 
 /// An engine operation, reduced to the fields that the simulator uses.
 #[derive(Debug)]
-pub(crate) enum What {
+pub(crate) enum EngineOp {
     Pull(String),
     Create {
         name: String,
@@ -66,8 +66,8 @@ pub(crate) enum What {
     Note,
 }
 
-impl What {
-    pub(crate) fn of(action: Action) -> Self {
+impl EngineOp {
+    pub(crate) fn from_action(action: Action) -> Self {
         match action {
             Action::Pull { image, .. } => Self::Pull(image),
             Action::Create { spec, hash, generation, role } => {
@@ -167,15 +167,15 @@ impl Engine {
     }
 
     /// Returns how long an operation takes.
-    pub(crate) fn duration(&self, what: &What, random: &mut Random) -> Ms {
+    pub(crate) fn duration(&self, what: &EngineOp, random: &mut Random) -> Ms {
         let base = match what {
-            What::Pull(_) => random.between(100, 1500),
-            What::Create { .. } => random.between(20, 200),
-            What::Start(_) => random.between(50, 400),
-            What::Stop(_) | What::Remove(_) => random.between(50, 1500),
-            What::Rename { .. } => random.between(5, 30),
-            What::Check(_) => random.between(20, 500),
-            What::Note => 1,
+            EngineOp::Pull(_) => random.between(100, 1500),
+            EngineOp::Create { .. } => random.between(20, 200),
+            EngineOp::Start(_) => random.between(50, 400),
+            EngineOp::Stop(_) | EngineOp::Remove(_) => random.between(50, 1500),
+            EngineOp::Rename { .. } => random.between(5, 30),
+            EngineOp::Check(_) => random.between(20, 500),
+            EngineOp::Note => 1,
         };
         if self.slow { base * 10 } else { base }
     }
@@ -185,7 +185,7 @@ impl Engine {
         &mut self,
         now: Timestamp,
         key: &ReplicaKey,
-        what: &What,
+        what: &EngineOp,
         random: &mut Random,
     ) -> Outcome {
         if !self.up {
@@ -199,17 +199,17 @@ impl Engine {
         if fails { failed(ProblemKind::Refused, "EngineFailed") } else { outcome }
     }
 
-    fn work(&mut self, now: Timestamp, key: &ReplicaKey, what: &What) -> Outcome {
+    fn work(&mut self, now: Timestamp, key: &ReplicaKey, what: &EngineOp) -> Outcome {
         match what {
-            What::Pull(image) if image.starts_with("missing") => {
+            EngineOp::Pull(image) if image.starts_with("missing") => {
                 failed(ProblemKind::PullFailed, "ImagePullFailed")
             }
-            What::Pull(image) => {
+            EngineOp::Pull(image) => {
                 self.images.insert(image.clone());
                 Outcome::Done
             }
-            What::Note => Outcome::Done,
-            What::Create { name, image, hash, generation, mounts, has_check } => {
+            EngineOp::Note => Outcome::Done,
+            EngineOp::Create { name, image, hash, generation, mounts, has_check } => {
                 if self.containers.values().any(|it| it.name == *name) {
                     return failed(ProblemKind::Refused, "Conflict");
                 }
@@ -236,7 +236,7 @@ impl Engine {
                 self.containers.insert(id, container);
                 Outcome::Created(seen)
             }
-            What::Start(id) => match self.containers.get_mut(id) {
+            EngineOp::Start(id) => match self.containers.get_mut(id) {
                 None => not_found(),
                 Some(container) => {
                     container.seen.state = EngineState::Running;
@@ -251,11 +251,11 @@ impl Engine {
                     Outcome::Started
                 }
             },
-            What::Stop(id) => {
+            EngineOp::Stop(id) => {
                 self.end(now, id, 0);
                 Outcome::Stopped(self.containers.get(id).map(|it| it.seen.clone()))
             }
-            What::Rename { id, name, image } => {
+            EngineOp::Rename { id, name, image } => {
                 if image.as_ref().is_some_and(|image| !self.images.contains(image)) {
                     return failed(ProblemKind::ImageMissing, "ImageMissing");
                 }
@@ -268,7 +268,7 @@ impl Engine {
                 }
                 Outcome::Done
             }
-            What::Remove(ids) => {
+            EngineOp::Remove(ids) => {
                 for id in ids {
                     self.end(now, id, 0);
                     self.publish(now, id, ContainerChange::Removed);
@@ -276,7 +276,7 @@ impl Engine {
                 }
                 Outcome::Removed(ids.clone())
             }
-            What::Check(id) => match self.containers.get_mut(id) {
+            EngineOp::Check(id) => match self.containers.get_mut(id) {
                 None => not_found(),
                 Some(it) if it.image.starts_with("unready") => {
                     failed(ProblemKind::CheckFailed, "ReadinessFailed")

@@ -48,7 +48,7 @@ impl World {
             60..68 => {
                 let full = self.random.chance(400);
                 self.log(|| format!("the disk of n{id} is {}", if full { "full" } else { "slow" }));
-                self.at(id, |node, _| {
+                self.with_node(id, |node, _| {
                     let disk = &mut node.raft.disk;
                     (disk.full, disk.slow) = (disk.full || full, disk.slow || !full);
                 });
@@ -58,7 +58,7 @@ impl World {
             _ => {
                 let jump = self.random.between(0, 120_000) as i64 - 60_000;
                 self.log(|| format!("the clock of n{id} jumps by {jump} ms"));
-                self.at(id, |node, _| node.skew += jump);
+                self.with_node(id, |node, _| node.skew += jump);
             }
         }
     }
@@ -67,7 +67,7 @@ impl World {
         if !self.nodes.get(&id).is_some_and(|node| node.up) {
             return;
         }
-        self.at(id, |node, cx| node.crash(with_power, cx));
+        self.with_node(id, |node, cx| node.crash(with_power, cx));
         self.users_lose(id);
         self.schedule(long, Event::Repair(Repair::Start(id)));
     }
@@ -102,7 +102,7 @@ impl World {
 
     fn trouble_engine(&mut self, id: u64, long: Ms) {
         let (what, ends) = (self.random.below(3), self.random.chance(500));
-        self.at(id, |node, cx| match what {
+        self.with_node(id, |node, cx| match what {
             0 => node.engine.slow = true,
             1 => node.engine.failing = 300,
             _ => {
@@ -131,7 +131,7 @@ impl World {
             .collect();
         let Some((id, container)) = self.random.pick(&running).cloned() else { return };
         self.log(|| format!("container {container} on n{id} dies"));
-        self.at(id, |node, cx| {
+        self.with_node(id, |node, cx| {
             let clock = node.clock(cx.now);
             node.engine.end(clock, &container, 1);
         });
@@ -144,7 +144,7 @@ impl World {
                 if self.nodes.get(&id).is_none_or(|node| node.up || node.retired) {
                     return;
                 }
-                self.at(id, |node, cx| {
+                self.with_node(id, |node, cx| {
                     node.engine.up = true;
                     node.engine.start_others();
                     node.start(cx);
@@ -162,12 +162,12 @@ impl World {
                 self.log(|| format!("the link between n{one} and n{other} is whole"));
             }
             Repair::Disk(id) => {
-                self.at(id, |node, _| {
+                self.with_node(id, |node, _| {
                     (node.raft.disk.full, node.raft.disk.slow) = (false, false);
                 });
             }
             Repair::Engine(id) => {
-                self.at(id, |node, _| {
+                self.with_node(id, |node, _| {
                     let engine = &mut node.engine;
                     (engine.up, engine.slow, engine.failing) = (true, false, 0);
                     engine.has_returned = true;

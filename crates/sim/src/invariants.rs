@@ -15,7 +15,7 @@ use crate::{
 
 /// The invariant checker, which observes all nodes.
 #[derive(Debug, Default)]
-pub(crate) struct Judge {
+pub(crate) struct InvariantChecker {
     /// The leader of each term.
     leaders: BTreeMap<u64, u64>,
     /// Term and request of every committed entry, from index 1.
@@ -36,7 +36,7 @@ pub(crate) struct Judge {
     pub(crate) acknowledged: u64,
 }
 
-impl Judge {
+impl InvariantChecker {
     pub(crate) fn fail(&mut self, check: Check, what: String) {
         self.failure.get_or_insert(Failure { check, what });
     }

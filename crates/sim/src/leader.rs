@@ -15,7 +15,7 @@ use smr_model::{DownCause, Health};
 use smr_placement::Controller;
 use smr_state::MemoryView;
 
-use self::health::{Open, Transfer};
+use self::health::{PendingQuestion, Transfer};
 use crate::{Ms, mirror::ReplicaName};
 
 /// The purpose of a controller's write.
@@ -38,7 +38,7 @@ pub(crate) struct Leader {
     is_stale: bool,
     detector: FailureDetector,
     /// The failure detector's outstanding requests, by ID.
-    open: BTreeMap<u64, Open>,
+    open: BTreeMap<u64, PendingQuestion>,
     ping_at: Ms,
     /// Nodes that answered their last ping.
     heard: BTreeSet<u64>,

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, HashSet};
 
 /// An operation on a key and its result. Each value is written only once.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Did {
+pub enum OperationKind {
     /// Wrote a value.
     Wrote(u64),
     /// Replaced the first value (`None` for an absent key) with the second.
@@ -17,7 +17,7 @@ pub enum Did {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Operation {
     /// The operation and its result.
-    pub did: Did,
+    pub did: OperationKind,
     /// When the operation was invoked.
     pub called: u64,
     /// When the operation returned; `None` if its outcome is unknown.
@@ -68,9 +68,9 @@ pub fn is_linearizable(operations: &[Operation]) -> bool {
     let seen: BTreeSet<u64> = operations
         .iter()
         .filter_map(|it| match it.did {
-            Did::Saw(value) => value,
-            Did::Swapped(value, _) => value,
-            Did::Wrote(_) => None,
+            OperationKind::Saw(value) => value,
+            OperationKind::Swapped(value, _) => value,
+            OperationKind::Wrote(_) => None,
         })
         .collect();
     // Drop operations with an unknown outcome whose value was never observed: they may not have
@@ -78,8 +78,8 @@ pub fn is_linearizable(operations: &[Operation]) -> bool {
     let counts = |it: &&Operation| {
         it.returned.is_some()
             || match it.did {
-                Did::Wrote(value) | Did::Swapped(_, value) => seen.contains(&value),
-                Did::Saw(_) => false,
+                OperationKind::Wrote(value) | OperationKind::Swapped(_, value) => seen.contains(&value),
+                OperationKind::Saw(_) => false,
             }
     };
     let mut all: Vec<Operation> = operations.iter().filter(counts).copied().collect();
@@ -112,10 +112,10 @@ impl Search<'_> {
         }
         for at in window {
             let next = match self.all[at].did {
-                Did::Wrote(new) => Some(new),
-                Did::Swapped(old, new) if old == value => Some(new),
-                Did::Saw(seen) if seen == value => value,
-                Did::Swapped(..) | Did::Saw(_) => continue,
+                OperationKind::Wrote(new) => Some(new),
+                OperationKind::Swapped(old, new) if old == value => Some(new),
+                OperationKind::Saw(seen) if seen == value => value,
+                OperationKind::Swapped(..) | OperationKind::Saw(_) => continue,
             };
             self.done[at] = true;
             if self.from(first, next) {
@@ -131,7 +131,7 @@ impl Search<'_> {
 mod tests {
     use super::*;
 
-    fn check(operations: &[(Did, u64, Option<u64>)], expected: bool) {
+    fn check(operations: &[(OperationKind, u64, Option<u64>)], expected: bool) {
         let operation = |&(did, called, returned)| Operation { did, called, returned };
         let all: Vec<Operation> = operations.iter().map(operation).collect();
         assert_eq!(is_linearizable(&all), expected, "{all:?}");
@@ -139,7 +139,7 @@ mod tests {
 
     #[test]
     fn orders_are_found_where_there_are_some() {
-        use Did::{Saw, Swapped, Wrote};
+        use OperationKind::{Saw, Swapped, Wrote};
         check(&[], true);
         check(&[(Wrote(1), 1, Some(2)), (Saw(Some(1)), 3, Some(4))], true);
         check(&[(Wrote(1), 1, Some(4)), (Saw(None), 2, Some(3))], true);

@@ -37,7 +37,7 @@ pub(crate) struct Entry {
 
 /// A request from a node to the leader.
 #[derive(Debug, Clone)]
-pub(crate) enum Ask {
+pub(crate) enum LeaderRequest {
     Propose(Command, Option<u64>),
     /// A request for the commit index.
     ReadIndex,
@@ -45,7 +45,7 @@ pub(crate) enum Ask {
 
 /// The leader's response.
 #[derive(Debug, Clone)]
-pub(crate) enum Answer {
+pub(crate) enum LeaderResponse {
     Done {
         index: u64,
         result: CommandResult,
@@ -101,11 +101,11 @@ pub(crate) enum Message {
     },
     Ask {
         request: u64,
-        ask: Ask,
+        ask: LeaderRequest,
     },
     Answer {
         request: u64,
-        answer: Answer,
+        answer: LeaderResponse,
     },
     Ping {
         number: u64,

@@ -18,7 +18,7 @@ use crate::{
     engine::Engine,
     invariants::assigned,
     leader::{Leader, WriteKind},
-    log::{Ask, Message, Payload},
+    log::{LeaderRequest, Message, Payload},
     mirror::Mirror,
     raft::Raft,
     replica::State,
@@ -119,7 +119,7 @@ impl Node {
         self.agent = Agent::new(self.id, cx.now, &self.state.view, &self.mirror);
         self.engine.events.clear();
         self.engine.has_returned = true;
-        self.ask(Purpose::Barrier, Ask::ReadIndex, cx);
+        self.ask(Purpose::Barrier, LeaderRequest::ReadIndex, cx);
     }
 
     /// Handles a message.
@@ -184,7 +184,7 @@ impl Node {
             self.claim(claim, cx);
         }
         if let Some(command) = self.agent.reporter.next(cx.now, &self.facts(clock)) {
-            self.ask(Purpose::Report, Ask::Propose(command, None), cx);
+            self.ask(Purpose::Report, LeaderRequest::Propose(command, None), cx);
         }
         self.after(cx);
     }
@@ -236,7 +236,7 @@ impl Node {
         for (name, command) in leader.decide(&self.mirror, clock) {
             cx.judge.assigns(self.id, &self.mirror, &command);
             for (key, assignment) in assigned(&command) {
-                cx.log(self.id, || told(&key, assignment.as_ref()));
+                cx.log(self.id, || describe_assignment(&key, assignment.as_ref()));
             }
             writes.push((WriteKind::Assign(name), command));
         }
@@ -265,7 +265,7 @@ impl Node {
             self.raft.propose(Payload::Config(config), None, cx);
         }
         for (kind, command) in writes {
-            self.ask(Purpose::Leader(term, kind), Ask::Propose(command, Some(term)), cx);
+            self.ask(Purpose::Leader(term, kind), LeaderRequest::Propose(command, Some(term)), cx);
         }
     }
 
@@ -332,7 +332,7 @@ impl Node {
 }
 
 /// Describes an assignment for the trace.
-fn told(key: &ReplicaKey, assignment: Option<&Assignment>) -> String {
+fn describe_assignment(key: &ReplicaKey, assignment: Option<&Assignment>) -> String {
     let Some(it) = assignment else { return format!("unassigns {key}") };
     let node = it.node.map_or_else(|| "no node".to_owned(), |node| format!("n{node}"));
     let why = it.reason.as_ref().map(|why| format!(": {}", why.message)).unwrap_or_default();

@@ -18,7 +18,7 @@ use crate::{
     bug::Bug,
     check::Check,
     context::Context,
-    disk::{Config, Disk, Found, Record},
+    disk::{Config, Disk, RecoveredState, Record},
     log::{Entry, Message, Origin, Payload},
     replica::Snapshot,
 };
@@ -88,7 +88,7 @@ pub(crate) struct Raft {
 
 impl Raft {
     pub(crate) fn new(id: u64, mut disk: Disk, cx: &mut Context<'_>) -> Self {
-        let Found { term, vote, snapshot, entries, commit } = disk.read();
+        let RecoveredState { term, vote, snapshot, entries, commit } = disk.read();
         let base = snapshot.as_ref().map_or((0, 0), |it| (it.index, it.term));
         let places = vec![0; entries.len()];
         let mut raft = Self {

@@ -9,12 +9,12 @@ const KEPT: usize = 120;
 
 /// The trace: its last lines, or all of them.
 #[derive(Debug, Default)]
-pub(crate) struct Story {
+pub(crate) struct Trace {
     lines: VecDeque<String>,
     all: bool,
 }
 
-impl Story {
+impl Trace {
     pub(crate) fn new(all: bool) -> Self {
         Self { lines: VecDeque::new(), all }
     }

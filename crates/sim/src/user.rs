@@ -7,8 +7,8 @@ use std::collections::BTreeMap;
 use smr_state::{Command, Compare, Op, OpResponse, Response, Txn, TxnOutcome};
 
 use crate::{
-    linear::{Did, History, Operation},
-    log::{Answer, Ask},
+    linear::{OperationKind, History, Operation},
+    log::{LeaderResponse, LeaderRequest},
     node::Purpose,
     world::World,
 };
@@ -65,7 +65,7 @@ impl World {
         let called = self.moment();
         self.log(|| format!("a user asks n{id}: {operation:?} {key}"));
         let waiting = Waiting { operation, key, called, writing: None };
-        self.user_asks(id, Ask::ReadIndex, waiting);
+        self.user_asks(id, LeaderRequest::ReadIndex, waiting);
     }
 
     fn fresh_value(&mut self) -> u64 {
@@ -75,10 +75,10 @@ impl World {
 
     /// Sends a request, registering the waiter first because the response may arrive before this
     /// returns.
-    fn user_asks(&mut self, id: u64, ask: Ask, waiting: Waiting) {
+    fn user_asks(&mut self, id: u64, ask: LeaderRequest, waiting: Waiting) {
         let Some(number) = self.nodes.get(&id).map(|it| it.requests.next_number()) else { return };
         self.users.waiting.insert((id, number), waiting);
-        self.at(id, |node, cx| node.ask(Purpose::User, ask, cx));
+        self.with_node(id, |node, cx| node.ask(Purpose::User, ask, cx));
     }
 
     /// Marks all pending requests to this node as having an unknown outcome.
@@ -86,27 +86,27 @@ impl World {
         let lost: Vec<_> =
             self.users.waiting.keys().filter(|(node, _)| *node == id).copied().collect();
         for (node, request) in lost {
-            self.user_answered(node, request, Answer::Unknown);
+            self.user_answered(node, request, LeaderResponse::Unknown);
         }
     }
 
     /// Handles a response to a user.
-    pub(crate) fn user_answered(&mut self, id: u64, request: u64, answer: Answer) {
+    pub(crate) fn user_answered(&mut self, id: u64, request: u64, answer: LeaderResponse) {
         let Some(waiting) = self.users.waiting.remove(&(id, request)) else { return };
         let Some(compared) = waiting.writing else {
-            if let Answer::ReadAt(_) = answer {
+            if let LeaderResponse::ReadAt(_) = answer {
                 self.user_goes_on(id, waiting);
             }
             return;
         };
         let returned = Some(self.moment());
         let outcome = match &answer {
-            Answer::Refused(why) => {
+            LeaderResponse::Refused(why) => {
                 return self.log(|| format!("n{id} refuses {:?}: {why}", waiting.operation));
             }
-            Answer::ReadAt(_) => return,
-            Answer::Unknown => None,
-            Answer::Done { result, .. } => match result {
+            LeaderResponse::ReadAt(_) => return,
+            LeaderResponse::Unknown => None,
+            LeaderResponse::Done { result, .. } => match result {
                 Ok(Response::Txn(outcome)) => Some(outcome),
                 _ => return,
             },
@@ -118,13 +118,13 @@ impl World {
                 let told = outcome.map(|it| it.succeeded);
                 return self.log(|| format!("n{id} answers {told:?} to {change:?}"));
             }
-            (UserOperation::Put(value), None) => (Did::Wrote(*value), None),
-            (UserOperation::Put(value), Some(_)) => (Did::Wrote(*value), returned),
-            (UserOperation::Swap(value), None) => (Did::Swapped(compared, *value), None),
+            (UserOperation::Put(value), None) => (OperationKind::Wrote(*value), None),
+            (UserOperation::Put(value), Some(_)) => (OperationKind::Wrote(*value), returned),
+            (UserOperation::Swap(value), None) => (OperationKind::Swapped(compared, *value), None),
             (UserOperation::Swap(value), Some(outcome)) if outcome.succeeded => {
-                (Did::Swapped(compared, *value), returned)
+                (OperationKind::Swapped(compared, *value), returned)
             }
-            (UserOperation::Swap(_), Some(outcome)) => (Did::Saw(found(outcome)), returned),
+            (UserOperation::Swap(_), Some(outcome)) => (OperationKind::Saw(value_read(outcome)), returned),
         };
         let operation = Operation { did, called: waiting.called, returned };
         self.users.history.add(&waiting.key, operation);
@@ -139,7 +139,7 @@ impl World {
         let command = match &waiting.operation {
             UserOperation::Get => {
                 let returned = Some(self.moment());
-                let operation = Operation { did: Did::Saw(seen), called: waiting.called, returned };
+                let operation = Operation { did: OperationKind::Saw(seen), called: waiting.called, returned };
                 return self.users.history.add(&waiting.key, operation);
             }
             UserOperation::Put(value) => Some(Txn::new().then(Op::put(path, value.to_string()))),
@@ -158,12 +158,12 @@ impl World {
         let Some(txn) = command else { return };
         waiting.writing = Some(seen);
         // From here on, the write may take effect.
-        self.user_asks(id, Ask::Propose(Command::Txn(txn), None), waiting);
+        self.user_asks(id, LeaderRequest::Propose(Command::Txn(txn), None), waiting);
     }
 }
 
 /// Returns the value that a failed swap read.
-fn found(outcome: &TxnOutcome) -> Option<u64> {
+fn value_read(outcome: &TxnOutcome) -> Option<u64> {
     outcome.responses.iter().find_map(|it| match it {
         OpResponse::Range(range) => {
             String::from_utf8(range.kvs.first()?.value.clone()).ok()?.parse().ok()

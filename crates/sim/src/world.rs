@@ -9,16 +9,16 @@ use crate::{
     agent::json,
     check::Check,
     connections::PendingStop,
-    context::{Context, Out},
+    context::{Context, WorldEffect},
     disk::{Config, Disk, Record},
-    engine::{Job, What},
-    invariants::Judge,
+    engine::{Job, EngineOp},
+    invariants::InvariantChecker,
     keyspace,
     log::{Entry, Message, Payload},
     network::Network,
     node::Node,
     random::Random,
-    story::Story,
+    story::Trace,
     user::Users,
 };
 
@@ -55,8 +55,8 @@ pub(crate) struct World {
     pub(crate) nodes: BTreeMap<u64, Node>,
     pub(crate) network: Network,
     pub(crate) users: Users,
-    pub(crate) judge: Judge,
-    pub(crate) story: Story,
+    pub(crate) judge: InvariantChecker,
+    pub(crate) story: Trace,
     /// The number of steps remaining (`steps`) and taken (`taken`).
     pub(crate) steps: u64,
     pub(crate) taken: u64,
@@ -77,8 +77,8 @@ impl World {
             nodes: BTreeMap::new(),
             network: Network::new(),
             users: Users::default(),
-            judge: Judge::default(),
-            story: Story::new(options.trace),
+            judge: InvariantChecker::default(),
+            story: Trace::new(options.trace),
             steps: options.steps,
             taken: 0,
             events: 0,
@@ -122,7 +122,7 @@ impl World {
         self.schedule(id * 7, Event::Tick(id, 1));
     }
 
-    fn context<'a>(&'a mut self, out: &'a mut Vec<Out>) -> Context<'a> {
+    fn context<'a>(&'a mut self, out: &'a mut Vec<WorldEffect>) -> Context<'a> {
         Context {
             now: self.now,
             random: &mut self.random,
@@ -149,7 +149,7 @@ impl World {
     }
 
     /// Runs `what` on a node and schedules the resulting effects.
-    pub(crate) fn at<T>(
+    pub(crate) fn with_node<T>(
         &mut self,
         id: u64,
         what: impl FnOnce(&mut Node, &mut Context<'_>) -> T,
@@ -169,10 +169,10 @@ impl World {
         Some(found)
     }
 
-    fn carry_out(&mut self, out: Vec<Out>) {
+    fn carry_out(&mut self, out: Vec<WorldEffect>) {
         for it in out {
             match it {
-                Out::Send { from, to, message } => {
+                WorldEffect::Send { from, to, message } => {
                     let times =
                         self.network.route(self.now, (from, to), &message, &mut self.random);
                     for at in times {
@@ -180,18 +180,18 @@ impl World {
                         self.schedule(at - self.now, Event::Deliver { from, to, message });
                     }
                 }
-                Out::Engine { node, key, job } => match job.what {
-                    What::Stop(_) | What::Remove(_) => self.begin_stop(node, key, job),
+                WorldEffect::Engine { node, key, job } => match job.what {
+                    EngineOp::Stop(_) | EngineOp::Remove(_) => self.begin_stop(node, key, job),
                     _ => self.begin(node, key, job),
                 },
-                Out::User { node, request, answer } => self.user_answered(node, request, answer),
+                WorldEffect::User { node, request, answer } => self.user_answered(node, request, answer),
             }
         }
     }
 
     /// Starts an engine job.
     pub(crate) fn begin(&mut self, id: u64, key: ReplicaKey, job: Job) {
-        if let What::Create { generation, .. } = &job.what {
+        if let EngineOp::Create { generation, .. } = &job.what {
             self.check_begin(id, &key, *generation);
         }
         let Some(node) = self.nodes.get(&id) else { return };
@@ -208,19 +208,19 @@ impl World {
         match event {
             Event::Deliver { from, to, message } => {
                 if self.nodes.get(&to).is_some_and(|node| node.up) {
-                    self.at(to, |node, cx| node.receive(from, message, cx));
+                    self.with_node(to, |node, cx| node.receive(from, message, cx));
                 }
             }
             Event::Tick(id, boot) => {
                 if self.nodes.get(&id).is_some_and(|node| node.up && node.boot == boot) {
-                    self.at(id, |node, cx| node.tick(cx));
+                    self.with_node(id, |node, cx| node.tick(cx));
                     let wait = self.random.between(30, 70);
                     self.schedule(wait, Event::Tick(id, boot));
                 }
             }
             Event::Synced(id, boot) => {
                 if self.nodes.get(&id).is_some_and(|node| node.up && node.boot == boot) {
-                    self.at(id, |node, cx| node.synced(cx));
+                    self.with_node(id, |node, cx| node.synced(cx));
                 }
             }
             Event::Engine { node, boot, key, job } => self.engine_works(node, boot, &key, &job),
@@ -232,7 +232,7 @@ impl World {
     }
 
     fn engine_works(&mut self, id: u64, boot: u64, key: &ReplicaKey, job: &Job) {
-        self.at(id, |node, cx| {
+        self.with_node(id, |node, cx| {
             let clock = node.clock(cx.now);
             for id in job.what.containers() {
                 if node.engine.containers.get(id).is_some_and(|it| it.labels.is_none()) {
@@ -241,7 +241,7 @@ impl World {
                 }
             }
             let outcome = node.engine.carry_out(clock, key, &job.what, cx.random);
-            if let What::Start(id) = &job.what
+            if let EngineOp::Start(id) = &job.what
                 && let Some(container) = node.engine.containers.get(id)
                 && container.seen.runs()
             {

@@ -27,7 +27,7 @@ const PROBE_TIMEOUT: Ms = 2000;
 const CLOSE: u64 = 200;
 
 /// An outstanding request of the failure detector.
-pub(super) struct Open {
+pub(super) struct PendingQuestion {
     question: Check,
     /// The deadline for the reply.
     until: Ms,
@@ -62,7 +62,7 @@ impl Leader {
                 self.ask(request, cx);
             }
         }
-        self.hand_over(raft, cx);
+        self.advance_transfer(raft, cx);
         let electors = raft.config.electors();
         let could_lead = |id: u64| electors.contains(&id) && !self.full.contains(&id);
         let steps = self.detector.evaluate(now, &Settings::default(), could_lead);
@@ -104,13 +104,13 @@ impl Leader {
                 (via, Message::Probe { target, number: id }, PROBE_TIMEOUT)
             }
         };
-        self.open.insert(id, Open { question, until: cx.now + limit });
+        self.open.insert(id, PendingQuestion { question, until: cx.now + limit });
         cx.send(self.me, to, message);
     }
 
     /// Handles the reply to a request, or its timeout.
     fn answered_question(&mut self, id: u64, answer: CheckResult, cx: &mut Context<'_>) {
-        let Some(Open { question, .. }) = self.open.remove(&id) else { return };
+        let Some(PendingQuestion { question, .. }) = self.open.remove(&id) else { return };
         let mut answer = answer;
         match question {
             Check::Ping(node) if answer == CheckResult::None => {
@@ -170,7 +170,7 @@ impl Leader {
     }
 
     /// Tells the next leader to take over once it has every entry, or gives up at the deadline.
-    fn hand_over(&mut self, raft: &Raft, cx: &mut Context<'_>) {
+    fn advance_transfer(&mut self, raft: &Raft, cx: &mut Context<'_>) {
         let Some(transfer) = &mut self.transfer else { return };
         if cx.now >= transfer.until {
             self.transfer = None;

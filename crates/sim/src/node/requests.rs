@@ -12,10 +12,10 @@ use crate::{
     Ms,
     agent::{Claim, json},
     bug::Bug,
-    context::{Context, Out},
+    context::{Context, WorldEffect},
     keyspace,
     leader::WriteKind,
-    log::{Answer, Ask, Entry, Message, Origin, Payload},
+    log::{LeaderResponse, LeaderRequest, Entry, Message, Origin, Payload},
 };
 
 /// The request timeout.
@@ -69,31 +69,31 @@ impl Requests {
 
 impl Node {
     /// Sends a request to the leader. Returns the request number.
-    pub(crate) fn ask(&mut self, purpose: Purpose, ask: Ask, cx: &mut Context<'_>) -> u64 {
+    pub(crate) fn ask(&mut self, purpose: Purpose, ask: LeaderRequest, cx: &mut Context<'_>) -> u64 {
         let request = self.requests.next;
         self.requests.next += 1;
         self.requests.open.insert(request, (purpose, cx.now + PATIENCE));
-        let fenced = matches!(ask, Ask::Propose(_, Some(_))) && cx.bug != Some(Bug::NoFence);
+        let fenced = matches!(ask, LeaderRequest::Propose(_, Some(_))) && cx.bug != Some(Bug::NoFence);
         if self.raft.is_leader() || fenced {
             self.serve(self.id, request, ask, cx);
         } else if let Some(leader) = self.raft.leader {
             cx.send(self.id, leader, Message::Ask { request, ask });
         } else {
-            self.answered(request, Answer::Refused("nobody leads"), cx);
+            self.answered(request, LeaderResponse::Refused("nobody leads"), cx);
         }
         request
     }
 
     /// Answers a request as the leader.
-    pub(super) fn serve(&mut self, from: u64, request: u64, ask: Ask, cx: &mut Context<'_>) {
+    pub(super) fn serve(&mut self, from: u64, request: u64, ask: LeaderRequest, cx: &mut Context<'_>) {
         if !self.raft.is_leader() {
-            return self.answer(from, request, Answer::Refused("this node does not lead"), cx);
+            return self.answer(from, request, LeaderResponse::Refused("this node does not lead"), cx);
         }
         match ask {
-            Ask::Propose(command, term) => {
+            LeaderRequest::Propose(command, term) => {
                 let fenced = cx.bug != Some(Bug::NoFence);
                 if fenced && term.is_some_and(|term| term != self.raft.term || from != self.id) {
-                    return self.answer(from, request, Answer::Refused("the term is over"), cx);
+                    return self.answer(from, request, LeaderResponse::Refused("the term is over"), cx);
                 }
                 let origin = Some(Origin { node: from, request, term });
                 // Register the request first, because the entry may commit immediately.
@@ -101,16 +101,16 @@ impl Node {
                 self.requests.proposed.insert(index, (self.raft.term, from, request));
                 if self.raft.propose(Payload::Command(command), origin, cx).is_none() {
                     self.requests.proposed.remove(&index);
-                    self.answer(from, request, Answer::Refused("the disk is full"), cx);
+                    self.answer(from, request, LeaderResponse::Refused("the disk is full"), cx);
                 }
             }
-            Ask::ReadIndex if cx.bug == Some(Bug::ReadWithoutQuorum) => {
-                self.answer(from, request, Answer::ReadAt(self.raft.commit), cx);
+            LeaderRequest::ReadIndex if cx.bug == Some(Bug::ReadWithoutQuorum) => {
+                self.answer(from, request, LeaderResponse::ReadAt(self.raft.commit), cx);
             }
-            Ask::ReadIndex if self.raft.commit < self.raft.first_index => {
-                self.answer(from, request, Answer::Refused("the leader is new"), cx);
+            LeaderRequest::ReadIndex if self.raft.commit < self.raft.first_index => {
+                self.answer(from, request, LeaderResponse::Refused("the leader is new"), cx);
             }
-            Ask::ReadIndex => {
+            LeaderRequest::ReadIndex => {
                 let commit = self.raft.commit;
                 self.raft.heartbeat(cx);
                 self.requests.reads.push((commit, self.raft.round, from, request));
@@ -119,7 +119,7 @@ impl Node {
         self.apply(cx);
     }
 
-    fn answer(&mut self, to: u64, request: u64, answer: Answer, cx: &mut Context<'_>) {
+    fn answer(&mut self, to: u64, request: u64, answer: LeaderResponse, cx: &mut Context<'_>) {
         if to == self.id {
             self.answered(request, answer, cx);
         } else {
@@ -135,14 +135,14 @@ impl Node {
             let ready = |it: &mut (u64, u64, u64, u64)| raft.is_confirmed(it.1);
             let ready: Vec<_> = self.requests.reads.extract_if(.., ready).collect();
             for (index, _, from, request) in ready {
-                self.answer(from, request, Answer::ReadAt(index), cx);
+                self.answer(from, request, LeaderResponse::ReadAt(index), cx);
             }
         } else {
             for (_, _, from, request) in std::mem::take(&mut self.requests.reads) {
-                self.answer(from, request, Answer::Refused("this node leads no more"), cx);
+                self.answer(from, request, LeaderResponse::Refused("this node leads no more"), cx);
             }
             for (_, (_, from, request)) in std::mem::take(&mut self.requests.proposed) {
-                self.answer(from, request, Answer::Unknown, cx);
+                self.answer(from, request, LeaderResponse::Unknown, cx);
             }
         }
     }
@@ -156,9 +156,9 @@ impl Node {
     ) {
         if let Some((term, from, request)) = self.requests.proposed.remove(&entry.index) {
             let answer = match result {
-                Some(result) if term == entry.term => Answer::Done { index: entry.index, result },
+                Some(result) if term == entry.term => LeaderResponse::Done { index: entry.index, result },
                 // A different entry was committed at this index.
-                _ => Answer::Unknown,
+                _ => LeaderResponse::Unknown,
             };
             self.answer(from, request, answer, cx);
         }
@@ -171,9 +171,9 @@ impl Node {
     }
 
     /// Handles the response to a local request. Only the first response counts.
-    pub(super) fn answered(&mut self, request: u64, answer: Answer, cx: &mut Context<'_>) {
+    pub(super) fn answered(&mut self, request: u64, answer: LeaderResponse, cx: &mut Context<'_>) {
         let Some((purpose, _)) = self.requests.open.remove(&request) else { return };
-        if let Answer::ReadAt(index) = answer {
+        if let LeaderResponse::ReadAt(index) = answer {
             if index > self.state.applied {
                 self.requests.arriving.push((index, request, purpose));
             } else {
@@ -182,12 +182,12 @@ impl Node {
             return;
         }
         let succeeded = match &answer {
-            Answer::Done { index, result } => {
+            LeaderResponse::Done { index, result } => {
                 cx.judge.acknowledge(*index, (self.id, request));
                 Some(matches!(result, Ok(Response::Txn(it)) if it.succeeded))
             }
-            Answer::Refused(_) => Some(false),
-            Answer::ReadAt(_) | Answer::Unknown => None,
+            LeaderResponse::Refused(_) => Some(false),
+            LeaderResponse::ReadAt(_) | LeaderResponse::Unknown => None,
         };
         match purpose {
             Purpose::Report => self.agent.reporter.stored(cx.now, succeeded == Some(true)),
@@ -202,7 +202,7 @@ impl Node {
                     self.requests.open.insert(request, (Purpose::Barrier, cx.now + 200));
                 }
             }
-            Purpose::User => cx.out.push(Out::User { node: self.id, request, answer }),
+            Purpose::User => cx.out.push(WorldEffect::User { node: self.id, request, answer }),
             Purpose::Leader(term, kind) => {
                 let clock = self.clock(cx.now);
                 if let Some(leader) = self.leader.as_mut().filter(|it| it.term == term)
@@ -219,8 +219,8 @@ impl Node {
         match purpose {
             Purpose::Barrier => self.agent.behind = self.agent.behind.map(|_| cx.now),
             Purpose::User => {
-                let answer = Answer::ReadAt(index);
-                cx.out.push(Out::User { node: self.id, request, answer });
+                let answer = LeaderResponse::ReadAt(index);
+                cx.out.push(WorldEffect::User { node: self.id, request, answer });
             }
             Purpose::Report | Purpose::Claim(_) | Purpose::Leader(..) => {}
         }
@@ -253,7 +253,7 @@ impl Node {
                     .when(Compare::mod_revision(path.clone(), CmpOp::Equal, seen))
                     .then(Op::put(path, json(&known)));
                 let purpose = Purpose::Claim(Box::new((claim, known)));
-                self.ask(purpose, Ask::Propose(Command::Txn(txn), None), cx);
+                self.ask(purpose, LeaderRequest::Propose(Command::Txn(txn), None), cx);
             }
         }
     }
@@ -266,10 +266,10 @@ impl Node {
             if again {
                 self.requests.open.remove(&request);
                 if self.agent.behind.is_some_and(|until| cx.now < until) {
-                    self.ask(Purpose::Barrier, Ask::ReadIndex, cx);
+                    self.ask(Purpose::Barrier, LeaderRequest::ReadIndex, cx);
                 }
             } else {
-                self.answered(request, Answer::Unknown, cx);
+                self.answered(request, LeaderResponse::Unknown, cx);
             }
         }
     }

@@ -47,7 +47,7 @@ pub(crate) enum Change {
 
 /// The reason a definition is stored.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Why {
+enum StoreReason {
     /// A user applied it, which also sets the node it was applied at.
     Apply,
     Undo,
@@ -166,22 +166,22 @@ impl Change {
         let object = |name: &str| ObjectKey::new(Kind::Containers, GROUP, name);
         let stored = |name: &str| mirror.objects.get(&object(name));
         match self {
-            Self::Apply(name, spec) => apply(node, now, name, spec, Why::Apply),
+            Self::Apply(name, spec) => apply(node, now, name, spec, StoreReason::Apply),
             Self::Scale(name, count) => {
                 let mut spec = stored(name)?.spec()?.clone();
                 spec.replicas = Some(*count);
-                apply(node, now, name, &spec, Why::Apply)
+                apply(node, now, name, &spec, StoreReason::Apply)
             }
             Self::Image(name, image, tag) => {
                 let mut spec = stored(name)?.spec()?.clone();
                 (*image).clone_into(&mut spec.image);
                 spec.tag = tag.to_string();
-                apply(node, now, name, &spec, Why::Apply)
+                apply(node, now, name, &spec, StoreReason::Apply)
             }
             Self::Undo(name) => {
                 let before = stored(name)?.generation.checked_sub(1)?;
                 let former = mirror.former.get(&(object(name), before))?;
-                apply(node, now, name, former.spec()?, Why::Undo)
+                apply(node, now, name, former.spec()?, StoreReason::Undo)
             }
             Self::Delete(name) => Some(delete(name, stored(name)?.revision)),
             Self::Rename(from, to) => {
@@ -190,7 +190,7 @@ impl Change {
                 }
                 let former = stored(from)?;
                 let gone = delete(from, former.revision);
-                let mut txn = apply(node, now, to, former.spec()?, Why::Apply)?;
+                let mut txn = apply(node, now, to, former.spec()?, StoreReason::Apply)?;
                 txn.compares.extend(gone.compares);
                 txn.then.extend(gone.then);
                 Some(txn)
@@ -259,7 +259,7 @@ impl Change {
                 let txn = Txn::new().when(unchanged(path.clone(), *seen));
                 Some(txn.then(Op::put(path, json(&rollout))))
             }
-            Self::RestartAll(name) => apply(node, now, name, stored(name)?.spec()?, Why::Restart),
+            Self::RestartAll(name) => apply(node, now, name, stored(name)?.spec()?, StoreReason::Restart),
             Self::Restart(name, index) => {
                 let key = ReplicaKey::new(GROUP, *name, *index);
                 stored(name)?;
@@ -282,7 +282,7 @@ fn delete(name: &str, seen: u64) -> Txn {
         .then(Op::delete(keyspace::rollout(GROUP, name)))
 }
 
-fn apply(node: &Node, now: Ms, name: &str, spec: &ContainersSpec, why: Why) -> Option<Txn> {
+fn apply(node: &Node, now: Ms, name: &str, spec: &ContainersSpec, why: StoreReason) -> Option<Txn> {
     let key = ObjectKey::new(Kind::Containers, GROUP, name);
     let stored = node.mirror.objects.get(&key);
     let labels = spec.readiness.iter().map(|_| (CHECKED.to_owned(), "true".to_owned())).collect();
@@ -291,7 +291,7 @@ fn apply(node: &Node, now: Ms, name: &str, spec: &ContainersSpec, why: Why) -> O
         meta: Meta { group: GROUP.to_owned(), name: name.to_owned(), labels, ..Meta::default() },
         spec: Spec::Containers(Box::new(spec.clone()), None),
     };
-    if why != Why::Restart && stored.is_some_and(|it| *it.definition == definition) {
+    if why != StoreReason::Restart && stored.is_some_and(|it| *it.definition == definition) {
         return None;
     }
     let generation = stored.map_or(1, |it| it.generation + 1);
@@ -299,9 +299,9 @@ fn apply(node: &Node, now: Ms, name: &str, spec: &ContainersSpec, why: Why) -> O
         definition: Rc::new(definition),
         uid: stored.map_or_else(|| format!("{name} {now} n{}", node.id), |it| it.uid.clone()),
         generation,
-        home: stored.filter(|_| why != Why::Apply).map_or(node.id, |it| it.home),
+        home: stored.filter(|_| why != StoreReason::Apply).map_or(node.id, |it| it.home),
         restart: match why {
-            Why::Restart => generation,
+            StoreReason::Restart => generation,
             _ => stored.map_or(0, |it| it.restart),
         },
         updated: node.clock(now),
