@@ -127,7 +127,7 @@ impl RangeQuery {
     }
 
     /// Returns whether a key passes the revision filters.
-    pub(crate) fn admits(&self, kv: &KeyValue) -> bool {
+    pub(crate) fn passes_filters(&self, kv: &KeyValue) -> bool {
         let at_least = |value: Revision, bound: Revision| bound == 0 || value >= bound;
         let at_most = |value: Revision, bound: Revision| bound == 0 || value <= bound;
         at_least(kv.mod_revision, self.min_mod_revision)

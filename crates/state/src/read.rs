@@ -212,7 +212,7 @@ impl<'q> Collector<'q> {
 
     fn add(&mut self, mut kv: KeyValue) {
         self.outcome.count += 1;
-        if self.query.count_only || !self.query.admits(&kv) {
+        if self.query.count_only || !self.query.passes_filters(&kv) {
             return;
         }
         if self.query.in_key_order() && self.is_full() {

@@ -67,7 +67,7 @@ impl Txn {
             return Err(Refusal::TooLarge { bytes, limit: MAX_TXN_BYTES });
         }
         for branch in [&self.then, &self.otherwise] {
-            Writes::of(branch)?;
+            Writes::collect(branch)?;
         }
         Ok(())
     }
@@ -108,7 +108,7 @@ struct Writes<'a> {
 impl<'a> Writes<'a> {
     /// Collects the writes of a branch and rejects it if it changes a key twice. As in etcd, a
     /// nested transaction may delete a key that an earlier sibling wrote.
-    fn of(ops: &'a [Op]) -> Result<Self, Refusal> {
+    fn collect(ops: &'a [Op]) -> Result<Self, Refusal> {
         let mut all = Self { puts: BTreeSet::new(), deletes: Vec::new() };
         all.deletes.extend(ops.iter().filter_map(|op| match op {
             Op::DeleteRange { range, .. } => Some(range),
@@ -116,8 +116,8 @@ impl<'a> Writes<'a> {
         }));
         for op in ops {
             let Op::Txn(txn) = op else { continue };
-            let then = Self::of(&txn.then)?;
-            let otherwise = Self::of(&txn.otherwise)?;
+            let then = Self::collect(&txn.then)?;
+            let otherwise = Self::collect(&txn.otherwise)?;
             let before = all.puts.clone();
             for key in then.puts.iter().chain(&otherwise.puts) {
                 if before.contains(key) || all.deleted(key) {

@@ -19,7 +19,7 @@ impl<V: View> Machine<'_, V> {
         if ttl_seconds == 0 || ttl_seconds > MAX_TTL_SECONDS {
             return Err(Refusal::LeaseTtl { limit: MAX_TTL_SECONDS }.into());
         }
-        let id = if id == 0 { self.free_lease()? } else { id };
+        let id = if id == 0 { self.next_free_lease_id()? } else { id };
         if read_lease(&self.overlay, id)?.is_some() {
             return Err(Refusal::LeaseExists { lease: id }.into());
         }
@@ -27,14 +27,14 @@ impl<V: View> Machine<'_, V> {
     }
 
     pub(super) fn keep_alive(&mut self, id: LeaseId) -> Result<Response, Error<V::Error>> {
-        let mut lease = self.living(id)?;
+        let mut lease = self.existing_lease(id)?;
         lease.renewals += 1;
         Ok(self.save(lease))
     }
 
     pub(super) fn revoke(&mut self, id: LeaseId) -> Result<Response, Error<V::Error>> {
-        self.living(id)?;
-        self.end(id)
+        self.existing_lease(id)?;
+        self.remove_lease(id)
     }
 
     pub(super) fn expire(
@@ -42,14 +42,14 @@ impl<V: View> Machine<'_, V> {
         id: LeaseId,
         renewals: u64,
     ) -> Result<Response, Error<V::Error>> {
-        if self.living(id)?.renewals == renewals {
-            return self.end(id);
+        if self.existing_lease(id)?.renewals == renewals {
+            return self.remove_lease(id);
         }
         Ok(Response::Done { revision: self.outcome_revision() })
     }
 
     /// Removes a lease and its attached keys.
-    fn end(&mut self, id: LeaseId) -> Result<Response, Error<V::Error>> {
+    fn remove_lease(&mut self, id: LeaseId) -> Result<Response, Error<V::Error>> {
         let keys = lease_keys(&self.overlay, id)?;
         for key in keys {
             if let Some(kv) = get(&self.overlay, &key)? {
@@ -60,7 +60,7 @@ impl<V: View> Machine<'_, V> {
         Ok(Response::Done { revision: self.outcome_revision() })
     }
 
-    fn living(&self, id: LeaseId) -> Result<Lease, Error<V::Error>> {
+    fn existing_lease(&self, id: LeaseId) -> Result<Lease, Error<V::Error>> {
         read_lease(&self.overlay, id)?.ok_or_else(|| Refusal::LeaseNotFound { lease: id }.into())
     }
 
@@ -69,7 +69,7 @@ impl<V: View> Machine<'_, V> {
         Response::Lease(lease)
     }
 
-    fn free_lease(&mut self) -> Result<LeaseId, Error<V::Error>> {
+    fn next_free_lease_id(&mut self) -> Result<LeaseId, Error<V::Error>> {
         loop {
             let id = self.meta.next_lease;
             self.meta.next_lease = id.checked_add(1).unwrap_or(1);

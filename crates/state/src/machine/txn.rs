@@ -11,12 +11,12 @@ use crate::{
 };
 
 /// The branch taken by a transaction and by each of its nested transactions.
-struct Path {
+struct BranchPath {
     succeeded: bool,
-    inside: Vec<Path>,
+    nested: Vec<BranchPath>,
 }
 
-impl Path {
+impl BranchPath {
     fn ops<'t>(&self, txn: &'t Txn) -> &'t [Op] {
         if self.succeeded { &txn.then } else { &txn.otherwise }
     }
@@ -46,7 +46,7 @@ impl<V: View> Machine<'_, V> {
     }
 
     /// Evaluates all compares, including nested ones, before anything is changed.
-    fn path(&self, txn: &Txn) -> Result<Path, Error<V::Error>> {
+    fn path(&self, txn: &Txn) -> Result<BranchPath, Error<V::Error>> {
         let mut succeeded = true;
         for compare in &txn.compares {
             if !self.holds(compare)? {
@@ -54,18 +54,18 @@ impl<V: View> Machine<'_, V> {
                 break;
             }
         }
-        let mut path = Path { succeeded, inside: Vec::new() };
+        let mut path = BranchPath { succeeded, nested: Vec::new() };
         for op in path.ops(txn) {
             if let Op::Txn(inside) = op {
-                path.inside.push(self.path(inside)?);
+                path.nested.push(self.path(inside)?);
             }
         }
         Ok(path)
     }
 
     /// Rejects puts that require a missing key or lease.
-    fn check_puts(&self, txn: &Txn, path: &Path) -> Result<(), Error<V::Error>> {
-        let mut inside = path.inside.iter();
+    fn check_puts(&self, txn: &Txn, path: &BranchPath) -> Result<(), Error<V::Error>> {
+        let mut inside = path.nested.iter();
         for op in path.ops(txn) {
             match op {
                 Op::Put(put) => {
@@ -91,8 +91,8 @@ impl<V: View> Machine<'_, V> {
     }
 
     /// Rejects reads at compacted or future revisions.
-    fn check_reads(&self, txn: &Txn, path: &Path) -> Result<(), Error<V::Error>> {
-        let mut inside = path.inside.iter();
+    fn check_reads(&self, txn: &Txn, path: &BranchPath) -> Result<(), Error<V::Error>> {
+        let mut inside = path.nested.iter();
         for op in path.ops(txn) {
             match op {
                 Op::Range(query) => check_revision(query.revision, &self.meta)?,
@@ -107,9 +107,9 @@ impl<V: View> Machine<'_, V> {
         Ok(())
     }
 
-    fn run(&mut self, txn: &Txn, path: &Path) -> Result<TxnOutcome, Error<V::Error>> {
+    fn run(&mut self, txn: &Txn, path: &BranchPath) -> Result<TxnOutcome, Error<V::Error>> {
         let ops = path.ops(txn);
-        let mut inside = path.inside.iter();
+        let mut inside = path.nested.iter();
         let mut responses = Vec::with_capacity(ops.len());
         for op in ops {
             responses.push(match op {
