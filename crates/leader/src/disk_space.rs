@@ -13,7 +13,7 @@ const FRESH: Duration = Duration::from_secs(2);
 /// node stays leader: reads continue, and writes are rejected with the reason.
 pub(crate) async fn transfer_if_disk_full(term: &Term) {
     let store = term.store();
-    if !matches!(store.check_room().await, Err(Error::DiskFull { .. })) {
+    if !matches!(store.check_disk_space().await, Err(Error::DiskFull { .. })) {
         return;
     }
     let me = term.control().node_id();

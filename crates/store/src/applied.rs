@@ -34,8 +34,8 @@ use smr_state::{
 
 pub(crate) use self::memtable::StateView;
 use self::{
-    history::{Past, Unwanted, Writer},
-    memtable::{Leaving, Recent, Spill},
+    history::{HistoryIndex, ObsoleteFiles, Writer},
+    memtable::{FlushBatch, Memtable, Spill},
 };
 
 use crate::{
@@ -66,7 +66,7 @@ pub(crate) struct Marker {
 
 /// The record stored in sled under the marker key.
 #[derive(Debug, Serialize, Deserialize)]
-struct Noted {
+struct StoredMarker {
     marker: Marker,
     /// Number of history entries. Without it, truncated history files could look complete.
     history: u64,
@@ -131,8 +131,8 @@ struct Inner {
     /// `None` after closing, which releases the files for the next open.
     db: Option<sled::Db>,
     head: Head,
-    past: Past,
-    recent: Recent,
+    past: HistoryIndex,
+    recent: Memtable,
 }
 
 impl Inner {
@@ -152,12 +152,12 @@ pub(crate) struct Applied {
     /// Held while changes are flushed. Lock order: after `applying`.
     spilling: Mutex<Option<Writer>>,
     inner: RwLock<Inner>,
-    frozen: Mutex<Vec<Weak<Mutex<Images>>>>,
+    frozen: Mutex<Vec<Weak<Mutex<BeforeImages>>>>,
 }
 
 /// Before-images of the keys that changed since a view was frozen.
 #[derive(Debug, Default)]
-struct Images {
+struct BeforeImages {
     /// Storage keys before this one have been read already.
     cursor: Vec<u8>,
     /// The values of the keys when the view was frozen.
@@ -168,20 +168,20 @@ struct Images {
 pub(crate) struct Frozen {
     pub(crate) head: Head,
     applied: Arc<Applied>,
-    images: Arc<Mutex<Images>>,
+    images: Arc<Mutex<BeforeImages>>,
 }
 
 impl Applied {
     /// Opens the state in `dir`. Starts empty if it is missing or may have lost data.
     pub(crate) fn open(dir: &Path, cache_bytes: u64) -> Result<Self, Fault> {
         let trust = CleanShutdown::new(dir);
-        if !trust.is_deserved() {
+        if !trust.is_trusted() {
             remove(dir).map_err(sled::Error::Io)?;
         }
         trust.begin().map_err(sled::Error::Io)?;
         let db = open_sled(dir, cache_bytes)?;
         let (head, history) = read_head(&db)?;
-        let (past, writer) = open_past(dir, &db, &head, history)?;
+        let (past, writer) = open_history(dir, &db, &head, history)?;
         Ok(Self {
             trust,
             applying: Mutex::default(),
@@ -192,7 +192,7 @@ impl Applied {
                 db: Some(db),
                 head,
                 past,
-                recent: Recent::new(cache_bytes),
+                recent: Memtable::new(cache_bytes),
             }),
             frozen: Mutex::default(),
         })
@@ -229,7 +229,7 @@ impl Applied {
         compute: impl FnOnce(&StateView<'_>) -> Result<T, smr_state::Error<Fault>>,
     ) -> Result<T, Fault> {
         let inner = self.read_lock();
-        compute(&inner.view()?).map_err(fault).inspect_err(|fault| self.distrust(fault))
+        compute(&inner.view()?).map_err(fault).inspect_err(|fault| self.mark_suspect(fault))
     }
 
     /// Buffers the outcome of a batch of commands. Returns whether the caller should run
@@ -249,15 +249,15 @@ impl Applied {
 
     /// Flushes the changes that are due. Reads and writes continue meanwhile.
     pub(crate) fn spill_due(&self) -> Result<(), Fault> {
-        self.bring(false)
+        self.flush(false)
     }
 
     /// Flushes all changes and the marker.
     pub(crate) fn spill(&self) -> Result<(), Fault> {
-        self.bring(true)
+        self.flush(true)
     }
 
-    fn bring(&self, all: bool) -> Result<(), Fault> {
+    fn flush(&self, all: bool) -> Result<(), Fault> {
         let mut writing = lock(&self.spilling);
         let writer = writing.as_mut().ok_or(Fault::Closed)?;
         let free = fs2::available_space(&self.dir).unwrap_or(u64::MAX);
@@ -265,7 +265,7 @@ impl Applied {
             let mut inner = self.inner.write().unwrap_or_else(PoisonError::into_inner);
             let db = inner.db.clone().ok_or(Fault::Closed)?;
             let Some(leaving) = inner.recent.begin(all, free)? else { return Ok(()) };
-            let noted = leaving.rest.as_ref().map(|(_, dropped)| Noted {
+            let noted = leaving.rest.as_ref().map(|(_, dropped)| StoredMarker {
                 marker: inner.head.marker.clone(),
                 history: inner.past.count_after(leaving.history.iter().chain(dropped.iter())),
             });
@@ -274,9 +274,9 @@ impl Applied {
         // Treat a panic in sled like an error: the state will be rebuilt.
         let store = || store(&db, writer, &leaving, noted.as_ref());
         let stored = std::panic::catch_unwind(AssertUnwindSafe(store));
-        let stored = stored.unwrap_or(Err(Fault::Panicked)).inspect_err(|_| leave_open(&db));
+        let stored = stored.unwrap_or(Err(Fault::Panicked)).inspect_err(|_| leak_sled(&db));
         let mut inner = self.inner.write().unwrap_or_else(PoisonError::into_inner);
-        let mut unwanted = Unwanted::default();
+        let mut unwanted = ObsoleteFiles::default();
         let ended = stored.map(|appended| {
             inner.past.insert_all(appended);
             for key in leaving.rest.iter().flat_map(|(_, dropped)| dropped.keys()) {
@@ -288,13 +288,13 @@ impl Applied {
         drop(inner);
         // Safe to delete: the marker in sled no longer refers to these files.
         unwanted.remove();
-        ended.inspect_err(|fault| self.distrust(fault))
+        ended.inspect_err(|fault| self.mark_suspect(fault))
     }
 
     /// Returns a point-in-time view for long-running reads.
     pub(crate) fn freeze(self: &Arc<Self>) -> Frozen {
         let inner = self.read_lock();
-        let images = Arc::new(Mutex::new(Images::default()));
+        let images = Arc::new(Mutex::new(BeforeImages::default()));
         lock(&self.frozen).push(Arc::downgrade(&images));
         Frozen { head: inner.head.clone(), applied: Arc::clone(self), images }
     }
@@ -316,10 +316,10 @@ impl Applied {
             lock(&images).cursor = vec![u8::MAX; 16];
         }
         inner.db = None;
-        inner.recent = Recent::new(self.cache_bytes);
+        inner.recent = Memtable::new(self.cache_bytes);
         move_aside(&self.dir).map_err(|error| Fault::from(sled::Error::Io(error)))?;
         let db = open_sled(&self.dir, self.cache_bytes)?;
-        let (past, new_writer) = open_past(&self.dir, &db, &Head::default(), 0)?;
+        let (past, new_writer) = open_history(&self.dir, &db, &Head::default(), 0)?;
         inner.past = past;
         let writer = writing.insert(new_writer);
         loop {
@@ -330,7 +330,7 @@ impl Applied {
                 && let Some((key, value)) = next()?
             {
                 count += 1;
-                if history::keeps(&key) {
+                if history::is_history_key(&key) {
                     history.push((key, value));
                 } else {
                     batch.insert(key, value);
@@ -342,12 +342,12 @@ impl Applied {
             let entries = history.iter().map(|(key, value)| (key.as_slice(), value.as_slice()));
             let appended = writer.append(entries)?;
             inner.past.insert_all(appended);
-            db.apply_batch(batch).inspect_err(|_| leave_open(&db)).map_err(Fault::from)?;
+            db.apply_batch(batch).inspect_err(|_| leak_sled(&db)).map_err(Fault::from)?;
         }
         // Written last: a crash before this leaves no marker, and the next start loads again.
         let history = inner.past.count();
-        let noted = db.insert(MARKER, encode(&Noted { marker, history }));
-        noted.and_then(|_| db.flush()).inspect_err(|_| leave_open(&db)).map_err(Fault::from)?;
+        let noted = db.insert(MARKER, encode(&StoredMarker { marker, history }));
+        noted.and_then(|_| db.flush()).inspect_err(|_| leak_sled(&db)).map_err(Fault::from)?;
         inner.head = read_head(&db)?.0;
         inner.db = Some(db);
         drop(inner);
@@ -357,14 +357,14 @@ impl Applied {
 
     /// Marks the state for rebuilding after a panic in a caller, and returns the fault to report.
     pub(crate) fn panicked(&self) -> Fault {
-        self.distrust(&Fault::Panicked);
+        self.mark_suspect(&Fault::Panicked);
         Fault::Panicked
     }
 
     /// Marks the state for rebuilding on the next start, unless it was merely closed.
-    fn distrust(&self, fault: &Fault) {
+    fn mark_suspect(&self, fault: &Fault) {
         if !matches!(fault, Fault::Closed) {
-            self.trust.lose();
+            self.trust.mark_suspect();
         }
     }
 
@@ -379,7 +379,7 @@ impl Applied {
         let is_whole = !inner.recent.has_failed();
         // Close the history files: if they are deleted for a rebuild, open handles would keep using
         // disk space.
-        inner.past = Past::default();
+        inner.past = HistoryIndex::default();
         drop(inner);
         let Some(db) = db.filter(|_| is_whole) else { return };
         let flushed = db.flush().map_err(io::Error::other);
@@ -394,7 +394,7 @@ impl Applied {
             smr_state::Error::Refused(refusal) => refusal.into(),
             other => {
                 let fault = fault(other);
-                self.distrust(&fault);
+                self.mark_suspect(&fault);
                 Error::Storage { dir: self.dir.clone(), source: Arc::new(fault) }
             }
         }
@@ -550,8 +550,8 @@ fn owner_only(dir: &Path) -> io::Result<()> {
 fn store(
     db: &sled::Db,
     writer: &mut Writer,
-    leaving: &Leaving,
-    noted: Option<&Noted>,
+    leaving: &FlushBatch,
+    noted: Option<&StoredMarker>,
 ) -> Result<history::Appended, Fault> {
     let added = leaving
         .history
@@ -577,23 +577,23 @@ fn store(
 
 /// Leaks a failed sled instance so that it is never closed. Sled counts a failed writer as still
 /// active, so closing or flushing would wait forever.
-fn leave_open(db: &sled::Db) {
+fn leak_sled(db: &sled::Db) {
     std::mem::forget(db.clone());
 }
 
 /// Opens the history files and checks that they match sled and contain `history` entries.
-fn open_past(
+fn open_history(
     dir: &Path,
     db: &sled::Db,
     head: &Head,
     history: u64,
-) -> Result<(Past, Writer), Fault> {
+) -> Result<(HistoryIndex, Writer), Fault> {
     let Meta { revision, compacted, .. } = head.meta;
     let wanted =
         |key: &[u8]| history::revision(key).is_some_and(|it| compacted < it && it <= revision);
-    let (past, writer) = Past::open(dir.join("history"), wanted)?;
+    let (past, writer) = HistoryIndex::open(dir.join("history"), wanted)?;
     let stray = db.range(HISTORY_START..HISTORY_END).next();
-    if stray.is_some() || past.count() != history || !past.is_whole(compacted, revision) {
+    if stray.is_some() || past.count() != history || !past.is_complete(compacted, revision) {
         Err(Fault::Marker)
     } else {
         Ok((past, writer))
@@ -612,14 +612,14 @@ fn read_head(db: &sled::Db) -> Result<(Head, u64), Fault> {
         return Err(Fault::Unfinished);
     }
     let meta = smr_state::meta(&SledView(db)).map_err(fault)?;
-    let noted: Noted = postcard::from_bytes(&bytes).map_err(|_| Fault::Marker)?;
+    let noted: StoredMarker = postcard::from_bytes(&bytes).map_err(|_| Fault::Marker)?;
     if noted.marker.revision != meta.revision {
         return Err(Fault::Marker);
     }
     Ok((Head { marker: noted.marker, meta }, noted.history))
 }
 
-fn encode(noted: &Noted) -> Vec<u8> {
+fn encode(noted: &StoredMarker) -> Vec<u8> {
     postcard::to_stdvec(noted).expect("encoding into memory fails for no marker")
 }
 

@@ -32,7 +32,7 @@ impl CleanShutdown {
     }
 
     /// Returns whether the state can be reused.
-    pub(crate) fn is_deserved(&self) -> bool {
+    pub(crate) fn is_trusted(&self) -> bool {
         let note = fs::read_to_string(&self.note).unwrap_or_default();
         note == CLEAN || open_note().is_some_and(|open| note == open)
     }
@@ -54,7 +54,7 @@ impl CleanShutdown {
     }
 
     /// Marks the state as failed, so that the next start rebuilds it.
-    pub(crate) fn lose(&self) {
+    pub(crate) fn mark_suspect(&self) {
         if !self.suspect.swap(true, Ordering::AcqRel)
             && let Err(error) = self.write(SUSPECT)
         {
@@ -99,17 +99,17 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let state = dir.path().join("state");
         fs::create_dir(&state).unwrap();
-        assert!(!CleanShutdown::new(&state).is_deserved(), "nothing known");
+        assert!(!CleanShutdown::new(&state).is_trusted(), "nothing known");
         let trust = CleanShutdown::new(&state);
         trust.begin().unwrap();
-        assert!(CleanShutdown::new(&state).is_deserved(), "the process was killed");
+        assert!(CleanShutdown::new(&state).is_trusted(), "the process was killed");
         trust.end().unwrap();
-        assert!(CleanShutdown::new(&state).is_deserved(), "closed");
+        assert!(CleanShutdown::new(&state).is_trusted(), "closed");
         fs::write(state.with_extension("note"), "open another-run\n").unwrap();
-        assert!(!CleanShutdown::new(&state).is_deserved(), "the system was started anew");
+        assert!(!CleanShutdown::new(&state).is_trusted(), "the system was started anew");
         trust.begin().unwrap();
-        trust.lose();
+        trust.mark_suspect();
         trust.end().unwrap();
-        assert!(!CleanShutdown::new(&state).is_deserved(), "it failed");
+        assert!(!CleanShutdown::new(&state).is_trusted(), "it failed");
     }
 }

@@ -69,7 +69,7 @@ pub(crate) enum Route {
     /// Another node is the leader.
     To(Member),
     /// There is no leader, or it has timed out.
-    Nobody,
+    NoLeader,
 }
 
 impl Cluster {
@@ -93,7 +93,7 @@ impl Cluster {
     }
 
     /// Returns the timeout after which a leader, or a leader's quorum, is considered lost.
-    pub(crate) fn patience(&self) -> Duration {
+    pub(crate) fn leader_timeout(&self) -> Duration {
         self.election * 2
     }
 
@@ -112,8 +112,8 @@ impl Cluster {
 
     /// Checks that this leader may send heartbeats to `target`. A leader without a quorum probes an
     /// unresponsive target first.
-    pub(crate) async fn may_lead(&self, target: &Member) -> Result<(), TransportError> {
-        let silent = |at: Option<Instant>| at.is_none_or(|at| at.elapsed() > self.patience());
+    pub(crate) async fn probe_if_suspended(&self, target: &Member) -> Result<(), TransportError> {
+        let silent = |at: Option<Instant>| at.is_none_or(|at| at.elapsed() > self.leader_timeout());
         if self.suspended.load(Ordering::Relaxed) && silent(self.contact(target.id).answered) {
             self.call(target, RpcKind::Probe, Vec::new()).await?;
         }
@@ -192,7 +192,7 @@ impl Cluster {
     /// Returns whether a node that has been the leader since `since` still has a quorum.
     pub(crate) fn has_quorum(&self, membership: &StoredMembership, since: Instant) -> bool {
         let last = self.quorum_contact(membership).unwrap_or(since).max(since);
-        last.elapsed() <= self.patience()
+        last.elapsed() <= self.leader_timeout()
     }
 
     /// Returns the current destination for writes.
@@ -209,12 +209,12 @@ impl Cluster {
         }
         let (_, at) = self.last_heard();
         match metrics.current_leader {
-            Some(id) if id != self.node_id && at.elapsed() <= self.patience() => {
+            Some(id) if id != self.node_id && at.elapsed() <= self.leader_timeout() => {
                 let node = metrics.membership_config.membership().get_node(&id);
                 let address = node.map(|node| node.addr.clone()).unwrap_or_default();
                 Route::To(Member { id, address })
             }
-            _ => Route::Nobody,
+            _ => Route::NoLeader,
         }
     }
 

@@ -9,7 +9,7 @@ impl Store {
     /// # Errors
     ///
     /// [`Error::DiskFull`] if a write would be rejected, [`Error::Stopped`] if the log has failed.
-    pub async fn check_room(&self) -> Result<(), Error> {
+    pub async fn check_disk_space(&self) -> Result<(), Error> {
         self.running()?;
         self.inner().forwarder.space.check(0).await
     }

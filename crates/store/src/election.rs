@@ -78,7 +78,7 @@ impl Election {
                 // after stepping down.
                 tried = Instant::now();
             } else if alone || heard.max(tried).elapsed() >= wait {
-                let stood = self.stand().await;
+                let stood = self.campaign().await;
                 // After a lost election, retry soon, with jitter to avoid a split vote.
                 wait = self.random_wait(self.cluster.election / if stood { 2 } else { 4 });
                 tried = Instant::now();
@@ -124,7 +124,7 @@ impl Election {
             self.cluster.suspended.store(false, Ordering::Relaxed);
             let (_, heard) = self.cluster.last_heard();
             let known = metrics.current_leader.filter(|id| *id != me);
-            now.leader = known.filter(|_| heard.elapsed() <= self.cluster.patience());
+            now.leader = known.filter(|_| heard.elapsed() <= self.cluster.leader_timeout());
         }
         drop(metrics);
         self.cluster.leadership.send_if_modified(|published| {
@@ -135,7 +135,7 @@ impl Election {
     }
 
     /// Starts an election if the pre-vote succeeds. Returns whether it started one.
-    async fn stand(&self) -> bool {
+    async fn campaign(&self) -> bool {
         let membership = self.raft.server_metrics().borrow().membership_config.clone();
         if !self.would_win(&membership).await {
             return false;

@@ -20,7 +20,7 @@ use crate::{
     Error, Member, NodeId, NotSent, RpcKind,
     batch::{Batch, Raft},
     cluster::{Cluster, Route, voters},
-    proposer::{Done, Proposal, Scope, Space, refuse},
+    proposer::{ProposalOutcome, Proposal, Scope, DiskSpace, refuse},
     transport::{decode, encode},
 };
 
@@ -31,7 +31,7 @@ const ENTRY_OVERHEAD: u64 = 4096;
 pub(crate) struct Forwarder {
     pub(crate) cluster: Arc<Cluster>,
     pub(crate) raft: Raft,
-    pub(crate) space: Space,
+    pub(crate) space: DiskSpace,
     /// Size of the entries in flight, which compete for the same log space.
     pub(crate) bytes_in_flight: AtomicU64,
 }
@@ -97,7 +97,7 @@ impl Forwarder {
         let Some(arrived) = group.iter().map(|proposal| proposal.arrived).min() else { return };
         let began = Instant::now();
         let deadline = began + self.cluster.propose_timeout;
-        let give_up = arrived + self.cluster.patience() + self.cluster.election;
+        let give_up = arrived + self.cluster.leader_timeout() + self.cluster.election;
         let unknown = || Error::Unknown { after: began.elapsed() };
         let done = loop {
             let route = self.cluster.route(&self.raft);
@@ -118,7 +118,7 @@ impl Forwarder {
                 Route::Here { .. } => timeout_at(deadline, self.write(&commands)).await,
                 Route::To(leader) => timeout_at(deadline, self.send(leader, &commands)).await,
                 Route::NoQuorum => Ok(Err(Error::NoQuorum.into())),
-                Route::Nobody => Ok(Err(Failure::Elsewhere)),
+                Route::NoLeader => Ok(Err(Failure::Elsewhere)),
             };
             match attempt.unwrap_or_else(|_| Err(unknown().into())) {
                 Ok(done) => break Ok((done, counts)),
@@ -136,12 +136,12 @@ impl Forwarder {
             }
         };
         match done {
-            Ok((Done { index, results }, counts)) => {
+            Ok((ProposalOutcome { index, results }, counts)) => {
                 let mut results = results.into_iter();
                 for (proposal, count) in group.into_iter().zip(counts) {
                     let results = results.by_ref().take(count).collect();
                     // The writer may have stopped waiting.
-                    let _ = proposal.answer.send(Ok(Done { index, results }));
+                    let _ = proposal.answer.send(Ok(ProposalOutcome { index, results }));
                 }
             }
             Err(error) => refuse(group, &error),
@@ -149,12 +149,12 @@ impl Forwarder {
     }
 
     /// Fails queued proposals early when there is no quorum, or no leader for too long.
-    pub(crate) fn refuse_hopeless(&self, waiting: &mut VecDeque<Proposal>) {
+    pub(crate) fn fail_undeliverable(&self, waiting: &mut VecDeque<Proposal>) {
         waiting.retain(|proposal| !proposal.is_given_up());
         match self.cluster.route(&self.raft) {
             Route::NoQuorum => refuse(waiting.drain(..), &Error::NoQuorum),
-            Route::Nobody => {
-                let patience = self.cluster.patience() + self.cluster.election;
+            Route::NoLeader => {
+                let patience = self.cluster.leader_timeout() + self.cluster.election;
                 let late = waiting.iter().take_while(|p| p.arrived.elapsed() >= patience).count();
                 refuse(waiting.drain(..late), &self.no_leader());
             }
@@ -182,7 +182,7 @@ impl Forwarder {
     }
 
     /// Appends commands to the local log. This node must be the leader.
-    async fn write(&self, commands: &[Command]) -> Result<Done, Failure> {
+    async fn write(&self, commands: &[Command]) -> Result<ProposalOutcome, Failure> {
         // Register before checking the flag: a transfer that pauses and then waits for the count to
         // reach zero cannot miss this write.
         let _writing = Writing::begin(&self.cluster);
@@ -199,7 +199,7 @@ impl Forwarder {
         }
         let (batch, appended) = Batch::new(commands);
         let bytes = batch.len() as u64 + ENTRY_OVERHEAD;
-        let room = Room::take(&self.bytes_in_flight, bytes);
+        let room = SpaceReservation::take(&self.bytes_in_flight, bytes);
         self.space.check(room.total).await?;
         let Ok(result) = self.raft.client_write_ff(batch).await else {
             return Err(Failure::Ended);
@@ -210,7 +210,7 @@ impl Forwarder {
             _ = self.cluster.disk_given_up(&self.space.wal) => return Err(unknown()),
         };
         match result {
-            Ok(Ok(written)) => Ok(Done { index: written.log_id.index, results: written.data.0 }),
+            Ok(Ok(written)) => Ok(ProposalOutcome { index: written.log_id.index, results: written.data.0 }),
             Ok(Err(ClientWriteError::ForwardToLeader(ForwardToLeader { .. }))) => {
                 if appended.load(Ordering::Acquire) {
                     // The entry was appended and then truncated here; another member may still have
@@ -230,7 +230,7 @@ impl Forwarder {
     }
 
     /// Forwards commands to the leader and waits until they are applied locally.
-    async fn send(&self, leader: &Member, commands: &[Command]) -> Result<Done, Failure> {
+    async fn send(&self, leader: &Member, commands: &[Command]) -> Result<ProposalOutcome, Failure> {
         let body = encode(&ProposeRequest { commands: encode_commands(commands) });
         let answer = tokio::select! {
             answer = self.cluster.call(leader, RpcKind::Propose, body) => answer,
@@ -251,8 +251,8 @@ impl Forwarder {
                 Err(Declined::Unknown) => return Err(unknown()),
             };
         // The write is committed: report success even if the local copy cannot catch up.
-        let _ = timeout(self.cluster.patience(), self.cluster.wait_applied(index)).await;
-        Ok(Done { index, results })
+        let _ = timeout(self.cluster.leader_timeout(), self.cluster.wait_applied(index)).await;
+        Ok(ProposalOutcome { index, results })
     }
 
     /// Resolves once `leader` no longer appears to be the leader.
@@ -261,7 +261,7 @@ impl Forwarder {
         let mut since = Instant::now();
         // Allow a grace period: during a transfer there is briefly no leader, but the old one still
         // responds.
-        while since.elapsed() < self.cluster.patience() {
+        while since.elapsed() < self.cluster.leader_timeout() {
             look.tick().await;
             match self.cluster.route(&self.raft) {
                 Route::To(member) if member.id == leader => since = Instant::now(),
@@ -289,7 +289,7 @@ fn refuse_at_end(group: Vec<Proposal>) {
 fn refuse_misplaced(group: Vec<Proposal>, route: &Route) -> Vec<Proposal> {
     let leader = match route {
         Route::To(member) => Some(member.id),
-        Route::Here { .. } | Route::NoQuorum | Route::Nobody => None,
+        Route::Here { .. } | Route::NoQuorum | Route::NoLeader => None,
     };
     let fits = |scope: Scope| match (scope, route) {
         (Scope::Cluster, _) | (_, Route::NoQuorum) | (Scope::Here, Route::Here { .. }) => true,
@@ -319,7 +319,7 @@ pub(crate) async fn handle(
         Err(_) => Err(Error::Unknown { after: patience }),
     };
     let answer = answer
-        .map(|Done { index, results }| ProposeAnswer { index, results })
+        .map(|ProposalOutcome { index, results }| ProposeAnswer { index, results })
         .map_err(|error| Declined::new(&error));
     Ok(encode(&answer))
 }
@@ -346,20 +346,20 @@ impl Drop for Writing<'_> {
 }
 
 /// A reservation of log space, released on drop.
-struct Room<'a> {
+struct SpaceReservation<'a> {
     counter: &'a AtomicU64,
     bytes: u64,
     total: u64,
 }
 
-impl<'a> Room<'a> {
+impl<'a> SpaceReservation<'a> {
     fn take(counter: &'a AtomicU64, bytes: u64) -> Self {
         let total = counter.fetch_add(bytes, Ordering::Relaxed) + bytes;
         Self { counter, bytes, total }
     }
 }
 
-impl Drop for Room<'_> {
+impl Drop for SpaceReservation<'_> {
     fn drop(&mut self) {
         self.counter.fetch_sub(self.bytes, Ordering::Relaxed);
     }

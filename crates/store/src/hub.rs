@@ -58,7 +58,7 @@ fn size(batch: &WatchBatch) -> usize {
 
 /// The result of polling a queue.
 #[derive(Debug)]
-pub(crate) enum Taken {
+pub(crate) enum QueuePoll {
     Batch(WatchBatch),
     Empty,
     /// Batches were dropped, none older than this revision. The watch must replay history.
@@ -69,16 +69,16 @@ pub(crate) enum Taken {
 }
 
 impl Queue {
-    pub(crate) fn take(&self) -> Taken {
+    pub(crate) fn take(&self) -> QueuePoll {
         let mut state = lock(&self.state);
         if state.closed {
-            Taken::Closed
+            QueuePoll::Closed
         } else if let Some(from) = state.lagged {
-            Taken::Lagged { from }
+            QueuePoll::Lagged { from }
         } else {
-            let Some(batch) = state.batches.pop_front() else { return Taken::Empty };
+            let Some(batch) = state.batches.pop_front() else { return QueuePoll::Empty };
             state.bytes -= size(&batch);
-            Taken::Batch(batch)
+            QueuePoll::Batch(batch)
         }
     }
 
@@ -292,10 +292,10 @@ mod tests {
         for revision in 5..7 {
             queue.push(batch(revision, half));
         }
-        assert!(matches!(queue.take(), Taken::Batch(batch) if batch.revision == 5));
+        assert!(matches!(queue.take(), QueuePoll::Batch(batch) if batch.revision == 5));
         queue.push(batch(7, half));
         queue.push(batch(8, 1));
-        assert!(matches!(queue.take(), Taken::Lagged { from: 6 }));
+        assert!(matches!(queue.take(), QueuePoll::Lagged { from: 6 }));
         assert!(lock(&queue.state).batches.is_empty());
     }
 
@@ -303,7 +303,7 @@ mod tests {
     fn one_large_change_is_handed_over_all_the_same() {
         let queue = Queue { state: Mutex::default(), arrived: Notify::new() };
         queue.push(batch(5, QUEUE_BYTES * 2));
-        assert!(matches!(queue.take(), Taken::Batch(_)));
-        assert!(matches!(queue.take(), Taken::Empty));
+        assert!(matches!(queue.take(), QueuePoll::Batch(_)));
+        assert!(matches!(queue.take(), QueuePoll::Empty));
     }
 }

@@ -78,7 +78,7 @@ impl Store {
         let mut silent_since = Instant::now();
         let mut best = None;
         loop {
-            self.leads()?;
+            self.leader_term()?;
             let all = self.members_status();
             let Some(status) = all.into_iter().find(|status| status.id == id) else {
                 return Err(Error::Membership);
@@ -87,7 +87,7 @@ impl Store {
                 return Ok(());
             }
             let progress = (status.matched, status.snapshot.map(|snapshot| snapshot.sent));
-            let alive = status.last_contact.is_some_and(|age| age <= inner.cluster.patience());
+            let alive = status.last_contact.is_some_and(|age| age <= inner.cluster.leader_timeout());
             if best != Some(progress) {
                 best = Some(progress);
                 silent_since = Instant::now();
@@ -108,7 +108,7 @@ impl Store {
     /// [`add_learner`](Self::add_learner).
     pub async fn begin_learner(&self, member: Member) -> Result<(), Error> {
         let _alone = self.inner().changing.lock().await;
-        self.leads()?;
+        self.leader_term()?;
         let known = self.members().into_iter().find(|known| known.id == member.id);
         let nodes = BTreeMap::from([(member.id, BasicNode { addr: member.address.clone() })]);
         match known {
@@ -125,7 +125,7 @@ impl Store {
     /// As for [`begin_learner`](Self::begin_learner); [`Error::Membership`] if there is no such
     /// member.
     pub async fn set_address(&self, member: Member) -> Result<(), Error> {
-        self.leads()?;
+        self.leader_term()?;
         if self.members().iter().all(|known| known.id != member.id) {
             return Err(Error::Membership);
         }
@@ -141,7 +141,7 @@ impl Store {
     /// member.
     pub async fn set_voters(&self, voters: BTreeSet<NodeId>) -> Result<(), Error> {
         let _alone = self.inner().changing.lock().await;
-        self.leads()?;
+        self.leader_term()?;
         self.change_voters(voters).await
     }
 
@@ -152,14 +152,14 @@ impl Store {
     ///
     /// As for [`begin_learner`](Self::begin_learner); [`Error::Membership`] for the last voter.
     pub async fn remove_member(&self, id: NodeId) -> Result<(), Error> {
-        self.leads()?;
+        self.leader_term()?;
         if id == self.inner().cluster.node_id {
             self.step_down().await?;
-            self.leads()?;
+            self.leader_term()?;
             return Err(Error::Membership);
         }
         let _alone = self.inner().changing.lock().await;
-        self.leads()?;
+        self.leader_term()?;
         let membership = self.inner().raft.server_metrics().borrow().membership_config.clone();
         let membership = membership.membership();
         let mut voters: BTreeSet<NodeId> = membership.voter_ids().collect();

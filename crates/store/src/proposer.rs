@@ -20,13 +20,13 @@ const IN_FLIGHT: usize = 2;
 
 /// The outcome of a proposal: its log index and one result per command.
 #[derive(Debug, Clone)]
-pub(crate) struct Done {
+pub(crate) struct ProposalOutcome {
     pub(crate) index: u64,
     pub(crate) results: Vec<CommandResult>,
 }
 
 /// The response channel of a proposal.
-pub(crate) type Answer = oneshot::Sender<Result<Done, Error>>;
+pub(crate) type Answer = oneshot::Sender<Result<ProposalOutcome, Error>>;
 
 /// The condition under which commands may be proposed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -51,7 +51,7 @@ impl Proposal {
     pub(crate) fn new(
         commands: Vec<Command>,
         scope: Scope,
-    ) -> (Self, oneshot::Receiver<Result<Done, Error>>) {
+    ) -> (Self, oneshot::Receiver<Result<ProposalOutcome, Error>>) {
         let (answer, answered) = oneshot::channel();
         (Self { commands, scope, arrived: Instant::now(), answer }, answered)
     }
@@ -62,20 +62,20 @@ impl Proposal {
     }
 
     /// Creates a proposal for an internal task that runs only on the leader.
-    pub(crate) fn here(command: Command) -> (Self, oneshot::Receiver<Result<Done, Error>>) {
+    pub(crate) fn here(command: Command) -> (Self, oneshot::Receiver<Result<ProposalOutcome, Error>>) {
         Self::new(vec![command], Scope::Here)
     }
 }
 
 /// Checks the available disk space.
 #[derive(Debug, Clone)]
-pub(crate) struct Space {
+pub(crate) struct DiskSpace {
     pub(crate) dir: PathBuf,
     pub(crate) min_free_bytes: u64,
     pub(crate) wal: Arc<Wal>,
 }
 
-impl Space {
+impl DiskSpace {
     /// Returns the error for a disk that has been stalled for `after`.
     pub(crate) fn stalled(&self, after: Duration) -> Error {
         Error::DiskStalled { dir: self.dir.clone(), after }
@@ -120,7 +120,7 @@ pub(crate) async fn run(forwarder: Arc<Forwarder>, mut inbox: mpsc::Receiver<Pro
             // Batches in flight may be waiting for a lost quorum; fail the queued proposals
             // promptly.
             _ = look.tick(), if !waiting.is_empty() => {
-                forwarder.refuse_hopeless(&mut waiting);
+                forwarder.fail_undeliverable(&mut waiting);
             }
         }
         // Add proposals that arrived in the meantime to the next batch.

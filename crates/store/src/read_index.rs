@@ -16,11 +16,11 @@ use crate::{
 };
 
 /// The channel on which a reader receives the log index to wait for.
-pub(crate) type Asked = oneshot::Sender<Result<u64, Error>>;
+pub(crate) type ReadIndexRequest = oneshot::Sender<Result<u64, Error>>;
 
 /// Runs until every sender is gone. Requests that arrive during a round wait for the next one,
 /// because a round that started earlier may miss writes that they must see.
-pub(crate) async fn run(forwarder: Arc<Forwarder>, mut inbox: mpsc::Receiver<Asked>) {
+pub(crate) async fn run(forwarder: Arc<Forwarder>, mut inbox: mpsc::Receiver<ReadIndexRequest>) {
     while let Some(first) = inbox.recv().await {
         let mut asked = vec![first];
         while let Ok(next) = inbox.try_recv() {
@@ -39,13 +39,13 @@ pub(crate) async fn run(forwarder: Arc<Forwarder>, mut inbox: mpsc::Receiver<Ask
 
 async fn round(forwarder: &Forwarder) -> Result<u64, Error> {
     let cluster = &forwarder.cluster;
-    let give_up = Instant::now() + cluster.patience() + cluster.election;
+    let give_up = Instant::now() + cluster.leader_timeout() + cluster.election;
     loop {
         let found = match cluster.route(&forwarder.raft) {
             Route::Here { .. } => confirm(forwarder).await?,
             Route::To(leader) => ask(forwarder, &leader).await?,
             Route::NoQuorum => return Err(Error::NoQuorum),
-            Route::Nobody => None,
+            Route::NoLeader => None,
         };
         if let Some(index) = found {
             return Ok(index);
@@ -85,13 +85,13 @@ async fn ask(forwarder: &Forwarder, leader: &Member) -> Result<Option<u64>, Erro
 /// Handles a read index request from a member that considers this node the leader.
 pub(crate) async fn handle(
     forwarder: &Forwarder,
-    questions: &mpsc::Sender<Asked>,
+    questions: &mpsc::Sender<ReadIndexRequest>,
 ) -> Result<Vec<u8>, Error> {
     let declined = match forwarder.cluster.route(&forwarder.raft) {
         Route::Here { .. } => None,
         Route::NoQuorum => Some(Declined::NoQuorum),
         Route::To(leader) => Some(Declined::NotLeader(Some(leader.id))),
-        Route::Nobody => Some(Declined::NotLeader(None)),
+        Route::NoLeader => Some(Declined::NotLeader(None)),
     };
     if let Some(declined) = declined {
         return Ok(encode(&Err::<u64, _>(declined)));

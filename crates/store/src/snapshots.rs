@@ -251,7 +251,7 @@ fn open_reader(path: &Path) -> Result<SnapshotReader<impl Read + use<>>, Snapsho
 fn write_file(path: &Path, header: &SnapshotHeader, frozen: &Frozen) -> Result<(), SnapshotFault> {
     let file = create_file(path, true)?;
     let header = postcard::to_stdvec(header).expect("encoding into memory fails for no header");
-    let file = BufWriter::with_capacity(128 * 1024, Gently { file, unsynced: 0 });
+    let file = BufWriter::with_capacity(128 * 1024, SyncingWriter { file, unsynced: 0 });
     let mut writer = SnapshotWriter::new(file, &header)?;
     frozen.for_each::<SnapshotFault>(|key, value| Ok(writer.entry(key, value)?))?;
     let written = writer.finish()?.into_inner().map_err(io::IntoInnerError::into_error)?;
@@ -260,12 +260,12 @@ fn write_file(path: &Path, header: &SnapshotHeader, frozen: &Frozen) -> Result<(
 }
 
 /// A writer that syncs incrementally, because one large sync would delay the syncs of the log.
-struct Gently {
+struct SyncingWriter {
     file: File,
     unsynced: usize,
 }
 
-impl Write for Gently {
+impl Write for SyncingWriter {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         let written = self.file.write(bytes)?;
         self.unsynced += written;

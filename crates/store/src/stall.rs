@@ -16,13 +16,13 @@ use crate::{Error, Store, cluster::Cluster, wal::Wal};
 impl Cluster {
     /// Returns how long the log's disk has been stalled, or `None` if it is working or merely slow.
     pub(crate) fn disk_stalled(&self, wal: &Wal) -> Option<Duration> {
-        Some(wal.busy_for()).filter(|busy| *busy >= self.patience())
+        Some(wal.busy_for()).filter(|busy| *busy >= self.leader_timeout())
     }
 
     /// Resolves with the duration of the stall once further waiting is pointless. A slow disk may
     /// still respond, so this is no earlier than the leader timeout.
     pub(crate) async fn disk_given_up(&self, wal: &Wal) -> Duration {
-        let limit = self.patience().max(self.propose_timeout / 2);
+        let limit = self.leader_timeout().max(self.propose_timeout / 2);
         loop {
             let busy = wal.busy_for();
             if busy >= limit {

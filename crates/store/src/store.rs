@@ -32,8 +32,8 @@ use crate::{
     leases,
     log_storage::LogStorage,
     open::{Disk, open_disk},
-    proposer::{self, Proposal, Scope, Space},
-    read_index::{self, Asked},
+    proposer::{self, Proposal, Scope, DiskSpace},
+    read_index::{self, ReadIndexRequest},
     snapshots::SharedSnapshots,
     state_machine::StateMachine,
     transport::Network,
@@ -72,7 +72,7 @@ pub(crate) struct Inner {
     pub(crate) forwarder: Arc<Forwarder>,
     pub(crate) wal: Arc<Wal>,
     pub(crate) proposals: mpsc::Sender<Proposal>,
-    pub(crate) questions: mpsc::Sender<Asked>,
+    pub(crate) questions: mpsc::Sender<ReadIndexRequest>,
     dir: Arc<DataDir>,
     applied: Arc<Applied>,
     snapshots: SharedSnapshots,
@@ -137,7 +137,7 @@ impl Store {
     /// [`Error::NotLeader`] if this node is not the leader in `term`; otherwise as for
     /// [`txn`](Self::txn).
     pub async fn txn_local(&self, term: u64, txn: Txn) -> Result<TxnOutcome, Error> {
-        if self.leads()? != term {
+        if self.leader_term()? != term {
             return Err(Error::NotLeader { leader: None });
         }
         self.scoped_txn(txn, Scope::Term(term)).await
@@ -276,7 +276,7 @@ impl Store {
 
     /// Returns whether this node is the leader and has recently heard from a quorum.
     pub fn is_leader(&self) -> bool {
-        self.leads().is_ok()
+        self.leader_term().is_ok()
     }
 
     /// Returns the leader, as far as this node knows.
@@ -284,7 +284,7 @@ impl Store {
         match self.0.cluster.route(&self.0.raft) {
             Route::Here { .. } => Some(self.0.cluster.node_id),
             Route::To(leader) => Some(leader.id),
-            Route::NoQuorum | Route::Nobody => None,
+            Route::NoQuorum | Route::NoLeader => None,
         }
     }
 
@@ -392,7 +392,7 @@ impl Store {
         )
         .await?;
         let (proposals, inbox) = mpsc::channel(WAITING_PROPOSALS);
-        let space = Space {
+        let space = DiskSpace {
             dir: options.dir.clone(),
             min_free_bytes: options.min_free_bytes,
             wal: Arc::clone(&wal),

@@ -54,7 +54,7 @@ impl Store {
         let inner = self.inner();
         let (cluster, raft) = (&*inner.cluster, &inner.raft);
         let _alone = inner.changing.lock().await;
-        let term = self.leads()?;
+        let term = self.leader_term()?;
         if to == cluster.node_id {
             return Ok(());
         }
@@ -62,7 +62,7 @@ impl Store {
         let target = voters(&membership).into_iter().find(|voter| voter.id == to);
         let target = target.ok_or(Error::Membership)?;
 
-        let deadline = Instant::now() + cluster.patience();
+        let deadline = Instant::now() + cluster.leader_timeout();
         let paused = Pause::begin(cluster, raft);
         let mut writing = cluster.writing.subscribe();
         let mut metrics = raft.metrics();
@@ -116,9 +116,9 @@ impl Store {
         let inner = self.inner();
         let mut result = Ok(());
         let mut tried = BTreeSet::new();
-        while self.leads().is_ok() {
+        while self.leader_term().is_ok() {
             let candidates = self.members_status().into_iter().filter(|member| {
-                let fresh = member.last_contact.is_some_and(|age| age < inner.cluster.patience());
+                let fresh = member.last_contact.is_some_and(|age| age < inner.cluster.leader_timeout());
                 let other = member.id != inner.cluster.node_id;
                 other && fresh && member.voter && !tried.contains(&member.id)
             });
@@ -126,17 +126,17 @@ impl Store {
             tried.insert(best.id);
             result = self.transfer(best.id).await;
         }
-        if self.leads().is_ok() { result } else { Ok(()) }
+        if self.leader_term().is_ok() { result } else { Ok(()) }
     }
 
     /// Returns the current term if this node is the leader.
-    pub(crate) fn leads(&self) -> Result<u64, Error> {
+    pub(crate) fn leader_term(&self) -> Result<u64, Error> {
         self.running()?;
         match self.inner().cluster.route(&self.inner().raft) {
             Route::Here { term } => Ok(term),
             Route::NoQuorum => Err(Error::NoQuorum),
             Route::To(leader) => Err(Error::NotLeader { leader: Some(leader.id) }),
-            Route::Nobody => Err(Error::NotLeader { leader: None }),
+            Route::NoLeader => Err(Error::NotLeader { leader: None }),
         }
     }
 }
@@ -152,7 +152,7 @@ pub(crate) async fn handle(
     if wal.vote().is_some_and(|vote| vote.leader_id().term != term) {
         return Ok(encode(&false));
     }
-    let deadline = Instant::now() + cluster.patience();
+    let deadline = Instant::now() + cluster.leader_timeout();
     let membership = raft.server_metrics().borrow().membership_config.clone();
     announce(cluster, &membership, Vote::new(term + 1, cluster.node_id)).await;
     let mut server = raft.server_metrics();

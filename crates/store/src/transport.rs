@@ -147,7 +147,7 @@ pub(crate) struct Connection {
     sender: Sender,
     snapshots: SharedSnapshots,
     commits: Commits,
-    unhurried: LongAppends,
+    long_appends: LongAppends,
 }
 
 /// Sends messages to one member.
@@ -167,7 +167,7 @@ impl RaftNetworkFactory<TypeConfig> for Network {
         let sender = Sender { cluster, wal, target };
         let snapshots = Arc::clone(&self.snapshots);
         let (commits, unhurried) = (Commits::default(), LongAppends::default());
-        Connection { sender, snapshots, commits, unhurried }
+        Connection { sender, snapshots, commits, long_appends: unhurried }
     }
 }
 
@@ -195,7 +195,7 @@ impl Sender {
             let error = std::io::Error::other("the leader's disk is not responding");
             return Err(RPCError::Unreachable(Unreachable::new(&error)));
         }
-        if let Err(error) = self.cluster.may_lead(&self.target).await {
+        if let Err(error) = self.cluster.probe_if_suspended(&self.target).await {
             return Err(RPCError::Unreachable(Unreachable::new(&error)));
         }
         if let Some(committed) = rpc.leader_commit {
@@ -229,7 +229,7 @@ impl RaftNetwork<TypeConfig> for Connection {
         };
         self.commits.sent(&rpc);
         if LongAppends::is_for(&rpc) {
-            return self.unhurried.append(&self.sender, rpc).await;
+            return self.long_appends.append(&self.sender, rpc).await;
         }
         let answer = self.sender.append(&rpc).await?;
         self.commits.answered(&rpc, &answer);

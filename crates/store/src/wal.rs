@@ -29,7 +29,7 @@ use std::{
 use frame::{
     FRAME_HEADER_BYTES, HEADER_BYTES, Header, Record, decode_entry, encode_entry, push_record,
 };
-use index::{Found, Index};
+use index::{EntryLookup, Index};
 use segment::segment_path;
 use spare::{Job, Spare};
 use tokio::sync::watch;
@@ -78,7 +78,7 @@ pub(crate) struct Wal {
 
 /// The log could not allocate space.
 #[derive(Debug)]
-pub(crate) struct NoRoom;
+pub(crate) struct NoSpace;
 
 impl Wal {
     /// Replays the log and starts its threads.
@@ -258,13 +258,13 @@ impl Wal {
     }
 
     /// Tries to allocate space. Blocks while one file is written.
-    pub(crate) fn make_room(&self) -> Result<(), NoRoom> {
+    pub(crate) fn make_room(&self) -> Result<(), NoSpace> {
         let seen = self.spare.attempts();
         if let Some(jobs) = self.jobs.lock().unwrap_or_else(PoisonError::into_inner).as_ref() {
             let _ = jobs.send(Job::Prepare);
-            return self.spare.wait(seen).map_err(|_| NoRoom);
+            return self.spare.wait(seen).map_err(|_| NoSpace);
         }
-        Err(NoRoom)
+        Err(NoSpace)
     }
 
     /// Returns the number of `fdatasync` calls since the log was opened.
@@ -351,13 +351,13 @@ impl ClosedLog {
     }
 }
 
-fn read_entries(dir: &Path, found: Vec<Found>) -> io::Result<Vec<Entry>> {
+fn read_entries(dir: &Path, found: Vec<EntryLookup>) -> io::Result<Vec<Entry>> {
     let mut open: Option<(u64, fs::File)> = None;
     let mut entries = Vec::with_capacity(found.len());
     for item in found {
         entries.push(match item {
-            Found::Cached(entry) => entry,
-            Found::At(log_id, place) => {
+            EntryLookup::Cached(entry) => entry,
+            EntryLookup::At(log_id, place) => {
                 let file = match open.take() {
                     Some((sequence, file)) if sequence == place.sequence => file,
                     _ => fs::File::open(segment_path(dir, place.sequence))?,

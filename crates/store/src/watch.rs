@@ -7,7 +7,7 @@ use smr_state::{Event, KeyRange, Revision, history};
 use crate::{
     Error,
     applied::Applied,
-    hub::{Hub, Queue, Taken},
+    hub::{Hub, Queue, QueuePoll},
 };
 
 /// Bytes of history read per page.
@@ -97,20 +97,20 @@ impl Watch {
                     }
                 }
                 Mode::Live(id, queue) => match queue.take() {
-                    Taken::Batch(batch) if batch.revision < self.next => {}
-                    Taken::Batch(batch) => {
+                    QueuePoll::Batch(batch) if batch.revision < self.next => {}
+                    QueuePoll::Batch(batch) => {
                         self.next = batch.revision + 1;
                         return Some(Ok(batch));
                     }
-                    Taken::Empty => queue.arrived.notified().await,
-                    Taken::Lagged { from } => {
+                    QueuePoll::Empty => queue.arrived.notified().await,
+                    QueuePoll::Lagged { from } => {
                         self.hub.unregister(*id);
                         // Skip ahead: no earlier revision matched this watch, and that history may
                         // be compacted.
                         self.next = self.next.max(from);
                         self.mode = Mode::Replay(VecDeque::new());
                     }
-                    Taken::Closed => {
+                    QueuePoll::Closed => {
                         self.hub.unregister(*id);
                         self.mode = Mode::Ended;
                     }

@@ -30,28 +30,28 @@ const HEAD_BYTES: usize = 9;
 type Key = [u8; 13];
 
 /// Returns whether a storage key belongs to history.
-pub(super) fn keeps(key: &[u8]) -> bool {
+pub(super) fn is_history_key(key: &[u8]) -> bool {
     (HISTORY_START..HISTORY_END).contains(&key)
 }
 
 /// The location of a value.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Place {
+pub(super) struct ValueLocation {
     sequence: u64,
     offset: u64,
     length: u32,
     checksum: u32,
 }
 
-/// Appended entries that [`Past::insert_all`] has yet to make visible.
-pub(super) type Appended = Vec<(Key, Place)>;
+/// Appended entries that [`HistoryIndex::insert_all`] has yet to make visible.
+pub(super) type Appended = Vec<(Key, ValueLocation)>;
 
 /// Obsolete files, whose removal is deferred because it is slow.
 #[derive(Debug, Default)]
 #[must_use]
-pub(super) struct Unwanted(Vec<PathBuf>);
+pub(super) struct ObsoleteFiles(Vec<PathBuf>);
 
-impl Unwanted {
+impl ObsoleteFiles {
     /// Removes the files. The next start cleans up any that remain.
     pub(super) fn remove(self) {
         for path in self.0 {
@@ -64,16 +64,16 @@ impl Unwanted {
 
 /// A history file and its number of live values.
 #[derive(Debug, Default)]
-struct Piece {
+struct HistoryFile {
     live: usize,
 }
 
 /// The in-memory index of the history files.
 #[derive(Debug, Default)]
-pub(super) struct Past {
+pub(super) struct HistoryIndex {
     dir: PathBuf,
-    pieces: BTreeMap<u64, Piece>,
-    places: BTreeMap<Key, Place>,
+    pieces: BTreeMap<u64, HistoryFile>,
+    places: BTreeMap<Key, ValueLocation>,
     /// The most recently read file. Only one is kept open, because there may be more files than the
     /// descriptor limit allows.
     open: Mutex<Option<(u64, Arc<File>)>>,
@@ -88,7 +88,7 @@ pub(super) struct Writer {
     bytes: u64,
 }
 
-impl Past {
+impl HistoryIndex {
     /// Loads the index from `dir`, creating the directory if needed. `wanted` selects the live
     /// storage keys: newer ones will be rewritten on replay, and older ones are compacted.
     pub(super) fn open(
@@ -136,7 +136,7 @@ impl Past {
         }
     }
 
-    fn insert(&mut self, key: Key, place: Place) {
+    fn insert(&mut self, key: Key, place: ValueLocation) {
         self.pieces.entry(place.sequence).or_default().live += 1;
         if let Some(old) = self.places.insert(key, place) {
             self.release(old);
@@ -150,17 +150,17 @@ impl Past {
         }
     }
 
-    fn release(&mut self, place: Place) {
+    fn release(&mut self, place: ValueLocation) {
         if let Some(piece) = self.pieces.get_mut(&place.sequence) {
             piece.live -= 1;
         }
     }
 
     /// Drops files without live values from the index and returns them for removal.
-    pub(super) fn tidy(&mut self, writer: &Writer) -> Unwanted {
+    pub(super) fn tidy(&mut self, writer: &Writer) -> ObsoleteFiles {
         self.pieces.entry(writer.sequence).or_default();
         let dir = &self.dir;
-        let mut unwanted = Unwanted::default();
+        let mut unwanted = ObsoleteFiles::default();
         let mut open = self.open.lock().unwrap_or_else(PoisonError::into_inner);
         self.pieces.retain(|sequence, piece| {
             let wanted = piece.live > 0 || *sequence == writer.sequence;
@@ -176,7 +176,7 @@ impl Past {
 
     /// Returns whether history covers every revision after `compacted` up to `newest`. Revision 1
     /// is the empty keyspace and has no events.
-    pub(super) fn is_whole(&self, compacted: u64, newest: u64) -> bool {
+    pub(super) fn is_complete(&self, compacted: u64, newest: u64) -> bool {
         let mut seen = compacted.max(1);
         for found in self.places.keys().map(|key| revision(key)) {
             match found {
@@ -207,7 +207,7 @@ impl Past {
         })
     }
 
-    fn read(&self, key: &[u8], place: Place) -> Result<Vec<u8>, Fault> {
+    fn read(&self, key: &[u8], place: ValueLocation) -> Result<Vec<u8>, Fault> {
         let mut value = vec![0; place.length as usize];
         let file = self.file(place.sequence).map_err(fault)?;
         file.read_exact_at(&mut value, place.offset).map_err(fault)?;
@@ -225,7 +225,7 @@ impl Past {
     }
 }
 
-impl View for Past {
+impl View for HistoryIndex {
     type Error = Fault;
 
     fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, Fault> {
@@ -283,7 +283,7 @@ impl Writer {
             let offset = self.bytes + records.len() as u64;
             records.extend_from_slice(value);
             let length = value.len() as u32;
-            let place = Place { sequence: self.sequence, offset, length, checksum };
+            let place = ValueLocation { sequence: self.sequence, offset, length, checksum };
             appended.push((name, place));
         }
         self.file.write_all_at(&records, self.bytes).map_err(fault)?;
@@ -292,15 +292,15 @@ impl Writer {
     }
 }
 
-fn read_record(bytes: &[u8], at: usize, sequence: u64) -> Option<(Key, Place)> {
+fn read_record(bytes: &[u8], at: usize, sequence: u64) -> Option<(Key, ValueLocation)> {
     let head = bytes.get(at..at + HEAD_BYTES)?;
     let key_end = at + HEAD_BYTES + usize::from(head[0]);
     let length = u32::from_le_bytes(head[1..5].try_into().ok()?);
     let sum = u32::from_le_bytes(head[5..9].try_into().ok()?);
     let key = bytes.get(at + HEAD_BYTES..key_end)?;
     let value = bytes.get(key_end..key_end.checked_add(length as usize)?)?;
-    let place = Place { sequence, offset: key_end as u64, length, checksum: sum };
-    let is_whole = keeps(key) && checksum(key, value) == sum;
+    let place = ValueLocation { sequence, offset: key_end as u64, length, checksum: sum };
+    let is_whole = is_history_key(key) && checksum(key, value) == sum;
     Some((key.try_into().ok().filter(|_| is_whole)?, place))
 }
 
@@ -338,7 +338,7 @@ mod tests {
         [&b"h"[..], &revision.to_be_bytes(), &[0; 4]].concat().try_into().unwrap()
     }
 
-    fn append(past: &mut Past, writer: &mut Writer, revisions: std::ops::Range<u64>, bytes: usize) {
+    fn append(past: &mut HistoryIndex, writer: &mut Writer, revisions: std::ops::Range<u64>, bytes: usize) {
         let entries: Vec<_> = revisions.map(|it| (key(it), vec![it as u8; bytes])).collect();
         let entries = entries.iter().map(|(key, value)| (key.as_slice(), value.as_slice()));
         let appended = writer.append(entries).unwrap();
@@ -346,7 +346,7 @@ mod tests {
         past.tidy(writer).remove();
     }
 
-    fn found(past: &Past) -> Vec<u64> {
+    fn found(past: &HistoryIndex) -> Vec<u64> {
         let mut found = Vec::new();
         let scanned = past.scan(HISTORY_START, HISTORY_END, &mut |key, value| {
             let revision = revision(key).unwrap();
@@ -361,11 +361,11 @@ mod tests {
     #[test]
     fn history_is_read_back_and_files_without_use_go() {
         let dir = tempfile::tempdir().unwrap();
-        let (mut past, mut writer) = Past::open(dir.path().to_owned(), |_| true).unwrap();
+        let (mut past, mut writer) = HistoryIndex::open(dir.path().to_owned(), |_| true).unwrap();
         for from in (2..40).step_by(2) {
             append(&mut past, &mut writer, from..from + 2, 200_000);
         }
-        assert!(past.is_whole(0, 39) && !past.is_whole(0, 40));
+        assert!(past.is_complete(0, 39) && !past.is_complete(0, 40));
         assert_eq!(found(&past), (2..40).collect::<Vec<_>>());
         let files = past.pieces.len();
         assert!(files > 3, "{files}");
@@ -373,11 +373,11 @@ mod tests {
         append(&mut past, &mut writer, 40..41, 1);
         assert!(past.pieces.len() < files);
         assert_eq!(fs::read_dir(dir.path()).unwrap().count(), past.pieces.len());
-        assert!(past.is_whole(29, 40) && !past.is_whole(28, 40) && !past.is_whole(30, 40));
+        assert!(past.is_complete(29, 40) && !past.is_complete(28, 40) && !past.is_complete(30, 40));
 
         drop((past, writer));
         let wanted = |key: &[u8]| revision(key).is_some_and(|it| it > 31 && it < 40);
-        let (past, _) = Past::open(dir.path().to_owned(), wanted).unwrap();
+        let (past, _) = HistoryIndex::open(dir.path().to_owned(), wanted).unwrap();
         assert_eq!(found(&past), (32..40).collect::<Vec<_>>());
         assert_eq!(past.get(&key(33)).unwrap(), Some(vec![33; 200_000]));
         assert_eq!(past.get(&key(31)).unwrap(), None);
@@ -386,25 +386,25 @@ mod tests {
     #[test]
     fn a_torn_end_is_left_out_and_damage_is_noticed() {
         let dir = tempfile::tempdir().unwrap();
-        let (mut past, mut writer) = Past::open(dir.path().to_owned(), |_| true).unwrap();
+        let (mut past, mut writer) = HistoryIndex::open(dir.path().to_owned(), |_| true).unwrap();
         append(&mut past, &mut writer, 2..5, 100);
         writer.file.write_all_at(&[0], past.places[&key(3)].offset).unwrap();
         assert!(matches!(past.get(&key(3)), Err(Fault::Corrupt { .. })));
         assert!(past.get(&key(2)).is_ok());
         drop((past, writer));
-        let (past, _) = Past::open(dir.path().to_owned(), |_| true).unwrap();
+        let (past, _) = HistoryIndex::open(dir.path().to_owned(), |_| true).unwrap();
         assert_eq!(found(&past), [2]);
-        assert!(!past.is_whole(1, 4), "the store rebuilds it");
+        assert!(!past.is_complete(1, 4), "the store rebuilds it");
     }
 
     #[test]
     fn gaps_are_noticed() {
         let dir = tempfile::tempdir().unwrap();
-        let (mut past, mut writer) = Past::open(dir.path().to_owned(), |_| true).unwrap();
-        assert!(past.is_whole(7, 7), "all of it was dropped");
+        let (mut past, mut writer) = HistoryIndex::open(dir.path().to_owned(), |_| true).unwrap();
+        assert!(past.is_complete(7, 7), "all of it was dropped");
         append(&mut past, &mut writer, 5..8, 1);
-        assert!(past.is_whole(4, 7));
+        assert!(past.is_complete(4, 7));
         past.remove(&key(6));
-        assert!(!past.is_whole(4, 7));
+        assert!(!past.is_complete(4, 7));
     }
 }

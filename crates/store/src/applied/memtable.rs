@@ -15,18 +15,18 @@ use smr_state::{Changes, HISTORY_END, HISTORY_START, Layer, View, Visitor};
 
 use super::{
     Fault, SledView,
-    history::{self, Past},
+    history::{self, HistoryIndex},
 };
 
 /// Number of buffered non-history changes that triggers a full flush.
-const MANY: usize = 4096;
+const FLUSH_CHANGES: usize = 4096;
 /// Divisor of sled's cache size that gives the byte threshold for a full flush. The threshold is
 /// kept low because no disk space is reserved for buffered changes.
 const MANY_BYTES_OF_CACHE: u64 = 4;
 /// Divisor of the byte threshold that gives the threshold for flushing history.
 const HISTORY_OF_MANY: usize = 4;
 /// Multiple of the thresholds at which writers block on the flush.
-const PATIENCE: usize = 4;
+const BLOCKING_FACTOR: usize = 4;
 
 /// Free space required for a flush, in addition to a multiple of the bytes to write. Sled hangs on
 /// a full disk, and it rewrites whole tree nodes; the multiple is lower for large flushes. Skipping
@@ -36,7 +36,7 @@ const FREE_TIMES: u64 = 8;
 const FREE_TIMES_OF_MANY: u64 = 2;
 /// Maximum bytes buffered while waiting for disk space. Beyond this the store must stop: a restart
 /// replays the log into sled in small steps, which needs less space.
-const MOST_BYTES: usize = 16 * 1024 * 1024;
+const MAX_BUFFERED_BYTES: usize = 16 * 1024 * 1024;
 
 /// The urgency of the next flush.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -48,7 +48,7 @@ pub(super) enum Spill {
 
 /// Changes of one kind.
 #[derive(Debug, Default)]
-struct Part {
+struct ChangeBuffer {
     changes: Changes,
     /// Total size of the keys and values in `changes`.
     bytes: usize,
@@ -56,7 +56,7 @@ struct Part {
     leaving: Arc<Changes>,
 }
 
-impl Part {
+impl ChangeBuffer {
     fn insert(&mut self, key: Vec<u8>, change: Option<Vec<u8>>) {
         let (key_bytes, bytes) = (key.len(), size(change.as_ref()));
         self.bytes += bytes;
@@ -91,13 +91,13 @@ fn size(change: Option<&Vec<u8>>) -> usize {
 
 /// All changes that are newer than the files.
 #[derive(Debug)]
-pub(super) struct Recent {
+pub(super) struct Memtable {
     /// Changes destined for sled.
-    others: Part,
+    others: ChangeBuffer,
     /// New entries of history.
-    history: Part,
+    history: ChangeBuffer,
     /// Compacted history entries. They stay in the files until sled records the compaction.
-    dropped: Part,
+    dropped: ChangeBuffer,
     many_bytes: usize,
     /// Percentage of the thresholds that triggers the next flush. It is randomized so that members
     /// applying the same entries do not all flush at once.
@@ -110,19 +110,19 @@ pub(super) struct Recent {
 
 /// The changes being flushed.
 #[derive(Debug)]
-pub(super) struct Leaving {
+pub(super) struct FlushBatch {
     pub(super) history: Arc<Changes>,
     /// All other changes and the compacted history entries; `None` if only history is due.
     pub(super) rest: Option<(Arc<Changes>, Arc<Changes>)>,
 }
 
-impl Recent {
+impl Memtable {
     /// Creates a buffer sized for a sled cache of `cache_bytes`.
     pub(super) fn new(cache_bytes: u64) -> Self {
         Self {
-            others: Part::default(),
-            history: Part::default(),
-            dropped: Part::default(),
+            others: ChangeBuffer::default(),
+            history: ChangeBuffer::default(),
+            dropped: ChangeBuffer::default(),
             many_bytes: usize::try_from(cache_bytes / MANY_BYTES_OF_CACHE)
                 .unwrap_or(usize::MAX)
                 .min(1 << 40),
@@ -138,7 +138,7 @@ impl Recent {
             return Err(fault.clone());
         }
         for (key, change) in changes {
-            if !history::keeps(&key) {
+            if !history::is_history_key(&key) {
                 self.others.insert(key, change);
             } else if change.is_some() {
                 self.history.insert(key, change);
@@ -147,7 +147,7 @@ impl Recent {
                 self.dropped.insert(key, None);
             }
         }
-        if self.is_due(PATIENCE * 100) {
+        if self.is_due(BLOCKING_FACTOR * 100) {
             return Ok(Spill::Now);
         }
         let is_due = self.is_due(self.share) && self.is_idle() && !self.asked;
@@ -165,7 +165,7 @@ impl Recent {
     fn has_much(&self, hundredths: usize) -> bool {
         let count = self.others.changes.len() + self.dropped.changes.len();
         let bytes = self.others.bytes + self.dropped.bytes;
-        count >= MANY * hundredths / 100 || bytes >= self.many_bytes / 100 * hundredths
+        count >= FLUSH_CHANGES * hundredths / 100 || bytes >= self.many_bytes / 100 * hundredths
     }
 
     fn is_idle(&self) -> bool {
@@ -174,7 +174,7 @@ impl Recent {
 
     /// Starts a flush of all changes, or of those that are due. Returns `None` if there is nothing
     /// to flush or the `free` bytes on disk are too few.
-    pub(super) fn begin(&mut self, all: bool, free: u64) -> Result<Option<Leaving>, Fault> {
+    pub(super) fn begin(&mut self, all: bool, free: u64) -> Result<Option<FlushBatch>, Fault> {
         if let Some(fault) = &self.failure {
             return Err(fault.clone());
         }
@@ -190,12 +190,12 @@ impl Recent {
         let written = (FREE_TIMES * written).min(FREE_BYTES + FREE_TIMES_OF_MANY * written);
         if free < FREE_BYTES + written {
             // Stopping is better than letting sled hang, and its data is still intact.
-            return if bytes < MOST_BYTES { Ok(None) } else { Err(Fault::Full) };
+            return if bytes < MAX_BUFFERED_BYTES { Ok(None) } else { Err(Fault::Full) };
         }
         self.share = 50 + (RandomState::new().build_hasher().finish() % 51) as usize;
         let history = self.history.begin();
         let rest = all.then(|| (self.others.begin(), self.dropped.begin()));
-        Ok(Some(Leaving { history, rest }))
+        Ok(Some(FlushBatch { history, rest }))
     }
 
     /// Records the result of a flush. After a failure, reads still see the unflushed changes.
@@ -216,7 +216,7 @@ impl Recent {
     }
 
     /// Returns a view of the stored state with the buffered changes on top.
-    pub(super) fn over<'a>(&'a self, sled: SledView<'a>, past: &'a Past) -> StateView<'a> {
+    pub(super) fn over<'a>(&'a self, sled: SledView<'a>, past: &'a HistoryIndex) -> StateView<'a> {
         StateView { sled, past, recent: self }
     }
 }
@@ -226,8 +226,8 @@ impl Recent {
 #[derive(Debug)]
 pub(crate) struct StateView<'a> {
     sled: SledView<'a>,
-    past: &'a Past,
-    recent: &'a Recent,
+    past: &'a HistoryIndex,
+    recent: &'a Memtable,
 }
 
 impl StateView<'_> {
@@ -236,7 +236,7 @@ impl StateView<'_> {
     }
 
     fn history<T>(&self, read: impl FnOnce(&dyn View<Error = Fault>) -> T) -> T {
-        let Recent { history, dropped, .. } = self.recent;
+        let Memtable { history, dropped, .. } = self.recent;
         let older = Layer { base: self.past, changes: &history.leaving };
         dropped.over(&Layer { base: &older, changes: &history.changes }, read)
     }
@@ -246,7 +246,7 @@ impl View for StateView<'_> {
     type Error = Fault;
 
     fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, Fault> {
-        if history::keeps(key) {
+        if history::is_history_key(key) {
             self.history(|view| view.get(key))
         } else {
             self.others(|view| view.get(key))
@@ -290,8 +290,8 @@ mod tests {
     const MANY_BYTES: usize = 1024 * 1024;
     const HISTORY_BYTES: usize = MANY_BYTES / HISTORY_OF_MANY;
 
-    fn empty() -> Recent {
-        Recent::new(MANY_BYTES as u64 * MANY_BYTES_OF_CACHE)
+    fn empty() -> Memtable {
+        Memtable::new(MANY_BYTES as u64 * MANY_BYTES_OF_CACHE)
     }
 
     fn changes(kind: u8, keys: std::ops::Range<usize>, bytes: usize) -> Changes {
@@ -306,15 +306,15 @@ mod tests {
     #[test]
     fn many_changes_and_large_ones_are_due_and_too_many_are_urgent() {
         let mut recent = empty();
-        assert_eq!(recent.take(others(0..MANY - 1, 1)).unwrap(), Spill::Later);
+        assert_eq!(recent.take(others(0..FLUSH_CHANGES - 1, 1)).unwrap(), Spill::Later);
         assert_eq!(recent.take(others(0..9, 2)).unwrap(), Spill::Later, "the same keys again");
-        assert_eq!(recent.take(others(0..MANY, 1)).unwrap(), Spill::Soon);
-        assert_eq!(recent.take(others(0..MANY, 1)).unwrap(), Spill::Later, "said once");
+        assert_eq!(recent.take(others(0..FLUSH_CHANGES, 1)).unwrap(), Spill::Soon);
+        assert_eq!(recent.take(others(0..FLUSH_CHANGES, 1)).unwrap(), Spill::Later, "said once");
         let leaving = recent.begin(false, u64::MAX).unwrap().unwrap();
-        assert_eq!(leaving.rest.unwrap().0.len(), MANY);
+        assert_eq!(leaving.rest.unwrap().0.len(), FLUSH_CHANGES);
         assert_eq!(recent.others.bytes, 0);
-        assert_eq!(recent.take(others(0..MANY, 1)).unwrap(), Spill::Later, "one at a time");
-        assert_eq!(recent.take(others(0..1, MANY_BYTES * PATIENCE)).unwrap(), Spill::Now);
+        assert_eq!(recent.take(others(0..FLUSH_CHANGES, 1)).unwrap(), Spill::Later, "one at a time");
+        assert_eq!(recent.take(others(0..1, MANY_BYTES * BLOCKING_FACTOR)).unwrap(), Spill::Now);
         recent.end(&Ok(()));
         assert_eq!(recent.take(Changes::new()).unwrap(), Spill::Now);
     }
@@ -342,7 +342,7 @@ mod tests {
         recent.take(others(0..3, 1024)).unwrap();
         assert!(recent.begin(true, FREE_BYTES).unwrap().is_none());
         assert_eq!(recent.others.changes.len(), 3);
-        recent.take(others(0..1, MOST_BYTES)).unwrap();
+        recent.take(others(0..1, MAX_BUFFERED_BYTES)).unwrap();
         assert!(matches!(recent.begin(true, FREE_BYTES), Err(Fault::Full)), "sled would hang");
         assert_eq!(recent.others.changes.len(), 3, "and stays as it was");
         let free = 3 * recent.others.bytes as u64;

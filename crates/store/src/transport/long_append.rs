@@ -36,12 +36,12 @@ type Answer = RpcResult<AppendEntriesResponse<u64>, openraft::error::RaftError<u
 #[derive(Default)]
 pub(super) struct LongAppends {
     /// The transfer in progress.
-    under_way: Option<UnderWay>,
+    under_way: Option<InFlightAppend>,
     /// Number of consecutive failed attempts.
     failures: u32,
 }
 
-struct UnderWay {
+struct InFlightAppend {
     vote: Vote,
     prev: Option<LogId>,
     last: LogId,
@@ -65,15 +65,15 @@ impl LongAppends {
         let Some(last) = rpc.entries.last().map(|entry| entry.log_id) else {
             return sender.append(&rpc).await;
         };
-        let is_same = |it: &UnderWay| it.vote == rpc.vote && it.prev == rpc.prev_log_id;
+        let is_same = |it: &InFlightAppend| it.vote == rpc.vote && it.prev == rpc.prev_log_id;
         let under_way = match self.under_way.take().filter(is_same) {
             Some(under_way) => under_way,
             None => {
                 let (vote, prev) = (rpc.vote, rpc.prev_log_id);
                 let mut task = JoinSet::new();
                 let times = FIRST << self.failures.min(DOUBLED);
-                task.spawn(send(sender.clone(), rpc, sender.cluster.patience() * times));
-                UnderWay { vote, prev, last, task }
+                task.spawn(send(sender.clone(), rpc, sender.cluster.leader_timeout() * times));
+                InFlightAppend { vote, prev, last, task }
             }
         };
         let sent = under_way.last;
@@ -97,7 +97,7 @@ impl LongAppends {
 async fn send(sender: Sender, rpc: Request, limit: Duration) -> Answer {
     let sign = Request { entries: Vec::new(), ..rpc.clone() };
     let silent = async {
-        let patience = sender.cluster.patience();
+        let patience = sender.cluster.leader_timeout();
         let mut answered = Instant::now();
         let mut beat = interval(sender.cluster.heartbeat);
         beat.set_missed_tick_behavior(MissedTickBehavior::Delay);

@@ -9,7 +9,7 @@ const CACHE_BYTES: usize = 1024 * 1024;
 
 /// The location of an entry's body.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Place {
+pub(crate) struct EntryLocation {
     /// Sequence number of the file.
     pub(crate) sequence: u64,
     /// Offset of the body in the file.
@@ -24,7 +24,7 @@ pub(crate) struct Place {
 struct Slot {
     log_id: LogId,
     /// `None` until the append is durable.
-    place: Option<Place>,
+    place: Option<EntryLocation>,
     entry: Option<Entry>,
     bytes: usize,
 }
@@ -42,9 +42,9 @@ pub(crate) struct Index {
 }
 
 /// The result of an index lookup.
-pub(crate) enum Found {
+pub(crate) enum EntryLookup {
     Cached(Entry),
-    At(LogId, Place),
+    At(LogId, EntryLocation),
 }
 
 impl Index {
@@ -69,14 +69,14 @@ impl Index {
     }
 
     /// Adds an entry found in a file.
-    pub(crate) fn insert_stored(&mut self, log_id: LogId, place: Place) {
+    pub(crate) fn insert_stored(&mut self, log_id: LogId, place: EntryLocation) {
         self.cached_from = self.cached_from.max(log_id.index + 1);
         let bytes = place.length as usize;
         self.slots.insert(log_id.index, Slot { log_id, place: Some(place), entry: None, bytes });
     }
 
     /// Records the location of an entry and evicts bodies that exceed the cache size.
-    pub(crate) fn placed(&mut self, log_id: LogId, place: Place) {
+    pub(crate) fn placed(&mut self, log_id: LogId, place: EntryLocation) {
         if let Some(slot) = self.slots.get_mut(&log_id.index)
             && slot.log_id == log_id
         {
@@ -128,12 +128,12 @@ impl Index {
         self.purged = self.purged.max(Some(upto));
     }
 
-    pub(crate) fn range(&self, range: impl RangeBounds<u64>) -> Vec<Found> {
+    pub(crate) fn range(&self, range: impl RangeBounds<u64>) -> Vec<EntryLookup> {
         self.range_within(range, usize::MAX)
     }
 
     /// Returns the leading entries of a range that fit in `most` bytes, but at least one.
-    pub(crate) fn range_within(&self, range: impl RangeBounds<u64>, most: usize) -> Vec<Found> {
+    pub(crate) fn range_within(&self, range: impl RangeBounds<u64>, most: usize) -> Vec<EntryLookup> {
         let mut bytes = 0_usize;
         let fits = |(_, slot): &(&u64, &Slot)| {
             let is_first = bytes == 0;
@@ -144,8 +144,8 @@ impl Index {
         slots
             .take_while(fits)
             .map_while(|(_, slot)| match (&slot.entry, slot.place) {
-                (Some(entry), _) => Some(Found::Cached(entry.clone())),
-                (None, Some(place)) => Some(Found::At(slot.log_id, place)),
+                (Some(entry), _) => Some(EntryLookup::Cached(entry.clone())),
+                (None, Some(place)) => Some(EntryLookup::At(slot.log_id, place)),
                 (None, None) => None,
             })
             .collect()

@@ -12,7 +12,7 @@ use super::{
         FRAME_HEADER_BYTES, FRAME_MAGIC, HEADER_BYTES, Header, HeaderFault, Record, WAL_VERSION,
         frame_checksum, frame_head, read_header, records,
     },
-    index::{Index, Place},
+    index::{Index, EntryLocation},
     segment::{Segment, list_segments},
 };
 use crate::{OpenError, dir::sync_dir};
@@ -149,7 +149,7 @@ fn read_segment(
                     }
                     index.insert_stored(
                         id,
-                        Place {
+                        EntryLocation {
                             sequence,
                             offset: start + body as u64,
                             length: entry.len() as u32,

@@ -17,7 +17,7 @@ use std::{
 use super::{
     Shared,
     frame::{FRAME_HEADER_BYTES, HEADER_BYTES, Header, Record, push_record, seal_frame},
-    index::Place,
+    index::EntryLocation,
     recover::Closed,
     segment::{Segment, start_segment},
     spare::{Job, Spare},
@@ -166,7 +166,7 @@ impl Writer {
             let base = offset + frame.len() as u64;
             for &(id, at, length, checksum) in &request.entries {
                 let sequence = self.segment.header.sequence;
-                placed.push((id, Place { sequence, offset: base + at as u64, length, checksum }));
+                placed.push((id, EntryLocation { sequence, offset: base + at as u64, length, checksum }));
             }
             frame.extend_from_slice(&request.records);
         }
