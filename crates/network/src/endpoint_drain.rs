@@ -67,7 +67,7 @@ impl DrainBarrier {
             }
         };
         let asked = others.into_iter().map(|node| async move {
-            match self.peers.zone(node, revision).await {
+            match self.peers.wait_for_dns_revision(node, revision).await {
                 Ok(reached) if reached >= revision => {}
                 Ok(_) => {
                     tracing::warn!(node, "a node's DNS still lists a container that is being stopped")

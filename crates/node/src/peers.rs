@@ -91,7 +91,7 @@ pub(crate) struct Circle {
 
 impl Circle {
     pub(crate) fn new(peers: Peers, identity: &Identity, run: Run) -> Self {
-        peers.refuse(identity.revoked.clone());
+        peers.set_revocation_list(identity.revoked.clone());
         Self {
             roster: Arc::default(),
             revoked: identity.revoked.clone(),
@@ -279,7 +279,7 @@ impl Service for NodeService {
         self.peers.reach(target).await
     }
 
-    async fn zone(&self, _: u64, revision: u64) -> u64 {
+    async fn wait_for_dns_revision(&self, _: u64, revision: u64) -> u64 {
         match self.names.get() {
             Some(names) => names.wait_for_revision(revision).await,
             None => u64::MAX,

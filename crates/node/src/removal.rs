@@ -6,7 +6,7 @@ use futures_util::future::join_all;
 use smr_config::Config;
 use smr_control::RegistrationRefused;
 use smr_engine::{ContainerEngine, DockerEngine, Error, Owner};
-use smr_peer::{Refusal, Removal};
+use smr_peer::{Refusal, RemovalClaim};
 
 use crate::uninstall::note_removal;
 
@@ -24,7 +24,7 @@ pub(crate) struct Doom {
 
 impl Doom {
     /// Converts another member's claim, received over a mutually authenticated connection.
-    pub(crate) fn of(removal: Removal) -> Self {
+    pub(crate) fn of(removal: RemovalClaim) -> Self {
         Self { text: removal.text, is_removed: removal.refusal == Refusal::Removed }
     }
 }
@@ -94,7 +94,7 @@ mod tests {
     #[test]
     fn only_who_was_removed_on_purpose_drops_what_it_has() {
         let removed =
-            |refusal| Doom::of(Removal { by: 1, refusal, text: "why".to_owned() }).is_removed;
+            |refusal| Doom::of(RemovalClaim { by: 1, refusal, text: "why".to_owned() }).is_removed;
         assert!(removed(Refusal::Removed));
         for other in [Refusal::Outlived, Refusal::Revoked, Refusal::Copy] {
             assert!(!removed(other), "{other:?}");

@@ -17,7 +17,7 @@ use std::{
 
 use futures_util::future::join_all;
 use smr_control::{Control, MemberFacts};
-use smr_peer::{Peers, Refusal, Removal};
+use smr_peer::{Peers, Refusal, RemovalClaim};
 
 use crate::{peer_registration::is_registered, removal::Doom, transport::LatePeers};
 
@@ -60,7 +60,7 @@ impl RemovalClaims {
         self.has_open(&self.peers.removals().borrow())
     }
 
-    fn has_open(&self, said: &BTreeMap<u64, Removal>) -> bool {
+    fn has_open(&self, said: &BTreeMap<u64, RemovalClaim>) -> bool {
         said.keys().any(|by| !self.is_forked(*by))
     }
 
@@ -104,7 +104,7 @@ impl RemovalClaims {
 
     /// Dismisses the claims and records the claimants as forked, after a majority confirmed this
     /// node's membership.
-    async fn reject(&self, said: &BTreeMap<u64, Removal>) {
+    async fn reject(&self, said: &BTreeMap<u64, RemovalClaim>) {
         self.late.let_vote();
         for (by, removal) in said {
             match self.control.record_fork(*by).await {
@@ -129,7 +129,7 @@ impl RemovalClaims {
 /// Returns a claim that needs no further verification: one made by a majority of the voters, or a
 /// claim that this data directory is a copy. A copy must stop before it acts, and the claimant has
 /// seen the original.
-fn believed<'a>(said: &'a BTreeMap<u64, Removal>, voters: &[u64]) -> Option<&'a Removal> {
+fn believed<'a>(said: &'a BTreeMap<u64, RemovalClaim>, voters: &[u64]) -> Option<&'a RemovalClaim> {
     let copy = said.values().find(|removal| removal.refusal == Refusal::Copy);
     let voices = said.keys().filter(|by| voters.contains(by)).count();
     copy.or_else(|| said.values().next().filter(|_| voices > voters.len() / 2))
@@ -139,8 +139,8 @@ fn believed<'a>(said: &'a BTreeMap<u64, Removal>, voters: &[u64]) -> Option<&'a 
 mod tests {
     use super::*;
 
-    fn said(by: &[u64], refusal: Refusal) -> BTreeMap<u64, Removal> {
-        let removal = |by: &u64| (*by, Removal { by: *by, refusal, text: String::new() });
+    fn said(by: &[u64], refusal: Refusal) -> BTreeMap<u64, RemovalClaim> {
+        let removal = |by: &u64| (*by, RemovalClaim { by: *by, refusal, text: String::new() });
         by.iter().map(removal).collect()
     }
 

@@ -24,7 +24,7 @@ pub(crate) fn empty() -> Body {
 }
 
 /// Creates a body from a stream of chunks.
-pub(crate) fn pieces(pieces: ImageStream) -> Body {
+pub(crate) fn from_stream(pieces: ImageStream) -> Body {
     StreamBody::new(pieces.map_ok(Frame::data).map_err(BoxError::from)).boxed_unsync()
 }
 

@@ -18,7 +18,7 @@ use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use tokio::{sync::watch, time::Instant};
 
 use crate::{
-    Body, PeerError, dial::Target, error::Alert, instrumented_stream::Gauge, protocol::H2,
+    Body, PeerError, dial::Target, error::Alert, instrumented_stream::ConnectionInfo, protocol::H2,
 };
 
 /// Initial backoff, doubled after each further failure.
@@ -32,14 +32,14 @@ const CONNECTION_WINDOW: u32 = 16 << 20;
 
 /// HTTP/2 keep-alive settings. Pings queue behind data, so bulk connections need longer timeouts.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Patience {
+pub(crate) struct KeepAlive {
     /// Ping interval on an idle connection.
     interval: Duration,
     /// Time to wait for a ping response before closing the connection.
     timeout: Duration,
 }
 
-impl Patience {
+impl KeepAlive {
     /// Settings for small, latency-sensitive messages.
     pub(crate) const SHORT: Self =
         Self { interval: Duration::from_secs(1), timeout: Duration::from_secs(2) };
@@ -50,7 +50,7 @@ impl Patience {
 
 /// A reconnecting HTTP/2 connection to one peer.
 pub(crate) struct Connection {
-    patience: Patience,
+    patience: KeepAlive,
     state: Mutex<State>,
 }
 
@@ -65,21 +65,21 @@ enum Phase {
     Idle,
     Connecting(watch::Receiver<Option<Result<Link, PeerError>>>),
     Open(Link),
-    Pausing { until: Instant, error: PeerError },
+    Backoff { until: Instant, error: PeerError },
 }
 
 /// An open connection.
 #[derive(Clone)]
 pub(crate) struct Link {
     sender: SendRequest<Body>,
-    gauge: Arc<Gauge>,
+    gauge: Arc<ConnectionInfo>,
     /// Whether it has ever received a response.
     proven: Arc<AtomicBool>,
     serial: u64,
 }
 
 impl Connection {
-    pub(crate) fn new(patience: Patience) -> Self {
+    pub(crate) fn new(patience: KeepAlive) -> Self {
         let state = State { serial: 0, failures: 0, phase: Phase::Idle };
         Self { patience, state: Mutex::new(state) }
     }
@@ -116,9 +116,9 @@ impl Connection {
     }
 
     /// Cancels the backoff, because the peer is known to be up.
-    pub(crate) fn wake(&self) {
+    pub(crate) fn reset_backoff(&self) {
         let mut state = self.state();
-        if matches!(state.phase, Phase::Pausing { .. }) {
+        if matches!(state.phase, Phase::Backoff { .. }) {
             state.failures = 0;
             state.phase = Phase::Idle;
         }
@@ -142,11 +142,11 @@ impl Connection {
                 {
                     return Ok(link.clone());
                 }
-                Phase::Pausing { until, error } if Instant::now() < *until => {
+                Phase::Backoff { until, error } if Instant::now() < *until => {
                     return Err(error.clone());
                 }
                 Phase::Connecting(result) => result.clone(),
-                Phase::Idle | Phase::Open(_) | Phase::Pausing { .. } => {
+                Phase::Idle | Phase::Open(_) | Phase::Backoff { .. } => {
                     self.connect(&mut state, target.clone())
                 }
             }
@@ -219,7 +219,7 @@ impl State {
     fn pause(&mut self, error: PeerError) {
         let pause = PAUSE.saturating_mul(1 << self.failures.min(6)).min(LONGEST_PAUSE);
         self.failures += 1;
-        self.phase = Phase::Pausing { until: Instant::now() + pause, error };
+        self.phase = Phase::Backoff { until: Instant::now() + pause, error };
     }
 }
 
@@ -234,7 +234,7 @@ impl Link {
     }
 }
 
-pub(crate) fn failure(gauge: &Gauge, target: u64, error: hyper::Error) -> PeerError {
+pub(crate) fn failure(gauge: &ConnectionInfo, target: u64, error: hyper::Error) -> PeerError {
     match gauge.alert.get() {
         Some(alert) => PeerError::Rejected { target, alert: Alert(*alert) },
         None => PeerError::Broken { target, source: Arc::new(error) },
@@ -270,7 +270,7 @@ async fn open(target: &Target, serial: u64, kept: &Arc<Connection>) -> Result<Li
     Ok(link)
 }
 
-fn http(patience: Patience) -> Builder<TokioExecutor> {
+fn http(patience: KeepAlive) -> Builder<TokioExecutor> {
     let mut http = Builder::new(TokioExecutor::new());
     http.timer(TokioTimer::new())
         .initial_stream_window_size(STREAM_WINDOW)

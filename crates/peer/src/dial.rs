@@ -15,7 +15,7 @@ use tokio_rustls::{TlsConnector, client::TlsStream};
 use crate::{
     ClientTls, PeerError, caller,
     error::Alert,
-    instrumented_stream::{Gauge, InstrumentedStream, Traffic},
+    instrumented_stream::{ConnectionInfo, InstrumentedStream, Traffic},
 };
 
 /// TCP keep-alive interval.
@@ -38,7 +38,7 @@ pub(crate) struct Target {
 
 impl Target {
     /// Connects, offering one ALPN protocol.
-    pub(crate) async fn dial(&self, protocol: &[u8]) -> Result<(Stream, Arc<Gauge>), PeerError> {
+    pub(crate) async fn dial(&self, protocol: &[u8]) -> Result<(Stream, Arc<ConnectionInfo>), PeerError> {
         match tokio::time::timeout(self.timeout, self.connect(protocol)).await {
             Ok(connected) => connected,
             Err(_) => Err(self.unreachable(io::Error::new(
@@ -48,7 +48,7 @@ impl Target {
         }
     }
 
-    async fn connect(&self, protocol: &[u8]) -> Result<(Stream, Arc<Gauge>), PeerError> {
+    async fn connect(&self, protocol: &[u8]) -> Result<(Stream, Arc<ConnectionInfo>), PeerError> {
         let name = server_name(&self.address).ok_or_else(|| PeerError::BadAddress {
             target: self.id,
             address: self.address.clone(),
@@ -73,12 +73,12 @@ impl Target {
                 return Err(self.wrong("a server that is not a node of this cluster".to_owned()));
             }
         };
-        let gauge = Arc::new(Gauge { serial, ..Gauge::default() });
+        let gauge = Arc::new(ConnectionInfo { serial, ..ConnectionInfo::default() });
         Ok((InstrumentedStream::new(stream, gauge.clone(), self.traffic.clone()), gauge))
     }
 
     /// Returns whether the peer's certificate has been revoked since the connection was made.
-    pub(crate) fn is_revoked(&self, gauge: &Gauge) -> bool {
+    pub(crate) fn is_revoked(&self, gauge: &ConnectionInfo) -> bool {
         self.revoked.get().is_some_and(|revoked| revoked.is_revoked(&gauge.serial))
     }
 

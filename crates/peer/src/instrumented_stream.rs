@@ -17,7 +17,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 /// Connection details that are shared outside the stream.
 #[derive(Debug, Default)]
-pub(crate) struct Gauge {
+pub(crate) struct ConnectionInfo {
     /// Serial number of the peer's certificate.
     pub(crate) serial: String,
     /// The alert with which the peer closed the connection, if any.
@@ -31,17 +31,17 @@ pub(crate) struct Traffic {
     pub(crate) received: AtomicU64,
 }
 
-/// A stream wrapper that updates a [`Gauge`] and [`Traffic`] counters.
+/// A stream wrapper that updates a [`ConnectionInfo`] and [`Traffic`] counters.
 pub(crate) struct InstrumentedStream<S> {
     inner: S,
-    gauge: Arc<Gauge>,
+    gauge: Arc<ConnectionInfo>,
     traffic: Arc<Traffic>,
     /// The error that ended writing.
     broken: Option<io::ErrorKind>,
 }
 
 impl<S> InstrumentedStream<S> {
-    pub(crate) fn new(inner: S, gauge: Arc<Gauge>, traffic: Arc<Traffic>) -> Self {
+    pub(crate) fn new(inner: S, gauge: Arc<ConnectionInfo>, traffic: Arc<Traffic>) -> Self {
         Self { inner, gauge, traffic, broken: None }
     }
 

@@ -152,7 +152,7 @@ impl Listener {
 
     /// Closes all connections of a node immediately, including websockets. Used when the node is
     /// removed or its certificate is revoked.
-    pub fn cut(&self, id: u64) {
+    pub fn disconnect(&self, id: u64) {
         let token = self.shared.nodes.lock().unwrap_or_else(PoisonError::into_inner).remove(&id);
         if let Some(token) = token {
             token.cancel();

@@ -19,7 +19,7 @@ mod book;
 mod images;
 mod proxy;
 
-use book::{Book, Peer};
+use book::{AddressBook, Peer};
 pub use images::ImageStream;
 
 /// Maximum size of a response that is read into memory.
@@ -88,7 +88,7 @@ pub struct PeersConfig {
 
 /// Another node's claim that this node must stop, because it was removed or is a copy.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Removal {
+pub struct RemovalClaim {
     /// The node that makes the claim.
     pub by: u64,
     /// [`Refusal::Removed`], [`Refusal::Outlived`], [`Refusal::Revoked`] or [`Refusal::Copy`].
@@ -112,8 +112,8 @@ struct Inner {
     deadlines: Deadlines,
     /// Precomputed URIs of the store RPCs.
     uris: [(RpcKind, Uri); RpcKind::ALL.len()],
-    book: Book,
-    removals: watch::Sender<BTreeMap<u64, Removal>>,
+    book: AddressBook,
+    removals: watch::Sender<BTreeMap<u64, RemovalClaim>>,
 }
 
 impl Peers {
@@ -135,7 +135,7 @@ impl Peers {
                 version: text(format!("{major}.{minor}")),
                 deadlines: config.deadlines,
                 uris: RpcKind::ALL.map(|kind| (kind, uri(&protocol::path(kind)))),
-                book: Book::new(config.tls, config.deadlines.connect),
+                book: AddressBook::new(config.tls, config.deadlines.connect),
                 removals: watch::Sender::new(BTreeMap::new()),
             }),
         }
@@ -160,7 +160,7 @@ impl Peers {
     /// Sets the revocation list for open connections, which are dropped once their peer's
     /// certificate is on it. Handshakes use the list in [`PeersConfig::tls`] instead. Only the
     /// first call has an effect.
-    pub fn refuse(&self, revoked: RevocationList) {
+    pub fn set_revocation_list(&self, revoked: RevocationList) {
         let _ = self.inner.book.revoked.set(revoked);
     }
 
@@ -175,7 +175,7 @@ impl Peers {
         if let Ok(peer) = self.inner.book.find(id) {
             peer.counters.heard();
             for kept in [&peer.raft, &peer.snapshot, &peer.api] {
-                kept.wake();
+                kept.reset_backoff();
             }
         }
     }
@@ -191,7 +191,7 @@ impl Peers {
     /// Subscribes to the claims that this node was removed or is a copy, by claimant ID. A removal
     /// claim is withdrawn when that member answers a later request. The caller must verify the
     /// claims: a claimant may itself be the copy.
-    pub fn removals(&self) -> watch::Receiver<BTreeMap<u64, Removal>> {
+    pub fn removals(&self) -> watch::Receiver<BTreeMap<u64, RemovalClaim>> {
         self.inner.removals.subscribe()
     }
 
@@ -234,7 +234,7 @@ impl Peers {
 
     /// Waits until the DNS answers of node `target` reflect at least `revision`, and returns the
     /// revision they reflect.
-    pub async fn zone(&self, target: u64, revision: u64) -> Result<u64, PeerError> {
+    pub async fn wait_for_dns_revision(&self, target: u64, revision: u64) -> Result<u64, PeerError> {
         let path = format!("{}{revision}", protocol::ZONE);
         let bytes = self.ask(target, &path, Vec::new(), self.inner.deadlines.probe).await?;
         decode(target, &bytes, "a revision")
@@ -257,7 +257,7 @@ impl Peers {
     /// Cancels the backoff, so that an earlier failure does not produce a false result.
     fn try_now(&self, target: u64) {
         if let Ok(peer) = self.inner.book.find(target) {
-            peer.raft.wake();
+            peer.raft.reset_backoff();
         }
     }
 
@@ -283,7 +283,7 @@ impl Transport for Peers {
         let inner = self.inner.clone();
         Box::pin(async move {
             let id = target.id;
-            let peer = inner.book.given(target);
+            let peer = inner.book.for_store_member(target);
             let deadline = inner.deadline(rpc.kind, rpc.body.len());
             let kept = match rpc.kind {
                 RpcKind::InstallSnapshot => &peer.snapshot,
@@ -372,11 +372,11 @@ impl Inner {
                 "node `{target}` rejected this node's certificate as revoked: this node was removed from the cluster; \
                  to rejoin as a new node, empty its data directory first"
             );
-            self.say_removed(Removal { by: *target, refusal: Refusal::Revoked, text });
+            self.record_removal_claim(RemovalClaim { by: *target, refusal: Refusal::Revoked, text });
         }
     }
 
-    fn say_removed(&self, removal: Removal) {
+    fn record_removal_claim(&self, removal: RemovalClaim) {
         self.removals.send_if_modified(|known| {
             let is_news = known.get(&removal.by) != Some(&removal);
             if is_news {
@@ -389,7 +389,7 @@ impl Inner {
     /// Withdraws a member's claim after it answered a request. A claim that this node is a copy is
     /// kept: a copy may be detected only at registration, while heartbeats are still answered.
     fn withdraw_removal(&self, by: u64) {
-        let is_over = |known: &BTreeMap<u64, Removal>| {
+        let is_over = |known: &BTreeMap<u64, RemovalClaim>| {
             known.get(&by).is_some_and(|removal| removal.refusal != Refusal::Copy)
         };
         if is_over(&self.removals.borrow()) {
@@ -406,12 +406,12 @@ impl Inner {
         let mut request = Request::new(body);
         *request.method_mut() = Method::POST;
         *request.uri_mut() = uri;
-        self.sign(target, request.headers_mut());
+        self.add_peer_headers(target, request.headers_mut());
         request
     }
 
     /// Adds the headers that identify the sender and the target.
-    fn sign(&self, target: u64, headers: &mut http::HeaderMap) {
+    fn add_peer_headers(&self, target: u64, headers: &mut http::HeaderMap) {
         headers.insert(protocol::VERSION, self.version.clone());
         headers.insert(protocol::CLUSTER, self.cluster.clone());
         headers.insert(protocol::SENDER, self.sender.clone());
@@ -447,13 +447,13 @@ impl Inner {
     fn refused(&self, target: u64, refusal: Option<Refusal>, text: String) -> PeerError {
         match refusal {
             Some(refusal @ (Refusal::Removed | Refusal::Outlived | Refusal::Copy)) => {
-                self.say_removed(Removal { by: target, refusal, text: text.clone() });
+                self.record_removal_claim(RemovalClaim { by: target, refusal, text: text.clone() });
                 PeerError::Removed { target, text }
             }
             Some(refusal @ Refusal::Revoked) => {
                 let why =
                     format!("node `{target}` rejected this node's certificate as revoked: {text}");
-                self.say_removed(Removal { by: target, refusal, text: why });
+                self.record_removal_claim(RemovalClaim { by: target, refusal, text: why });
                 PeerError::Refused { target, refusal, text }
             }
             Some(refusal) => PeerError::Refused { target, refusal, text },

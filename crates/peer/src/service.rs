@@ -29,7 +29,7 @@ pub enum Membership {
 
 impl Membership {
     /// Returns whether the caller is permanently excluded from the cluster.
-    pub(crate) fn is_outcast(&self) -> bool {
+    pub(crate) fn is_excluded(&self) -> bool {
         matches!(self, Self::Removed(_) | Self::Outlived(_) | Self::Revoked(_))
     }
 }
@@ -74,7 +74,7 @@ pub trait Service: Send + Sync + 'static {
 
     /// Waits up to about a second until this node's DNS answers reflect at least `revision`, and
     /// returns the revision they reflect. A node that serves no DNS is always up to date.
-    async fn zone(&self, _from: u64, _revision: u64) -> u64 {
+    async fn wait_for_dns_revision(&self, _from: u64, _revision: u64) -> u64 {
         u64::MAX
     }
 

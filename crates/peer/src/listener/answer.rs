@@ -43,7 +43,7 @@ impl From<ServiceError> for Failure {
 }
 
 /// The client of a connection.
-pub(super) struct Guest {
+pub(super) struct PeerClient {
     /// Its identity, or the reason it has none.
     pub(super) caller: Result<Caller, String>,
     /// Whether an earlier request on this connection was admitted.
@@ -53,7 +53,7 @@ pub(super) struct Guest {
 /// Handles one request.
 pub(super) async fn answer(
     shared: &Shared,
-    guest: &Guest,
+    guest: &PeerClient,
     request: Request<Incoming>,
 ) -> Response<Body> {
     let answered = match admit(shared, &guest.caller, &request) {
@@ -125,7 +125,7 @@ fn admit<'a>(
         return Err(Refused(Refusal::Node, text));
     }
     let run = Run::parse(text(headers, &protocol::RUN));
-    judge(shared, caller, shared.service.membership(caller, run.as_ref()))?;
+    require_member(shared, caller, shared.service.membership(caller, run.as_ref()))?;
     if request.uri().path() != protocol::ENROL && caller.is_expired() {
         let text = format!(
             "the certificate of node `{}` expired at {}; the node must request a new one",
@@ -137,7 +137,7 @@ fn admit<'a>(
 }
 
 /// Rejects a caller that is not a member.
-fn judge(shared: &Shared, caller: &Caller, membership: Membership) -> Result<(), Refused> {
+fn require_member(shared: &Shared, caller: &Caller, membership: Membership) -> Result<(), Refused> {
     match membership {
         Membership::Member => Ok(()),
         Membership::Removed(text) => Err(Refused(Refusal::Removed, text)),
@@ -177,7 +177,7 @@ async fn route(
         let revision = revision
             .parse()
             .map_err(|_| Refused(Refusal::Message, format!("`{revision}` is not a revision")))?;
-        return json(&shared.service.zone(caller.id, revision).await);
+        return json(&shared.service.wait_for_dns_revision(caller.id, revision).await);
     }
     match path {
         protocol::PING => {
@@ -191,12 +191,12 @@ async fn route(
         protocol::IMAGE => {
             let wanted = parse(request, limits.message_timeout).await?;
             let pieces = shared.service.image(caller.id, wanted).await?;
-            Ok(Response::new(body::pieces(pieces)))
+            Ok(Response::new(body::from_stream(pieces)))
         }
         protocol::ALIVE => Ok(Response::new(body::empty())),
         protocol::REGISTER => {
             let register = parse(request, limits.message_timeout).await?;
-            judge(shared, caller, shared.service.register(caller, register).await?)?;
+            require_member(shared, caller, shared.service.register(caller, register).await?)?;
             Ok(Response::new(body::empty()))
         }
         protocol::ENROL => {
@@ -204,7 +204,7 @@ async fn route(
             json(&shared.service.enrol(caller, enrol).await?)
         }
         path if path == protocol::API || path.starts_with("/api/") => {
-            pass_on(shared, caller, request).await
+            serve_proxied(shared, caller, request).await
         }
         path => {
             let text = format!("unknown peer API path `{path}`; upgrade the older node");
@@ -214,7 +214,7 @@ async fn route(
 }
 
 /// Passes a user request that another node has authenticated to the control API.
-async fn pass_on(
+async fn serve_proxied(
     shared: &Shared,
     caller: &Caller,
     request: Request<Incoming>,
@@ -233,7 +233,7 @@ async fn pass_on(
         return Err(Refused(Refusal::Message, text).into());
     }
     let mut request = request.map(body::streamed);
-    for name in protocol::OURS {
+    for name in protocol::PEER_HEADERS {
         request.headers_mut().remove(name);
     }
     request.extensions_mut().insert(OnBehalfOf { user, role });

@@ -18,7 +18,7 @@ use socket2::{SockRef, TcpKeepalive};
 
 use super::{
     Shared,
-    answer::{Guest, answer},
+    answer::{PeerClient, answer},
 };
 use crate::{
     Body, caller,
@@ -58,26 +58,26 @@ pub(super) async fn serve(mut connection: Connection, shared: Arc<Shared>) {
         }
     };
     let is_h1 = connection.tls().and_then(|tls| tls.alpn_protocol()) == Some(H1);
-    let outcast = caller.as_ref().is_ok_and(|it| shared.service.membership(it, None).is_outcast());
-    let guest = Arc::new(Guest { caller, is_known: AtomicBool::new(false) });
+    let outcast = caller.as_ref().is_ok_and(|it| shared.service.membership(it, None).is_excluded());
+    let guest = Arc::new(PeerClient { caller, is_known: AtomicBool::new(false) });
     if outcast {
         // Serve it briefly, so that it learns why it is rejected, under the limits for
         // unauthenticated clients.
         let limit = shared.limits.handshake_timeout;
         let (stream, _stranger) = connection.unadmitted();
-        let _ = tokio::time::timeout(limit, converse(stream, is_h1, guest, ending, shared)).await;
+        let _ = tokio::time::timeout(limit, serve_http(stream, is_h1, guest, ending, shared)).await;
         return;
     }
     let Some(_place) = connection.admit().await else { return };
-    converse(connection.stream, is_h1, guest, ending, shared).await;
+    serve_http(connection.stream, is_h1, guest, ending, shared).await;
 }
 
 /// Serves HTTP on the stream. Not an `async fn`: the compiler cannot prove that a connection held
 /// in one is `Send`.
-fn converse(
+fn serve_http(
     stream: Stream,
     is_h1: bool,
-    guest: Arc<Guest>,
+    guest: Arc<PeerClient>,
     ending: ShutdownSignals,
     shared: Arc<Shared>,
 ) -> BoxFuture<'static, ()> {

@@ -12,14 +12,14 @@ use smr_store::Member;
 use super::ClientTls;
 use crate::{
     PeerError, PeerStats,
-    connection::{Connection, Patience},
+    connection::{Connection, KeepAlive},
     dial::Target,
     instrumented_stream::Traffic,
     stats::Counters,
 };
 
 /// All nodes that are known, by id.
-pub(super) struct Book {
+pub(super) struct AddressBook {
     tls: ClientTls,
     timeout: Duration,
     peers: RwLock<BTreeMap<u64, Arc<Peer>>>,
@@ -30,16 +30,16 @@ pub(super) struct Book {
 pub(super) struct Peer {
     pub(super) target: Target,
     /// The latest address from the member record.
-    booked: Option<String>,
+    recorded_address: Option<String>,
     /// The latest address from the store.
-    given: Option<String>,
+    store_address: Option<String>,
     pub(super) counters: Arc<Counters>,
     pub(super) raft: Arc<Connection>,
     pub(super) snapshot: Arc<Connection>,
     pub(super) api: Arc<Connection>,
 }
 
-impl Book {
+impl AddressBook {
     pub(super) fn new(tls: ClientTls, timeout: Duration) -> Self {
         Self { tls, timeout, peers: RwLock::default(), revoked: Arc::default() }
     }
@@ -62,8 +62,8 @@ impl Book {
         let mut old = std::mem::take(&mut *peers);
         for (id, address) in members {
             let known = old.remove(&id);
-            let is_news = known.as_ref().is_none_or(|it| it.booked.as_ref() != Some(&address));
-            let given = known.as_ref().and_then(|it| it.given.clone());
+            let is_news = known.as_ref().is_none_or(|it| it.recorded_address.as_ref() != Some(&address));
+            let given = known.as_ref().and_then(|it| it.store_address.clone());
             let peer = match known {
                 Some(known) if !is_news => known,
                 known => self.peer(id, address.clone(), Some(address), given, known.as_deref()),
@@ -75,17 +75,17 @@ impl Book {
     /// Returns the peer for a member named by the store, switching to the store's address if that
     /// changed. The store's first address does not override a member record, which a node rewrites
     /// at every start.
-    pub(super) fn given(&self, member: Member) -> Arc<Peer> {
+    pub(super) fn for_store_member(&self, member: Member) -> Arc<Peer> {
         let Member { id, address } = member;
         let known = self.find(id).ok();
-        if let Some(known) = known.filter(|known| known.given.as_ref() == Some(&address)) {
+        if let Some(known) = known.filter(|known| known.store_address.as_ref() == Some(&address)) {
             return known;
         }
         let mut peers = self.peers.write().unwrap_or_else(PoisonError::into_inner);
         let known = peers.get(&id).cloned();
-        let booked = known.as_ref().and_then(|known| known.booked.clone());
+        let booked = known.as_ref().and_then(|known| known.recorded_address.clone());
         let current = match &known {
-            Some(known) if known.given.is_none() && booked.is_some() => {
+            Some(known) if known.store_address.is_none() && booked.is_some() => {
                 known.target.address.clone()
             }
             _ => address.clone(),
@@ -114,14 +114,14 @@ impl Book {
                 (it.raft.clone(), it.snapshot.clone(), it.api.clone())
             }
             _ => (
-                Arc::new(Connection::new(Patience::SHORT)),
-                Arc::new(Connection::new(Patience::LONG)),
-                Arc::new(Connection::new(Patience::LONG)),
+                Arc::new(Connection::new(KeepAlive::SHORT)),
+                Arc::new(Connection::new(KeepAlive::LONG)),
+                Arc::new(Connection::new(KeepAlive::LONG)),
             ),
         };
         let (timeout, tls, revoked) = (self.timeout, self.tls.clone(), self.revoked.clone());
         let target = Target { id, address, timeout, tls, traffic, revoked };
-        Arc::new(Peer { target, booked, given, counters, raft, snapshot, api })
+        Arc::new(Peer { target, recorded_address: booked, store_address: given, counters, raft, snapshot, api })
     }
 }
 

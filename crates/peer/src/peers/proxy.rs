@@ -36,7 +36,7 @@ impl Peers {
     ) -> Result<Response<Body>, PeerError> {
         let peer = self.inner.book.find(target)?;
         let answer = if request.headers().contains_key(header::UPGRADE) {
-            self.take_over(&peer, user, request).await
+            self.proxy_upgrade(&peer, user, request).await
         } else {
             self.pass_on(&peer, user, request).await
         };
@@ -58,7 +58,7 @@ impl Peers {
             parts.headers.remove(name);
         }
         parts.headers.remove(header::HOST);
-        self.endorse(peer, user, &mut parts.headers);
+        self.add_user_headers(peer, user, &mut parts.headers);
         parts.extensions.clear();
         parts.version = Version::HTTP_2;
         let mut uri = parts.uri.into_parts();
@@ -69,7 +69,7 @@ impl Peers {
         self.hand_back(peer, response).await
     }
 
-    async fn take_over(
+    async fn proxy_upgrade(
         &self,
         peer: &Peer,
         user: &OnBehalfOf,
@@ -79,7 +79,7 @@ impl Peers {
         let (mut parts, body) = request.into_parts();
         let near = parts.extensions.remove::<OnUpgrade>();
         parts.headers.insert(header::HOST, HeaderValue::from_static("node"));
-        self.endorse(peer, user, &mut parts.headers);
+        self.add_user_headers(peer, user, &mut parts.headers);
         parts.extensions.clear();
         parts.version = Version::HTTP_11;
         let mut uri = parts.uri.into_parts();
@@ -98,17 +98,17 @@ impl Peers {
         }
         if let Some(near) = near {
             let far = hyper::upgrade::on(&mut response);
-            tokio::spawn(join(near, far));
+            tokio::spawn(splice(near, far));
         }
         Ok(response.map(|_| body::empty()))
     }
 
     /// Sets the sender and user headers, dropping any values that the user supplied for them.
-    fn endorse(&self, peer: &Peer, user: &OnBehalfOf, headers: &mut http::HeaderMap) {
-        for name in protocol::OURS {
+    fn add_user_headers(&self, peer: &Peer, user: &OnBehalfOf, headers: &mut http::HeaderMap) {
+        for name in protocol::PEER_HEADERS {
             headers.remove(name);
         }
-        self.inner.sign(peer.target.id, headers);
+        self.inner.add_peer_headers(peer.target.id, headers);
         if let Ok(name) = HeaderValue::try_from(&user.user) {
             headers.insert(protocol::USER, name);
         }
@@ -137,7 +137,7 @@ impl Peers {
 }
 
 /// Copies bytes in both directions until one side closes.
-async fn join(near: OnUpgrade, far: OnUpgrade) {
+async fn splice(near: OnUpgrade, far: OnUpgrade) {
     let (near, far) = match futures_util::future::try_join(near, far).await {
         Ok(both) => both,
         Err(error) => {

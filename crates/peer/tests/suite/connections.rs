@@ -124,7 +124,7 @@ async fn connections_of_one_node_can_be_cut() {
     let answer =
         tokio::spawn(async move { call(&removed, 2, address, RpcKind::Propose, "").await });
     asked.notified().await;
-    node.listener.cut(1);
+    node.listener.disconnect(1);
     assert!(matches!(answer.await.unwrap(), Err(PeerError::Broken { .. })));
     knock(&other, &node).await.unwrap();
     assert_eq!(node.handshakes(), 2);

@@ -139,7 +139,7 @@ async fn a_connection_that_was_taken_over_is_cut_with_its_node() {
     let peers = ready(&cluster, &node);
     let mut response = peers.proxy(2, &kim(), upgrade_request()).await.unwrap();
     let mut io = TokioIo::new(hyper::upgrade::on(&mut response).await.unwrap());
-    node.listener.cut(1);
+    node.listener.disconnect(1);
     // The server is waiting for five bytes, so this read ends only if the connection is closed.
     assert!(matches!(io.read(&mut [0; 5]).await, Ok(0) | Err(_)));
 }

@@ -118,7 +118,7 @@ async fn who_is_revoked_hears_nothing_more_on_an_open_connection() {
     };
     let listener = Listener::start(config, node.peers.clone(), node.service.clone()).unwrap();
     let (address, peers) = (listener.addresses()[0], cluster.peers(1));
-    peers.refuse(cluster.revoked.clone());
+    peers.set_revocation_list(cluster.revoked.clone());
     call(&peers, 2, address, RpcKind::AppendEntries, "secret").await.unwrap();
 
     cluster.revoked.revoke(&credentials.identity().serial);
