@@ -56,7 +56,7 @@ pub(crate) fn encode(
     let masked = mask(&mut record.status);
     if !masked.is_empty() {
         let text = serde_json::to_vec(&masked).expect("changes are plain data");
-        let sealed = data_key.seal(path, &text);
+        let sealed = data_key.encrypt(path, &text);
         record.sealed =
             Some(sealed.map_err(|source| Error::Sealed { key: path.to_owned(), source })?);
     }
@@ -77,7 +77,7 @@ pub(crate) fn decode(
         return Ok(status);
     }
     let Some(sealed) = sealed else { return Ok(status) };
-    let plain = data_key.open(&kv.key, &sealed);
+    let plain = data_key.decrypt(&kv.key, &sealed);
     let plain = plain.map_err(|source| Error::Sealed { key: kv.key.clone(), source })?;
     let changes: Changes = serde_json::from_slice(plain.expose_secret()).map_err(damaged)?;
     for (index, changes) in changes {

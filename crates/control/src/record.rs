@@ -191,7 +191,7 @@ impl StoredRecord {
         }
         if !secrets.is_empty() {
             let key = keyspace::object(key);
-            let sealed = data_key.seal(&key, Value::Object(secrets).to_string().as_bytes());
+            let sealed = data_key.encrypt(&key, Value::Object(secrets).to_string().as_bytes());
             self.sealed = Some(sealed.map_err(|source| Error::Sealed { key, source })?);
         }
         Ok(())
@@ -238,7 +238,7 @@ impl StoredRecord {
     fn decrypt(&mut self, path: &str, data_key: &DataKey) -> Result<(), Error> {
         let Some(sealed) = self.sealed.take() else { return Ok(()) };
         let plain = data_key
-            .open(path, &sealed)
+            .decrypt(path, &sealed)
             .map_err(|source| Error::Sealed { key: path.to_owned(), source })?;
         let secrets: Map<String, Value> = serde_json::from_slice(plain.expose_secret())
             .map_err(|source| Error::Damaged { key: path.to_owned(), source })?;

@@ -22,7 +22,7 @@ pub(crate) struct OnlineBackups {
 #[async_trait]
 impl Backups for OnlineBackups {
     async fn backup(&self, lock: Option<&str>) -> Result<tokio::fs::File, ApiError> {
-        let lock = lock.map(KeyLock::from_word).transpose().map_err(|error| {
+        let lock = lock.map(KeyLock::parse).transpose().map_err(|error| {
             let header = smr_wire::routes::BACKUP_LOCK;
             ApiError::new(Code::BadRequest, format!("invalid `{header}` header: {error}"))
         })?;

@@ -182,7 +182,7 @@ impl AuthoritySet {
         lifetime: Duration,
         now: Timestamp,
     ) -> Result<(Credentials, NodeOutcome), PkiError> {
-        if let Some(kept) = self.kept(path, subject, now)? {
+        if let Some(kept) = self.load_if_usable(path, subject, now)? {
             return Ok((kept, NodeOutcome::Kept));
         }
         let credentials = self.issue(subject, lifetime, now)?;
@@ -203,7 +203,7 @@ impl AuthoritySet {
         lifetime: Duration,
         now: Timestamp,
     ) -> Result<(Credentials, NodeOutcome), PkiError> {
-        if let Some(kept) = self.kept(path, subject, now)?
+        if let Some(kept) = self.load_if_usable(path, subject, now)?
             && kept.identity().key_id == key.id()
         {
             return Ok((kept, NodeOutcome::Kept));
@@ -216,7 +216,7 @@ impl AuthoritySet {
 
     /// Returns the credentials in `path` if they are still usable, updating the file's trusted CAs
     /// if needed.
-    fn kept(
+    fn load_if_usable(
         &self,
         path: &Path,
         subject: &Subject,
@@ -226,8 +226,8 @@ impl AuthoritySet {
         let trust = self.trust();
         let changed = *found.authorities() != trust;
         let found = found.with_authorities(trust);
-        if !found.is_for(subject)
-            || !found.is_from(&self.active, now)
+        if !found.matches_subject(subject)
+            || !found.is_issued_by(&self.active, now)
             || found.is_due(&self.active, now)
         {
             return Ok(None);
@@ -291,14 +291,14 @@ impl SealedAuthorities {
 struct SealedAuthority {
     /// PEM.
     certificate: String,
-    /// PEM, encrypted with [`place`] as associated data.
+    /// PEM, encrypted with [`key_aad`] as associated data.
     key: String,
 }
 
 impl SealedAuthority {
     fn seal(authority: &Authority, key: &DataKey) -> Result<Self, SealError> {
         let pem = authority.key().to_pem();
-        let sealed = key.seal(&place(&authority.hash()), pem.expose_secret().as_bytes())?;
+        let sealed = key.encrypt(&key_aad(&authority.hash()), pem.expose_secret().as_bytes())?;
         Ok(Self { certificate: authority.certificate_pem(), key: sealed })
     }
 
@@ -306,7 +306,7 @@ impl SealedAuthority {
         let certificate = certificates_from_pem(self.certificate.as_bytes(), ORIGIN)?.remove(0);
         let hash = sha256_hex(&certificate);
         let pem = key
-            .open(&place(&hash), &self.key)
+            .decrypt(&key_aad(&hash), &self.key)
             .map_err(|source| AuthoritiesError::Seal { hash, source })?;
         let damaged =
             |_| PkiError::Damaged { origin: ORIGIN.to_owned(), what: "private key (PEM)" };
@@ -316,6 +316,6 @@ impl SealedAuthority {
 }
 
 /// Returns the associated data that binds an encrypted key to its certificate.
-fn place(hash: &str) -> String {
+fn key_aad(hash: &str) -> String {
     format!("authority/{hash}")
 }

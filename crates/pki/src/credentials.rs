@@ -175,7 +175,7 @@ impl Credentials {
     }
 
     /// Returns whether `authority` signed this certificate and it is valid at `now`.
-    pub(crate) fn is_from(&self, authority: &Authority, now: Timestamp) -> bool {
+    pub(crate) fn is_issued_by(&self, authority: &Authority, now: Timestamp) -> bool {
         self.authorities.contains(authority.certificate())
             && self.check_against(&authority.trust(), "", now).is_ok()
     }
@@ -204,7 +204,7 @@ impl Credentials {
     }
 
     /// Returns whether the certificate matches `subject` exactly, including all its addresses.
-    pub(crate) fn is_for(&self, subject: &Subject) -> bool {
+    pub(crate) fn matches_subject(&self, subject: &Subject) -> bool {
         if self.identity.name != subject.name() || self.identity.role != subject.role() {
             return false;
         }
@@ -249,8 +249,8 @@ pub fn node_credentials(
     now: Timestamp,
 ) -> Result<(Credentials, NodeOutcome), PkiError> {
     if let Some(credentials) = Credentials::load(path)?
-        && credentials.is_for(subject)
-        && credentials.is_from(authority, now)
+        && credentials.matches_subject(subject)
+        && credentials.is_issued_by(authority, now)
         && !credentials.is_due(authority, now)
     {
         return Ok((credentials, NodeOutcome::Kept));

@@ -41,11 +41,11 @@ const VERSION: u8 = 1;
 const CHECKSUM: usize = 8;
 const HEADER: usize = 2 + CHECKSUM;
 /// Limit on the inflated size, far above any real token. Guards against decompression bombs.
-const MOST_BYTES: u64 = 1 << 15;
+const MAX_INFLATED_BYTES: u64 = 1 << 15;
 /// Initial buffer capacity, large enough that no reallocation leaves a copy of the key in memory.
-const ROOM: usize = 8192;
+const BUFFER_BYTES: usize = 8192;
 /// Maximum number of addresses in a token.
-const MOST_APIS: usize = 16;
+const MAX_APIS: usize = 16;
 
 /// A lenient decoder that allows trailing bits in the last character; the checksum detects
 /// corruption.
@@ -82,7 +82,7 @@ struct Payload<'a> {
 
 impl Payload<'_> {
     fn encode(&self) -> SecretString {
-        let plain = postcard::to_extend(self, Vec::with_capacity(ROOM));
+        let plain = postcard::to_extend(self, Vec::with_capacity(BUFFER_BYTES));
         let plain = Zeroizing::new(plain.expect("bytes and text encode"));
         let deflated = deflate(&plain);
         let mut bytes = Zeroizing::new(Vec::with_capacity(HEADER + deflated.len()));
@@ -144,9 +144,9 @@ impl JoinToken {
             return Err(JoinTokenError::Tampered);
         }
         let unreadable = || JoinTokenError::Contents { what: "a valid payload" };
-        let mut plain = Zeroizing::new(Vec::with_capacity(ROOM));
+        let mut plain = Zeroizing::new(Vec::with_capacity(BUFFER_BYTES));
         DeflateDecoder::new(deflated)
-            .take(MOST_BYTES)
+            .take(MAX_INFLATED_BYTES)
             .read_to_end(&mut plain)
             .map_err(|_| unreadable())?;
         match postcard::take_from_bytes::<Payload<'_>>(&plain) {
@@ -264,7 +264,7 @@ fn decode(text: &str) -> Result<(Zeroizing<Vec<u8>>, bool), JoinTokenError> {
     if version != VERSION.to_string() {
         return Err(JoinTokenError::Version { found: version.to_owned(), supported: VERSION });
     }
-    if !body.is_ascii() || body.len() as u64 > MOST_BYTES * 2 {
+    if !body.is_ascii() || body.len() as u64 > MAX_INFLATED_BYTES * 2 {
         return Err(JoinTokenError::Tampered);
     }
     let rest = body.len() % 4 == 1; // six bits do not form a byte
@@ -293,8 +293,8 @@ fn deflate(plain: &[u8]) -> Zeroizing<Vec<u8>> {
 fn normal_apis<'a>(
     apis: impl ExactSizeIterator<Item = &'a str>,
 ) -> Result<Vec<String>, JoinTokenError> {
-    if !(1..=MOST_APIS).contains(&apis.len()) {
-        return Err(JoinTokenError::Addresses { most: MOST_APIS });
+    if !(1..=MAX_APIS).contains(&apis.len()) {
+        return Err(JoinTokenError::Addresses { most: MAX_APIS });
     }
     apis.map(|api| {
         normal_url(api)

@@ -47,7 +47,7 @@ pub use key::PrivateKey;
 pub use member_keys::MemberKeys;
 pub use node_key::NodeKey;
 pub use pass::{Pass, PassKey, fresh_code};
-pub use passphrase::{Costs, KeyLock, LockError, LockedKey};
+pub use passphrase::{KdfCosts, KeyLock, LockError, LockedKey};
 pub use request::{SigningRequest, request_key_id};
 pub use revocation::RevocationList;
 pub use role::Role;

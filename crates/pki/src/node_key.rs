@@ -52,7 +52,7 @@ impl NodeKey {
     }
 
     /// Returns the key of these credentials.
-    pub fn of(credentials: &Credentials) -> Self {
+    pub fn from_credentials(credentials: &Credentials) -> Self {
         Self { key: credentials.key().clone() }
     }
 

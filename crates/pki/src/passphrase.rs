@@ -24,7 +24,7 @@ const SALT_LEN: usize = 16;
 const ALGORITHM: &str = "argon2id";
 /// Default Argon2 costs: 64 MiB and a fraction of a second. The limits below cap the costs that a
 /// file can demand.
-const COSTS: Costs = Costs { memory_kib: 64 << 10, passes: 3 };
+const COSTS: KdfCosts = KdfCosts { memory_kib: 64 << 10, passes: 3 };
 const MAX_MEMORY_KIB: u32 = 1 << 20;
 const MAX_PASSES: u32 = 32;
 const MAX_LANES: u32 = 16;
@@ -63,7 +63,7 @@ pub enum LockError {
 /// Key derivation parameters.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-struct Recipe {
+struct KdfParams {
     algorithm: String,
     memory_kib: u32,
     passes: u32,
@@ -72,7 +72,7 @@ struct Recipe {
     salt: String,
 }
 
-impl Recipe {
+impl KdfParams {
     fn key(&self, passphrase: &SecretString) -> Result<Zeroizing<[u8; KEY_LEN]>, LockError> {
         let malformed = |what| LockError::Malformed { what };
         if self.algorithm != ALGORITHM {
@@ -94,14 +94,14 @@ impl Recipe {
 
 /// Argon2 costs, which deliberately make each passphrase guess expensive.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Costs {
+pub struct KdfCosts {
     /// Memory in KiB, at least 8.
     pub memory_kib: u32,
     /// Number of passes over the memory.
     pub passes: u32,
 }
 
-impl Default for Costs {
+impl Default for KdfCosts {
     fn default() -> Self {
         COSTS
     }
@@ -109,7 +109,7 @@ impl Default for Costs {
 
 /// An encryption key derived from a passphrase and a fresh random salt.
 pub struct KeyLock {
-    recipe: Recipe,
+    recipe: KdfParams,
     key: Zeroizing<[u8; KEY_LEN]>,
 }
 
@@ -118,14 +118,14 @@ impl KeyLock {
     ///
     /// # Errors
     /// [`LockError::TooShort`], [`LockError::System`].
-    pub fn new(passphrase: &SecretString, costs: Costs) -> Result<Self, LockError> {
+    pub fn new(passphrase: &SecretString, costs: KdfCosts) -> Result<Self, LockError> {
         let found = passphrase.expose_secret().chars().count();
         if found < MIN_LENGTH {
             return Err(LockError::TooShort { found });
         }
         let mut salt = [0; SALT_LEN];
         random(&mut salt)?;
-        let recipe = Recipe {
+        let recipe = KdfParams {
             algorithm: ALGORITHM.to_owned(),
             memory_kib: costs.memory_kib,
             passes: costs.passes,
@@ -148,7 +148,7 @@ impl KeyLock {
     ///
     /// # Errors
     /// [`LockError::Malformed`].
-    pub fn from_word(word: &str) -> Result<Self, LockError> {
+    pub fn parse(word: &str) -> Result<Self, LockError> {
         let malformed = || LockError::Malformed { what: "invalid format" };
         let (recipe, key) = word.split_once('.').ok_or_else(malformed)?;
         let recipe = STANDARD.decode(recipe).map_err(|_| malformed())?;
@@ -193,7 +193,7 @@ impl fmt::Debug for KeyLock {
 /// A passphrase-encrypted data key with the parameters needed to decrypt it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LockedKey {
-    recipe: Recipe,
+    recipe: KdfParams,
     /// Base64.
     nonce: String,
     /// Base64.
@@ -246,7 +246,7 @@ fn random(bytes: &mut [u8]) -> Result<(), LockError> {
 mod tests {
     use super::*;
 
-    const CHEAP: Costs = Costs { memory_kib: 8, passes: 1 };
+    const CHEAP: KdfCosts = KdfCosts { memory_kib: 8, passes: 1 };
 
     fn phrase(text: &str) -> SecretString {
         SecretString::from(text.to_owned())
@@ -267,7 +267,7 @@ mod tests {
         let key = DataKey::from_bytes(&[7; 32]);
         let good = phrase("correct horse battery");
         let lock = KeyLock::new(&good, CHEAP).unwrap();
-        let sent = KeyLock::from_word(&lock.expose_for_sealing()).unwrap();
+        let sent = KeyLock::parse(&lock.expose_for_sealing()).unwrap();
         let locked = sent.seal(&key, "backup of c").unwrap();
         let text = serde_json::to_string(&locked).unwrap();
         let locked: LockedKey = serde_json::from_str(&text).unwrap();
@@ -285,8 +285,8 @@ mod tests {
             KeyLock::new(&phrase("short"), CHEAP).unwrap_err(),
             LockError::TooShort { found: 5 }
         );
-        assert!(KeyLock::from_word("?").is_err());
-        assert!(KeyLock::from_word("e30=.AA==").is_err());
+        assert!(KeyLock::parse("?").is_err());
+        assert!(KeyLock::parse("e30=.AA==").is_err());
         let lock = KeyLock::new(&phrase("correct horse battery"), CHEAP).unwrap();
         let locked = lock.seal(&DataKey::from_bytes(&[7; 32]), "p").unwrap();
         let changed = |change: fn(&mut LockedKey)| {

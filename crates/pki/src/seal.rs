@@ -15,7 +15,7 @@ use zeroize::Zeroizing;
 use crate::{PkiError, files};
 
 const KEY_LEN: usize = 32;
-/// Format version: the first byte of the output of [`DataKey::seal`].
+/// Format version: the first byte of the output of [`DataKey::encrypt`].
 const VERSION: u8 = 1;
 
 /// Bytes that are wiped on drop and not printed.
@@ -33,7 +33,7 @@ pub struct DataKey {
 #[derive(Debug, thiserror::Error, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum SealError {
-    /// The value is not in the format of [`DataKey::seal`].
+    /// The value is not in the format of [`DataKey::encrypt`].
     #[error("encrypted value is not base64 or is too short")]
     Malformed,
     /// The value was encrypted by a newer version.
@@ -142,7 +142,7 @@ impl DataKey {
     }
 
     /// Encrypts `plain`, bound to the associated data `aad`, such as an object's key.
-    pub fn seal(&self, aad: &str, plain: &[u8]) -> Result<String, SealError> {
+    pub fn encrypt(&self, aad: &str, plain: &[u8]) -> Result<String, SealError> {
         let mut nonce = [0; NONCE_LEN];
         SystemRandom::new().fill(&mut nonce).map_err(|_| SealError::Random)?;
         let mut text = Zeroizing::new(plain.to_vec());
@@ -150,7 +150,7 @@ impl DataKey {
             .sealing
             .seal_in_place_separate_tag(
                 Nonce::assume_unique_for_key(nonce),
-                Aad::from(place(VERSION, aad)),
+                Aad::from(versioned_aad(VERSION, aad)),
                 &mut text,
             )
             .map_err(|_| SealError::Malformed)?;
@@ -162,8 +162,8 @@ impl DataKey {
         Ok(STANDARD.encode(sealed))
     }
 
-    /// Decrypts the output of [`DataKey::seal`], given the same `aad`.
-    pub fn open(&self, aad: &str, sealed: &str) -> Result<SecretBytes, SealError> {
+    /// Decrypts the output of [`DataKey::encrypt`], given the same `aad`.
+    pub fn decrypt(&self, aad: &str, sealed: &str) -> Result<SecretBytes, SealError> {
         let bytes = STANDARD.decode(sealed).map_err(|_| SealError::Malformed)?;
         let (&version, rest) = bytes.split_first().ok_or(SealError::Malformed)?;
         if version != VERSION {
@@ -174,7 +174,7 @@ impl DataKey {
         let mut text = Zeroizing::new(text.to_vec());
         let plain = self
             .sealing
-            .open_in_place(nonce, Aad::from(place(version, aad)), &mut text)
+            .open_in_place(nonce, Aad::from(versioned_aad(version, aad)), &mut text)
             .map_err(|_| SealError::Refused)?;
         Ok(SecretBytes::from(plain.to_vec()))
     }
@@ -196,7 +196,7 @@ impl fmt::Debug for DataKey {
     }
 }
 
-fn place(version: u8, aad: &str) -> Vec<u8> {
+fn versioned_aad(version: u8, aad: &str) -> Vec<u8> {
     let mut place = Vec::with_capacity(1 + aad.len());
     place.push(version);
     place.extend_from_slice(aad.as_bytes());
@@ -222,10 +222,10 @@ mod tests {
     #[test]
     fn sealed_values_open_only_unchanged_in_their_place_and_with_their_key() {
         let key = DataKey::from_bytes(&[7; 32]);
-        let sealed = key.seal("secret/shop/db#password", b"hunter2").unwrap();
-        let opened = key.open("secret/shop/db#password", &sealed).unwrap();
+        let sealed = key.encrypt("secret/shop/db#password", b"hunter2").unwrap();
+        let opened = key.decrypt("secret/shop/db#password", &sealed).unwrap();
         assert_eq!(opened.expose_secret(), b"hunter2");
-        let refused = |key: &DataKey, aad: &str, text: &str| key.open(aad, text).unwrap_err();
+        let refused = |key: &DataKey, aad: &str, text: &str| key.decrypt(aad, text).unwrap_err();
         assert_eq!(refused(&key, "secret/shop/other#password", &sealed), SealError::Refused);
         let other = DataKey::from_bytes(&[8; 32]);
         assert_eq!(refused(&other, "secret/shop/db#password", &sealed), SealError::Refused);
@@ -242,7 +242,7 @@ mod tests {
         for short in ["", "AQ==", "!", "AQAAAAAAAAAAAAAA"] {
             assert_eq!(refused(&key, "x", short), SealError::Malformed, "{short}");
         }
-        assert_ne!(sealed, key.seal("secret/shop/db#password", b"hunter2").unwrap());
+        assert_ne!(sealed, key.encrypt("secret/shop/db#password", b"hunter2").unwrap());
     }
 
     #[test]
@@ -260,8 +260,8 @@ mod tests {
         use std::os::unix::fs::PermissionsExt as _;
         let key = DataKey::from_bytes(&[7; 32]);
         let handed = DataKey::from_join(&key.expose_for_join()).unwrap();
-        let sealed = key.seal("a", b"hunter2").unwrap();
-        assert_eq!(handed.open("a", &sealed).unwrap().expose_secret(), b"hunter2");
+        let sealed = key.encrypt("a", b"hunter2").unwrap();
+        assert_eq!(handed.decrypt("a", &sealed).unwrap().expose_secret(), b"hunter2");
         for bad in ["", "!", "AAAA"] {
             assert_eq!(
                 DataKey::from_join(bad).unwrap_err().to_string(),

@@ -69,7 +69,7 @@ pub struct TlsMaterial {
     trust: Arc<CurrentTrust>,
     revoked: RevocationList,
     members: MemberKeys,
-    current: Arc<Current>,
+    current: Arc<CurrentCertificate>,
 }
 
 impl TlsMaterial {
@@ -81,7 +81,7 @@ impl TlsMaterial {
             trust: Arc::new(CurrentTrust::new(trust)),
             revoked: RevocationList::new(),
             members: MemberKeys::default(),
-            current: Arc::new(Current(RwLock::new(key))),
+            current: Arc::new(CurrentCertificate(RwLock::new(key))),
         })
     }
 
@@ -235,27 +235,27 @@ fn no_tls13(source: rustls::Error) -> PkiError {
     PkiError::Tls { origin: "the TLS configuration".to_owned(), source }
 }
 
-struct Current(RwLock<Arc<CertifiedKey>>);
+struct CurrentCertificate(RwLock<Arc<CertifiedKey>>);
 
-impl Current {
+impl CurrentCertificate {
     fn get(&self) -> Arc<CertifiedKey> {
         self.0.read().unwrap_or_else(PoisonError::into_inner).clone()
     }
 }
 
-impl fmt::Debug for Current {
+impl fmt::Debug for CurrentCertificate {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("Current")
     }
 }
 
-impl ResolvesServerCert for Current {
+impl ResolvesServerCert for CurrentCertificate {
     fn resolve(&self, _: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
         Some(self.get())
     }
 }
 
-impl ResolvesClientCert for Current {
+impl ResolvesClientCert for CurrentCertificate {
     fn resolve(&self, _: &[&[u8]], _: &[SignatureScheme]) -> Option<Arc<CertifiedKey>> {
         Some(self.get())
     }

@@ -273,7 +273,7 @@ async fn a_node_enrols_again_with_the_key_it_is_known_by() {
 
     // After a crash the same key is loaded, and the new certificate is issued for it.
     let again = NodeKey::load_or_create(&path).unwrap();
-    assert_eq!((again.id(), NodeKey::of(&credentials).id()), (key.id(), key.id()));
+    assert_eq!((again.id(), NodeKey::from_credentials(&credentials).id()), (key.id(), key.id()));
     let renewed =
         cluster.authority.sign_node(&again.request(&member).unwrap(), &member, DAY, now());
     assert_ne!(renewed.unwrap().identity.serial, issued.identity.serial);

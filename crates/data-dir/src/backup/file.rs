@@ -193,11 +193,11 @@ fn pass(from: &mut impl Read, length: u64, hash: &mut Hash, to: &mut impl Write)
 pub(super) mod tests {
     use std::path::PathBuf;
 
-    use smr_pki::Costs;
+    use smr_pki::KdfCosts;
 
     use super::*;
 
-    pub(crate) const CHEAP: Costs = Costs { memory_kib: 8, passes: 1 };
+    pub(crate) const CHEAP: KdfCosts = KdfCosts { memory_kib: 8, passes: 1 };
 
     pub(crate) fn phrase() -> SecretString {
         SecretString::from("correct horse battery".to_owned())

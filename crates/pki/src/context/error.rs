@@ -73,7 +73,7 @@ pub enum ContextError {
     #[error(
         "cannot decrypt the exported context: the key is wrong, or the text was modified or truncated"
     )]
-    DoesNotOpen,
+    DecryptionFailed,
     /// Decryption succeeded, but the contents are too large or corrupt.
     #[error("the exported text was decrypted but does not contain a valid context")]
     Contents,
@@ -125,7 +125,7 @@ impl ContextError {
             | Self::TextCutOff { .. }
             | Self::KeyNotHex
             | Self::KeyLength { .. }
-            | Self::DoesNotOpen
+            | Self::DecryptionFailed
             | Self::Contents => Some(
                 "copy the whole line that `smrctl context export` printed, or export again"
                     .to_owned(),

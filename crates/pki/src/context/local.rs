@@ -76,7 +76,7 @@ pub fn ensure_local_admin(
     }
     let is_replaced = match store.current_name()? {
         None => true,
-        Some(name) if is_first => is_former(store.get(&name).ok().as_ref(), authority, admin, now),
+        Some(name) if is_first => is_from_previous_cluster(store.get(&name).ok().as_ref(), authority, admin, now),
         Some(_) => false,
     };
     if is_replaced {
@@ -86,7 +86,7 @@ pub fn ensure_local_admin(
 }
 
 /// Returns whether a context points to this node's address but is not valid for its cluster.
-fn is_former(
+fn is_from_previous_cluster(
     context: Option<&Context>,
     authority: &Authority,
     admin: LocalAdmin<'_>,
@@ -96,7 +96,7 @@ fn is_former(
         |url: &str| url.replace("//127.0.0.1:", "//localhost:").replace("//[::1]:", "//localhost:");
     let Some(context) = context else { return false };
     let is_here = normal_url(admin.api).is_ok_and(|url| local(context.api_url()) == local(&url));
-    is_here && !context.credentials().is_ok_and(|credentials| credentials.is_from(authority, now))
+    is_here && !context.credentials().is_ok_and(|credentials| credentials.is_issued_by(authority, now))
 }
 
 fn is_usable(
@@ -110,7 +110,7 @@ fn is_usable(
     normal_url(admin.api).is_ok_and(|url| context.api_url() == url)
         && identity.name == admin.user
         && identity.role == Role::Admin
-        && credentials.is_from(authority, now)
+        && credentials.is_issued_by(authority, now)
         && !credentials.is_due(authority, now)
 }
 

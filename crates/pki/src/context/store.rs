@@ -82,7 +82,7 @@ impl ContextStore {
         self.get(name)?;
         let path = self.dir.join(ACTIVE_FILE);
         write_private(&path, name.as_bytes())?;
-        Ok(self.hand_over(&path)?)
+        Ok(self.chown_to_dir_owner(&path)?)
     }
 
     /// Reads a context.
@@ -109,12 +109,12 @@ impl ContextStore {
         let path = self.path(context.name())?;
         ensure_private_dir(&self.dir)?;
         write_private(&path, &context.to_json())?;
-        Ok(self.hand_over(&path)?)
+        Ok(self.chown_to_dir_owner(&path)?)
     }
 
     /// Changes a root-owned file to the directory's owner. A node runs as root but writes contexts
     /// for the user who started it.
-    fn hand_over(&self, path: &Path) -> Result<(), PkiError> {
+    fn chown_to_dir_owner(&self, path: &Path) -> Result<(), PkiError> {
         let owner = |path: &Path| fs::metadata(path).map(|found| (found.uid(), found.gid()));
         let given = || match (owner(&self.dir)?, owner(path)?) {
             ((user, group), (0, _)) if user != 0 => chown(path, Some(user), Some(group)),

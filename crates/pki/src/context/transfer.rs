@@ -78,7 +78,7 @@ impl ExportedContext {
         let nonce = Nonce::try_assume_unique_for_key(nonce).expect("split at the nonce's length");
         let deflated = cipher(&key)
             .open_in_place(nonce, Aad::empty(), sealed)
-            .map_err(|_| ContextError::DoesNotOpen)?;
+            .map_err(|_| ContextError::DecryptionFailed)?;
         let mut json = Zeroizing::new(Vec::new());
         DeflateDecoder::new(&*deflated)
             .take(MAX_JSON)
