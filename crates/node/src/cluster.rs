@@ -26,11 +26,11 @@ use crate::{
     identity::{Identity, founder},
     join::{api_url, join},
     listen::reachable,
-    peer_registration::Introduction,
-    peers::{Circle, NodeService},
-    removal::Doom,
+    peer_registration::StartupRegistration,
+    peers::{MembershipCache, NodeService},
+    removal::StopReason,
     removal_claims::RemovalClaims,
-    transport::LatePeers,
+    transport::DeferredTransport,
 };
 
 /// Delay before a retry.
@@ -43,10 +43,10 @@ const EARLY: Duration = Duration::from_secs(3);
 const GRACE: Duration = Duration::from_secs(2);
 
 /// Set when this node must stop because it is not, or is no longer, the member it claims to be.
-pub(crate) type Fatal = watch::Sender<Option<Doom>>;
+pub(crate) type Fatal = watch::Sender<Option<StopReason>>;
 
 /// Determines this node's identity: loads its record, or else joins a cluster or founds a new one.
-pub(crate) async fn who(config: &Config) -> anyhow::Result<NodeRecord> {
+pub(crate) async fn load_or_join(config: &Config) -> anyhow::Result<NodeRecord> {
     let data = &config.data.dir;
     let has_store = store_dir(config).exists();
     if let Some(record) = NodeRecord::load(data)? {
@@ -90,9 +90,9 @@ pub(crate) async fn who(config: &Config) -> anyhow::Result<NodeRecord> {
 }
 
 /// The connections between this node and the others.
-pub(crate) struct Links {
+pub(crate) struct PeerNetwork {
     pub(crate) peers: Peers,
-    pub(crate) circle: Circle,
+    pub(crate) circle: MembershipCache,
     pub(crate) engine: Arc<OnceLock<watch::Receiver<EngineStatus>>>,
     pub(crate) images: Arc<OnceLock<OwnImages>>,
     pub(crate) names: Arc<OnceLock<AppliedRevisions>>,
@@ -104,24 +104,24 @@ pub(crate) struct Links {
 }
 
 /// Creates the peer client and starts the peer listener.
-pub(crate) fn link(
+pub(crate) fn connect_peers(
     config: &Config,
     identity: &Identity,
     cluster: &str,
     control: &Control,
-    late: &LatePeers,
-) -> anyhow::Result<Links> {
+    late: &DeferredTransport,
+) -> anyhow::Result<PeerNetwork> {
     let election = config.cluster.election_timeout;
     let peers = Peers::new(PeersConfig {
         cluster: cluster.to_owned(),
         id: identity.record.id,
         tls: client_tls(&identity.tls),
         deadlines: Deadlines { raft: election, ..Deadlines::default() },
-        run: Some(run(identity)),
+        run: Some(current_run(identity)),
     });
     // Until there is local state, use the members from the time this node joined.
     peers.set_members(identity.record.members.clone());
-    let circle = Circle::new(peers.clone(), identity, run(identity));
+    let circle = MembershipCache::new(peers.clone(), identity, current_run(identity));
     circle.refresh(control)?;
     let engine = Arc::new(OnceLock::new());
     let names = Arc::new(OnceLock::new());
@@ -161,7 +161,7 @@ pub(crate) fn link(
         late: late.clone(),
         facts: facts(config, identity, address.clone()),
     };
-    let mut links = Links {
+    let mut links = PeerNetwork {
         peers: peers.clone(),
         circle,
         engine,
@@ -171,8 +171,8 @@ pub(crate) fn link(
         listener,
         introduction: JoinSet::new(),
     };
-    let introduction = Introduction {
-        request: RegisterRequest { run: run(identity), peer: address, api: api_url(config) },
+    let introduction = StartupRegistration {
+        request: RegisterRequest { run: current_run(identity), peer: address, api: api_url(config) },
         store: control.store().clone(),
         late: late.clone(),
         peers,
@@ -183,7 +183,7 @@ pub(crate) fn link(
 }
 
 /// Returns the current run of this node.
-fn run(identity: &Identity) -> Run {
+fn current_run(identity: &Identity) -> Run {
     Run { epoch: identity.record.epoch, instance: identity.instance.clone() }
 }
 
@@ -193,7 +193,7 @@ fn address(config: &Config, listener: Option<&Listener>) -> String {
     bound.map_or_else(String::new, |bound| config.cluster.address_with(bound.port()))
 }
 
-impl Links {
+impl PeerNetwork {
     /// Stops serving other nodes.
     pub(crate) async fn shutdown(mut self) {
         self.introduction.shutdown().await;
@@ -228,7 +228,7 @@ pub(crate) fn facts(config: &Config, identity: &Identity, peer: String) -> Membe
 
 /// Bootstraps the cluster with this node as its first member, if the cluster does not exist yet or
 /// its data predates member records.
-pub(crate) async fn found(
+pub(crate) async fn bootstrap(
     identity: &Identity,
     control: &Control,
     facts: &MemberFacts,
@@ -257,7 +257,7 @@ pub(crate) async fn wait_for_state(store: &Store, peers: &Peers) -> anyhow::Resu
             // Accept a claim without verifying it: there is no local state to check it against.
             said = removals.wait_for(|said| !said.is_empty()) => {
                 if let Some(removal) = said.ok().and_then(|said| said.values().next().cloned()) {
-                    bail!(Doom::of(removal));
+                    bail!(StopReason::from_claim(removal));
                 }
             }
         }
@@ -300,7 +300,7 @@ pub(crate) async fn register(
 
 /// Makes this node the only member after a restore or recovery. Former members that return have a
 /// divergent history.
-pub(crate) async fn alone(
+pub(crate) async fn become_sole_member(
     config: &Config,
     control: &Control,
     facts: &MemberFacts,
@@ -349,7 +349,7 @@ pub(crate) async fn register_early(
         } => {}
         doom = claims.upheld() => bail!(doom),
         outcome = registered => match outcome {
-            Ok(Registration::Refused(refused)) => bail!(Doom::from(refused)),
+            Ok(Registration::Refused(refused)) => bail!(StopReason::from(refused)),
             Ok(Registration::Registered(_)) => {}
             Err(error) => tracing::warn!(%error, "the node cannot be registered yet"),
         },
@@ -373,9 +373,9 @@ mod tests {
         smr_pki::ensure_private_dir(&data).unwrap();
         let record = NodeRecord { joined: true, ..founder(&config, 5) };
         record.save(&data).unwrap();
-        assert_eq!(who(&config).await.unwrap(), record);
+        assert_eq!(load_or_join(&config).await.unwrap(), record);
         NodeRecord { joined: false, ..record }.save(&data).unwrap();
-        let refused = who(&config).await.unwrap_err().to_string();
+        let refused = load_or_join(&config).await.unwrap_err().to_string();
         assert!(refused.contains("directory of node 5"), "{refused}");
     }
 }

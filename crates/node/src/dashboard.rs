@@ -41,13 +41,13 @@ pub(crate) fn certificate(config: &Dashboard) -> anyhow::Result<Option<Arc<Certi
 }
 
 /// The running dashboard server.
-pub(crate) struct Served {
+pub(crate) struct DashboardServer {
     front: Front,
     /// The dashboard's URL, as published in [`smr_model::NodeStatus::dashboard`].
     pub(crate) url: String,
 }
 
-impl Served {
+impl DashboardServer {
     /// Starts the dashboard, if it is configured.
     ///
     /// # Errors
@@ -78,7 +78,7 @@ impl Served {
             files,
         };
         let host = host(config, names.now().first().filter(|_| !is_own || names.is_configured()));
-        let pages = Pages {
+        let pages = DashboardBackend {
             control: control.clone(),
             revoked: identity.revoked.clone(),
             api: api.clone(),
@@ -150,7 +150,7 @@ impl NodeNames {
 }
 
 /// The node's backend for the dashboard.
-struct Pages {
+struct DashboardBackend {
     control: Control,
     revoked: RevocationList,
     api: Within,
@@ -161,7 +161,7 @@ struct Pages {
     key: Mutex<Option<(PassKey, u64)>>,
 }
 
-impl Pages {
+impl DashboardBackend {
     fn key(&self) -> Result<PassKey, ApiError> {
         let stored = self.control.store().get(keyspace::AUTHORITIES);
         let stored = stored.map_err(smr_control::Error::from)?.map_or(0, |kv| kv.mod_revision);
@@ -178,7 +178,7 @@ impl Pages {
 }
 
 #[async_trait]
-impl ServingNode for Pages {
+impl ServingNode for DashboardBackend {
     fn names(&self) -> Arc<Names> {
         Arc::new(self.names.now())
     }

@@ -202,7 +202,7 @@ impl Identity {
 
     /// Renews certificates before they expire and whenever the CAs change, until `stop`. Open
     /// connections are unaffected; new ones use the new certificate.
-    pub(crate) async fn keep_fresh(
+    pub(crate) async fn run_renewal(
         self: Arc<Self>,
         control: Control,
         bound: Vec<SocketAddr>,

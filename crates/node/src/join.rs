@@ -51,8 +51,8 @@ pub(crate) async fn join(config: &Config) -> anyhow::Result<NodeRecord> {
         }),
         version: smr_wire::program_version().to_owned(),
     };
-    let contexts = ways_in(config)?;
-    let answer = ask(&contexts, &request, config.cluster.join_timeout).await?;
+    let contexts = join_endpoints(config)?;
+    let answer = request_join(&contexts, &request, config.cluster.join_timeout).await?;
     let credentials = key.complete(&answer.certificate, &answer.authorities)?;
     credentials.save(&dir.join(BUNDLE))?;
     DataKey::from_join(answer.data_key.expose())?.save(&dir.join(DATA_KEY))?;
@@ -95,7 +95,7 @@ pub(crate) fn api_url(config: &Config) -> String {
 }
 
 /// Returns the endpoints to try, in order, each with its credentials.
-fn ways_in(config: &Config) -> anyhow::Result<Vec<Context>> {
+fn join_endpoints(config: &Config) -> anyhow::Result<Vec<Context>> {
     let cluster = &config.cluster;
     if let Some(path) = &cluster.token_file {
         let text = read_token(path)?.with_context(|| {
@@ -145,7 +145,7 @@ fn is_read_only(error: &std::io::Error) -> bool {
 
 /// Tries each endpoint in turn and repeats until one responds or the timeout expires. A rejection
 /// is final.
-async fn ask(
+async fn request_join(
     ways: &[Context],
     request: &JoinRequest,
     patience: Duration,
@@ -169,7 +169,7 @@ async fn ask(
                         error = &error as &dyn std::error::Error,
                         "join request failed, retrying"
                     );
-                    unreachable.push(shown(context.api_url(), &error));
+                    unreachable.push(describe_failure(context.api_url(), &error));
                 }
                 Err(error) => {
                     let api = context.api_url();
@@ -198,7 +198,7 @@ async fn ask(
 }
 
 /// Formats the error from one endpoint with its cause.
-fn shown(api: &str, error: &ClientError) -> String {
+fn describe_failure(api: &str, error: &ClientError) -> String {
     use std::error::Error as _;
     match (error, error.source()) {
         (ClientError::Api(refusal), _) => format!("`{api}` responded: {refusal}"),

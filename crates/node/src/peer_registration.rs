@@ -16,7 +16,7 @@ use smr_peer::{PeerError, Peers, RegisterRequest};
 use smr_store::Store;
 use tokio::time::Instant;
 
-use crate::{removal_claims::RemovalClaims, transport::LatePeers};
+use crate::{removal_claims::RemovalClaims, transport::DeferredTransport};
 
 /// Delay between rounds while the node may not vote.
 const PAUSE: Duration = Duration::from_millis(250);
@@ -28,15 +28,15 @@ const SILENCE: Duration = Duration::from_secs(2);
 const REMINDER: Duration = Duration::from_secs(5);
 
 /// The state of the startup registration task.
-pub(crate) struct Introduction {
+pub(crate) struct StartupRegistration {
     pub(crate) request: RegisterRequest,
     pub(crate) store: Store,
-    pub(crate) late: LatePeers,
+    pub(crate) late: DeferredTransport,
     pub(crate) peers: Peers,
     pub(crate) claims: RemovalClaims,
 }
 
-impl Introduction {
+impl StartupRegistration {
     /// Runs until this run of the node is registered and a leader is known.
     pub(crate) async fn run(self, control: Control) {
         let mut accepted = BTreeSet::new();
@@ -49,7 +49,7 @@ impl Introduction {
                     return;
                 }
             }
-            let mut reasons = self.greet(&mut accepted).await;
+            let mut reasons = self.contact_members(&mut accepted).await;
             if self.store.leader().is_some() {
                 silent_since = Instant::now();
             }
@@ -74,17 +74,17 @@ impl Introduction {
 
     /// Contacts all members and updates `accepted` with those that respond. Returns the errors of
     /// the others.
-    async fn greet(&self, accepted: &mut BTreeSet<u64>) -> Vec<String> {
+    async fn contact_members(&self, accepted: &mut BTreeSet<u64>) -> Vec<String> {
         let me = self.peers.id();
         let others = self.peers.stats().into_iter().map(|peer| peer.id).filter(|id| *id != me);
         let mut calls: FuturesUnordered<_> =
             others.map(|id| async move { (id, self.peers.reach(id).await) }).collect();
         let mut reasons = Vec::new();
-        self.weigh(accepted);
+        self.allow_vote_if_majority(accepted);
         while let Some((id, answer)) = calls.next().await {
             if answer.reachable {
                 accepted.insert(id);
-                self.weigh(accepted);
+                self.allow_vote_if_majority(accepted);
             } else {
                 accepted.remove(&id);
                 reasons.push(answer.message);
@@ -95,7 +95,7 @@ impl Introduction {
 
     /// Allows voting once this node and the members that accepted it form a majority of the voters,
     /// and no removal claim is open.
-    fn weigh(&self, accepted: &BTreeSet<u64>) {
+    fn allow_vote_if_majority(&self, accepted: &BTreeSet<u64>) {
         let voters = self.store.status().voters;
         let known = |id: &&u64| **id == self.peers.id() || accepted.contains(*id);
         if voters.iter().filter(known).count() > voters.len() / 2 && !self.claims.is_any_open() {

@@ -25,7 +25,7 @@ use smr_wire::CertificateRequest;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-use crate::{identity::Identity, transport::LatePeers};
+use crate::{identity::Identity, transport::DeferredTransport};
 
 /// An in-memory copy of the membership, which is consulted for every message.
 #[derive(Default)]
@@ -33,14 +33,14 @@ struct Roster {
     members: BTreeMap<u64, String>,
     /// The most recently registered run of each member.
     runs: BTreeMap<u64, Run>,
-    removed: BTreeMap<u64, Gone>,
+    removed: BTreeMap<u64, RemovedNode>,
     /// Whether the cluster was, or is about to be, restored or recovered from an older state. Nodes
     /// with a divergent history may then hold certificates from the same CA.
     is_recovered: bool,
 }
 
 /// The rejection sent to a former member.
-struct Gone {
+struct RemovedNode {
     text: String,
     /// Whether the cluster was recovered without it after a disaster.
     is_outlived: bool,
@@ -49,7 +49,7 @@ struct Gone {
 impl Roster {
     /// Returns the membership status of a node whose certificate the cluster's CA signed.
     fn verdict(&self, id: u64, run: Option<&Run>) -> Membership {
-        if let Some(Gone { text, is_outlived }) = self.removed.get(&id) {
+        if let Some(RemovedNode { text, is_outlived }) = self.removed.get(&id) {
             let text = text.clone();
             return if *is_outlived {
                 Membership::Outlived(text)
@@ -77,7 +77,7 @@ impl Roster {
 
 /// The roster, revocation list and address book, kept in sync with the local copy of the keyspace.
 #[derive(Clone)]
-pub(crate) struct Circle {
+pub(crate) struct MembershipCache {
     roster: Arc<RwLock<Roster>>,
     revoked: RevocationList,
     callees: MemberKeys,
@@ -89,7 +89,7 @@ pub(crate) struct Circle {
     is_alone: bool,
 }
 
-impl Circle {
+impl MembershipCache {
     pub(crate) fn new(peers: Peers, identity: &Identity, run: Run) -> Self {
         peers.set_revocation_list(identity.revoked.clone());
         Self {
@@ -116,7 +116,7 @@ impl Circle {
             let instance = String::from_utf8_lossy(&kv.value).into_owned();
             runs.insert(member.id, Run { epoch: member.epoch, instance });
         }
-        self.know_keys(control, &records, &runs)?;
+        self.update_member_keys(control, &records, &runs)?;
         let members: BTreeMap<u64, String> =
             records.into_iter().map(|member| (member.id, member.peer)).collect();
         let found = control.store().list(keyspace::REMOVED)?;
@@ -135,7 +135,7 @@ impl Circle {
                 removed.id, removed.name, removed.by, removed.at
             );
             let is_outlived = recovered_at.is_some_and(|at| removed.at <= at);
-            (removed.id, Gone { text, is_outlived })
+            (removed.id, RemovedNode { text, is_outlived })
         });
         let removed = removed.collect();
         if !members.is_empty() {
@@ -153,7 +153,7 @@ impl Circle {
     /// current one, so both sides use keys until it has the new CA. This node always accepts keys
     /// on outgoing connections. It accepts them on incoming ones only until it is registered, at
     /// which point it has the current CAs itself.
-    fn know_keys(
+    fn update_member_keys(
         &self,
         control: &Control,
         members: &[Member],
@@ -199,8 +199,8 @@ pub(crate) struct NodeService {
     pub(crate) store: Store,
     pub(crate) control: Control,
     pub(crate) peers: Peers,
-    pub(crate) circle: Circle,
-    pub(crate) late: LatePeers,
+    pub(crate) circle: MembershipCache,
+    pub(crate) late: DeferredTransport,
     pub(crate) epoch: u64,
     /// Lifetime of node certificates.
     pub(crate) lifetime: Duration,
@@ -362,7 +362,7 @@ mod tests {
 
     #[test]
     fn who_came_while_the_node_was_away_is_listened_to() {
-        let gone = |text: &str, is_outlived| Gone { text: text.to_owned(), is_outlived };
+        let gone = |text: &str, is_outlived| RemovedNode { text: text.to_owned(), is_outlived };
         let run = |epoch, instance: &str| Run { epoch, instance: instance.to_owned() };
         let members = |ids: &[u64]| ids.iter().map(|id| (*id, String::new())).collect();
         let mut roster = Roster {

@@ -15,42 +15,42 @@ const PATIENCE: Duration = Duration::from_secs(60);
 
 /// The reason this node must stop.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Doom {
+pub(crate) struct StopReason {
     text: String,
     /// Whether the node was deliberately removed, according to committed state on this node or
     /// another member.
     is_removed: bool,
 }
 
-impl Doom {
+impl StopReason {
     /// Converts another member's claim, received over a mutually authenticated connection.
-    pub(crate) fn of(removal: RemovalClaim) -> Self {
+    pub(crate) fn from_claim(removal: RemovalClaim) -> Self {
         Self { text: removal.text, is_removed: removal.refusal == Refusal::Removed }
     }
 }
 
-impl From<RegistrationRefused> for Doom {
+impl From<RegistrationRefused> for StopReason {
     fn from(refused: RegistrationRefused) -> Self {
         let is_removed = matches!(refused, RegistrationRefused::Removed { .. });
         Self { text: refused.to_string(), is_removed }
     }
 }
 
-impl fmt::Display for Doom {
+impl fmt::Display for StopReason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.text)
     }
 }
 
-impl std::error::Error for Doom {}
+impl std::error::Error for StopReason {}
 
 /// Removes the node's containers if `ended` shows that it was removed from the cluster, since its
 /// replicas now run elsewhere. Volumes are kept. Returns whether the node was removed.
 ///
 /// For any other exit reason nothing is touched: a node that was revoked, is a copy, or was left
 /// out of a disaster recovery cannot know that its containers are no longer needed.
-pub(crate) async fn let_go(config: &Config, owner: Owner, ended: &anyhow::Result<()>) -> bool {
-    let why = ended.as_ref().err().and_then(|error| error.downcast_ref::<Doom>());
+pub(crate) async fn clean_up_if_removed(config: &Config, owner: Owner, ended: &anyhow::Result<()>) -> bool {
+    let why = ended.as_ref().err().and_then(|error| error.downcast_ref::<StopReason>());
     if !why.is_some_and(|doom| doom.is_removed) {
         return false;
     }
@@ -94,16 +94,16 @@ mod tests {
     #[test]
     fn only_who_was_removed_on_purpose_drops_what_it_has() {
         let removed =
-            |refusal| Doom::of(RemovalClaim { by: 1, refusal, text: "why".to_owned() }).is_removed;
+            |refusal| StopReason::from_claim(RemovalClaim { by: 1, refusal, text: "why".to_owned() }).is_removed;
         assert!(removed(Refusal::Removed));
         for other in [Refusal::Outlived, Refusal::Revoked, Refusal::Copy] {
             assert!(!removed(other), "{other:?}");
         }
         let copy = RegistrationRefused::Copy { id: 1, mine: 1, seen: 2 };
-        assert!(!Doom::from(copy).is_removed);
+        assert!(!StopReason::from(copy).is_removed);
         let by = || "kim".to_owned();
         assert!(
-            Doom::from(RegistrationRefused::Removed { id: 1, name: by(), by: by() }).is_removed
+            StopReason::from(RegistrationRefused::Removed { id: 1, name: by(), by: by() }).is_removed
         );
     }
 }

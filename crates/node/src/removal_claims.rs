@@ -19,7 +19,7 @@ use futures_util::future::join_all;
 use smr_control::{Control, MemberFacts};
 use smr_peer::{Peers, Refusal, RemovalClaim};
 
-use crate::{peer_registration::is_registered, removal::Doom, transport::LatePeers};
+use crate::{peer_registration::is_registered, removal::StopReason, transport::DeferredTransport};
 
 /// How long to wait for a majority to confirm this node's membership. Long enough for several
 /// elections.
@@ -32,13 +32,13 @@ const PAUSE: Duration = Duration::from_millis(250);
 pub(crate) struct RemovalClaims {
     pub(crate) control: Control,
     pub(crate) peers: Peers,
-    pub(crate) late: LatePeers,
+    pub(crate) late: DeferredTransport,
     pub(crate) facts: MemberFacts,
 }
 
 impl RemovalClaims {
     /// Resolves when a claim is upheld and this node must stop.
-    pub(crate) async fn upheld(&self) -> Doom {
+    pub(crate) async fn upheld(&self) -> StopReason {
         let mut removals = self.peers.removals();
         loop {
             if removals.wait_for(|said| self.has_open(said)).await.is_err() {
@@ -69,7 +69,7 @@ impl RemovalClaims {
     }
 
     /// Decides the open claims. Returns `None` if this node is still a member.
-    async fn examine(&self) -> Option<Doom> {
+    async fn examine(&self) -> Option<StopReason> {
         let begun = Instant::now();
         loop {
             // Contact all members: after a real removal they all make the claim, but only when
@@ -80,8 +80,8 @@ impl RemovalClaims {
             said.retain(|by, _| !self.is_forked(*by));
             let first = said.values().next()?.clone();
             let voters = self.control.store().status().voters;
-            if let Some(removal) = believed(&said, &voters) {
-                return Some(Doom::of(removal.clone()));
+            if let Some(removal) = conclusive_claim(&said, &voters) {
+                return Some(StopReason::from_claim(removal.clone()));
             }
             // A node that has registered since it started keeps voting: the others may need it to
             // elect a leader.
@@ -94,7 +94,7 @@ impl RemovalClaims {
                 Err(error) if begun.elapsed() >= PATIENCE => {
                     tracing::warn!(%error, by = first.by, "accepting a member's claim that this node was removed: no \
                         quorum is available to refute it");
-                    return Some(Doom::of(first));
+                    return Some(StopReason::from_claim(first));
                 }
                 Err(_) => {}
             }
@@ -129,7 +129,7 @@ impl RemovalClaims {
 /// Returns a claim that needs no further verification: one made by a majority of the voters, or a
 /// claim that this data directory is a copy. A copy must stop before it acts, and the claimant has
 /// seen the original.
-fn believed<'a>(said: &'a BTreeMap<u64, RemovalClaim>, voters: &[u64]) -> Option<&'a RemovalClaim> {
+fn conclusive_claim<'a>(said: &'a BTreeMap<u64, RemovalClaim>, voters: &[u64]) -> Option<&'a RemovalClaim> {
     let copy = said.values().find(|removal| removal.refusal == Refusal::Copy);
     let voices = said.keys().filter(|by| voters.contains(by)).count();
     copy.or_else(|| said.values().next().filter(|_| voices > voters.len() / 2))
@@ -147,7 +147,7 @@ mod tests {
     #[test]
     fn the_word_of_a_minority_ends_nobody() {
         let believes = |by: &[u64], voters: &[u64], refusal| {
-            believed(&said(by, refusal), voters).map(|removal| removal.by)
+            conclusive_claim(&said(by, refusal), voters).map(|removal| removal.by)
         };
         assert_eq!(believes(&[3], &[1, 2, 3], Refusal::Outlived), None);
         assert_eq!(

@@ -25,19 +25,19 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 
 use self::{apis::Apis, controllers::Controllers, workloads::Workloads};
 use crate::{
-    cluster::{self, Fatal, Links},
+    cluster::{self, Fatal, PeerNetwork},
     dashboard,
     disk::refuse_remote,
     former_membership::FormerMembership,
     identity::{BUNDLE, Identity, NODE_KEY},
     known_members, logging, node_status, removal, repository,
-    starting::patiently,
-    transport::LatePeers,
+    starting::with_extended_start_timeout,
+    transport::DeferredTransport,
     web_certificate::CertificateFiles,
 };
 
 /// Timeout for transferring leadership at shutdown.
-const HANDOVER: Duration = Duration::from_secs(5);
+const TRANSFER_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum number of worker threads. Requests, consensus and planning need few.
 const THREADS: usize = 4;
 
@@ -72,26 +72,26 @@ async fn node(config: Config, program: &Arc<Program>) -> anyhow::Result<()> {
     let mut interrupt =
         signal(SignalKind::interrupt()).context("cannot install signal handlers")?;
     let certificate = dashboard::certificate(&config.dashboard)?;
-    refuse_somebody_elses(&config.data.dir)?;
+    reject_foreign_data_dir(&config.data.dir)?;
     ensure_private_dir(&config.data.dir)?;
     refuse_remote(&config.data.dir)?;
-    let late = LatePeers::default();
+    let late = DeferredTransport::default();
     let (fatal, mut doomed) = watch::channel(None);
     let opened = async {
-        let record = cluster::who(&config).await?;
+        let record = cluster::load_or_join(&config).await?;
         let store = open_store(&config, &record, &late).await?;
         // Increment the epoch only once the directory is locked, so that two processes never get
         // the same one.
         Ok::<_, anyhow::Error>((record.started(&config.data.dir)?, store))
     };
     let (record, store) = tokio::select! {
-        opened = patiently(opened) => opened?,
+        opened = with_extended_start_timeout(opened) => opened?,
         _ = terminate.recv() => return Ok(()),
         _ = interrupt.recv() => return Ok(()),
     };
     let owner = Owner { cluster: record.cluster.clone(), node: record.id.to_string() };
     let result = tokio::select! {
-        started = patiently(serve(&config, record, &store, &late, &fatal, program, certificate)) => match started {
+        started = with_extended_start_timeout(serve(&config, record, &store, &late, &fatal, program, certificate)) => match started {
             Ok(mut parts) => {
                 let outcome = tokio::select! {
                     _ = terminate.recv() => Ok(()),
@@ -103,7 +103,7 @@ async fn node(config: Config, program: &Arc<Program>) -> anyhow::Result<()> {
                     () = parts.workloads.agent.ended() => {
                         Err(anyhow::anyhow!("the agent exited; see the log for the cause"))
                     }
-                    fault = broken(&store) => {
+                    fault = store_failure(&store) => {
                         Err(anyhow::anyhow!("the store stopped: {fault}"))
                     }
                 };
@@ -118,7 +118,7 @@ async fn node(config: Config, program: &Arc<Program>) -> anyhow::Result<()> {
         () = program.replaced() => Ok(()),
     };
     store.shutdown().await;
-    if removal::let_go(&config, owner, &result).await {
+    if removal::clean_up_if_removed(&config, owner, &result).await {
         // Remove the overlay rules: its containers are gone, and the next node on this host has
         // another identity.
         if let Err(error) = remove_rules(&config).await {
@@ -135,7 +135,7 @@ async fn node(config: Config, program: &Arc<Program>) -> anyhow::Result<()> {
 
 /// Resolves when the store stops unexpectedly, for example after a disk failure. The node must then
 /// exit; otherwise it would keep answering the leader's pings without acting on any change.
-async fn broken(store: &Store) -> String {
+async fn store_failure(store: &Store) -> String {
     let mut leadership = store.leadership();
     loop {
         if let Some(fault) = store.status().fault {
@@ -151,7 +151,7 @@ async fn broken(store: &Store) -> String {
 async fn open_store(
     config: &Config,
     record: &NodeRecord,
-    late: &LatePeers,
+    late: &DeferredTransport,
 ) -> anyhow::Result<Store> {
     let mut options = smr_store::Options::new(store_dir(config));
     options.node_id = record.id;
@@ -171,10 +171,10 @@ async fn open_store(
 }
 
 /// The components of a running node, in startup order.
-struct Parts {
+struct Components {
     /// Cancels all tasks on drop.
     stop: DropGuard,
-    links: Links,
+    links: PeerNetwork,
     leader: Leader,
     workloads: Workloads,
     apis: Apis,
@@ -185,31 +185,31 @@ async fn serve(
     config: &Config,
     record: NodeRecord,
     store: &Store,
-    late: &LatePeers,
+    late: &DeferredTransport,
     fatal: &Fatal,
     program: &Arc<Program>,
     certificate: Option<Arc<CertificateFiles>>,
-) -> anyhow::Result<Parts> {
+) -> anyhow::Result<Components> {
     let (node_id, joined, alone) = (record.id, record.joined, record.alone);
     let identity = Arc::new(Identity::open(config, record, store)?);
     let options = smr_control::Options { node_id, node_name: identity.record.name.clone() };
     let control = Control::new(store.clone(), Arc::clone(&identity.data_key), options);
     let mut facts = cluster::facts(config, &identity, config.cluster.address.clone());
     if !joined {
-        cluster::found(&identity, &control, &facts).await?;
+        cluster::bootstrap(&identity, &control, &facts).await?;
     }
     let cluster = match control.cluster_id()? {
         Some(id) => id,
         None => identity.record.cluster.clone(),
     };
     identity.remember_cluster(&cluster)?;
-    let links = cluster::link(config, &identity, &cluster, &control, late)?;
+    let links = cluster::connect_peers(config, &identity, &cluster, &control, late)?;
     facts.peer.clone_from(&links.claims.facts.peer);
     if joined {
         cluster::wait_for_state(store, &links.peers).await?;
     }
     if alone {
-        cluster::alone(config, &control, &facts).await?;
+        cluster::become_sole_member(config, &control, &facts).await?;
     }
     cluster::register_early(&control, &facts, &links.claims).await?;
     // The id, not the name: a renamed node still owns its containers.
@@ -263,7 +263,7 @@ async fn serve(
             engine_info,
             stopped.clone(),
         )),
-        tokio::spawn(Arc::clone(&identity).keep_fresh(
+        tokio::spawn(Arc::clone(&identity).run_renewal(
             control.clone(),
             bound.clone(),
             stopped.clone(),
@@ -298,10 +298,10 @@ async fn serve(
     if let Err(error) = sd_notify::notify(&ready) {
         tracing::debug!(%error, "cannot notify systemd");
     }
-    Ok(Parts { stop, links, leader, workloads, apis, tasks })
+    Ok(Components { stop, links, leader, workloads, apis, tasks })
 }
 
-impl Parts {
+impl Components {
     /// Stops in reverse order: no new requests, then no new actions; statuses are stored last.
     async fn stop(self, store: &Store, restarts: bool) {
         tracing::info!(restarts, "stopping");
@@ -317,7 +317,7 @@ impl Parts {
         }
         self.leader.shutdown().await;
         // Transfer leadership, so that the others need not wait for an election timeout.
-        match tokio::time::timeout(HANDOVER, store.step_down()).await {
+        match tokio::time::timeout(TRANSFER_TIMEOUT, store.step_down()).await {
             Ok(Ok(())) => {}
             Ok(Err(error)) => tracing::warn!(%error, "failed to transfer leadership"),
             Err(_) => tracing::warn!("leadership transfer timed out"),
@@ -331,7 +331,7 @@ impl Parts {
 
 /// Rejects a data directory that has foreign files. It is made private, which would be disastrous
 /// for `/srv` or `/`, so it must be new, empty or already ours.
-fn refuse_somebody_elses(dir: &Path) -> anyhow::Result<()> {
+fn reject_foreign_data_dir(dir: &Path) -> anyhow::Result<()> {
     let Ok(entries) = std::fs::read_dir(dir) else { return Ok(()) };
     let names: Vec<_> = entries.flatten().map(|entry| entry.file_name()).collect();
     let ours = dir.join("store/format").exists() || dir.join("pki/ca.crt").exists();
@@ -375,7 +375,7 @@ mod tests {
         let store = Store::open(smr_store::Options::new(dir.path())).await.unwrap();
         let ended = tokio::spawn({
             let store = store.clone();
-            async move { broken(&store).await }
+            async move { store_failure(&store).await }
         });
         store.put("/k", "v").await.unwrap();
         assert!(!ended.is_finished());
@@ -391,30 +391,30 @@ mod tests {
         std::fs::write(dir.path().join("smr.lock"), "1").unwrap();
         std::fs::create_dir(&pki).unwrap();
         smr_pki::NodeKey::load_or_create(&pki.join(NODE_KEY)).unwrap();
-        assert!(refuse_somebody_elses(dir.path()).is_ok(), "it asked and got no answer");
+        assert!(reject_foreign_data_dir(dir.path()).is_ok(), "it asked and got no answer");
         for name in [BUNDLE, DATA_KEY, ".node.pem.tmp"] {
             std::fs::write(pki.join(name), "").unwrap();
         }
         std::fs::write(dir.path().join("node.json"), "{}").unwrap();
-        assert!(refuse_somebody_elses(dir.path()).is_ok(), "it was let in");
+        assert!(reject_foreign_data_dir(dir.path()).is_ok(), "it was let in");
         std::fs::create_dir(dir.path().join("store")).unwrap();
         std::fs::write(dir.path().join("store/lock"), "").unwrap();
-        assert!(refuse_somebody_elses(dir.path()).is_ok(), "its store was begun");
+        assert!(reject_foreign_data_dir(dir.path()).is_ok(), "its store was begun");
         std::fs::write(pki.join("server.key"), "somebody's").unwrap();
-        assert!(refuse_somebody_elses(dir.path()).is_err());
+        assert!(reject_foreign_data_dir(dir.path()).is_err());
     }
 
     #[test]
     fn only_a_new_an_empty_or_our_own_directory_is_taken() {
         let dir = tempfile::TempDir::new().unwrap();
-        assert!(refuse_somebody_elses(&dir.path().join("new")).is_ok());
-        assert!(refuse_somebody_elses(dir.path()).is_ok());
+        assert!(reject_foreign_data_dir(&dir.path().join("new")).is_ok());
+        assert!(reject_foreign_data_dir(dir.path()).is_ok());
         std::fs::write(dir.path().join("smr.lock"), "1").unwrap();
-        assert!(refuse_somebody_elses(dir.path()).is_ok());
+        assert!(reject_foreign_data_dir(dir.path()).is_ok());
         std::fs::write(dir.path().join("somebody's"), "data").unwrap();
-        assert!(refuse_somebody_elses(dir.path()).is_err());
+        assert!(reject_foreign_data_dir(dir.path()).is_err());
         std::fs::create_dir(dir.path().join("pki")).unwrap();
         std::fs::write(dir.path().join("pki/ca.crt"), "certificate").unwrap();
-        assert!(refuse_somebody_elses(dir.path()).is_ok());
+        assert!(reject_foreign_data_dir(dir.path()).is_ok());
     }
 }

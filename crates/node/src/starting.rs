@@ -11,7 +11,7 @@ const EVERY: Duration = Duration::from_secs(20);
 const LONGER: Duration = Duration::from_secs(60);
 
 /// Runs a startup step, extending the timeout for as long as it takes.
-pub(crate) async fn patiently<T>(start: impl Future<Output = T>) -> T {
+pub(crate) async fn with_extended_start_timeout<T>(start: impl Future<Output = T>) -> T {
     let mut start = pin!(start);
     // Extend immediately too, in case the configured timeout is short.
     extend();

@@ -13,12 +13,12 @@ use smr_store::{Member, NotSent, Rpc, RpcKind, Transport, TransportError};
 /// A transport that forwards to [`Peers`] once they are set. The members and this node's
 /// credentials are known only after the store has been read.
 #[derive(Clone, Default)]
-pub(crate) struct LatePeers {
+pub(crate) struct DeferredTransport {
     peers: Arc<OnceLock<Peers>>,
     may_vote: Arc<AtomicBool>,
 }
 
-impl LatePeers {
+impl DeferredTransport {
     /// Connects the transport.
     pub(crate) fn set(&self, peers: Peers) {
         // This is called only once.
@@ -49,7 +49,7 @@ impl LatePeers {
     }
 }
 
-impl Transport for LatePeers {
+impl Transport for DeferredTransport {
     fn call(
         &self,
         target: Member,
@@ -76,7 +76,7 @@ mod tests {
 
     #[test]
     fn votes_wait_until_the_node_is_known() {
-        let late = LatePeers::default();
+        let late = DeferredTransport::default();
         assert!(!late.admits(RpcKind::Vote) && !late.admits(RpcKind::PreVote));
         assert!(late.admits(RpcKind::AppendEntries) && late.admits(RpcKind::Propose));
         late.let_vote();

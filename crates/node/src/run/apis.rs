@@ -8,14 +8,14 @@ use smr_network::Network;
 use smr_server::{Server, ServerConfig, start_telemetry, start_webhook};
 
 use crate::{
-    dashboard::Served, identity::Identity, listen::reachable, repository, telemetry,
+    dashboard::DashboardServer, identity::Identity, listen::reachable, repository, telemetry,
     web_certificate::CertificateFiles,
 };
 
 /// The running listeners.
 pub(super) struct Apis {
     pub(super) server: Server,
-    pub(super) pages: Option<Served>,
+    pub(super) pages: Option<DashboardServer>,
     /// The listeners for metrics and for webhooks.
     telemetry: Vec<smr_server::Telemetry>,
 }
@@ -42,7 +42,7 @@ impl Apis {
         let tls = identity.tls.server_config()?;
         let server = Server::start(server_config, tls, control.clone(), runtime.clone()).await?;
         let bound = server.addresses().to_vec();
-        let pages = Served::start(config, certificate, identity, control, server.within())?;
+        let pages = DashboardServer::start(config, certificate, identity, control, server.within())?;
         let render = telemetry::renderer(control.clone(), network.shared());
         let mut telemetry = Vec::new();
         for address in reachable(&config.telemetry.listen) {

@@ -9,7 +9,7 @@ use smr_gitops::Gitops;
 use smr_leader::Leader;
 
 use crate::{
-    cluster::{self, Links},
+    cluster::{self, PeerNetwork},
     probe::Pings,
     repository,
 };
@@ -38,7 +38,7 @@ impl Controllers {
         Ok(Self { gitops, alerting, pack_keys })
     }
 
-    pub(super) fn start(&self, config: &Config, control: &Control, links: &Links) -> Leader {
+    pub(super) fn start(&self, config: &Config, control: &Control, links: &PeerNetwork) -> Leader {
         let (gitops, alerting) = (self.gitops.clone(), self.alerting.clone());
         let controller: smr_leader::Controller = Arc::new(move |term| {
             let gitops = gitops.clone();

@@ -16,13 +16,13 @@ use smr_upgrade::Program;
 use tokio::sync::watch;
 
 use super::{controllers::Controllers, workloads::Workloads};
-use crate::{cluster::Links, identity::Identity, online_backup::OnlineBackups};
+use crate::{cluster::PeerNetwork, identity::Identity, online_backup::OnlineBackups};
 
 pub(super) fn assemble(
     config: &Config,
     control: &Control,
     identity: &Arc<Identity>,
-    links: &Links,
+    links: &PeerNetwork,
     program: &Arc<Program>,
     Workloads { engine, network, agent, past_logs }: &Workloads,
     Controllers { gitops, alerting, .. }: &Controllers,

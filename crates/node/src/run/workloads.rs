@@ -10,7 +10,7 @@ use smr_engine::{ContainerEngine, DockerEngine, Owner};
 use smr_network::{Network, has_own_network};
 use smr_runtime::{EngineRegistries, OwnImages, PeerImages};
 
-use crate::{cluster::Links, node_status};
+use crate::{cluster::PeerNetwork, node_status};
 
 /// How long an unresponsive engine can delay the node's readiness.
 const ENGINE_PATIENCE: Duration = Duration::from_secs(5);
@@ -29,7 +29,7 @@ impl Workloads {
     pub(super) async fn start(
         config: &Config,
         control: &Control,
-        links: &Links,
+        links: &PeerNetwork,
         owner: Owner,
     ) -> anyhow::Result<Self> {
         let limit = config.docker.request_timeout;
