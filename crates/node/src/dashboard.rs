@@ -17,7 +17,7 @@ use smr_config::{Config, Dashboard};
 use smr_control::{Control, keyspace};
 use smr_dashboard::{Front, Names, Opened, Reached, ServingNode, answered};
 use smr_pki::{Pass, PassKey, RevocationList};
-use smr_server::Within;
+use smr_server::InProcessApi;
 use smr_wire::{ApiError, Code};
 
 use crate::{
@@ -57,7 +57,7 @@ impl DashboardServer {
         files: Option<Arc<CertificateFiles>>,
         identity: &Identity,
         control: &Control,
-        api: &Within,
+        api: &InProcessApi,
     ) -> anyhow::Result<Option<Self>> {
         let listen = reachable(&config.dashboard.listen);
         if listen.is_empty() {
@@ -153,7 +153,7 @@ impl NodeNames {
 struct DashboardBackend {
     control: Control,
     revoked: RevocationList,
-    api: Within,
+    api: InProcessApi,
     /// Address of the control API, for display.
     url: String,
     names: NodeNames,

@@ -30,7 +30,7 @@ use tracing::Instrument as _;
 
 use crate::{
     ServerConfig,
-    caller::{Caller, End, Peer, unauthenticated},
+    caller::{Caller, StreamEnd, Peer, unauthenticated},
     openapi, remainder,
     respond::Failure,
     route::{Access, Route},
@@ -62,8 +62,8 @@ impl std::ops::Deref for Api {
 
 impl Api {
     /// Returns the signal that ends a caller's streams.
-    pub(crate) fn end(&self, caller: Caller) -> End {
-        End::new(caller, self.stop.clone())
+    pub(crate) fn end(&self, caller: Caller) -> StreamEnd {
+        StreamEnd::new(caller, self.stop.clone())
     }
 }
 
@@ -92,7 +92,7 @@ pub(crate) fn router(
         let rules = Arc::new(Rules {
             access: route.access,
             parameters: route.parameters(),
-            limit: (!route.patient).then_some(limit),
+            limit: (!route.no_timeout).then_some(limit),
         });
         router = router.route(path, handler().layer(middleware::from_fn_with_state(rules, guard)));
     }

@@ -67,7 +67,7 @@ impl Caller {
     }
 
     /// Resolves when the certificate expires or is revoked.
-    pub(crate) async fn refused(&self) -> ApiError {
+    pub(crate) async fn invalidated(&self) -> ApiError {
         let mut clock = tokio::time::interval(CHECK);
         clock.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
@@ -92,12 +92,12 @@ pub(crate) fn unauthenticated() -> Failure {
 }
 
 /// The conditions that end a stream early.
-pub(crate) struct End {
+pub(crate) struct StreamEnd {
     caller: Caller,
     stop: CancellationToken,
 }
 
-impl End {
+impl StreamEnd {
     pub(crate) fn new(caller: Caller, stop: CancellationToken) -> Self {
         Self { caller, stop }
     }
@@ -107,7 +107,7 @@ impl End {
     pub(crate) async fn wait(self) -> Option<ApiError> {
         tokio::select! {
             () = self.stop.cancelled() => None,
-            error = self.caller.refused() => Some(error),
+            error = self.caller.invalidated() => Some(error),
         }
     }
 }

@@ -31,5 +31,5 @@ pub use openapi::openapi;
 pub use server::Server;
 pub use smr_listener::Error;
 pub use telemetry::{RenderMetrics, Telemetry, start_telemetry};
-pub use webhook::{start_webhook, start_webhook_within};
-pub use within::Within;
+pub use webhook::{start_webhook, start_webhook_with_timeout};
+pub use within::InProcessApi;

@@ -13,7 +13,7 @@ use serde::Serialize;
 use smr_control::LogChunk;
 use smr_wire::{ApiError, Code, ErrorBody, StreamItem, routes};
 
-use crate::{caller::End, coalesce::coalesce};
+use crate::{caller::StreamEnd, coalesce::coalesce};
 
 /// An error that converts into a response.
 #[derive(Debug)]
@@ -80,7 +80,7 @@ pub(crate) fn typed(status: StatusCode, media: &'static str, body: Body) -> Resp
 /// Yields the items until `end` fires. If it gives a reason, that is the last item.
 fn until<T>(
     items: impl Stream<Item = T> + Send + 'static,
-    end: End,
+    end: StreamEnd,
     last: fn(ApiError) -> T,
 ) -> impl Stream<Item = T> + Send + 'static
 where
@@ -98,7 +98,7 @@ where
 }
 
 /// Streams one JSON document per line, until the stream ends or the caller loses access.
-pub(crate) fn lines(items: impl Stream<Item = StreamItem> + Send + 'static, end: End) -> Response {
+pub(crate) fn lines(items: impl Stream<Item = StreamItem> + Send + 'static, end: StreamEnd) -> Response {
     let lines = until(items, end, StreamItem::Error).map(|item| {
         let mut line = serde_json::to_vec(&item).expect("wire types are plain data");
         line.push(b'\n');
@@ -111,7 +111,7 @@ pub(crate) fn lines(items: impl Stream<Item = StreamItem> + Send + 'static, end:
 /// last frame, as JSON with stream ID 3.
 pub(crate) fn frames(
     chunks: impl Stream<Item = Result<LogChunk, ApiError>> + Send + 'static,
-    end: End,
+    end: StreamEnd,
 ) -> Response {
     let last =
         |error: ApiError| frame(3, &serde_json::to_vec(&error).expect("wire types are plain data"));
@@ -124,7 +124,7 @@ pub(crate) fn frames(
 }
 
 /// Streams text until the stream ends or the caller loses access.
-pub(crate) fn text(pieces: impl Stream<Item = Bytes> + Send + 'static, end: End) -> Response {
+pub(crate) fn text(pieces: impl Stream<Item = Bytes> + Send + 'static, end: StreamEnd) -> Response {
     let last = |error: ApiError| Bytes::from(format!("({error})\n"));
     let pieces = until(pieces, end, last).map(Ok::<_, Infallible>);
     typed(StatusCode::OK, "text/plain; charset=utf-8", Body::from_stream(pieces))

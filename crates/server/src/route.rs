@@ -22,7 +22,7 @@ pub(crate) enum Access {
     /// Administrators.
     Admin,
     /// Administrators, and nodes that forward an administrator's request.
-    Lead,
+    AdminOrNode,
     /// Administrators and holders of a join token, for joining the cluster.
     Join,
     /// Cluster members, for requests about themselves.
@@ -37,7 +37,7 @@ impl Access {
             Self::Change => role.may_change(),
             Self::Run => role.may_change() || role.is_node(),
             Self::Admin => role.may_admin(),
-            Self::Lead => role.may_admin() || role.is_node(),
+            Self::AdminOrNode => role.may_admin() || role.is_node(),
             Self::Join => role.may_join(),
             Self::Node => role.is_node(),
         }
@@ -50,7 +50,7 @@ impl Access {
             Self::Change => "operator, admin",
             Self::Run => "operator, admin, node",
             Self::Admin => "admin",
-            Self::Lead => "admin, node",
+            Self::AdminOrNode => "admin, node",
             Self::Join => "admin, join",
             Self::Node => "node",
         }
@@ -76,7 +76,7 @@ pub(crate) struct Route {
     /// Media type of the response, and its schema if it is JSON.
     pub(crate) answer: (&'static str, Option<SchemaOf>),
     /// Whether the route is exempt from the request timeout.
-    pub(crate) patient: bool,
+    pub(crate) no_timeout: bool,
     pub(crate) handler: fn() -> MethodRouter<Api>,
 }
 
@@ -97,7 +97,7 @@ impl Route {
             queries: Vec::new(),
             body: None,
             answer: ("text/plain", None),
-            patient: false,
+            no_timeout: false,
             handler,
         }
     }
@@ -123,7 +123,7 @@ impl Route {
     }
 
     /// Declares a JSON request body of type `T`.
-    pub(crate) fn takes<T: JsonSchema>(mut self) -> Self {
+    pub(crate) fn json_body<T: JsonSchema>(mut self) -> Self {
         self.body = Some(("application/json", Some(SchemaGenerator::subschema_for::<T>)));
         self
     }
@@ -143,8 +143,8 @@ impl Route {
         self
     }
 
-    pub(crate) fn patient(mut self) -> Self {
-        self.patient = true;
+    pub(crate) fn no_timeout(mut self) -> Self {
+        self.no_timeout = true;
         self
     }
 

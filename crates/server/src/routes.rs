@@ -37,7 +37,7 @@ use smr_wire::{
 };
 
 use crate::route::{
-    Access::{self, Admin, Change, Lead, Read, Run},
+    Access::{self, Admin, Change, AdminOrNode, Read, Run},
     Route,
 };
 
@@ -73,7 +73,7 @@ fn objects() -> Vec<Route> {
         })
         .summary("Apply packs from registries, subject to the cluster's signature policy")
         .query::<ApplyQuery>()
-        .takes::<PackApply>()
+        .json_body::<PackApply>()
         .json::<ApplyResponse>(),
         Route::new(Change, M::POST, routes::REMOVE, "remove", || post(objects::remove))
             .summary("Delete the objects defined in YAML or JSON documents")
@@ -174,14 +174,14 @@ fn images() -> Vec<Route> {
             post(images::plan)
         })
         .summary("Check which parts of an image this node already has before a push")
-        .takes::<ImagePush>()
+        .json_body::<ImagePush>()
         .json::<ImagePushPlan>(),
         Route::new(Change, M::PUT, routes::IMAGES_PUSHED, "push_image", || put(images::push))
             .summary("Push an image archive to this node; other nodes copy it as needed")
             .query::<ImagePushQuery>()
             .body("application/x-tar")
             .json::<ImagePushed>()
-            .patient(),
+            .no_timeout(),
         Route::new(Change, M::DELETE, routes::IMAGES_PUSHED, "forget_image", || {
             delete(images::forget)
         })
@@ -200,11 +200,11 @@ fn cluster() -> Vec<Route> {
             .json::<ClusterStatus>(),
         Route::new(Access::Join, M::POST, routes::CLUSTER_JOIN, "join", || post(cluster::join))
             .summary("Join the cluster, as an administrator or with a join token")
-            .takes::<JoinRequest>()
+            .json_body::<JoinRequest>()
             .json::<JoinResponse>(),
-        Route::new(Lead, M::POST, routes::CLUSTER_TRANSFER, "transfer", || post(cluster::transfer))
+        Route::new(AdminOrNode, M::POST, routes::CLUSTER_TRANSFER, "transfer", || post(cluster::transfer))
             .summary("Transfer leadership to another voter")
-            .takes::<TransferRequest>()
+            .json_body::<TransferRequest>()
             .json::<ClusterStatus>(),
         Route::new(Read, M::GET, routes::CLUSTER_SETTINGS, "get_settings", || {
             get(cluster::settings)
@@ -216,7 +216,7 @@ fn cluster() -> Vec<Route> {
             patch(cluster::patch_settings)
         })
         .summary("Change settings of the cluster")
-        .takes::<ClusterSettingsPatch>()
+        .json_body::<ClusterSettingsPatch>()
         .json::<ClusterSettings>(),
         Route::new(Read, M::GET, routes::NODES, "list_nodes", || get(cluster::nodes))
             .summary("List nodes")
@@ -228,22 +228,22 @@ fn cluster() -> Vec<Route> {
             .json::<NodeView>(),
         Route::new(Admin, M::PATCH, routes::NODE, "patch_node", || patch(cluster::patch_node))
             .summary("Change availability, labels or role of a node")
-            .takes::<NodePatch>()
+            .json_body::<NodePatch>()
             .json::<NodeView>(),
         Route::new(Admin, M::DELETE, routes::NODE, "remove_node", || delete(cluster::remove_node))
             .summary("Remove a node permanently and return its last state")
             .query::<NodeRemoveQuery>()
             .json::<NodeRemoved>(),
-        Route::new(Lead, M::GET, routes::NODE_PROGRAM, "get_program", || get(programs::get))
+        Route::new(AdminOrNode, M::GET, routes::NODE_PROGRAM, "get_program", || get(programs::get))
             .summary("Get the binary a node runs, and whether it can be upgraded")
             .json::<ProgramInfo>(),
-        Route::new(Lead, M::PUT, routes::NODE_PROGRAM, "put_program", || put(programs::put))
+        Route::new(AdminOrNode, M::PUT, routes::NODE_PROGRAM, "put_program", || put(programs::put))
             .summary("Upload a new binary to a node, pending confirmation; containers keep running")
             .query::<ProgramQuery>()
             .body("application/octet-stream")
             .json::<ProgramInfo>()
-            .patient(),
-        Route::new(Lead, M::POST, routes::NODE_PROGRAM_TRIAL, "end_trial", || post(programs::end))
+            .no_timeout(),
+        Route::new(AdminOrNode, M::POST, routes::NODE_PROGRAM_TRIAL, "end_trial", || post(programs::end))
             .summary("Confirm or roll back a node's upgrade: `confirm` or `undo`")
             .json::<ProgramInfo>(),
     ]
@@ -260,13 +260,13 @@ fn certificates() -> Vec<Route> {
             post(certificates::create_user)
         })
         .summary("Create a user certificate; the private key is returned only in this response")
-        .takes::<UserCreate>()
+        .json_body::<UserCreate>()
         .json::<UserCreated>(),
         Route::new(Admin, M::POST, routes::TOKENS, "create_token", || {
             post(certificates::create_token)
         })
         .summary("Create a join token; the token is returned only in this response")
-        .takes::<TokenCreate>()
+        .json_body::<TokenCreate>()
         .json::<TokenCreated>(),
         Route::new(Admin, M::DELETE, routes::TOKEN, "delete_token", || {
             delete(certificates::delete_token)
@@ -277,7 +277,7 @@ fn certificates() -> Vec<Route> {
             post(dashboard::create_link)
         })
         .summary("Create a one-time sign-in link for a node's dashboard")
-        .takes::<DashboardLinkCreate>()
+        .json_body::<DashboardLinkCreate>()
         .json::<DashboardLink>(),
         Route::new(Admin, M::GET, routes::CERTIFICATES, "list_certificates", || {
             get(certificates::list)
@@ -289,7 +289,7 @@ fn certificates() -> Vec<Route> {
             post(certificates::renew)
         })
         .summary("Renew the certificate of the calling node")
-        .takes::<CertificateRequest>()
+        .json_body::<CertificateRequest>()
         .json::<CertificateAnswer>(),
         Route::new(Admin, M::POST, routes::CERTIFICATE_REVOKE, "revoke_certificate", || {
             post(certificates::revoke)
@@ -297,7 +297,7 @@ fn certificates() -> Vec<Route> {
         .summary(
             "Revoke a certificate by serial number, or all certificates of a node or user by name",
         )
-        .takes::<RevokeRequest>()
+        .json_body::<RevokeRequest>()
         .json::<RevokeResponse>(),
         Route::new(Admin, M::GET, routes::CLUSTER_AUTHORITIES, "get_authorities", || {
             get(certificates::authorities)
@@ -309,7 +309,7 @@ fn certificates() -> Vec<Route> {
             post(certificates::rotate)
         })
         .summary("Perform a step of a CA rotation")
-        .takes::<RotateRequest>()
+        .json_body::<RotateRequest>()
         .json::<AuthoritiesInfo>(),
     ]
 }
@@ -343,7 +343,7 @@ fn placement() -> Vec<Route> {
             .json::<VolumeList>(),
         Route::new(Change, M::POST, routes::VOLUMES, "place_volume", || post(volumes::place))
             .summary("Set which node holds a volume's data")
-            .takes::<VolumePlace>()
+            .json_body::<VolumePlace>()
             .json::<VolumePlaced>(),
         Route::new(Change, M::DELETE, routes::VOLUMES_OF, "forget_volumes", || {
             delete(volumes::forget)
@@ -375,9 +375,9 @@ fn repositories() -> Vec<Route> {
             post(gitops::commit)
         })
         .summary("Change a definition in its repository")
-        .takes::<GitopsCommit>()
+        .json_body::<GitopsCommit>()
         .json::<GitopsCommitted>()
-        .patient(),
+        .no_timeout(),
     ]
 }
 
@@ -391,7 +391,7 @@ fn alerts() -> Vec<Route> {
         Route::new(Run, M::POST, routes::ALERTS_TEST, "test_alerts", || post(alerts::test))
             .summary("Send a test message to every alert receiver")
             .json::<AlertTest>()
-            .patient(),
+            .no_timeout(),
     ]
 }
 
@@ -415,13 +415,13 @@ fn node() -> Vec<Route> {
             post(network::change)
         })
         .summary("Change the address range of the overlay network")
-        .takes::<NetworkChange>()
+        .json_body::<NetworkChange>()
         .json::<NetworkChanged>(),
         Route::new(Admin, M::POST, routes::NETWORK_KEYS, "rotate_keys", || {
             post(network::rotate_keys)
         })
         .summary("Rotate the WireGuard keys of nodes")
-        .takes::<KeyRotationRequest>()
+        .json_body::<KeyRotationRequest>()
         .json::<KeyRotation>(),
         Route::new(Read, M::GET, routes::VERSION, "get_version", || get(node::version))
             .summary("Get version information")
@@ -429,7 +429,7 @@ fn node() -> Vec<Route> {
         Route::new(Admin, M::GET, routes::BACKUP, "create_backup", || get(node::backup))
             .summary("Create and download a backup")
             .media("application/octet-stream")
-            .patient(),
+            .no_timeout(),
         Route::new(Read, M::GET, routes::OPENAPI, "get_openapi", || get(node::openapi))
             .summary("Get this API description")
             .json::<serde_json::Value>(),

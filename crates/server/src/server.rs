@@ -7,12 +7,12 @@ use smr_control::{Control, Runtime};
 use smr_listener::{Error, Listener};
 use tokio_util::sync::CancellationToken;
 
-use crate::{ServerConfig, Within, api, connection};
+use crate::{ServerConfig, InProcessApi, api, connection};
 
 /// The running control API server. Dropping it does not stop it; call [`Server::shutdown`].
 pub struct Server {
     listener: Listener,
-    within: Within,
+    within: InProcessApi,
     /// Ends streams.
     stop: CancellationToken,
     drain_timeout: Duration,
@@ -36,7 +36,7 @@ impl Server {
         let router = api::router(control, runtime, config.clone(), stop.clone());
         let listener = connection::serve(sockets, Some(tls), &config, router.clone());
         let ending = listener.ending().clone();
-        let within = Within { router, http: connection::http(&config), ending };
+        let within = InProcessApi { router, http: connection::http(&config), ending };
         for address in listener.addresses() {
             tracing::info!(%address, "serving the control API");
         }
@@ -49,7 +49,7 @@ impl Server {
     }
 
     /// Returns in-process access to the same API.
-    pub fn within(&self) -> &Within {
+    pub fn within(&self) -> &InProcessApi {
         &self.within
     }
 

@@ -33,7 +33,7 @@ pub struct Telemetry {
 }
 
 #[derive(Clone)]
-struct Parts {
+struct TelemetryState {
     render: RenderMetrics,
     runtime: Runtime,
 }
@@ -54,7 +54,7 @@ pub async fn start_telemetry(
         .route("/healthz", get(healthz))
         .route("/readyz", get(readyz))
         .fallback(no_route)
-        .with_state(Parts { render, runtime });
+        .with_state(TelemetryState { render, runtime });
     let config = ServerConfig { connections: 64, ..ServerConfig::new(vec![address]) };
     let listener = connection::serve(sockets, None, &config, router);
     let served = Telemetry::new(listener, address);
@@ -79,7 +79,7 @@ impl Telemetry {
     }
 }
 
-async fn metrics(State(parts): State<Parts>) -> Response {
+async fn metrics(State(parts): State<TelemetryState>) -> Response {
     typed(StatusCode::OK, "text/plain; version=0.0.4", Body::from((parts.render)()))
 }
 
@@ -87,7 +87,7 @@ async fn healthz() -> &'static str {
     "the node answers\n"
 }
 
-async fn readyz(State(parts): State<Parts>) -> Response {
+async fn readyz(State(parts): State<TelemetryState>) -> Response {
     let health = parts.runtime.node.health().await;
     let status = if health.ok { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
     json(status, &health)

@@ -19,8 +19,8 @@ use axum::{Router, body::Body, extract::State, middleware, response::Response, r
 use futures_util::StreamExt as _;
 use http::{HeaderMap, StatusCode};
 use jiff::Timestamp;
-use message::{Begin, addresses, plain};
-use proof::{Proof, Rejection, TOLERANCE};
+use message::{PayloadBuffer, addresses, normalize_url};
+use proof::{Verifier, Rejection, TOLERANCE};
 use serde_json::Value;
 use smr_control::{Actor, Control};
 use smr_listener::{Connection, Error, Http, Limits, Listener, limit_key};
@@ -45,7 +45,7 @@ const UNMATCHED: usize = 100;
 const ADDRESS: usize = 200;
 
 #[derive(Clone)]
-struct Parts {
+struct WebhookState {
     control: Control,
     secret: Arc<str>,
     /// Repositories without a `gitops` object that were logged already.
@@ -61,14 +61,14 @@ pub async fn start_webhook(
     secret: &str,
     control: Control,
 ) -> Result<Telemetry, Error> {
-    start_webhook_within(address, secret, control, TIME).await
+    start_webhook_with_timeout(address, secret, control, TIME).await
 }
 
 /// Like [`start_webhook`], with a custom request timeout.
 ///
 /// # Errors
 /// See [`start_webhook`].
-pub async fn start_webhook_within(
+pub async fn start_webhook_with_timeout(
     address: SocketAddr,
     secret: &str,
     control: Control,
@@ -78,7 +78,7 @@ pub async fn start_webhook_within(
     let router = Router::new()
         .route("/", post(receive))
         .layer(middleware::from_fn(remainder::discard))
-        .with_state(Parts { control, secret: secret.into(), unmatched: Arc::default() });
+        .with_state(WebhookState { control, secret: secret.into(), unmatched: Arc::default() });
     let limits = Limits {
         pending: CONNECTIONS,
         handshakes: CONNECTIONS,
@@ -123,12 +123,12 @@ async fn answer(
 struct Callers(Arc<Mutex<HashMap<IpAddr, usize>>>);
 
 /// A request slot of an address, released on drop.
-struct Place(Callers, IpAddr);
+struct RequestSlot(Callers, IpAddr);
 
 impl Callers {
     /// Takes a slot, or returns `None` if the address is at its limit. Loopback is unlimited,
     /// because it is a proxy for many clients.
-    fn enter(&self, address: IpAddr) -> Option<Place> {
+    fn enter(&self, address: IpAddr) -> Option<RequestSlot> {
         let limit = if address.to_canonical().is_loopback() { usize::MAX } else { OF_ONE_ADDRESS };
         let network = limit_key(address);
         let mut table = self.0.lock().unwrap_or_else(PoisonError::into_inner);
@@ -137,11 +137,11 @@ impl Callers {
             return None;
         }
         *count += 1;
-        Some(Place(self.clone(), network))
+        Some(RequestSlot(self.clone(), network))
     }
 }
 
-impl Drop for Place {
+impl Drop for RequestSlot {
     fn drop(&mut self) {
         let mut table = self.0.0.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(count) = table.get_mut(&self.1) {
@@ -154,12 +154,12 @@ impl Drop for Place {
 }
 
 async fn receive(
-    State(parts): State<Parts>,
+    State(parts): State<WebhookState>,
     headers: HeaderMap,
     body: Body,
 ) -> Result<Response, Failure> {
-    let mut proof = Proof::new(&headers, &parts.secret, Timestamp::now()).map_err(refusal)?;
-    let (mut begin, mut size) = (Begin::default(), 0_usize);
+    let mut proof = Verifier::new(&headers, &parts.secret, Timestamp::now()).map_err(refusal)?;
+    let (mut begin, mut size) = (PayloadBuffer::default(), 0_usize);
     let mut body = body.into_data_stream();
     while let Some(part) = body.next().await {
         let part =
@@ -188,7 +188,7 @@ async fn receive(
     };
     let mut asked = Vec::new();
     for view in parts.control.gitops(None).await?.items {
-        if named.as_ref().is_none_or(|named| named.contains(&plain(&view.repository))) {
+        if named.as_ref().is_none_or(|named| named.contains(&normalize_url(&view.repository))) {
             let (group, name) = (&view.key.group, &view.key.name);
             let actor = Actor::node("webhook");
             parts.control.request_gitops(group, name, GitopsAction::Refresh, &actor).await?;
@@ -204,7 +204,7 @@ async fn receive(
 
 /// Returns a note that no object matches the repository, and logs it once. This is not an error: an
 /// organization's webhook reports all its repositories, and Git hosts disable webhooks that fail.
-fn note_unmatched(parts: &Parts, address: &str) -> String {
+fn note_unmatched(parts: &WebhookState, address: &str) -> String {
     let address: String = address.chars().filter(|it| !it.is_control()).take(ADDRESS).collect();
     let note = format!(
         "no `gitops` object has the repository `{address}`; if it was renamed, update `repoURL`"
@@ -240,10 +240,10 @@ mod tests {
         let [stranger, beside, server, proxy] =
             ["2001:db8::1", "2001:db8::2", "192.0.2.1", "127.0.0.1"]
                 .map(|address| address.parse::<IpAddr>().unwrap());
-        let taken: Vec<Place> = std::iter::from_fn(|| callers.enter(stranger)).collect();
+        let taken: Vec<RequestSlot> = std::iter::from_fn(|| callers.enter(stranger)).collect();
         assert_eq!(taken.len(), OF_ONE_ADDRESS);
         assert!(callers.enter(beside).is_none() && callers.enter(server).is_some());
-        let proxied: Vec<Place> =
+        let proxied: Vec<RequestSlot> =
             std::iter::from_fn(|| callers.enter(proxy)).take(3 * CONNECTIONS).collect();
         assert_eq!(proxied.len(), 3 * CONNECTIONS);
         drop((taken, proxied));

@@ -14,13 +14,13 @@ const BUFFER: usize = 64 * 1024;
 
 /// A factory for in-process connections to the control API.
 #[derive(Clone)]
-pub struct Within {
+pub struct InProcessApi {
     pub(crate) router: Router,
     pub(crate) http: Arc<Http>,
     pub(crate) ending: ShutdownSignals,
 }
 
-impl Within {
+impl InProcessApi {
     /// Opens a plain HTTP connection authenticated as `identity`. Its requests undergo the same
     /// revocation, expiry and role checks as those on a TLS connection.
     pub fn connect(&self, identity: Identity) -> DuplexStream {

@@ -10,7 +10,7 @@ use base64::{Engine as _, prelude::BASE64_STANDARD};
 use ring::hmac;
 use smr_control::Actor;
 use smr_pki::Role;
-use smr_server::{Telemetry, start_webhook_within};
+use smr_server::{Telemetry, start_webhook_with_timeout};
 use support::{Lab, lab};
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _},
@@ -34,7 +34,7 @@ async fn port(lab: &Lab, time: Duration) -> Telemetry {
     let text = format!("{}---\n{}", object("app"), object("other"));
     lab.control.apply(&text, "test.yaml", false, &admin).await.unwrap();
     let address = "127.0.0.1:0".parse().unwrap();
-    start_webhook_within(address, SECRET, lab.control.clone(), time).await.unwrap()
+    start_webhook_with_timeout(address, SECRET, lab.control.clone(), time).await.unwrap()
 }
 
 fn request(length: usize, signature: &str) -> String {

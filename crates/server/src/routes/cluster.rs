@@ -10,7 +10,7 @@ use smr_wire::{
     TransferRequest,
 };
 
-use super::reached::Reached;
+use super::reached::Reachability;
 use crate::{
     api::Api,
     caller::Caller,
@@ -29,7 +29,7 @@ pub(super) async fn status(
     Reading(control): Reading,
 ) -> Result<Response, Failure> {
     let mut status = control.cluster_status().await?;
-    if let Some(reached) = Reached::now(&api, &control).await {
+    if let Some(reached) = Reachability::now(&api, &control).await {
         reached.judge_members(&mut status);
     }
     Ok(json(StatusCode::OK, &status))
@@ -87,7 +87,7 @@ pub(super) async fn nodes(
     Reading(control): Reading,
 ) -> Result<Response, Failure> {
     let mut nodes = control.nodes().await?;
-    if let Some(reached) = Reached::now(&api, &control).await {
+    if let Some(reached) = Reachability::now(&api, &control).await {
         reached.judge_nodes(&mut nodes.items);
     }
     Ok(json(StatusCode::OK, &nodes))
@@ -99,7 +99,7 @@ pub(super) async fn node(
     Path(path): Path<NodePath>,
 ) -> Result<Response, Failure> {
     let mut node = control.node(&path.node).await?;
-    if let Some(reached) = Reached::now(&api, &control).await {
+    if let Some(reached) = Reachability::now(&api, &control).await {
         reached.judge_nodes(std::slice::from_mut(&mut node));
     }
     Ok(json(StatusCode::OK, &node))

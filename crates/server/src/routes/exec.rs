@@ -21,7 +21,7 @@ use tokio::sync::mpsc;
 use super::replicas::ReplicaPath;
 use crate::{
     api::Api,
-    caller::{Caller, End},
+    caller::{Caller, StreamEnd},
     extract::{Path, Query},
     respond::Failure,
 };
@@ -29,7 +29,7 @@ use crate::{
 /// Ping interval of a session without output, so that both ends detect a dead connection.
 const PING: Duration = Duration::from_secs(30);
 /// Timeout for sending the final message.
-const FAREWELL: Duration = Duration::from_secs(5);
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum size of a client message.
 const MAX_MESSAGE: usize = 1024 * 1024;
 
@@ -91,22 +91,22 @@ async fn open(
 
 /// Relays input and output until the command exits, the client disconnects or loses access, or the
 /// server stops.
-async fn run(socket: WebSocket, session: ExecSession, end: End) {
+async fn run(socket: WebSocket, session: ExecSession, end: StreamEnd) {
     let (mut sink, source) = socket.split();
     let last = tokio::select! {
         biased;
         reason = end.wait() => Some(ExecControl::Error(reason.unwrap_or_else(|| {
             ApiError::new(Code::Unavailable, "the node is stopping").hint("connect again later")
         }))),
-        last = carry(&mut sink, source, session) => last,
+        last = relay(&mut sink, source, session) => last,
     };
     let Some(last) = last else { return };
     // Do not wait for a client that is not reading.
-    let _ = tokio::time::timeout(FAREWELL, close(sink, &last)).await;
+    let _ = tokio::time::timeout(CLOSE_TIMEOUT, close(sink, &last)).await;
 }
 
 /// Relays input and output. Returns the command's result, or `None` if the client disconnected.
-async fn carry(
+async fn relay(
     sink: &mut SplitSink<WebSocket, Message>,
     source: SplitStream<WebSocket>,
     session: ExecSession,

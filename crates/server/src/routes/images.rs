@@ -35,7 +35,7 @@ pub(super) async fn push(
 ) -> Result<Response, Failure> {
     let actor = caller.actor();
     // Truncate the upload if the caller loses access; a partial archive is rejected.
-    let shut_out = Box::pin(async move { caller.refused().await });
+    let shut_out = Box::pin(async move { caller.invalidated().await });
     let pieces = Body::into_data_stream(request.into_body());
     let pieces = pieces.take_until(shut_out).map(|piece| {
         piece.map_err(|error| {

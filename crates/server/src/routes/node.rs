@@ -40,7 +40,7 @@ pub(super) async fn backup(
     let size = file.metadata().await.map(|metadata| metadata.len());
     // Truncate the download if the caller loses access; the client detects this from
     // `Content-Length`.
-    let shut_out = async move { caller.refused().await };
+    let shut_out = async move { caller.invalidated().await };
     let pieces = ReaderStream::with_capacity(file, 64 * 1024).take_until(Box::pin(shut_out));
     let body = Body::from_stream(pieces);
     let mut response = typed(StatusCode::OK, "application/octet-stream", body);

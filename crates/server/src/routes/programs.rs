@@ -56,7 +56,7 @@ pub(super) async fn put(
     let actor = caller.actor();
     tracing::info!(node = %path.node, by = %actor.name, sha256 = %query.sha256, "receiving a new binary for a node");
     // Truncate the upload if the caller loses access.
-    let shut_out = Box::pin(async move { caller.refused().await });
+    let shut_out = Box::pin(async move { caller.invalidated().await });
     let pieces = Body::into_data_stream(request.into_body());
     let pieces = pieces.take_until(shut_out).map(|piece| {
         piece.map_err(|error| {

@@ -14,13 +14,13 @@ use smr_wire::{ClusterStatus, NodeView};
 use crate::api::Api;
 
 /// The reachability of other nodes, for stale reads while there is no leader.
-pub(super) struct Reached {
+pub(super) struct Reachability {
     own: u64,
     /// The connection error for each other node; empty if it is reachable.
     others: BTreeMap<u64, String>,
 }
 
-impl Reached {
+impl Reachability {
     /// Checks reachability, or returns `None` if the stored health is current.
     pub(super) async fn now(api: &Api, control: &Control) -> Option<Self> {
         if !control.is_stale() || control.store().leader().is_some() {
@@ -31,14 +31,14 @@ impl Reached {
 
     pub(super) fn judge_members(&self, status: &mut ClusterStatus) {
         for info in &mut status.members {
-            info.health = self.of(info.member.id).map(|(state, _)| state);
+            info.health = self.health_of(info.member.id).map(|(state, _)| state);
         }
     }
 
     pub(super) fn judge_nodes(&self, nodes: &mut [NodeView]) {
         for node in nodes {
             let stored = node.health.take();
-            node.health = self.of(node.status.id).map(|(state, message)| NodeHealth {
+            node.health = self.health_of(node.status.id).map(|(state, message)| NodeHealth {
                 state,
                 since: stored
                     .filter(|stored| stored.state == state)
@@ -50,7 +50,7 @@ impl Reached {
     }
 
     /// Returns a node's health and the reason, or `None` if it is unknown.
-    fn of(&self, id: u64) -> Option<(Health, String)> {
+    fn health_of(&self, id: u64) -> Option<(Health, String)> {
         if id == self.own {
             return Some((Health::Ready, String::new()));
         }

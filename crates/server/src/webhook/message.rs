@@ -8,12 +8,12 @@ pub(super) const KEPT: usize = 1 << 20;
 
 /// A bounded buffer for a payload.
 #[derive(Default)]
-pub(super) struct Begin {
+pub(super) struct PayloadBuffer {
     bytes: Vec<u8>,
     is_cut: bool,
 }
 
-impl Begin {
+impl PayloadBuffer {
     /// Appends a chunk, or discards the payload if it exceeds the limit.
     pub(super) fn add(&mut self, part: &[u8]) {
         if self.is_cut || self.bytes.len() + part.len() > KEPT {
@@ -46,11 +46,11 @@ pub(super) fn addresses(message: &Value) -> Vec<String> {
     // Bitbucket Cloud has a link to its page, Bitbucket Data Center a list of clone addresses.
     let links = &message["repository"]["links"];
     let links = links["clone"].as_array().into_iter().flatten().chain([&links["html"]]);
-    found.chain(links.map(|link| &link["href"])).filter_map(Value::as_str).map(plain).collect()
+    found.chain(links.map(|link| &link["href"])).filter_map(Value::as_str).map(normalize_url).collect()
 }
 
 /// Normalizes a repository URL to lowercase `host/path`, independent of the protocol.
-pub(super) fn plain(address: &str) -> String {
+pub(super) fn normalize_url(address: &str) -> String {
     let rest = address.split_once("://").map_or(address, |(_, rest)| rest);
     let is_url = rest.len() != address.len();
     let (place, path) = match rest.split_once(if is_url { '/' } else { ':' }) {
@@ -84,8 +84,8 @@ mod tests {
             "https://me:secret@github.com/org/app/",
         ];
         for address in addresses {
-            assert_eq!(plain(address), "github.com/org/app", "{address}");
+            assert_eq!(normalize_url(address), "github.com/org/app", "{address}");
         }
-        assert_ne!(plain("https://github.com/org/other"), "github.com/org/app");
+        assert_ne!(normalize_url("https://github.com/org/other"), "github.com/org/app");
     }
 }

@@ -11,7 +11,7 @@ pub(super) const TOLERANCE: u64 = 300;
 const SIGNATURES: usize = 8;
 
 /// A streaming verifier, which does not need to buffer the payload.
-pub(super) enum Proof {
+pub(super) enum Verifier {
     /// A header contained the secret itself (GitLab's secret token).
     Known,
     /// The payload is signed with the secret.
@@ -33,7 +33,7 @@ pub(super) struct Signature {
     found: hmac::Context,
 }
 
-impl Proof {
+impl Verifier {
     /// Creates a verifier from the headers, or rejects the request based on them alone.
     pub(super) fn new(
         headers: &HeaderMap,
@@ -106,7 +106,7 @@ mod tests {
     #[test]
     fn only_who_knows_the_secret_is_heard() {
         let is_signed = |headers: &HeaderMap, body: &[u8], secret: &str| {
-            let Ok(mut proof) = Proof::new(headers, secret, Timestamp::now()) else { return false };
+            let Ok(mut proof) = Verifier::new(headers, secret, Timestamp::now()) else { return false };
             body.chunks(1).for_each(|part| proof.update(part));
             proof.holds()
         };
