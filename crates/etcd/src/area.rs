@@ -63,14 +63,14 @@ impl Target {
             (Some(_), Some(_)) => {
                 KeyRange::Range { start: NETWORK.to_owned(), end: OBJECTS_END.to_owned() }
             }
-            (None, None) => nowhere(),
+            (None, None) => impossible_key(),
         }
     }
 
     /// Returns the stored range if every key in it is visible, as compares require.
     pub(crate) fn exact(&self) -> Option<KeyRange> {
         match (&self.network, &self.views) {
-            (None, None) => Some(nowhere()),
+            (None, None) => Some(impossible_key()),
             (Some(range), None) => Some(range.clone()),
             (None, Some(range)) => only_visible(range).then(|| range.clone()),
             (Some(_), Some(_)) => None,
@@ -79,7 +79,7 @@ impl Target {
 }
 
 /// Returns a key that can never exist.
-pub(crate) fn nowhere() -> KeyRange {
+pub(crate) fn impossible_key() -> KeyRange {
     KeyRange::key("")
 }
 
@@ -164,7 +164,7 @@ fn only_visible(range: &KeyRange) -> bool {
 }
 
 /// Converts a stored key-value pair to its visible form, or returns `None` if it is hidden.
-pub(crate) fn show(kv: KeyValue) -> Option<KeyValue> {
+pub(crate) fn to_visible(kv: KeyValue) -> Option<KeyValue> {
     if kv.key.starts_with(NETWORK) {
         return Some(kv);
     }
@@ -181,7 +181,7 @@ pub(crate) fn is_visible(stored: &str) -> bool {
 
 /// Converts an event to its visible form.
 pub(crate) fn show_event(event: Event) -> Option<Event> {
-    Some(Event { kind: event.kind, kv: show(event.kv)?, prev: event.prev.and_then(show) })
+    Some(Event { kind: event.kind, kv: to_visible(event.kv)?, prev: event.prev.and_then(to_visible) })
 }
 
 /// Extracts the definition from an object's record, as its author wrote it. Returns an empty value
@@ -246,7 +246,7 @@ mod tests {
             ..KeyValue::default()
         };
         let record = r#"{"uid":"u","generation":1,"definition":{"kind":"custom","spec":{"b":"(( x ))","a":1}}}"#;
-        let shown = show(kv("/smr/object/traefik.io/v1/custom/g/n", record)).unwrap();
+        let shown = to_visible(kv("/smr/object/traefik.io/v1/custom/g/n", record)).unwrap();
         assert_eq!(shown.key, "/traefik.io/v1/kind/custom/g/n");
         assert_eq!(shown.value, br#"{"kind":"custom","spec":{"b":"(( x ))","a":1}}"#);
         assert_eq!(shown.mod_revision, 7);
@@ -256,11 +256,11 @@ mod tests {
             "/smr/token/1",
             "/coreos.com/networks",
         ] {
-            assert_eq!(show(kv(hidden, record)), None, "{hidden}");
+            assert_eq!(to_visible(kv(hidden, record)), None, "{hidden}");
             assert!(!is_visible(hidden), "{hidden}");
         }
         let sealed = record.replace("\"definition\"", "\"sealed\":\"x\",\"definition\"");
-        assert!(show(kv("/smr/object/a/b/custom/g/n", &sealed)).unwrap().value.is_empty());
+        assert!(to_visible(kv("/smr/object/a/b/custom/g/n", &sealed)).unwrap().value.is_empty());
     }
 
     fn element() -> impl Strategy<Value = String> {

@@ -15,7 +15,7 @@ impl Cluster for ClusterService {
         &self,
         request: Request<MemberListRequest>,
     ) -> Result<Response<MemberListResponse>, Status> {
-        self.0.reads()?;
+        self.0.require_read_access()?;
         if request.into_inner().linearizable {
             self.0.barrier().await?;
         }

@@ -29,7 +29,7 @@ impl Kv for KvService {
         &self,
         request: Request<RangeRequest>,
     ) -> Result<Response<RangeResponse>, Status> {
-        self.0.led(&request)?;
+        self.0.require_leader(&request)?;
         let request = request.into_inner();
         check::range(&request)?;
         if !request.serializable {
@@ -39,7 +39,7 @@ impl Kv for KvService {
     }
 
     async fn put(&self, request: Request<PutRequest>) -> Result<Response<PutResponse>, Status> {
-        self.0.led(&request)?;
+        self.0.require_leader(&request)?;
         let request = request.into_inner();
         check::put(&request)?;
         let op = txn::put(&self.0, &request)?;
@@ -50,7 +50,7 @@ impl Kv for KvService {
             Err(error)
                 if request.lease != 0 && error.message() == status::key_not_found().message() =>
             {
-                let lease = self.0.store().lease(request.lease as u64).map_err(status::of)?;
+                let lease = self.0.store().lease(request.lease as u64).map_err(status::from_store_error)?;
                 return Err(if lease.is_some() { error } else { status::lease_not_found() });
             }
             Err(error) => return Err(error),
@@ -67,7 +67,7 @@ impl Kv for KvService {
         &self,
         request: Request<DeleteRangeRequest>,
     ) -> Result<Response<DeleteRangeResponse>, Status> {
-        self.0.led(&request)?;
+        self.0.require_leader(&request)?;
         let request = request.into_inner();
         check::delete(&request)?;
         let op = txn::delete(&self.0, &request)?;
@@ -81,7 +81,7 @@ impl Kv for KvService {
     }
 
     async fn txn(&self, request: Request<TxnRequest>) -> Result<Response<TxnResponse>, Status> {
-        self.0.led(&request)?;
+        self.0.require_leader(&request)?;
         let request = request.into_inner();
         check::txn(&request, self.0.options.limits.txn_ops)?;
         let translated = txn::translate(&self.0, &request)?;
@@ -101,8 +101,8 @@ impl Kv for KvService {
         &self,
         request: Request<CompactionRequest>,
     ) -> Result<Response<CompactionResponse>, Status> {
-        self.0.writes()?;
-        self.0.led(&request)?;
+        self.0.require_write_access()?;
+        self.0.require_leader(&request)?;
         let wanted = request.into_inner().revision;
         self.0.barrier().await?;
         // etcd's compaction revision stays readable, so the keyspace compacts up to the one before
@@ -115,7 +115,7 @@ impl Kv for KvService {
             return Err(status::future_revision());
         }
         if wanted > 1 {
-            self.0.store().compact(wanted as u64 - 1).await.map_err(status::of)?;
+            self.0.store().compact(wanted as u64 - 1).await.map_err(status::from_store_error)?;
         }
         Ok(Response::new(CompactionResponse { header: self.0.header_now() }))
     }

@@ -30,9 +30,9 @@ const TIDY_AT: usize = 1024;
 
 /// The times at which this node saw leases granted or renewed.
 #[derive(Debug, Default)]
-pub(crate) struct Clock(Mutex<HashMap<LeaseId, (u64, Instant)>>);
+pub(crate) struct LeaseClock(Mutex<HashMap<LeaseId, (u64, Instant)>>);
 
-impl Clock {
+impl LeaseClock {
     /// Records that a lease's TTL was reset just now.
     fn renewed(&self, shared: &Shared, lease: &Stored) {
         let mut seen = self.0.lock().unwrap_or_else(PoisonError::into_inner);
@@ -46,7 +46,7 @@ impl Clock {
 
     /// Returns a lease's remaining TTL. A lease renewed on another node counts from the first query
     /// here.
-    fn left(&self, lease: &Stored) -> Duration {
+    fn remaining_ttl(&self, lease: &Stored) -> Duration {
         let mut seen = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let now = Instant::now();
         let known = seen.entry(lease.id).or_insert((lease.renewals, now));
@@ -63,7 +63,7 @@ pub(crate) struct LeaseService(pub(crate) Shared);
 impl LeaseService {
     /// Returns the keys of a lease. A lease with hidden keys is reported as not found.
     fn keys(&self, id: i64) -> Result<Vec<String>, Status> {
-        let keys = self.0.store().lease_keys(id as u64).map_err(status::of)?;
+        let keys = self.0.store().lease_keys(id as u64).map_err(status::from_store_error)?;
         if keys.iter().all(|key| key.starts_with(area::NETWORK)) {
             Ok(keys)
         } else {
@@ -73,7 +73,7 @@ impl LeaseService {
 
     async fn keep_alive(&self, id: i64) -> Result<LeaseKeepAliveResponse, Status> {
         let renewed = match self.keys(id) {
-            Ok(_) => self.0.store().keep_alive(id as u64).await.map_err(status::of),
+            Ok(_) => self.0.store().keep_alive(id as u64).await.map_err(status::from_store_error),
             Err(error) => Err(error),
         };
         let ttl = match renewed {
@@ -98,12 +98,12 @@ impl Lease for LeaseService {
         &self,
         request: Request<LeaseGrantRequest>,
     ) -> Result<Response<LeaseGrantResponse>, Status> {
-        self.0.writes()?;
-        self.0.led(&request)?;
+        self.0.require_write_access()?;
+        self.0.require_leader(&request)?;
         let request = request.into_inner();
         let ttl = u64::try_from(request.ttl).unwrap_or(0).max(MIN_TTL_SECONDS);
         let granted = self.0.store().grant_lease(request.id as u64, ttl).await;
-        let lease = granted.map_err(status::of)?;
+        let lease = granted.map_err(status::from_store_error)?;
         self.0.clock.renewed(&self.0, &lease);
         Ok(Response::new(LeaseGrantResponse {
             header: self.0.header_now(),
@@ -117,12 +117,12 @@ impl Lease for LeaseService {
         &self,
         request: Request<LeaseRevokeRequest>,
     ) -> Result<Response<LeaseRevokeResponse>, Status> {
-        self.0.writes()?;
-        self.0.led(&request)?;
+        self.0.require_write_access()?;
+        self.0.require_leader(&request)?;
         let id = request.into_inner().id;
         self.0.barrier().await?;
         self.keys(id)?;
-        let revision = self.0.store().revoke_lease(id as u64).await.map_err(status::of)?;
+        let revision = self.0.store().revoke_lease(id as u64).await.map_err(status::from_store_error)?;
         Ok(Response::new(LeaseRevokeResponse { header: self.0.header(revision) }))
     }
 
@@ -133,9 +133,9 @@ impl Lease for LeaseService {
         &self,
         request: Request<Streaming<LeaseKeepAliveRequest>>,
     ) -> Result<Response<Self::LeaseKeepAliveStream>, Status> {
-        self.0.writes()?;
-        self.0.led(&request)?;
-        let place = self.0.stream()?;
+        self.0.require_write_access()?;
+        self.0.require_leader(&request)?;
+        let place = self.0.stream_permit()?;
         let start = Some((self.clone(), request.into_inner(), place));
         // Handle one request at a time, which applies backpressure to a client that does not read
         // its responses.
@@ -162,12 +162,12 @@ impl Lease for LeaseService {
         &self,
         request: Request<LeaseTimeToLiveRequest>,
     ) -> Result<Response<LeaseTimeToLiveResponse>, Status> {
-        self.0.reads()?;
-        self.0.led(&request)?;
+        self.0.require_read_access()?;
+        self.0.require_leader(&request)?;
         let request = request.into_inner();
         let id = request.id;
         self.0.barrier().await?;
-        let lease = self.0.store().lease(id as u64).map_err(status::of)?;
+        let lease = self.0.store().lease(id as u64).map_err(status::from_store_error)?;
         let found = match (lease, self.keys(id)) {
             (Some(lease), Ok(keys)) => Some((lease, keys)),
             (None, _) => None,
@@ -183,7 +183,7 @@ impl Lease for LeaseService {
         Ok(Response::new(LeaseTimeToLiveResponse {
             header,
             id,
-            ttl: self.0.clock.left(&lease).as_secs() as i64,
+            ttl: self.0.clock.remaining_ttl(&lease).as_secs() as i64,
             granted_ttl: lease.ttl_seconds as i64,
             keys: keys.into_iter().map(|key| key.into_bytes().into()).collect(),
         }))
@@ -193,10 +193,10 @@ impl Lease for LeaseService {
         &self,
         request: Request<LeaseLeasesRequest>,
     ) -> Result<Response<LeaseLeasesResponse>, Status> {
-        self.0.reads()?;
-        self.0.led(&request)?;
+        self.0.require_read_access()?;
+        self.0.require_leader(&request)?;
         self.0.barrier().await?;
-        let living = self.0.store().leases().map_err(status::of)?;
+        let living = self.0.store().leases().map_err(status::from_store_error)?;
         let leases = living
             .into_iter()
             .map(|lease| lease.id as i64)

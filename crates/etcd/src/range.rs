@@ -16,7 +16,7 @@ use crate::{
 /// Serves a range request from the local copy.
 pub(crate) fn read(shared: &Shared, request: &RangeRequest) -> Result<RangeResponse, Status> {
     let target = shared.target(&request.key, &request.range_end);
-    let query = query(shared, request, area::nowhere())?;
+    let query = query(shared, request, area::impossible_key())?;
     let outcome = match (target.network, target.views) {
         (None, None) => shared.range(&query)?,
         (Some(range), None) => shared.range(&RangeQuery { range, ..query })?,
@@ -47,12 +47,12 @@ pub(crate) fn gather(
         OpResponse::Range(outcome) => outcome.kvs,
         _ => Vec::new(),
     });
-    select(request, &options(request), found.filter_map(area::show).collect(), revision)
+    select(request, &options(request), found.filter_map(area::to_visible).collect(), revision)
 }
 
 /// Builds the response, without a header.
 pub(crate) fn response(request: &RangeRequest, mut outcome: RangeOutcome) -> RangeResponse {
-    if orders_what_it_cut(request) {
+    if sorts_after_limit(request) {
         sort(request, &mut outcome.kvs);
         outcome.more = outcome.kvs.len() as i64 > request.limit;
         outcome.kvs.truncate(usize::try_from(request.limit).unwrap_or(0));
@@ -70,7 +70,7 @@ pub(crate) fn response(request: &RangeRequest, mut outcome: RangeOutcome) -> Ran
 
 /// Returns whether the request has a limit and a sort target but no sort order. etcd then takes
 /// `limit + 1` keys in key order and sorts only those.
-fn orders_what_it_cut(request: &RangeRequest) -> bool {
+fn sorts_after_limit(request: &RangeRequest) -> bool {
     request.limit > 0
         && request.sort_order() == range_request::SortOrder::None
         && request.sort_target() != range_request::SortTarget::Key
@@ -108,7 +108,7 @@ pub(crate) fn query(
 /// Converts a request's options, without keys and revision. Preserves etcd's meaning of filter
 /// values that match everything or nothing.
 pub(crate) fn options(request: &RangeRequest) -> RangeQuery {
-    let mut query = RangeQuery::new(area::nowhere());
+    let mut query = RangeQuery::new(area::impossible_key());
     query.limit = usize::try_from(request.limit).unwrap_or(0);
     query.keys_only = request.keys_only;
     query.count_only = request.count_only;
@@ -130,7 +130,7 @@ pub(crate) fn options(request: &RangeRequest) -> RangeQuery {
     query.max_mod_revision = at_most(request.max_mod_revision);
     query.min_create_revision = at_least(request.min_create_revision);
     query.max_create_revision = at_most(request.max_create_revision);
-    if orders_what_it_cut(request) {
+    if sorts_after_limit(request) {
         query.sort = Sort::default();
         query.limit = query.limit.saturating_add(1);
         query.keys_only = false;

@@ -11,7 +11,7 @@ use tonic::{Request, Status};
 use crate::{
     Access, Options,
     area::{self, Target},
-    lease::Clock,
+    lease::LeaseClock,
     proto::etcdserverpb::ResponseHeader,
     span::Span,
     status,
@@ -30,7 +30,7 @@ pub(crate) struct Inner {
     pub(crate) options: Options,
     pub(crate) node_id: u64,
     leadership: watch::Receiver<Leadership>,
-    pub(crate) clock: Clock,
+    pub(crate) clock: LeaseClock,
     pub(crate) stop: CancellationToken,
 }
 
@@ -48,7 +48,7 @@ impl Shared {
         let inner = Arc::new(Inner {
             node_id: options.store.status().node_id,
             leadership: options.store.leadership(),
-            clock: Clock::default(),
+            clock: LeaseClock::default(),
             stop,
             options,
         });
@@ -119,7 +119,7 @@ impl Shared {
     }
 
     /// Rejects mutating operations, such as lease grants, from clients without write access.
-    pub(crate) fn writes(&self) -> Result<(), Status> {
+    pub(crate) fn require_write_access(&self) -> Result<(), Status> {
         match self.access {
             Access::Full => Ok(()),
             Access::ReadOnly => Err(status::not_root()),
@@ -128,7 +128,7 @@ impl Shared {
     }
 
     /// Rejects clients that are restricted to views.
-    pub(crate) fn reads(&self) -> Result<(), Status> {
+    pub(crate) fn require_read_access(&self) -> Result<(), Status> {
         match self.access {
             Access::Full | Access::ReadOnly => Ok(()),
             Access::ReadOnlyViews => Err(status::views_only()),
@@ -137,7 +137,7 @@ impl Shared {
 
     /// Rejects a request that requires a leader if there is none. Queries the store directly,
     /// because its leadership notification arrives slightly after writes start to succeed.
-    pub(crate) fn led<T>(&self, request: &Request<T>) -> Result<(), Status> {
+    pub(crate) fn require_leader<T>(&self, request: &Request<T>) -> Result<(), Status> {
         if wants_leader(request) && self.store().leader().is_none() {
             return Err(status::no_leader());
         }
@@ -151,31 +151,31 @@ impl Shared {
 
     /// Waits until the local copy has everything committed before this call.
     pub(crate) async fn barrier(&self) -> Result<(), Status> {
-        self.store().barrier().await.map(|_| ()).map_err(status::of)
+        self.store().barrier().await.map(|_| ()).map_err(status::from_store_error)
     }
 
     /// Runs a read-only transaction on the local copy.
     pub(crate) fn read(&self, txn: &Txn) -> Result<TxnOutcome, Status> {
-        self.store().read_txn(txn).map_err(status::of)
+        self.store().read_txn(txn).map_err(status::from_store_error)
     }
 
     /// Reads one range of the local copy.
     pub(crate) fn range(&self, query: &smr_state::RangeQuery) -> Result<RangeOutcome, Status> {
-        self.store().range(query).map_err(status::of)
+        self.store().range(query).map_err(status::from_store_error)
     }
 
     /// Runs a transaction.
     pub(crate) async fn commit(&self, txn: Txn) -> Result<TxnOutcome, Status> {
-        self.store().txn(txn).await.map_err(status::of)
+        self.store().txn(txn).await.map_err(status::from_store_error)
     }
 
     /// Acquires a permit for a stream.
-    pub(crate) fn stream(&self) -> Result<OwnedSemaphorePermit, Status> {
+    pub(crate) fn stream_permit(&self) -> Result<OwnedSemaphorePermit, Status> {
         Arc::clone(&self.streams).try_acquire_owned().map_err(|_| status::too_many_requests())
     }
 
     /// Acquires a permit for a watch.
-    pub(crate) fn watch(&self) -> Option<OwnedSemaphorePermit> {
+    pub(crate) fn watch_permit(&self) -> Option<OwnedSemaphorePermit> {
         Arc::clone(&self.watches).try_acquire_owned().ok()
     }
 }

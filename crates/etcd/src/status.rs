@@ -88,7 +88,7 @@ pub(crate) fn compare_of_view(what: &str) -> Status {
 }
 
 /// Converts a store error.
-pub(crate) fn of(error: smr_store::Error) -> Status {
+pub(crate) fn from_store_error(error: smr_store::Error) -> Status {
     use smr_store::Error;
     match error {
         Error::Refused(refusal) => refused(&refusal),

@@ -78,7 +78,7 @@ fn read(shared: &Shared, request: &RangeRequest) -> Op {
     match target.views {
         Some(views) => Op::txn(range::areas(target.network, views, revision)),
         None => Op::Range(RangeQuery {
-            range: target.network.unwrap_or_else(area::nowhere),
+            range: target.network.unwrap_or_else(area::impossible_key),
             revision,
             ..range::options(request)
         }),
@@ -104,7 +104,7 @@ pub(crate) fn put(shared: &Shared, request: &PutRequest) -> Result<Op, Status> {
 pub(crate) fn delete(shared: &Shared, request: &DeleteRangeRequest) -> Result<Op, Status> {
     shared.may_write(&request.key, &request.range_end)?;
     let target = shared.target(&request.key, &request.range_end);
-    let range = target.network.unwrap_or_else(area::nowhere);
+    let range = target.network.unwrap_or_else(area::impossible_key);
     Ok(Op::DeleteRange { range, prev_kv: request.prev_kv })
 }
 

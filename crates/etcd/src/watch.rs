@@ -31,8 +31,8 @@ impl Watch for WatchService {
         &self,
         request: Request<Streaming<WatchRequest>>,
     ) -> Result<Response<Self::WatchStream>, Status> {
-        self.0.led(&request)?;
-        let place = self.0.stream()?;
+        self.0.require_leader(&request)?;
+        let place = self.0.stream_permit()?;
         let led = wants_leader(&request);
         let (answers, waiting) = mpsc::channel(WAITING);
         let stream = WatchStream::new(self.0.clone(), request.into_inner(), answers, led);

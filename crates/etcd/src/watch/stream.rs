@@ -94,8 +94,8 @@ impl WatchStream {
                     Ok(Some(request)) => self.request(request).await,
                     Ok(None) | Err(_) => Err(Ended),
                 },
-                Some(next) = self.waiting.next() => self.happened(next).await,
-                _ = ticks.tick() => self.tell_progress().await,
+                Some(next) = self.waiting.next() => self.handle_batch(next).await,
+                _ = ticks.tick() => self.notify_progress().await,
                 _ = leadership.changed(), if self.needs_leader => Ok(()),
                 () = tokio::time::sleep(LEADERLESS), if leaderless => {
                     self.end(status::no_leader()).await
@@ -129,7 +129,7 @@ impl WatchStream {
         };
         let (place, refusal) = match refusal {
             Some(refusal) => (None, refusal),
-            None => (self.shared.watch(), "etcdserver: too many watches"),
+            None => (self.shared.watch_permit(), "etcdserver: too many watches"),
         };
         let Some(place) = place else {
             return self.refuse(NO_WATCH, refusal).await;
@@ -138,7 +138,7 @@ impl WatchStream {
         let target = self.shared.target(key, &request.range_end);
         let opened = match open(&self.shared, &target, request.start_revision) {
             Ok(opened) => opened,
-            Err(error) => return self.end(status::of(error)).await,
+            Err(error) => return self.end(status::from_store_error(error)).await,
         };
         let seen = match &opened {
             // Everything after this revision will be sent.
@@ -180,7 +180,7 @@ impl WatchStream {
         self.waiting.push(Abortable::new(next, registration));
     }
 
-    async fn happened(
+    async fn handle_batch(
         &mut self,
         next: Result<(i64, u64, Watch, Next), Aborted>,
     ) -> Result<(), Ended> {
@@ -205,7 +205,7 @@ impl WatchStream {
             Some(Err(Error::Compacted { compacted, .. })) => {
                 self.compacted(id, compacted + 1).await
             }
-            Some(Err(error)) => self.end(status::of(error)).await,
+            Some(Err(error)) => self.end(status::from_store_error(error)).await,
             None => self.end(status::stopped()).await,
         }
     }
@@ -227,7 +227,7 @@ impl WatchStream {
     }
 
     /// Sends progress notifications to idle watches that requested them.
-    async fn tell_progress(&mut self) -> Result<(), Ended> {
+    async fn notify_progress(&mut self) -> Result<(), Ended> {
         if !self.watchers.values().any(|(watcher, _)| watcher.progress_notify) {
             return Ok(());
         }
@@ -255,7 +255,7 @@ impl WatchStream {
             match self.waiting.next().now_or_never() {
                 Some(Some(next)) => {
                     pending = 0;
-                    self.happened(next).await?;
+                    self.handle_batch(next).await?;
                 }
                 Some(None) => return Ok(Some(revision)),
                 None if pending == 1 => return Ok(Some(revision)),

@@ -124,7 +124,7 @@ pub(super) fn open(
 
 /// Returns the revision up to which the store has dispatched all events to its watches.
 pub(super) fn published(shared: &Shared) -> Revision {
-    match shared.store().watch(area::nowhere(), None) {
+    match shared.store().watch(area::impossible_key(), None) {
         Ok(watch) => watch.next_revision().saturating_sub(1),
         Err(_) => 0,
     }
