@@ -106,12 +106,12 @@ impl OtherNodesImages for PeerImages {
 
     async fn open(&self, node: u64, request: &ImageRequest) -> Result<Archive<io::Error>, String> {
         let pieces = self.peers.image(node, request).await.map_err(|error| error.report())?;
-        Ok(lively(pieces))
+        Ok(with_idle_timeout(pieces))
     }
 }
 
 /// Wraps a stream with an idle timeout.
-fn lively(pieces: ImageStream) -> Archive<io::Error> {
+fn with_idle_timeout(pieces: ImageStream) -> Archive<io::Error> {
     let next = |pieces: Option<ImageStream>| async move {
         let mut pieces = pieces?;
         match tokio::time::timeout(SILENCE, pieces.next()).await {
@@ -173,7 +173,7 @@ impl Images for NodeImages {
             node: self.control.node_name().to_owned(),
             present: present.is_some(),
             layers: u32::try_from(layers).unwrap_or(0),
-            warning: other_processor(&push.image, &push.arch, &info.arch),
+            warning: arch_warning(&push.image, &push.arch, &info.arch),
         })
     }
 
@@ -239,7 +239,7 @@ fn check_name(image: &str) -> Result<(), ApiError> {
 
 /// Returns a warning if an image's architecture does not match the node's. `machine` is the
 /// kernel's name for it.
-fn other_processor(image: &str, arch: &str, machine: &str) -> Option<String> {
+fn arch_warning(image: &str, arch: &str, machine: &str) -> Option<String> {
     let own = match machine {
         "x86_64" => "amd64",
         "aarch64" => "arm64",
@@ -318,9 +318,9 @@ mod tests {
 
     #[test]
     fn who_pushes_for_another_processor_is_told() {
-        assert_eq!(other_processor("web:dev", "amd64", "x86_64"), None);
-        assert_eq!(other_processor("web:dev", "", "x86_64"), None);
-        let told = other_processor("web:dev", "arm64", "x86_64").unwrap();
+        assert_eq!(arch_warning("web:dev", "amd64", "x86_64"), None);
+        assert_eq!(arch_warning("web:dev", "", "x86_64"), None);
+        let told = arch_warning("web:dev", "arm64", "x86_64").unwrap();
         assert!(told.contains("--platform linux/amd64"), "{told}");
     }
 

@@ -27,4 +27,4 @@ pub use registries::EngineRegistries;
 pub use replicas::AllReplicas;
 pub use repositories::NodeRepositories;
 pub use state::RunningNode;
-pub use usage::Usages;
+pub use usage::UsageSampler;

@@ -45,7 +45,7 @@ impl OtherNodes {
 }
 
 /// Converts the error of a forwarded request into this node's response.
-pub(crate) fn passed_on(error: ClientError) -> ApiError {
+pub(crate) fn forwarded_error(error: ClientError) -> ApiError {
     match error {
         ClientError::Api(error) => *error,
         other => {

@@ -9,7 +9,7 @@ use smr_control::{Control, Programs};
 use smr_upgrade::Program;
 use smr_wire::{ApiError, ProgramInfo, ProgramQuery, TrialEnd};
 
-use crate::other_nodes::{OtherNodes, passed_on};
+use crate::other_nodes::{OtherNodes, forwarded_error};
 
 /// The upgrade operations for all nodes.
 pub struct NodePrograms {
@@ -28,7 +28,7 @@ impl Programs for NodePrograms {
             return self.program.info(self.control.node_name()).await;
         }
         let (client, member) = self.others.client(node)?;
-        client.program(&member.name).await.map_err(passed_on)
+        client.program(&member.name).await.map_err(forwarded_error)
     }
 
     async fn put_program(
@@ -41,7 +41,7 @@ impl Programs for NodePrograms {
             return self.program.exchange(self.control.node_name(), query, body).await;
         }
         let (client, member) = self.others.client(node)?;
-        client.put_program(&member.name, query, body).await.map_err(passed_on)
+        client.put_program(&member.name, query, body).await.map_err(forwarded_error)
     }
 
     async fn end_trial(&self, node: u64, end: TrialEnd) -> Result<ProgramInfo, ApiError> {
@@ -49,6 +49,6 @@ impl Programs for NodePrograms {
             return self.program.end(self.control.node_name(), end).await;
         }
         let (client, member) = self.others.client(node)?;
-        client.end_trial(&member.name, end).await.map_err(passed_on)
+        client.end_trial(&member.name, end).await.map_err(forwarded_error)
     }
 }

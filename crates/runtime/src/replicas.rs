@@ -10,7 +10,7 @@ use smr_model::{ReplicaKey, ReplicaStatus};
 use smr_wire::{ApiError, Code, ExecQuery, LogQuery};
 use tokio::sync::mpsc;
 
-use crate::other_nodes::{OtherNodes, passed_on};
+use crate::other_nodes::{OtherNodes, forwarded_error};
 
 /// The replicas of all nodes.
 pub struct AllReplicas {
@@ -131,10 +131,10 @@ async fn logs(
 ) -> Result<BoxStream<'static, Result<LogChunk, ApiError>>, ApiError> {
     let chunks = client.logs(&replica.group, &replica.generated_name(), query).await;
     let chunk = |chunk: Result<smr_client::LogChunk, ClientError>| {
-        let chunk = chunk.map_err(passed_on)?;
+        let chunk = chunk.map_err(forwarded_error)?;
         Ok(LogChunk { stderr: chunk.source == LogSource::Stderr, data: chunk.bytes })
     };
-    Ok(chunks.map_err(passed_on)?.map(chunk).boxed())
+    Ok(chunks.map_err(forwarded_error)?.map(chunk).boxed())
 }
 
 async fn debug_log(
@@ -144,12 +144,12 @@ async fn debug_log(
 ) -> Result<BoxStream<'static, Bytes>, ApiError> {
     let text = client.debug(&replica.group, &replica.generated_name(), query).await;
     // An error ends the text, like a lost connection.
-    Ok(text.map_err(passed_on)?.filter_map(|part| std::future::ready(part.ok())).boxed())
+    Ok(text.map_err(forwarded_error)?.filter_map(|part| std::future::ready(part.ok())).boxed())
 }
 
 /// Wraps an exec session on another node as a local one.
 fn relay(exec: Result<smr_client::Exec, ClientError>) -> Result<ExecSession, ApiError> {
-    let (mut remote, output) = exec.map_err(passed_on)?.split();
+    let (mut remote, output) = exec.map_err(forwarded_error)?.split();
     let (input, mut inbox) = mpsc::channel(16);
     tokio::spawn(async move {
         while let Some(message) = inbox.recv().await {
@@ -167,7 +167,7 @@ fn relay(exec: Result<smr_client::Exec, ClientError>) -> Result<ExecSession, Api
         Ok(smr_client::ExecOutput::Bytes(LogSource::Stderr, data)) => ExecOutput::Stderr(data),
         Ok(smr_client::ExecOutput::Bytes(_, data)) => ExecOutput::Stdout(data),
         Ok(smr_client::ExecOutput::Exit(code)) => ExecOutput::Exit(code),
-        Err(error) => ExecOutput::Error(passed_on(error)),
+        Err(error) => ExecOutput::Error(forwarded_error(error)),
     });
     Ok(ExecSession { input, output: output.boxed() })
 }

@@ -33,7 +33,7 @@ pub struct RunningNode {
 
 impl RunningNode {
     /// Transfers leadership from this node.
-    async fn hand_over(&self, to: Option<u64>) -> Result<(), ApiError> {
+    async fn transfer_leadership(&self, to: Option<u64>) -> Result<(), ApiError> {
         use smr_store::Error;
         let store = self.control.store();
         let handed = match to {
@@ -70,7 +70,7 @@ impl RunningNode {
     }
 
     /// Asks the leader to transfer leadership.
-    async fn ask_to_hand_over(&self, leader: u64, to: Option<u64>) -> Result<(), ApiError> {
+    async fn forward_transfer(&self, leader: u64, to: Option<u64>) -> Result<(), ApiError> {
         let (client, member) = self.others.client(leader)?;
         // Send the name, because an ID could be mistaken for another node's numeric name.
         let to = match to {
@@ -98,8 +98,8 @@ impl NodeState for RunningNode {
 
     async fn transfer(&self, to: Option<u64>) -> Result<(), ApiError> {
         match self.control.store().status().leader {
-            Some(leader) if leader == self.control.node_id() => self.hand_over(to).await,
-            Some(leader) => self.ask_to_hand_over(leader, to).await,
+            Some(leader) if leader == self.control.node_id() => self.transfer_leadership(to).await,
+            Some(leader) => self.forward_transfer(leader, to).await,
             None => Err(ApiError::new(Code::NoLeader, "the cluster currently has no leader")
                 .hint("`smrctl cluster status --stale` shows which voters are reachable")),
         }

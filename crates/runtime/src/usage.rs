@@ -29,7 +29,7 @@ use self::{
     scope::Scope,
     series::{Reading, Series},
 };
-use crate::other_nodes::{OtherNodes, passed_on};
+use crate::other_nodes::{OtherNodes, forwarded_error};
 
 /// Sampling interval.
 const EVERY: Duration = Duration::from_secs(5);
@@ -46,23 +46,23 @@ const MACHINE: &str = "";
 
 /// Resource usage of all nodes.
 #[derive(Clone)]
-pub struct Usages {
+pub struct UsageSampler {
     control: Control,
     engine: Arc<dyn ContainerEngine>,
     others: OtherNodes,
-    known: Arc<Mutex<Known>>,
+    known: Arc<Mutex<SamplerState>>,
     /// Number of readings since sampling started.
     readings: watch::Sender<u64>,
 }
 
 #[derive(Default)]
-struct Known {
+struct SamplerState {
     series: BTreeMap<String, Series>,
     /// Time of the last request; `None` while sampling is stopped.
     asked: Option<Instant>,
 }
 
-impl Usages {
+impl UsageSampler {
     /// Creates the sampler, which stays idle until the first request.
     pub fn new(engine: Arc<dyn ContainerEngine>, others: OtherNodes) -> Self {
         let control = others.control.with_stale_reads(true);
@@ -70,12 +70,12 @@ impl Usages {
         Self { control, engine, others, known: Arc::default(), readings }
     }
 
-    fn known(&self) -> MutexGuard<'_, Known> {
+    fn known(&self) -> MutexGuard<'_, SamplerState> {
         self.known.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Starts or extends sampling on this node and waits for the first sample.
-    async fn ask(&self) {
+    async fn ensure_sampling(&self) {
         let mut readings = self.readings.subscribe();
         if self.known().asked.replace(Instant::now()).is_none() {
             self.readings.send_replace(0);
@@ -97,7 +97,7 @@ impl Usages {
                     known.series.entry(name).or_default().add(reading);
                 }
                 if known.asked.is_none_or(|asked| asked.elapsed() > IDLE) {
-                    *known = Known::default();
+                    *known = SamplerState::default();
                     return;
                 }
             }
@@ -158,7 +158,7 @@ impl Usages {
     }
 
     async fn own(&self, node: &NodeView, history: bool, scope: &Scope) -> UsageList {
-        self.ask().await;
+        self.ensure_sampling().await;
         let mut replicas = self.replicas().await;
         replicas.retain(|status| scope.has(&status.key));
         let mut specs: BTreeMap<ObjectKey, Option<Spec>> = BTreeMap::new();
@@ -202,7 +202,7 @@ impl Usages {
     }
 
     /// Returns the usage of one node, local or remote.
-    async fn of(
+    async fn node_usage(
         &self,
         node: &NodeView,
         query: &UsageQuery,
@@ -218,12 +218,12 @@ impl Usages {
         let (client, _) = self.others.client(node.status.id)?;
         let query = UsageQuery { local: true, ..query.clone() };
         let late = || ApiError::new(smr_wire::Code::Unavailable, "it is not responding");
-        timeout(PATIENCE, client.usage(&query)).await.map_err(|_| late())?.map_err(passed_on)
+        timeout(PATIENCE, client.usage(&query)).await.map_err(|_| late())?.map_err(forwarded_error)
     }
 }
 
 #[async_trait]
-impl ResourceUsage for Usages {
+impl ResourceUsage for UsageSampler {
     async fn usage(&self, query: &UsageQuery) -> Result<UsageList, ApiError> {
         let scope = Scope::read(query.of.as_deref())?;
         let mut nodes = self.control.nodes().await?.items;
@@ -234,7 +234,7 @@ impl ResourceUsage for Usages {
             let holders = self.control.replicas(&wanted).await?.items;
             nodes.retain(|node| holders.iter().any(|status| status.node_id == node.status.id));
         }
-        let asked = nodes.iter().map(|node| self.of(node, query, &scope));
+        let asked = nodes.iter().map(|node| self.node_usage(node, query, &scope));
         let mut all = UsageList::default();
         for (node, answer) in nodes.iter().zip(join_all(asked).await) {
             match answer {

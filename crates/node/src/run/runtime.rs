@@ -10,7 +10,7 @@ use smr_engine::EngineInfo;
 use smr_pki::ensure_private_dir;
 use smr_runtime::{
     AllReplicas, LeadersReceivers, NodeImages, NodePrograms, NodeRepositories, OtherNodes,
-    PeerImages, RunningNode, Usages,
+    PeerImages, RunningNode, UsageSampler,
 };
 use smr_upgrade::Program;
 use tokio::sync::watch;
@@ -35,7 +35,7 @@ pub(super) fn assemble(
     let clients = others.clone();
     let clients = move |node| clients.client(node).map(|(client, member)| (client, member.name));
     Ok(Runtime {
-        usage: Arc::new(Usages::new(Arc::clone(engine), others.clone())),
+        usage: Arc::new(UsageSampler::new(Arc::clone(engine), others.clone())),
         alerts: Arc::new(LeadersReceivers { own: alerting.clone(), others: others.clone() }),
         repositories: Arc::new(NodeRepositories(gitops.clone())),
         network: network.control(agent, Arc::new(clients)),
