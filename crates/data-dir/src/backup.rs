@@ -16,7 +16,7 @@ use smr_config::Config;
 use smr_pki::{DataKey, KeyLock, PkiError, SecretString};
 use smr_wire::BackupInfo;
 
-use self::file::{Note, finish};
+use self::file::{BackupOrigin, finish};
 pub use self::restore::{Restore, restore_backup};
 use crate::{DATA_KEY, NodeRecord, record::read_damaged};
 
@@ -32,7 +32,7 @@ pub fn complete_backup(
     cluster: String,
     lock: Option<&KeyLock>,
 ) -> anyhow::Result<()> {
-    let mut note = Note {
+    let mut note = BackupOrigin {
         cluster,
         node: record.id,
         name: record.name.clone(),
@@ -50,8 +50,8 @@ pub fn complete_backup(
 ///
 /// # Errors
 /// Fails if the file is unreadable or its trailer is corrupt.
-pub fn backup_is_sealed(file: &Path) -> anyhow::Result<bool> {
-    Ok(file::glance(file)?.is_some_and(|note| note.key.is_some()))
+pub fn backup_has_data_key(file: &Path) -> anyhow::Result<bool> {
+    Ok(file::peek_note(file)?.is_some_and(|note| note.key.is_some()))
 }
 
 /// Reads and verifies a whole backup. Tampering can be detected only with the passphrase, or with
@@ -67,14 +67,14 @@ pub fn verify_backup(
     passphrase: Option<&SecretString>,
 ) -> anyhow::Result<BackupInfo> {
     let complete = file::read(file, &mut io::sink())?;
-    let proved = prove(&complete, data, passphrase)?;
+    let proved = authenticate(&complete, data, passphrase)?;
     let store = smr_store::verify_backup(file)?;
-    Ok(told(&store, &complete, proved.is_some()))
+    Ok(backup_info(&store, &complete, proved.is_some()))
 }
 
 /// Authenticates the file and returns its data key, or `None` if that key is not available.
-fn prove(
-    complete: &file::Complete,
+fn authenticate(
+    complete: &file::CheckedBackup,
     data: Option<&Path>,
     passphrase: Option<&SecretString>,
 ) -> anyhow::Result<Option<DataKey>> {
@@ -120,7 +120,7 @@ pub(crate) fn refuse_a_running_node(dir: &Path) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn told(store: &smr_store::BackupInfo, complete: &file::Complete, authentic: bool) -> BackupInfo {
+fn backup_info(store: &smr_store::BackupInfo, complete: &file::CheckedBackup, authentic: bool) -> BackupInfo {
     let note = complete.note.as_ref();
     BackupInfo {
         revision: store.revision,

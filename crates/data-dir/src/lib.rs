@@ -40,7 +40,7 @@ use std::path::PathBuf;
 
 use smr_config::Config;
 
-pub use backup::{Restore, backup_is_sealed, complete_backup, restore_backup, verify_backup};
+pub use backup::{Restore, backup_has_data_key, complete_backup, restore_backup, verify_backup};
 pub use damage::{last_known_cluster, repair_advice};
 pub use record::NodeRecord;
 pub use recover::{LocalCopy, MemberAddress, recover, survey};

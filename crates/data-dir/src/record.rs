@@ -82,7 +82,7 @@ impl NodeRecord {
     ///
     /// # Errors
     /// Fails if it cannot be written.
-    pub fn started(mut self, data: &Path) -> anyhow::Result<Self> {
+    pub fn increment_epoch(mut self, data: &Path) -> anyhow::Result<Self> {
         self.epoch += 1;
         self.save(data)?;
         Ok(self)
@@ -111,9 +111,9 @@ mod tests {
             alone: false,
             members: BTreeMap::new(),
         };
-        let first = record.started(dir.path()).unwrap();
+        let first = record.increment_epoch(dir.path()).unwrap();
         assert_eq!(NodeRecord::load(dir.path()).unwrap().unwrap(), first);
-        assert_eq!(first.started(dir.path()).unwrap().epoch, 2);
+        assert_eq!(first.increment_epoch(dir.path()).unwrap().epoch, 2);
         std::fs::write(NodeRecord::path(dir.path()), "{").unwrap();
         assert!(NodeRecord::load(dir.path()).unwrap_err().to_string().contains("is damaged"));
     }

@@ -31,7 +31,7 @@ mod web_certificate;
 pub use init::run_as_init;
 pub use run::run;
 pub use smr_data_dir::{
-    LocalCopy, MemberAddress, Restore, backup_is_sealed, last_known_cluster, recover,
+    LocalCopy, MemberAddress, Restore, backup_has_data_key, last_known_cluster, recover,
     restore_backup, survey, verify_backup,
 };
 pub use smr_upgrade::Trial;

@@ -82,7 +82,7 @@ async fn node(config: Config, program: &Arc<Program>) -> anyhow::Result<()> {
         let store = open_store(&config, &record, &late).await?;
         // Increment the epoch only once the directory is locked, so that two processes never get
         // the same one.
-        Ok::<_, anyhow::Error>((record.started(&config.data.dir)?, store))
+        Ok::<_, anyhow::Error>((record.increment_epoch(&config.data.dir)?, store))
     };
     let (record, store) = tokio::select! {
         opened = with_extended_start_timeout(opened) => opened?,

@@ -25,7 +25,7 @@ pub fn run(version: &'static str) -> ExitCode {
             malloc_trim::start();
             Ok(smr_node::run(config)?)
         },
-        sealed: |file| Ok(smr_node::backup_is_sealed(file)?),
+        sealed: |file| Ok(smr_node::backup_has_data_key(file)?),
         verify: |file, keys| Ok(smr_node::verify_backup(file, keys.data, keys.passphrase)?),
         restore: |file, config, wish| {
             let how = smr_node::Restore {

@@ -32,7 +32,7 @@ const PROOF: &str = "backup 2";
 /// The origin of a backup.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct Note {
+pub(crate) struct BackupOrigin {
     /// Id of the cluster.
     pub(crate) cluster: String,
     /// Id of the node that made it.
@@ -46,34 +46,34 @@ pub(crate) struct Note {
     pub(crate) key: Option<LockedKey>,
 }
 
-impl Note {
-    fn place(&self) -> String {
+impl BackupOrigin {
+    fn aad(&self) -> String {
         format!("backup of {}", self.cluster)
     }
 
     /// Encrypts the data key into the note.
     pub(crate) fn seal(&mut self, lock: &KeyLock, key: &DataKey) -> anyhow::Result<()> {
-        self.key = Some(lock.seal(key, &self.place())?);
+        self.key = Some(lock.seal(key, &self.aad())?);
         Ok(())
     }
 
     /// Decrypts the data key. Returns `None` if the backup was made without a passphrase.
     pub(crate) fn open(&self, passphrase: &SecretString) -> anyhow::Result<Option<DataKey>> {
         let Some(locked) = &self.key else { return Ok(None) };
-        Ok(Some(locked.open(passphrase, &self.place())?))
+        Ok(Some(locked.open(passphrase, &self.aad())?))
     }
 }
 
 /// A file that is complete and passes its checksum. Authenticating it requires the data key.
 #[derive(Debug)]
-pub(crate) struct Complete {
+pub(crate) struct CheckedBackup {
     /// `None` for a format 1 file.
-    pub(crate) note: Option<Note>,
+    pub(crate) note: Option<BackupOrigin>,
     hash: Vec<u8>,
     proof: Vec<u8>,
 }
 
-impl Complete {
+impl CheckedBackup {
     /// Returns whether the file was written with this data key and has not been modified.
     pub(crate) fn is_proved_by(&self, key: &DataKey) -> bool {
         self.note.is_some() && key.fingerprint(PROOF, &self.hash).as_bytes() == self.proof
@@ -81,12 +81,12 @@ impl Complete {
 }
 
 /// Appends the note and the trailer to the store backup at `path`. Blocks.
-pub(crate) fn finish(path: &Path, note: &Note, key: &DataKey) -> anyhow::Result<()> {
+pub(crate) fn finish(path: &Path, note: &BackupOrigin, key: &DataKey) -> anyhow::Result<()> {
     let failed = || format!("cannot complete `{}`", path.display());
     let mut file = File::options().read(true).append(true).open(path).with_context(failed)?;
     let mut hash = Hash::new(&SHA256);
     let length = file.metadata().with_context(failed)?.len();
-    pass(&mut file, length, &mut hash, &mut io::sink()).with_context(failed)?;
+    copy_and_hash(&mut file, length, &mut hash, &mut io::sink()).with_context(failed)?;
     let text = serde_json::to_vec(note).context("cannot write the backup metadata")?;
     let size = u32::try_from(text.len()).ok().filter(|size| *size <= MAX_NOTE);
     let size = size.context("the backup metadata is too large")?.to_be_bytes();
@@ -100,34 +100,34 @@ pub(crate) fn finish(path: &Path, note: &Note, key: &DataKey) -> anyhow::Result<
 
 /// Reads the note without verifying it, to find out what to ask the user for. Returns `None` for
 /// format 1.
-pub(crate) fn glance(path: &Path) -> anyhow::Result<Option<Note>> {
+pub(crate) fn peek_note(path: &Path) -> anyhow::Result<Option<BackupOrigin>> {
     let mut file = open(path)?;
     let length = file.metadata()?.len();
     Ok(ending(&mut file, length)?.map(|(note, _)| note))
 }
 
 /// Reads `path` once and writes it to `copy`, so that the result also holds for the copy. Blocks.
-pub(crate) fn read(path: &Path, copy: &mut impl Write) -> anyhow::Result<Complete> {
+pub(crate) fn read(path: &Path, copy: &mut impl Write) -> anyhow::Result<CheckedBackup> {
     let failed = || format!("cannot read or copy `{}`", path.display());
     let mut file = open(path)?;
     let length = file.metadata().with_context(failed)?.len();
     let Some((note, body)) = ending(&mut file, length)? else {
         ensure!(ends_with_the_store(path)?, "the backup is truncated or corrupt; use another copy");
         file.seek(SeekFrom::Start(0)).with_context(failed)?;
-        pass(&mut file, length, &mut Hash::new(&SHA256), copy).with_context(failed)?;
+        copy_and_hash(&mut file, length, &mut Hash::new(&SHA256), copy).with_context(failed)?;
         copy.flush().with_context(failed)?;
-        return Ok(Complete { note: None, hash: Vec::new(), proof: Vec::new() });
+        return Ok(CheckedBackup { note: None, hash: Vec::new(), proof: Vec::new() });
     };
     file.seek(SeekFrom::Start(0)).with_context(failed)?;
     let mut hash = Hash::new(&SHA256);
-    pass(&mut file, body, &mut hash, copy).with_context(failed)?;
+    copy_and_hash(&mut file, body, &mut hash, copy).with_context(failed)?;
     let mut tail = [0; TAIL as usize];
     file.read_exact(&mut tail).with_context(failed)?;
     copy.write_all(&tail).and_then(|()| copy.flush()).with_context(failed)?;
     let (told, rest) = tail.split_at(SHA256_OUTPUT_LEN);
     let hash = hash.finish().as_ref().to_vec();
     ensure!(hash == told, "the backup is corrupt: checksum mismatch; use another copy");
-    Ok(Complete { note: Some(note), hash, proof: rest[..PROOF_LEN].to_vec() })
+    Ok(CheckedBackup { note: Some(note), hash, proof: rest[..PROOF_LEN].to_vec() })
 }
 
 fn open(path: &Path) -> anyhow::Result<File> {
@@ -136,7 +136,7 @@ fn open(path: &Path) -> anyhow::Result<File> {
 
 /// Returns the note and the length of the hashed part, or `None` if the file has no trailer of this
 /// format.
-fn ending(file: &mut File, length: u64) -> anyhow::Result<Option<(Note, u64)>> {
+fn ending(file: &mut File, length: u64) -> anyhow::Result<Option<(BackupOrigin, u64)>> {
     let damaged = "the backup is corrupt: its metadata is unreadable; use another copy";
     let mut magic = [0; MAGIC.len()];
     let Some(hashed) = length.checked_sub(TAIL).filter(|hashed| *hashed > 4) else {
@@ -172,7 +172,7 @@ fn ends_with_the_store(path: &Path) -> anyhow::Result<bool> {
 }
 
 /// Copies and hashes exactly `length` bytes.
-fn pass(from: &mut impl Read, length: u64, hash: &mut Hash, to: &mut impl Write) -> io::Result<()> {
+fn copy_and_hash(from: &mut impl Read, length: u64, hash: &mut Hash, to: &mut impl Write) -> io::Result<()> {
     let mut piece = vec![0; PIECE];
     let mut left = length;
     while left > 0 {
@@ -203,8 +203,8 @@ pub(super) mod tests {
         SecretString::from("correct horse battery".to_owned())
     }
 
-    pub(crate) fn note() -> Note {
-        Note { cluster: "c".into(), node: 3, name: "n3".into(), epoch: 7, key: None }
+    pub(crate) fn note() -> BackupOrigin {
+        BackupOrigin { cluster: "c".into(), node: 3, name: "n3".into(), epoch: 7, key: None }
     }
 
     /// Writes a fake store backup; this module accepts any gzip stream.
@@ -254,9 +254,9 @@ pub(super) mod tests {
         let dir = tempfile::tempdir().unwrap();
         let path = zipped(dir.path());
         assert_eq!(read(&path, &mut io::sink()).unwrap().note, None);
-        assert_eq!(glance(&path).unwrap(), None);
+        assert_eq!(peek_note(&path).unwrap(), None);
         finish(&path, &note(), &DataKey::from_bytes(&[7; 32])).unwrap();
-        assert_eq!(glance(&path).unwrap(), Some(note()));
+        assert_eq!(peek_note(&path).unwrap(), Some(note()));
         let length = std::fs::metadata(&path).unwrap().len();
         File::options().write(true).open(&path).unwrap().set_len(length - 1).unwrap();
         let error = read(&path, &mut io::sink()).unwrap_err();

@@ -13,7 +13,7 @@ use smr_config::Config;
 use smr_pki::{DataKey, SecretString, ensure_private_dir};
 use smr_wire::BackupInfo;
 
-use super::{data_key_path, file, prove, refuse_a_running_node, told};
+use super::{data_key_path, file, authenticate, refuse_a_running_node, backup_info};
 use crate::{
     FIRST_NODE,
     record::{self, NodeRecord},
@@ -61,8 +61,8 @@ pub fn restore_backup(
     let scratch = Scratch::new(data)?;
     // Use only the copy from here on, because others may be able to modify the original.
     let complete = file::read(path, &mut scratch.copy()?)?;
-    let key = prove(&complete, Some(data), how.passphrase)?;
-    refuse_what_nobody_vouches_for(&complete, key.as_ref(), how, config)?;
+    let key = authenticate(&complete, Some(data), how.passphrase)?;
+    require_authentic(&complete, key.as_ref(), how, config)?;
     // Tolerate a corrupt record, which may be the reason for the restore.
     let before = record::read_damaged(data);
     let record = record(&complete, before.as_ref(), config, how);
@@ -73,19 +73,19 @@ pub fn restore_backup(
     let swapped = (|| {
         let pki = data.join("pki");
         if let Some(key) = &key
-            && !is_that_of(key, config)?
+            && !is_current_data_key(key, config)?
         {
             // The existing node key and certificates belong to another cluster.
             swap.put_aside(&pki)?;
             ensure_private_dir(&pki)?;
-            swap.made(&pki);
+            swap.record_created(&pki);
             key.save(&data_key_path(config))?;
         }
         swap.put_aside(&data.join(record::FILE))?;
         swap.put_aside(&store)?;
         fs::rename(&new_store, &store)
             .with_context(|| format!("cannot move the state to `{}`", store.display()))?;
-        swap.made(&store);
+        swap.record_created(&store);
         // Write the record last: without it, a node never treats the other members as gone.
         record.save(data)
     })();
@@ -93,11 +93,11 @@ pub fn restore_backup(
         swap.undo();
         return Err(error);
     }
-    Ok(told(&info, &complete, key.is_some()))
+    Ok(backup_info(&info, &complete, key.is_some()))
 }
 
-fn refuse_what_nobody_vouches_for(
-    complete: &file::Complete,
+fn require_authentic(
+    complete: &file::CheckedBackup,
     key: Option<&DataKey>,
     how: &Restore<'_>,
     config: &Config,
@@ -132,7 +132,7 @@ fn refuse_what_nobody_vouches_for(
 }
 
 /// Returns whether `key` is the node's current data key.
-fn is_that_of(key: &DataKey, config: &Config) -> anyhow::Result<bool> {
+fn is_current_data_key(key: &DataKey, config: &Config) -> anyhow::Result<bool> {
     let print = |key: &DataKey| key.fingerprint("same", b"");
     Ok(DataKey::load(&data_key_path(config))?.is_some_and(|here| print(&here) == print(key)))
 }
@@ -140,7 +140,7 @@ fn is_that_of(key: &DataKey, config: &Config) -> anyhow::Result<bool> {
 /// Builds the restored node's record. A member of the same cluster keeps its ID. Any other node
 /// takes the ID of the node that made the backup, so that it inherits that node's replicas.
 fn record(
-    complete: &file::Complete,
+    complete: &file::CheckedBackup,
     before: Option<&NodeRecord>,
     config: &Config,
     how: &Restore<'_>,
@@ -228,7 +228,7 @@ impl Swap {
         Ok(())
     }
 
-    fn made(&mut self, path: &Path) {
+    fn record_created(&mut self, path: &Path) {
         self.steps.push(Step::Made(path.to_owned()));
     }
 

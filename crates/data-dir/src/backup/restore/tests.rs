@@ -6,7 +6,7 @@ use smr_store::{Options, Store};
 use super::{
     super::{
         file::{
-            Note, finish,
+            BackupOrigin, finish,
             tests::{CHEAP, note, phrase},
         },
         verify_backup,
@@ -36,7 +36,7 @@ async fn store_backup(dir: &Path) -> PathBuf {
 
 async fn backup(dir: &Path, sealed: bool) -> PathBuf {
     let path = store_backup(dir).await;
-    let mut note: Note = note();
+    let mut note: BackupOrigin = note();
     if sealed {
         note.seal(&KeyLock::new(&phrase(), CHEAP).unwrap(), &key()).unwrap();
     }
@@ -91,7 +91,7 @@ async fn on_a_fresh_machine_the_file_and_its_passphrase_are_enough() {
         members: std::collections::BTreeMap::new(),
     };
     assert_eq!(record, expected);
-    assert!(is_that_of(&key(), &config).unwrap());
+    assert!(is_current_data_key(&key(), &config).unwrap());
     let mut options = Options::new(store_dir(&config));
     options.node_id = 3;
     let store = Store::open(options).await.unwrap();
@@ -180,7 +180,7 @@ fn a_swap_that_fails_half_way_is_undone() {
     let mut swap = Swap::new();
     swap.put_aside(&pki).unwrap();
     fs::create_dir(&pki).unwrap();
-    swap.made(&pki);
+    swap.record_created(&pki);
     swap.put_aside(&store).unwrap();
     swap.put_aside(&dir.path().join("missing")).unwrap();
     swap.undo();
