@@ -60,7 +60,7 @@ pub fn run(config: Config) -> anyhow::Result<()> {
     let result = runtime.block_on(node(config, &program));
     runtime.shutdown_timeout(Duration::from_secs(2));
     match result {
-        Ok(()) if program.is_replaced() => Err(program.run_again()),
+        Ok(()) if program.is_replaced() => Err(program.reexec()),
         result => result,
     }
 }
@@ -255,7 +255,7 @@ async fn serve(
                 bound: bound.clone(),
                 pack_keys: controllers.pack_keys,
                 dashboard: apis.pages.as_ref().map_or_else(String::new, |pages| pages.url.clone()),
-                undone: program.undone(),
+                undone: program.rollback_reason(),
             },
             control.clone(),
             Arc::clone(&workloads.engine),

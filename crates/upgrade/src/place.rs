@@ -17,7 +17,7 @@ use rustix::fs::{Access, access};
 const PATIENCE: Duration = Duration::from_secs(10);
 
 /// Returns the path of the running binary, even if the file has since been replaced.
-pub(crate) fn own() -> io::Result<PathBuf> {
+pub(crate) fn current_binary_path() -> io::Result<PathBuf> {
     let path = std::env::current_exe()?;
     Ok(match path.as_os_str().as_bytes().strip_suffix(b" (deleted)") {
         Some(name) => OsStr::from_bytes(name).into(),
@@ -26,14 +26,14 @@ pub(crate) fn own() -> io::Result<PathBuf> {
 }
 
 /// Returns `path` with `ending` appended to its file name.
-pub(crate) fn beside(path: &Path, ending: &str) -> PathBuf {
+pub(crate) fn with_suffix(path: &Path, ending: &str) -> PathBuf {
     let mut name: OsString = path.file_name().unwrap_or_default().to_owned();
     name.push(ending);
     path.with_file_name(name)
 }
 
 /// Returns the reason the node cannot replace the binary at this path, if any.
-pub(crate) fn refused(place: &Path) -> Option<String> {
+pub(crate) fn replacement_blocker(place: &Path) -> Option<String> {
     let shown = place.display();
     if place.starts_with("/nix/store") {
         return Some(format!(
@@ -89,7 +89,7 @@ pub(crate) fn check_machine(head: &[u8; 20], own: &Path) -> Result<(), String> {
 }
 
 /// Copies the permissions of `other` to `file`.
-pub(crate) fn like(file: &Path, other: &Path) -> io::Result<()> {
+pub(crate) fn copy_permissions(file: &Path, other: &Path) -> io::Result<()> {
     fs::set_permissions(file, fs::metadata(other)?.permissions())
 }
 
@@ -134,7 +134,7 @@ pub(crate) fn exchange(new: &Path, place: &Path, former: &Path) -> io::Result<()
 }
 
 /// Restores `former` to `place`.
-pub(crate) fn take_back(place: &Path, former: &Path) -> io::Result<()> {
+pub(crate) fn restore_previous(place: &Path, former: &Path) -> io::Result<()> {
     fs::rename(former, place)?;
     sync_dir(place)
 }

@@ -19,7 +19,7 @@ use tokio::{
 
 use crate::{
     place,
-    trial::{self, Mark, Trial},
+    trial::{self, TrialMarker, Trial},
 };
 
 /// Maximum size of a binary.
@@ -53,9 +53,9 @@ impl Program {
     /// trial, rolls back and `exec`s the previous binary.
     pub fn find(data: &Path) -> anyhow::Result<Arc<Self>> {
         let (restart, _) = watch::channel(false);
-        let undone = match (Mark::load(data)?, Trial::current()) {
+        let undone = match (TrialMarker::load(data)?, Trial::current()) {
             (Some(mark), _) if mark.undone.is_some() => {
-                Mark::remove(data)?;
+                TrialMarker::remove(data)?;
                 mark.undone
             }
             (Some(mark), None) => {
@@ -63,10 +63,10 @@ impl Program {
                     let why = "the node exited before the upgrade was confirmed".to_owned();
                     let program = mark.take_back(data, why)?;
                     tracing::warn!(program = %program.display(), "rolling back to the previous binary");
-                    let error = trial::run_instead(&program, None);
+                    let error = trial::exec(&program, None);
                     return Err(error).context("cannot run the previous binary");
                 }
-                Mark::remove(data)?;
+                TrialMarker::remove(data)?;
                 None
             }
             (_, Some(trial)) => {
@@ -76,7 +76,7 @@ impl Program {
             (None, None) => None,
         };
         Ok(Arc::new(Self {
-            place: place::own().context("cannot find the node's own binary")?,
+            place: place::current_binary_path().context("cannot find the node's own binary")?,
             data: data.to_owned(),
             sha256: OnceCell::new(),
             restart,
@@ -97,15 +97,15 @@ impl Program {
     }
 
     /// Returns the reason the last upgrade was rolled back, if it was.
-    pub fn undone(&self) -> Option<String> {
+    pub fn rollback_reason(&self) -> Option<String> {
         self.undone.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
     /// `exec`s the binary now installed at this one's path. Returns only on failure.
-    pub fn run_again(&self) -> anyhow::Error {
-        let mark = Mark::load(&self.data).ok().flatten().filter(|mark| mark.undone.is_none());
-        let mark = mark.map(|_| Mark::path(&self.data));
-        let error = trial::run_instead(&self.place, mark.as_deref());
+    pub fn reexec(&self) -> anyhow::Error {
+        let mark = TrialMarker::load(&self.data).ok().flatten().filter(|mark| mark.undone.is_none());
+        let mark = mark.map(|_| TrialMarker::path(&self.data));
+        let error = trial::exec(&self.place, mark.as_deref());
         anyhow::Error::new(error).context(format!("cannot run `{}`", self.place.display()))
     }
 
@@ -128,13 +128,13 @@ impl Program {
             machine: std::env::consts::ARCH.to_owned(),
             path: self.place.display().to_string(),
             sha256: sha256.await?.clone(),
-            refused: place::refused(&self.place),
+            refused: place::replacement_blocker(&self.place),
             note: is_contained.then(|| {
                 "the node runs in a container: the upgrade lasts only until the container is recreated from its image"
                     .to_owned()
             }),
             former: trial.map(|trial| trial.former().to_owned()),
-            undone: self.undone(),
+            undone: self.rollback_reason(),
         })
     }
 
@@ -170,10 +170,10 @@ impl Program {
             return Err(refused(Code::Conflict, message)
                 .hint("wait until the client that started it confirms it, or the node rolls back automatically"));
         }
-        let new = place::beside(&self.place, ".new");
-        let taken = self.take(&new, query, body).await;
+        let new = place::with_suffix(&self.place, ".new");
+        let taken = self.receive(&new, query, body).await;
         let exchanged = match taken {
-            Ok(version) => self.put(&new, query, version, confirm),
+            Ok(version) => self.install(&new, query, version, confirm),
             Err(error) => Err(error),
         };
         if exchanged.is_err() {
@@ -188,7 +188,7 @@ impl Program {
     }
 
     /// Writes the file, verifies it and returns the version it reports.
-    async fn take(
+    async fn receive(
         &self,
         new: &Path,
         query: &ProgramQuery,
@@ -228,12 +228,12 @@ impl Program {
             return Err(not_ours("it is too short".to_owned()));
         }
         place::check_machine(&head, &self.place).map_err(not_ours)?;
-        place::like(new, &self.place).map_err(failed)?;
+        place::copy_permissions(new, &self.place).map_err(failed)?;
         place::version(new).await.map_err(not_ours)
     }
 
     /// Records the trial and installs the file in place of the running binary.
-    fn put(
+    fn install(
         &self,
         new: &Path,
         query: &ProgramQuery,
@@ -241,8 +241,8 @@ impl Program {
         confirm: u64,
     ) -> Result<String, ApiError> {
         let failed = |error: std::io::Error| internal("cannot replace the binary", error);
-        let former = place::beside(&self.place, ".before");
-        let mark = Mark {
+        let former = place::with_suffix(&self.place, ".before");
+        let mark = TrialMarker {
             program: self.place.clone(),
             former: former.clone(),
             sha256: query.sha256.to_ascii_lowercase(),
@@ -254,7 +254,7 @@ impl Program {
         mark.save(&self.data)
             .map_err(|error| internal("cannot record the pending upgrade", format!("{error:#}")))?;
         place::exchange(new, &self.place, &former).map_err(|error| {
-            let _ = Mark::remove(&self.data);
+            let _ = TrialMarker::remove(&self.data);
             failed(error)
         })?;
         Ok(version)

@@ -27,7 +27,7 @@ static TRIAL: OnceLock<Trial> = OnceLock::new();
 
 /// The marker file: the persistent state of a trial.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Mark {
+pub(crate) struct TrialMarker {
     /// Path of the new binary.
     pub(crate) program: PathBuf,
     /// Path at which the previous binary is kept.
@@ -45,7 +45,7 @@ pub(crate) struct Mark {
     pub(crate) undone: Option<String>,
 }
 
-impl Mark {
+impl TrialMarker {
     pub(crate) fn path(data: &Path) -> PathBuf {
         data.join(FILE)
     }
@@ -79,7 +79,7 @@ impl Mark {
     }
 
     fn undo(&self, path: &Path, why: String) -> anyhow::Result<PathBuf> {
-        place::take_back(&self.program, &self.former).with_context(|| {
+        place::restore_previous(&self.program, &self.former).with_context(|| {
             format!("cannot restore `{}` as `{}`", self.former.display(), self.program.display())
         })?;
         let undone = Some(format!("v{}: {why}", self.to));
@@ -108,7 +108,7 @@ enum State {
 #[derive(Debug)]
 pub struct Trial {
     path: PathBuf,
-    mark: Mark,
+    mark: TrialMarker,
     state: Mutex<State>,
     changed: Condvar,
     /// Triggers a graceful restart; set once the node is running.
@@ -126,7 +126,7 @@ impl Trial {
             return None;
         }
         let path = PathBuf::from(path);
-        let mark = Mark::read(&path).ok().flatten().filter(|mark| mark.undone.is_none())?;
+        let mark = TrialMarker::read(&path).ok().flatten().filter(|mark| mark.undone.is_none())?;
         let limit = Duration::from_secs(mark.confirm);
         let trial = TRIAL.get_or_init(|| Self {
             path,
@@ -158,7 +158,7 @@ impl Trial {
             tracing::error!(error = format!("{error:#}"), "failed to restore the previous binary");
             return;
         }
-        let error = run_instead(&self.mark.program, None);
+        let error = exec(&self.mark.program, None);
         tracing::error!(%error, "cannot run the previous binary");
     }
 
@@ -226,17 +226,17 @@ impl Trial {
             std::thread::sleep(STOP);
             tracing::error!("the node did not stop in time");
         }
-        let error = run_instead(&self.mark.program, None);
+        let error = exec(&self.mark.program, None);
         tracing::error!(%error, "cannot run the previous binary");
     }
 }
 
 /// `exec`s `program` with the same arguments, on trial if `mark` is given. Returns only on failure.
-pub(crate) fn run_instead(program: &Path, mark: Option<&Path>) -> io::Error {
+pub(crate) fn exec(program: &Path, mark: Option<&Path>) -> io::Error {
     let mut arguments = std::env::args_os();
     let name = arguments.next().unwrap_or_else(|| "smr".into());
     let mut command = Command::new(program);
-    command.arg0(name).args(kept(arguments)).env_remove(VARIABLE);
+    command.arg0(name).args(without_stdin_token(arguments)).env_remove(VARIABLE);
     if let Some(mark) = mark {
         let mut value = OsString::from(format!("{}:", std::process::id()));
         value.push(mark);
@@ -246,7 +246,7 @@ pub(crate) fn run_instead(program: &Path, mark: Option<&Path>) -> io::Error {
 }
 
 /// Removes `--token-file -` from the arguments; the token on standard input is needed only once.
-pub(crate) fn kept(arguments: impl Iterator<Item = OsString>) -> Vec<OsString> {
+pub(crate) fn without_stdin_token(arguments: impl Iterator<Item = OsString>) -> Vec<OsString> {
     let mut words: Vec<OsString> = arguments.collect();
     if let Some(at) = words.windows(2).position(|pair| pair == ["--token-file", "-"]) {
         words.drain(at..at + 2);

@@ -10,8 +10,8 @@ fn script(path: &Path, text: &str) {
     fs::set_permissions(path, fs::Permissions::from_mode(0o755)).unwrap();
 }
 
-fn mark(dir: &Path, sha256: &str) -> Mark {
-    Mark {
+fn mark(dir: &Path, sha256: &str) -> TrialMarker {
+    TrialMarker {
         program: dir.join("smr"),
         former: dir.join("smr.before"),
         sha256: sha256.to_owned(),
@@ -33,14 +33,14 @@ async fn a_program_is_exchanged_and_taken_back_and_the_reason_is_kept() {
     place::exchange(&new, &smr, &mark.former).unwrap();
     assert_eq!(place::version(&smr).await.unwrap(), "0.2.0");
     assert_eq!(place::sha256_of(&smr).unwrap(), mark.sha256);
-    assert_eq!(Mark::load(dir.path()).unwrap().unwrap(), mark);
+    assert_eq!(TrialMarker::load(dir.path()).unwrap().unwrap(), mark);
     mark.clone().take_back(dir.path(), "it was no good".to_owned()).unwrap();
     assert_eq!(place::version(&smr).await.unwrap(), "0.1.0");
-    let undone = Mark::load(dir.path()).unwrap().unwrap().undone;
+    let undone = TrialMarker::load(dir.path()).unwrap().unwrap().undone;
     assert_eq!(undone.as_deref(), Some("v0.2.0: it was no good"));
     // The previous binary reports the rollback once.
-    assert_eq!(Program::find(dir.path()).unwrap().undone(), undone);
-    assert_eq!(Program::find(dir.path()).unwrap().undone(), None);
+    assert_eq!(Program::find(dir.path()).unwrap().rollback_reason(), undone);
+    assert_eq!(Program::find(dir.path()).unwrap().rollback_reason(), None);
 }
 
 #[test]
@@ -48,8 +48,8 @@ fn a_mark_of_a_program_that_never_came_is_dropped() {
     let dir = tempfile::tempdir().unwrap();
     script(&dir.path().join("smr"), "echo v0.1.0");
     mark(dir.path(), "00").save(dir.path()).unwrap();
-    assert_eq!(Program::find(dir.path()).unwrap().undone(), None);
-    assert_eq!(Mark::load(dir.path()).unwrap(), None);
+    assert_eq!(Program::find(dir.path()).unwrap().rollback_reason(), None);
+    assert_eq!(TrialMarker::load(dir.path()).unwrap(), None);
     assert!(dir.path().join("smr").exists());
 }
 
@@ -61,7 +61,7 @@ async fn what_is_no_program_for_this_machine_is_refused() {
         script(&path, text);
         assert!(place::version(&path).await.is_err(), "{text}");
     }
-    let own = place::own().unwrap();
+    let own = place::current_binary_path().unwrap();
     let mut head = [0; 20];
     head.copy_from_slice(&fs::read(&own).unwrap()[..20]);
     assert_eq!(place::check_machine(&head, &own), Ok(()));
@@ -76,12 +76,12 @@ async fn what_is_no_program_for_this_machine_is_refused() {
 
 #[test]
 fn where_the_node_may_not_write_it_says_so() {
-    let nix = place::refused(Path::new("/nix/store/abc-smr/bin/smr")).unwrap();
+    let nix = place::replacement_blocker(Path::new("/nix/store/abc-smr/bin/smr")).unwrap();
     assert!(nix.contains("Nix store"), "{nix}");
-    let proc = place::refused(Path::new("/proc/1/smr")).unwrap_or_default();
+    let proc = place::replacement_blocker(Path::new("/proc/1/smr")).unwrap_or_default();
     assert!(proc.contains("/proc/1/smr"), "{proc}");
     let dir = tempfile::tempdir().unwrap();
-    assert_eq!(place::refused(&dir.path().join("smr")), None);
+    assert_eq!(place::replacement_blocker(&dir.path().join("smr")), None);
 }
 
 #[tokio::test]
@@ -98,7 +98,7 @@ async fn a_request_that_cannot_be_right_is_refused_before_anything_is_written() 
     let query = ProgramQuery { sha256, confirm: None };
     let error = program.exchange("n1", &query, empty()).await.unwrap_err();
     assert!(error.message.contains("SHA-256 mismatch"), "{error}");
-    assert!(!place::beside(&place::own().unwrap(), ".new").exists());
+    assert!(!place::with_suffix(&place::current_binary_path().unwrap(), ".new").exists());
     assert!(!program.is_replaced());
     let error = program.end("n1", TrialEnd::Confirm).await.unwrap_err();
     assert_eq!(error.code, Code::Conflict);
@@ -106,7 +106,7 @@ async fn a_request_that_cannot_be_right_is_refused_before_anything_is_written() 
 
 #[test]
 fn a_token_by_standard_input_is_not_asked_for_again() {
-    let kept = |text: &str| trial::kept(text.split(' ').map(Into::into)).len();
+    let kept = |text: &str| trial::without_stdin_token(text.split(' ').map(Into::into)).len();
     assert_eq!(kept("start --token-file - --name a"), 3);
     assert_eq!(kept("start --token-file=- --name a"), 3);
     assert_eq!(kept("start --token-file file"), 3);
