@@ -8,7 +8,7 @@ use std::{
 use smr_control::Control;
 use smr_engine::{Container, ContainerEngine, Ownership, Progress, PullProgress};
 use smr_model::{EngineSpec, ReplicaKey};
-use smr_reconcile::{Action, ObservedContainer, Outcome, Problem, ProblemKind, Role};
+use smr_reconcile::{Action, ObservedContainer, Outcome, ActionError, ActionErrorKind, Role};
 use tokio::{
     sync::{Semaphore, SemaphorePermit, watch},
     time::Instant,
@@ -113,7 +113,7 @@ impl Executor {
         with_volumes: bool,
         signal: &str,
         timeout: Duration,
-    ) -> Result<(), Problem> {
+    ) -> Result<(), ActionError> {
         let signal = (!signal.is_empty()).then_some(signal);
         let stopping = turn(&self.stops).await?;
         self.engine.stop(id, signal, timeout).await.map_err(|error| problem(&error))?;
@@ -136,7 +136,7 @@ impl Executor {
         mut spec: EngineSpec,
         hash: String,
         generation: u64,
-    ) -> Result<ObservedContainer, Problem> {
+    ) -> Result<ObservedContainer, ActionError> {
         let engine = self.engine.as_ref();
         let failed = |error| problem(&error);
         let _turn = turn(&self.work).await?;
@@ -181,7 +181,7 @@ impl Executor {
         key: &ReplicaKey,
         action: Action,
         pulling: Progress<'_>,
-    ) -> Result<Outcome, Problem> {
+    ) -> Result<Outcome, ActionError> {
         let engine = self.engine.as_ref();
         let failed = |error| problem(&error);
         match action {
@@ -206,7 +206,7 @@ impl Executor {
                 };
                 self.create(key, role, *spec, hash, generation).await.map(Outcome::Created)
             }
-            Action::Start { id, .. } | Action::Revive { id } => {
+            Action::Start { id, .. } | Action::RestartOld { id } => {
                 let _turn = turn(&self.work).await?;
                 engine.start(&id).await.map_err(failed)?;
                 Ok(Outcome::Started)
@@ -218,7 +218,7 @@ impl Executor {
                 let container = engine.inspect(&id).await.map_err(failed)?;
                 Ok(Outcome::Stopped(container.as_ref().map(seen)))
             }
-            Action::SetAside { id, name, image } => {
+            Action::RenameOld { id, name, image } => {
                 let _turn = turn(&self.work).await?;
                 if local_name(engine, &image).await.map_err(failed)?.is_none() {
                     return Err(problem(&smr_engine::Error::ImageMissing { image, source: None }));
@@ -226,12 +226,12 @@ impl Executor {
                 engine.rename(&id, &name).await.map_err(failed)?;
                 Ok(Outcome::Done)
             }
-            Action::TakeBack { id, name } => {
+            Action::RestoreName { id, name } => {
                 let _turn = turn(&self.work).await?;
                 engine.rename(&id, &name).await.map_err(failed)?;
                 Ok(Outcome::Done)
             }
-            Action::Retire { id, signal, timeout } => {
+            Action::RemoveOld { id, signal, timeout } => {
                 self.remove(key, &id, false, &signal, timeout).await?;
                 Ok(Outcome::Removed(vec![id]))
             }
@@ -242,7 +242,7 @@ impl Executor {
                 Ok(Outcome::Removed(ids))
             }
             Action::Claim { claims } => volumes::claim(&self.control, key, &claims).await,
-            Action::Discard { volumes } => {
+            Action::RemoveVolumes { volumes } => {
                 volumes::discard(&self.control, engine, key, &volumes).await
             }
             Action::Readiness { id, target } => {
@@ -257,9 +257,9 @@ impl Executor {
 }
 
 /// Waits for a permit. Fails as cancelled once the executor is closed.
-async fn turn(semaphore: &Semaphore) -> Result<SemaphorePermit<'_>, Problem> {
-    semaphore.acquire().await.map_err(|_| Problem {
-        kind: ProblemKind::Cancelled,
+async fn turn(semaphore: &Semaphore) -> Result<SemaphorePermit<'_>, ActionError> {
+    semaphore.acquire().await.map_err(|_| ActionError {
+        kind: ActionErrorKind::Cancelled,
         code: "Cancelled".to_owned(),
         message: "the node is shutting down".to_owned(),
     })

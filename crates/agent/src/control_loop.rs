@@ -14,7 +14,7 @@ use jiff::Timestamp;
 use smr_control::{Change, Control, Reflector, keyspace};
 use smr_engine::{Container, ContainerEngine, EngineEvent, Error as EngineError};
 use smr_model::ReplicaKey;
-use smr_reconcile::{ActionKind, Outcome, ProblemKind};
+use smr_reconcile::{ActionKind, Outcome, ActionErrorKind};
 use smr_replicas::{Command, Controller, Infrastructure, Report, watched};
 use smr_store::{RangeQuery, WatchBatch};
 use tokio::{
@@ -314,7 +314,7 @@ impl ControlLoop {
         if let Outcome::Failed(problem) = &outcome {
             let text = format!("{kind:?} failed: {} ({})", problem.message, problem.code);
             self.parts.debug.add(key, now, &text);
-            if !matches!(problem.kind, ProblemKind::Cancelled | ProblemKind::ImageMissing) {
+            if !matches!(problem.kind, ActionErrorKind::Cancelled | ActionErrorKind::ImageMissing) {
                 tracing::warn!(replica = %key, action = ?kind, error = %problem.message,
                     "{key}: {}", problem.message);
             }

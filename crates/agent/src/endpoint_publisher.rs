@@ -162,5 +162,5 @@ impl EndpointPublisher {
 }
 
 fn ends_containers(kind: ActionKind) -> bool {
-    matches!(kind, ActionKind::Stop | ActionKind::Retire | ActionKind::Remove)
+    matches!(kind, ActionKind::Stop | ActionKind::RemoveOld | ActionKind::Remove)
 }

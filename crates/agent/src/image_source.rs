@@ -19,7 +19,7 @@ use smr_engine::{Archive, ContainerEngine, Error, Progress, PullFailure, PullPro
 use smr_model::{
     ImageOffer, ImageQuery, ImageRequest, RegistryAuth, ReplicaKey, copy_name, registry_of,
 };
-use smr_reconcile::{Problem, ProblemKind};
+use smr_reconcile::{ActionError, ActionErrorKind};
 
 use self::choice::{Choice, choose};
 pub use self::offers::image_offers;
@@ -85,7 +85,7 @@ impl ImageSource {
         &self,
         wanted: &Wanted<'_>,
         progress: Progress<'_>,
-    ) -> Result<(), Problem> {
+    ) -> Result<(), ActionError> {
         let image = wanted.image;
         let had = local_name(&*self.engine, image).await.map_err(|error| problem(&error))?;
         let pushed = self.control.pushed_image(image).unwrap_or_else(|error| {
@@ -298,7 +298,7 @@ fn may_be_elsewhere(image: &str, error: &Error) -> bool {
 }
 
 /// Returns the error for an image that no node or registry provides.
-fn missing(image: &str, pushed: Option<&PushedImage>, why: &str) -> Problem {
+fn missing(image: &str, pushed: Option<&PushedImage>, why: &str) -> ActionError {
     let message = match pushed {
         Some(pushed) => format!(
             "image `{image}` was pushed to node `{}`, but no reachable node has it; push it again, or run `smrctl \
@@ -307,8 +307,8 @@ fn missing(image: &str, pushed: Option<&PushedImage>, why: &str) -> Problem {
         ),
         None => format!("image `{image}` is not on this node and pullPolicy is Never"),
     };
-    let (kind, code) = (ProblemKind::ImageMissing, "ImageMissing".to_owned());
-    Problem { kind, code, message: message + why }
+    let (kind, code) = (ActionErrorKind::ImageMissing, "ImageMissing".to_owned());
+    ActionError { kind, code, message: message + why }
 }
 
 #[cfg(test)]

@@ -17,7 +17,7 @@ use smr_engine::{
     Container, ContainerEngine, ExecControl, ExecRequest, ExecSession, Role, TerminalSize,
 };
 use smr_model::{ReplicaKey, spec::PullPolicy};
-use smr_reconcile::{Action, ObservedContainer, OneOff, Outcome, Problem, ProblemKind};
+use smr_reconcile::{Action, ObservedContainer, OneOff, Outcome, ActionError, ActionErrorKind};
 use tokio::sync::{mpsc, oneshot};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
@@ -41,11 +41,11 @@ pub(crate) struct Request {
     pub(crate) key: ReplicaKey,
     command: ExecRequest,
     entrypoint: Option<String>,
-    reply: oneshot::Sender<Result<ExecSession, Problem>>,
+    reply: oneshot::Sender<Result<ExecSession, ActionError>>,
 }
 
 impl Request {
-    pub(crate) fn refuse(self, problem: Problem) {
+    pub(crate) fn refuse(self, problem: ActionError) {
         let _ = self.reply.send(Err(problem));
     }
 }
@@ -61,7 +61,7 @@ impl OneOffs {
         key: &ReplicaKey,
         command: ExecRequest,
         entrypoint: Option<String>,
-    ) -> Result<ExecSession, Problem> {
+    ) -> Result<ExecSession, ActionError> {
         let (reply, answer) = oneshot::channel();
         let request = Request { key: key.clone(), command, entrypoint, reply };
         let _ = self.0.send(Message::OneOff(Box::new(request)));
@@ -101,7 +101,7 @@ impl Runner {
         &self,
         one_off: &OneOff,
         request: &Request,
-    ) -> Result<ObservedContainer, Problem> {
+    ) -> Result<ObservedContainer, ActionError> {
         let Request { key, command, entrypoint, .. } = request;
         let mut spec = one_off.spec.clone();
         spec.name =
@@ -124,7 +124,7 @@ impl Runner {
             )
         };
         match create().await {
-            Err(problem) if problem.kind == ProblemKind::ImageMissing => {
+            Err(problem) if problem.kind == ActionErrorKind::ImageMissing => {
                 let rendered = &one_off.target.rendered;
                 let pull = Action::Pull {
                     role: smr_reconcile::Role::Main,
@@ -144,7 +144,7 @@ impl Runner {
         one_off: &OneOff,
         request: &Request,
         container: &ObservedContainer,
-    ) -> Result<ExecSession, Problem> {
+    ) -> Result<ExecSession, ActionError> {
         let (key, id) = (&request.key, &container.id);
         let claims = one_off.claims(Timestamp::now(), container);
         if !claims.is_empty() {
@@ -172,7 +172,7 @@ impl Runner {
         Ok(session)
     }
 
-    async fn act(&self, key: &ReplicaKey, action: Action) -> Result<(), Problem> {
+    async fn act(&self, key: &ReplicaKey, action: Action) -> Result<(), ActionError> {
         match self.executor.run(key, action, &|_| {}).await {
             Outcome::Failed(problem) => Err(problem),
             _ => Ok(()),
@@ -205,9 +205,9 @@ async fn remove(engine: &dyn ContainerEngine, id: &str, timeout: Duration) {
     }
 }
 
-fn cancelled() -> Problem {
+fn cancelled() -> ActionError {
     let (code, message) = ("Cancelled".to_owned(), "the node is shutting down".to_owned());
-    Problem { kind: ProblemKind::Cancelled, code, message }
+    ActionError { kind: ActionErrorKind::Cancelled, code, message }
 }
 
 /// A session control that stops the container when dropped.

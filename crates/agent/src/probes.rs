@@ -4,7 +4,7 @@ use std::{net::IpAddr, time::Duration};
 
 use smr_engine::{Container, ContainerEngine, ErrorClass, Health};
 use smr_model::spec::HttpMethod;
-use smr_reconcile::{Outcome, Probe, ProbeCheck, Problem, ProblemKind, Rendered};
+use smr_reconcile::{Outcome, Probe, ProbeCheck, ActionError, ActionErrorKind, Rendered};
 use tokio::{net::TcpStream, time::Instant};
 
 use crate::{
@@ -29,7 +29,7 @@ enum Miss {
     /// The probe can never succeed, so it is not retried.
     Never(String),
     /// The container has exited, or the engine is unreachable.
-    Over(Problem),
+    Over(ActionError),
 }
 
 /// Runs the readiness probes in order, retrying each until it succeeds or times out.
@@ -59,8 +59,8 @@ pub(crate) async fn readiness(
                     last = health_output::describe(&output, &replica.main);
                     // With an explicit timeout, keep waiting for a recovery instead.
                     if probe.timeout == Duration::MAX {
-                        let (kind, code) = (ProblemKind::Unhealthy, "Unhealthy".to_owned());
-                        return Outcome::Failed(Problem { kind, code, message: last });
+                        let (kind, code) = (ActionErrorKind::Unhealthy, "Unhealthy".to_owned());
+                        return Outcome::Failed(ActionError { kind, code, message: last });
                     }
                 }
             }
@@ -109,7 +109,7 @@ async fn failed(
         timeout => format!(" within {timeout:?}"),
     };
     let message = format!("{what} check `{}` did not succeed{within}: {why}", probe.name);
-    Outcome::Failed(Problem { kind: ProblemKind::CheckFailed, code: code.to_owned(), message })
+    Outcome::Failed(ActionError { kind: ActionErrorKind::CheckFailed, code: code.to_owned(), message })
 }
 
 async fn attempt(
@@ -152,7 +152,7 @@ async fn run_command(
         Ok(outcome) => Err(Miss::NotYet(format!("command exited with code {}", outcome.exit_code))),
         Err(error) => Err(match error.class() {
             ErrorClass::Unavailable | ErrorClass::NotFound | ErrorClass::Conflict => {
-                Miss::Over(Problem { kind: ProblemKind::NotFound, ..problem(&error) })
+                Miss::Over(ActionError { kind: ActionErrorKind::NotFound, ..problem(&error) })
             }
             _ => Miss::NotYet(chain(&error)),
         }),
@@ -176,7 +176,7 @@ async fn health(engine: &dyn ContainerEngine, id: &str) -> Result<(), Miss> {
 
 async fn running(engine: &dyn ContainerEngine, id: &str) -> Result<Container, Miss> {
     let gone = |message: String| {
-        Miss::Over(Problem { kind: ProblemKind::NotFound, code: "NotFound".to_owned(), message })
+        Miss::Over(ActionError { kind: ActionErrorKind::NotFound, code: "NotFound".to_owned(), message })
     };
     match engine.inspect(id).await {
         Ok(Some(container)) if container.is_running() => Ok(container),

@@ -2,7 +2,7 @@
 
 use smr_engine::{Conflict, Container, Error, ErrorClass};
 use smr_listener::PortHolder;
-use smr_reconcile::{HOST_PORT_TAKEN, ObservedContainer, Problem, ProblemKind};
+use smr_reconcile::{HOST_PORT_TAKEN, ObservedContainer, ActionError, ActionErrorKind};
 
 /// Docker's helper process that binds published ports.
 const PROXY: &str = "docker-proxy";
@@ -22,20 +22,20 @@ pub(crate) fn seen(container: &Container) -> ObservedContainer {
 }
 
 /// Converts an engine error. The message includes all causes, because it is shown in a status.
-pub(crate) fn problem(error: &Error) -> Problem {
+pub(crate) fn problem(error: &Error) -> ActionError {
     let (kind, code) = match error.class() {
-        ErrorClass::Unavailable => (ProblemKind::Unavailable, "EngineUnavailable"),
-        ErrorClass::NotFound => (ProblemKind::NotFound, "NotFound"),
-        ErrorClass::Conflict => (ProblemKind::Refused, "Conflict"),
-        ErrorClass::ImageMissing => (ProblemKind::ImageMissing, "ImageMissing"),
-        ErrorClass::PullFailed => (ProblemKind::PullFailed, "ImagePullFailed"),
+        ErrorClass::Unavailable => (ActionErrorKind::Unavailable, "EngineUnavailable"),
+        ErrorClass::NotFound => (ActionErrorKind::NotFound, "NotFound"),
+        ErrorClass::Conflict => (ActionErrorKind::Refused, "Conflict"),
+        ErrorClass::ImageMissing => (ActionErrorKind::ImageMissing, "ImageMissing"),
+        ErrorClass::PullFailed => (ActionErrorKind::PullFailed, "ImagePullFailed"),
         // Another pull may fetch the right platform.
-        ErrorClass::WrongPlatform => (ProblemKind::ImageMissing, "WrongPlatform"),
-        ErrorClass::Refused => (ProblemKind::Refused, "EngineRefused"),
-        ErrorClass::NotOurs => (ProblemKind::Refused, "NotOurs"),
-        ErrorClass::Other => (ProblemKind::Refused, "EngineFailed"),
+        ErrorClass::WrongPlatform => (ActionErrorKind::ImageMissing, "WrongPlatform"),
+        ErrorClass::Refused => (ActionErrorKind::Refused, "EngineRefused"),
+        ErrorClass::NotOurs => (ActionErrorKind::Refused, "NotOurs"),
+        ErrorClass::Other => (ActionErrorKind::Refused, "EngineFailed"),
     };
-    let mut problem = Problem { kind, code: code.to_owned(), message: chain(error) };
+    let mut problem = ActionError { kind, code: code.to_owned(), message: chain(error) };
     if let Error::Conflict { conflict: Conflict::Port(port), .. } = error {
         HOST_PORT_TAKEN.clone_into(&mut problem.code);
         if let Some(holder) = holder(port) {

@@ -6,7 +6,7 @@
 use smr_control::{ClaimError, Control};
 use smr_engine::{ContainerEngine, Error, ErrorClass};
 use smr_model::{EngineSpec, Mount, MountKind, ReplicaKey, VolumeClaim, VolumeOrigin};
-use smr_reconcile::{DATA_ELSEWHERE, NOT_CLAIMED, Outcome, Problem, ProblemKind, image_volume};
+use smr_reconcile::{DATA_ELSEWHERE, NOT_CLAIMED, Outcome, ActionError, ActionErrorKind, image_volume};
 
 use crate::seen::{chain, problem};
 
@@ -14,7 +14,7 @@ use crate::seen::{chain, problem};
 pub(crate) async fn mount_declared(
     engine: &dyn ContainerEngine,
     spec: &mut EngineSpec,
-) -> Result<(), Problem> {
+) -> Result<(), ActionError> {
     let mut declared = engine.image_volumes(&spec.image).await.map_err(|it| problem(&it))?;
     declared.sort_unstable();
     for target in declared {
@@ -37,7 +37,7 @@ pub(crate) async fn check_known(
     engine: &dyn ContainerEngine,
     key: &ReplicaKey,
     spec: &EngineSpec,
-) -> Result<(), Problem> {
+) -> Result<(), ActionError> {
     let known = spec.mounts.iter().filter(|it| it.is_known && it.kind == MountKind::Volume);
     for mount in known {
         if !engine.volume_exists(&mount.source).await.map_err(|it| problem(&it))? {
@@ -50,7 +50,7 @@ pub(crate) async fn check_known(
 
 /// Converts a creation error. If a bind directory that held data is missing, the replica waits for
 /// it.
-pub(crate) fn missing(key: &ReplicaKey, spec: &EngineSpec, error: Error) -> Problem {
+pub(crate) fn missing(key: &ReplicaKey, spec: &EngineSpec, error: Error) -> ActionError {
     let held_data = spec.mounts.iter().any(|it| it.is_known && it.kind == MountKind::Bind);
     match &error {
         Error::NoDirectory { path, .. } if held_data => {
@@ -60,10 +60,10 @@ pub(crate) fn missing(key: &ReplicaKey, spec: &EngineSpec, error: Error) -> Prob
     }
 }
 
-fn gone(key: &ReplicaKey, what: &str) -> Problem {
+fn gone(key: &ReplicaKey, what: &str) -> ActionError {
     let replica = format!("containers/{}/{}", key.group, key.generated_name());
-    Problem {
-        kind: ProblemKind::NotFound,
+    ActionError {
+        kind: ActionErrorKind::NotFound,
         code: "VolumeMissing".to_owned(),
         message: format!(
             "{what}, but it held this replica's data: restore it (check for an unmounted disk), or run `smrctl volume \
@@ -83,9 +83,9 @@ pub(crate) async fn claim(
     control: &Control,
     key: &ReplicaKey,
     claims: &[VolumeClaim],
-) -> Result<Outcome, Problem> {
-    let refused = |code: &str, message| Problem {
-        kind: ProblemKind::Refused,
+) -> Result<Outcome, ActionError> {
+    let refused = |code: &str, message| ActionError {
+        kind: ActionErrorKind::Refused,
         code: code.to_owned(),
         message,
     };
@@ -105,9 +105,9 @@ pub(crate) async fn discard(
     engine: &dyn ContainerEngine,
     key: &ReplicaKey,
     volumes: &[String],
-) -> Result<Outcome, Problem> {
+) -> Result<Outcome, ActionError> {
     let refused =
-        |message| Problem { kind: ProblemKind::Refused, code: NOT_CLAIMED.to_owned(), message };
+        |message| ActionError { kind: ActionErrorKind::Refused, code: NOT_CLAIMED.to_owned(), message };
     // Release the claims first, so that a recreated replica does not wait for volumes that are
     // being removed.
     let of_image = |volume: &smr_model::LocatedVolume| volume.kind == VolumeOrigin::Image;

@@ -9,7 +9,7 @@ use smr_model::{
     spec::{ContainersSpec, Probe, UpdatePolicy},
 };
 use smr_reconcile::{
-    RolloutSeen, binding_volumes, data_on, has_named_volumes, is_same_but_for_count, shares_volumes,
+    RolloutReplicaStatus, binding_volumes, data_on, has_named_volumes, is_same_but_for_count, shares_volumes,
 };
 use smr_scheduler::{Request, Workload};
 use smr_state::Revision;
@@ -114,7 +114,7 @@ pub(crate) struct PreviousGeneration {
 /// The parts of a replica status that placement needs.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct ObservedStatus {
-    pub(crate) rollout: RolloutSeen,
+    pub(crate) rollout: RolloutReplicaStatus,
     /// When it entered its state, by the clock of its node.
     entered: Timestamp,
     pub(crate) has_container: bool,
@@ -309,7 +309,7 @@ impl ObservedStatus {
         let reason = status.reason.as_ref().filter(|_| state.is_attempt_outcome());
         let reason = reason.map(|reason| reason.message.clone());
         let (generation, ready) = (status.generation, status.ready);
-        let rollout = RolloutSeen { generation, state, since, ready, reason };
+        let rollout = RolloutReplicaStatus { generation, state, since, ready, reason };
         Self { rollout, entered: status.since, has_container: status.engine_state.is_some() }
     }
 

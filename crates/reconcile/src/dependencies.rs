@@ -57,7 +57,7 @@ const JOB_TIMEOUT: Duration = Duration::from_hours(24 * 365);
 
 /// The progress of a replica as seen by its dependents.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Standing {
+enum DependencyProgress {
     Ready,
     Waits,
     Failed,
@@ -107,49 +107,49 @@ pub fn dependencies(
         let of = |standing| {
             matching.iter().filter(move |peer| self::standing(peer, condition) == standing)
         };
-        if of(Standing::Failed).next().is_some() {
-            let message = format!("`{shown}` has failed: {}", named(of(Standing::Failed)));
+        if of(DependencyProgress::Failed).next().is_some() {
+            let message = format!("`{shown}` has failed: {}", named(of(DependencyProgress::Failed)));
             return DependencyState::Failed { message };
         }
-        if of(Standing::Waits).next().is_some() {
+        if of(DependencyProgress::Waits).next().is_some() {
             let ends = condition == Condition::Completed;
-            let jobs = of(Standing::Waits)
+            let jobs = of(DependencyProgress::Waits)
                 .all(|peer| ends || peer.is_job && condition != Condition::Started);
             let what = if jobs {
                 format!("waiting for `{shown}` to complete")
             } else {
                 format!("waiting for `{shown}`")
             };
-            return waiting(format!("{what}: {}", named(of(Standing::Waits))), jobs);
+            return waiting(format!("{what}: {}", named(of(DependencyProgress::Waits))), jobs);
         }
     }
     DependencyState::Solved
 }
 
-fn standing(peer: &Peer, condition: Condition) -> Standing {
-    let Some(seen) = peer.seen else { return Standing::Waits };
+fn standing(peer: &Peer, condition: Condition) -> DependencyProgress {
+    let Some(seen) = peer.seen else { return DependencyProgress::Waits };
     let is_present = seen.generation >= peer.generation;
     match (condition, seen.state) {
         (Condition::Ready, _) => is_ready(peer, seen),
-        (_, ReplicaState::Completed) if is_present => Standing::Ready,
-        (_, ReplicaState::Failed) if is_present => Standing::Failed,
+        (_, ReplicaState::Completed) if is_present => DependencyProgress::Ready,
+        (_, ReplicaState::Failed) if is_present => DependencyProgress::Failed,
         (
             Condition::Started,
             ReplicaState::ReadinessCheck | ReplicaState::ReadinessReady | ReplicaState::Running,
-        ) if peer.lost.is_none() => Standing::Ready,
-        _ => Standing::Waits,
+        ) if peer.lost.is_none() => DependencyProgress::Ready,
+        _ => DependencyProgress::Waits,
     }
 }
 
-fn is_ready(peer: &Peer, seen: RemoteStatus) -> Standing {
+fn is_ready(peer: &Peer, seen: RemoteStatus) -> DependencyProgress {
     match seen.state {
         // A replica that completed successfully satisfies its dependents.
         ReplicaState::Completed if !peer.is_job || seen.generation >= peer.generation => {
-            Standing::Ready
+            DependencyProgress::Ready
         }
-        ReplicaState::Failed if seen.generation >= peer.generation => Standing::Failed,
-        _ if seen.ready && peer.lost.is_none() && !peer.is_job => Standing::Ready,
-        _ => Standing::Waits,
+        ReplicaState::Failed if seen.generation >= peer.generation => DependencyProgress::Failed,
+        _ if seen.ready && peer.lost.is_none() && !peer.is_job => DependencyProgress::Ready,
+        _ => DependencyProgress::Waits,
     }
 }
 
@@ -192,7 +192,7 @@ mod tests {
     }
 
     fn peer(status: &ReplicaStatus, is_job: bool) -> Peer {
-        let (key, seen) = (status.key.clone(), Some(RemoteStatus::of(status)));
+        let (key, seen) = (status.key.clone(), Some(RemoteStatus::from_status(status)));
         Peer { key, seen, is_job, generation: 1, lost: None }
     }
 

@@ -8,7 +8,7 @@ use smr_model::{
 use crate::{
     handover::{OtherNode, ReplicaRole, handover, handover_order, replacement_mode},
     plan::DATA_ELSEWHERE,
-    volumes::{Located, keeps},
+    volumes::{VolumeLocations, pinning_volume},
 };
 
 /// The committed cluster state of a replica and the statuses that nodes report for it.
@@ -51,7 +51,7 @@ pub enum Desired {
 
 impl Desired {
     /// Computes the desired state. `name` returns a node's display name.
-    pub fn of(view: &ReplicaView<'_>, name: impl Fn(u64) -> String) -> Self {
+    pub fn compute(view: &ReplicaView<'_>, name: impl Fn(u64) -> String) -> Self {
         let ReplicaView { me, key, present, assigned, others, volumes, runs_here, .. } = *view;
         let Some(assignment) = view.assignment else {
             // The object was just created, or was stored by a version without assignments.
@@ -86,7 +86,7 @@ impl Desired {
     }
 }
 
-impl Located {
+impl VolumeLocations {
     /// Builds node `me`'s view of a replica's volumes. `definition` is `None` if the object was
     /// deleted.
     pub fn new(
@@ -96,7 +96,7 @@ impl Located {
         name: impl Fn(u64) -> String,
     ) -> Self {
         let kept = definition.and_then(|definition| match &definition.spec {
-            Spec::Containers(spec, init) => keeps(&volumes, spec, init.as_deref()),
+            Spec::Containers(spec, init) => pinning_volume(&volumes, spec, init.as_deref()),
             _ => None,
         });
         let elsewhere = kept.filter(|volume| volume.node != me).map(|volume| {
@@ -146,7 +146,7 @@ mod tests {
             volumes: &ReplicaVolumes::default(),
             runs_here,
         };
-        let found = match Desired::of(&view, |node| format!("n{node}")) {
+        let found = match Desired::compute(&view, |node| format!("n{node}")) {
             Desired::Absent => "absent".to_owned(),
             Desired::Unchanged(reason) => format!("unchanged: {}", reason.message),
             Desired::Present { generation, transfer, .. } => {

@@ -25,7 +25,7 @@ pub struct RemoteStatus {
 
 impl RemoteStatus {
     /// Extracts the relevant fields from a full status.
-    pub fn of(status: &ReplicaStatus) -> Self {
+    pub fn from_status(status: &ReplicaStatus) -> Self {
         let container = has_container(status.state, status.engine_state, &status.container_id);
         let ReplicaStatus { state, ready, generation, .. } = *status;
         Self { state, ready, generation, container }

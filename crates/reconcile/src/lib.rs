@@ -48,18 +48,18 @@ pub use handover::{
 };
 pub use one_off::OneOff;
 pub use plan::{
-    Action, ActionKind, DATA_ELSEWHERE, HOST_PORT_TAKEN, Memory, NOT_CLAIMED, Outcome, PREVIOUS,
-    Part, Plan, Problem, ProblemKind, Replica, Role, Target, Wanted, is_doubtful, is_previous,
+    Action, ActionKind, DATA_ELSEWHERE, HOST_PORT_TAKEN, PlannerState, NOT_CLAIMED, Outcome, PREVIOUS,
+    ContainerSlot, Plan, ActionError, ActionErrorKind, Replica, Role, RenderedTarget, DesiredReplica, needs_relist, is_previous,
     plan, record_outcome,
 };
 pub use render::{NodeFacts, Objects, Probe, ProbeCheck, Rendered, render};
 pub use rollout::{
-    RolloutInput, RolloutReplica, RolloutSeen, RolloutStep, generation_of_new,
+    RolloutInput, RolloutReplica, RolloutReplicaStatus, RolloutStep, generation_of_new,
     is_same_but_for_count, rollout,
 };
 pub use seen::ObservedContainer;
 pub use spread::local_indexes;
 pub use volume_names::{NamedVolume, has_named_volumes, named_volumes};
 pub use volumes::{
-    Located, WantedVolume, binding_volumes, data_on, image_volume, keeps, shares_volumes,
+    VolumeLocations, VolumeSettings, binding_volumes, data_on, image_volume, pinning_volume, shares_volumes,
 };

@@ -8,17 +8,17 @@ use std::sync::Arc;
 use jiff::Timestamp;
 use smr_model::{EngineSpec, HealthCommand, Reason, VolumeClaim};
 
-use crate::{Located, ObservedContainer, Replica, Role, Target};
+use crate::{VolumeLocations, ObservedContainer, Replica, Role, RenderedTarget};
 
 /// The inputs for creating a one-off container.
 pub struct OneOff {
     /// The container spec, still with the replica's name and command.
     pub spec: EngineSpec,
     /// The rendered replica.
-    pub target: Arc<Target>,
+    pub target: Arc<RenderedTarget>,
     /// Generation of the object.
     pub generation: u64,
-    located: Located,
+    located: VolumeLocations,
 }
 
 impl OneOff {

@@ -15,23 +15,23 @@ use std::sync::Arc;
 use jiff::{SignedDuration, Timestamp};
 use smr_model::{EngineState, Reason, ReplicaState, ReplicaStatus, spec::UpdateOrder};
 
-pub use action::{Action, ActionKind, Outcome, Problem, ProblemKind, Role};
-pub use observe::{Part, is_doubtful};
+pub use action::{Action, ActionKind, Outcome, ActionError, ActionErrorKind, Role};
+pub use observe::{ContainerSlot, needs_relist};
 pub use replace::{PREVIOUS, is_previous};
 pub use settle::record_outcome;
 use steps::Planner;
 
 use crate::{
-    dependencies::DependencyState, render::Rendered, seen::ObservedContainer, volumes::Located,
+    dependencies::DependencyState, render::Rendered, seen::ObservedContainer, volumes::VolumeLocations,
 };
 
 /// The desired state of a replica.
 #[derive(Clone)]
-pub struct Wanted {
+pub struct DesiredReplica {
     /// Generation of the object.
     pub generation: u64,
     /// The containers to create, or the reason they cannot be determined yet.
-    pub target: Result<Arc<Target>, Reason>,
+    pub target: Result<Arc<RenderedTarget>, Reason>,
     /// Set while another node still runs the replica and must stop it first.
     pub transfer: Option<Reason>,
     /// Set while a required network or volume does not exist yet.
@@ -49,7 +49,7 @@ pub struct Wanted {
 }
 
 /// A rendered replica and the digests of its containers.
-pub struct Target {
+pub struct RenderedTarget {
     /// The rendered container specs.
     pub rendered: Rendered,
     /// Digest of the main container's specification.
@@ -61,7 +61,7 @@ pub struct Target {
 /// In-memory planner state of a replica. Losing it when smr restarts can delay progress but does
 /// not affect correctness.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Memory {
+pub struct PlannerState {
     /// When the replica began waiting for its dependencies.
     pub(crate) depends_since: Option<Timestamp>,
     /// Whether the engine reported the image as missing.
@@ -92,7 +92,7 @@ pub struct Memory {
     pub(crate) liveness_at: Option<Timestamp>,
     /// The last user request that reset the backoff. Each request resets it only once, so that a
     /// failing removal still backs off.
-    pub(crate) wish: String,
+    pub(crate) last_backoff_reset: String,
     /// Id of the container that was ready when the definition changed. It serves until its
     /// replacement is ready.
     pub(crate) serves: Option<String>,
@@ -118,9 +118,9 @@ pub struct Memory {
     pub(crate) claim_at: Option<Timestamp>,
 }
 
-impl Memory {
+impl PlannerState {
     /// Excludes the next observed exit from crash loop detection, because the engine was down.
-    pub fn forgive(&mut self) {
+    pub fn excuse_next_exit(&mut self) {
         self.forgiven = true;
     }
 
@@ -134,7 +134,7 @@ impl Memory {
 /// The desired and observed state of one replica.
 pub struct Replica {
     /// The desired state; `None` if the replica should not exist.
-    pub wanted: Option<Wanted>,
+    pub wanted: Option<DesiredReplica>,
     /// Whether a user has stopped it.
     pub is_stopped: bool,
     /// Its main container.
@@ -144,11 +144,11 @@ pub struct Replica {
     /// The previous main container, renamed while its replacement starts.
     pub previous: Option<ObservedContainer>,
     /// The locations of its volumes.
-    pub located: Located,
+    pub located: VolumeLocations,
     /// Its current status.
     pub status: ReplicaStatus,
     /// Planner state that is not persisted.
-    pub memory: Memory,
+    pub memory: PlannerState,
     /// The action in progress and the digest it was started for.
     pub busy: Option<(ActionKind, String)>,
     /// The reason the engine is unavailable, if it is.
@@ -189,7 +189,7 @@ pub fn plan(now: Timestamp, replica: &mut Replica) -> Plan {
     let mut planner = Planner::new(now, replica);
     planner.observe();
     planner.decide();
-    planner.tell_what_serves();
+    planner.note_previous_serving();
     planner.finish()
 }
 
@@ -242,7 +242,7 @@ impl Planner<'_> {
             Err(_) if has_containers && status.generation != 0 => {}
             Err(_) => status.generation = wanted.generation,
         }
-        self.look_at_former();
+        self.mark_outdated();
     }
 
     fn decide(&mut self) {
@@ -259,7 +259,7 @@ impl Planner<'_> {
                 || wanted.restart_token != self.replica.status.restart_token
                 || wanted.target.as_ref().is_ok_and(|t| t.main_hash != *hash);
             self.plan.cancel = stale && kind.is_cancellable();
-            if *kind == ActionKind::Retire
+            if *kind == ActionKind::RemoveOld
                 && let Ok(target) = &wanted.target
             {
                 self.expect_replacement(target);
@@ -323,7 +323,7 @@ impl Planner<'_> {
             return;
         }
         if nothing_left {
-            return self.act(Action::Discard { volumes }, "");
+            return self.act(Action::RemoveVolumes { volumes }, "");
         }
         self.remove_all(false);
     }
@@ -355,7 +355,7 @@ impl Planner<'_> {
         }
     }
 
-    fn towards(&mut self, wanted: &Wanted, target: &Arc<Target>) {
+    fn towards(&mut self, wanted: &DesiredReplica, target: &Arc<RenderedTarget>) {
         // A corrected definition does not inherit the backoff of the broken one.
         if self.replica.memory.failed_hash != target.main_hash {
             self.replica.memory.failed_hash.clone_from(&target.main_hash);
@@ -390,7 +390,7 @@ impl Planner<'_> {
                     return self.remove_all(false);
                 }
                 if !self.waits_for_retry() && !self.claims(target, Role::Main, &main) {
-                    self.climb(ReplicaState::Start);
+                    self.advance_to(ReplicaState::Start);
                     self.act(Action::Start { role: Role::Main, id: main.id }, &target.main_hash);
                 }
             }
@@ -404,7 +404,7 @@ impl Planner<'_> {
     }
 
     /// Plans readiness and liveness probes for a running main container.
-    fn runs(&mut self, wanted: &Wanted, target: &Arc<Target>, main: &ObservedContainer) {
+    fn runs(&mut self, wanted: &DesiredReplica, target: &Arc<RenderedTarget>, main: &ObservedContainer) {
         self.replica.status.image_state = smr_model::ImageState::Pulled;
         self.replica.memory.replacing.clear();
         if let Some((state, reason)) = self.replica.memory.kill.clone() {

@@ -14,7 +14,7 @@ use smr_model::{
     spec::{self, ContainersSpec, HttpMethod, PullPolicy, RestartPolicy, VolumeSpec, VolumeType},
 };
 
-use crate::{variables::Scope, volumes::WantedVolume};
+use crate::{variables::Scope, volumes::VolumeSettings};
 
 mod directories;
 
@@ -105,7 +105,7 @@ pub struct Rendered {
     /// `network` and `volume` objects that must exist on the engine first.
     pub needs: BTreeSet<ObjectKey>,
     /// Volume settings of both containers.
-    pub volumes: Vec<WantedVolume>,
+    pub volumes: Vec<VolumeSettings>,
 }
 
 const DEFAULT_STOP: Duration = Duration::from_secs(10);
@@ -211,7 +211,7 @@ fn rendered(
         stop_timeout: spec.stop_timeout.map_or(DEFAULT_STOP, |t| t.0),
         ports: smr_model::port_mappings(spec),
         needs,
-        volumes: WantedVolume::of(spec, init),
+        volumes: VolumeSettings::from_specs(spec, init),
     })
 }
 
@@ -253,7 +253,7 @@ fn container(
         ports,
         mounts: mounts(key, at, spec, scope, needs)?,
         files: files(at, spec, scope)?,
-        directories: directories::of(key, at, spec, scope)?,
+        directories: directories::file_directories(key, at, spec, scope)?,
         seeds: directories::seeds(key, at, spec, scope)?,
         network_mode: spec.network_mode.clone(),
         networks: networks(key, spec, scope, needs),

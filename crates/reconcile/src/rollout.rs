@@ -38,9 +38,9 @@ pub struct RolloutInput<'a> {
     /// How long after its change a replica may take to become ready.
     pub ready_within: Duration,
     /// Earlier generations that differ from the current one at most in the replica count.
-    pub same: &'a BTreeSet<u64>,
+    pub equivalent_generations: &'a BTreeSet<u64>,
     /// Generations whose definition is still retained.
-    pub known: &'a BTreeSet<u64>,
+    pub retained_generations: &'a BTreeSet<u64>,
     /// The stored rollout record, if any.
     pub record: Option<&'a Rollout>,
     /// Desired replicas that have an assignment, by index.
@@ -50,10 +50,10 @@ pub struct RolloutInput<'a> {
 impl RolloutInput<'_> {
     /// Returns a replica's status if it refers to this generation or an equivalent one. Returns
     /// `None` while the node has not yet processed the assignment.
-    fn status<'r>(&self, replica: &'r RolloutReplica, generation: u64) -> Option<&'r RolloutSeen> {
+    fn status<'r>(&self, replica: &'r RolloutReplica, generation: u64) -> Option<&'r RolloutReplicaStatus> {
         replica.status.as_ref().filter(|seen| {
             seen.generation == generation
-                || (generation == self.generation && self.same.contains(&seen.generation))
+                || (generation == self.generation && self.equivalent_generations.contains(&seen.generation))
         })
     }
 }
@@ -70,12 +70,12 @@ pub struct RolloutReplica {
     /// Since when its node and the leader have been up. An outage does not count towards the time to become ready.
     pub available_since: Timestamp,
     /// Its status on that node.
-    pub status: Option<RolloutSeen>,
+    pub status: Option<RolloutReplicaStatus>,
 }
 
 /// The status fields that a rollout needs.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct RolloutSeen {
+pub struct RolloutReplicaStatus {
     /// The generation that the status refers to.
     pub generation: u64,
     /// Lifecycle state.
@@ -111,19 +111,19 @@ pub fn rollout(now: Timestamp, it: &RolloutInput<'_>) -> RolloutStep {
     let mut step = RolloutStep::default();
     let Some(record) = record::current(now, it) else {
         for (index, replica) in it.replicas {
-            if replica.generation != it.generation && it.same.contains(&replica.generation) {
+            if replica.generation != it.generation && it.equivalent_generations.contains(&replica.generation) {
                 step.assign.insert(*index, it.generation);
             }
         }
         return step;
     };
-    let mut course = Course { now, it, record, step };
-    course.lift();
+    let mut course = RolloutPass { now, it, record, step };
+    course.adopt_equivalent();
     if !matches!(
         course.record.state,
         RolloutState::Paused | RolloutState::Completed | RolloutState::RolledBack
     ) {
-        course.watch();
+        course.record_failures();
     }
     if !matches!(
         course.record.state,
@@ -184,14 +184,14 @@ fn after(moment: Timestamp, wait: Duration) -> Timestamp {
 }
 
 /// The state of one rollout evaluation.
-struct Course<'a> {
+struct RolloutPass<'a> {
     now: Timestamp,
     it: &'a RolloutInput<'a>,
     record: Rollout,
     step: RolloutStep,
 }
 
-impl Course<'_> {
+impl RolloutPass<'_> {
     /// Returns the generation that replicas are being moved to.
     fn target(&self) -> u64 {
         match self.record.state {
@@ -207,12 +207,12 @@ impl Course<'_> {
 
     /// Assigns the current generation to replicas whose definition differs only in the replica
     /// count.
-    fn lift(&mut self) {
+    fn adopt_equivalent(&mut self) {
         if matches!(self.record.state, RolloutState::RollingBack | RolloutState::RolledBack) {
             return;
         }
         for (index, replica) in self.it.replicas {
-            if replica.generation != self.record.to && self.it.same.contains(&replica.generation) {
+            if replica.generation != self.record.to && self.it.equivalent_generations.contains(&replica.generation) {
                 self.step.assign.insert(*index, self.record.to);
             }
         }
@@ -233,7 +233,7 @@ impl Course<'_> {
     }
 
     /// Records failures of updated replicas. Too many failures pause the rollout or roll it back.
-    fn watch(&mut self) {
+    fn record_failures(&mut self) {
         if self.record.state == RolloutState::RollingBack {
             return;
         }
@@ -255,7 +255,7 @@ impl Course<'_> {
             format!("{} of {} replicas failed", self.record.failed.len(), self.it.replicas.len())
         });
         let from = self.record.from;
-        let can_go_back = self.it.known.contains(&from) && !self.it.same.contains(&from);
+        let can_go_back = self.it.retained_generations.contains(&from) && !self.it.equivalent_generations.contains(&from);
         match action {
             FailureAction::Continue => {}
             FailureAction::Rollback if can_go_back => {

@@ -63,7 +63,7 @@ impl<'a> Scope<'a> {
         variables: &BTreeMap<String, String>,
         depth: usize,
     ) -> Result<String, smr_template::Error> {
-        let lookup = At { scope: self, variables, depth };
+        let lookup = NestedLookup { scope: self, variables, depth };
         let context = Context { variables: variables.into(), lookup: Some(&lookup), now: self.now };
         smr_template::render(text, Delimiters::Object, &context).map(|rendered| rendered.text)
     }
@@ -105,13 +105,13 @@ impl<'a> Scope<'a> {
 }
 
 /// An object lookup that tracks its nesting depth.
-struct At<'a, 'b> {
+struct NestedLookup<'a, 'b> {
     scope: &'b Scope<'a>,
     variables: &'b BTreeMap<String, String>,
     depth: usize,
 }
 
-impl Lookup for At<'_, '_> {
+impl Lookup for NestedLookup<'_, '_> {
     fn lookup(&self, reference: &Reference) -> Result<String, LookupError> {
         let Reference::Object { prefix, kind, group, name, key } = reference else {
             return Err(LookupError::MissingKey { reference: reference.clone() });

@@ -17,7 +17,7 @@ use crate::{plan::Role, seen::ObservedContainer};
 
 /// Settings of a volume that are not part of its mount.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct WantedVolume {
+pub struct VolumeSettings {
     /// Its path in the container.
     pub mount_point: String,
     /// Its name in the definition, before templates are rendered.
@@ -28,7 +28,7 @@ pub struct WantedVolume {
 
 /// One node's view of a replica's volume locations.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Located {
+pub struct VolumeLocations {
     /// The local node's id.
     pub node: u64,
     /// The replica's volumes on all nodes.
@@ -39,9 +39,9 @@ pub struct Located {
     pub is_removed: bool,
 }
 
-impl WantedVolume {
+impl VolumeSettings {
     /// Returns the data volumes of the main and the init container.
-    pub(crate) fn of(spec: &ContainersSpec, init: Option<&ContainersSpec>) -> Vec<Self> {
+    pub(crate) fn from_specs(spec: &ContainersSpec, init: Option<&ContainersSpec>) -> Vec<Self> {
         let both = spec.volumes.iter().chain(init.iter().flat_map(|init| &init.volumes));
         let wanted = |volume: &Volume| Self {
             mount_point: volume.mount_point.clone(),
@@ -53,7 +53,7 @@ impl WantedVolume {
 }
 
 /// Returns the volume that pins a replica of this definition to a node, if any.
-pub fn keeps<'v>(
+pub fn pinning_volume<'v>(
     known: &'v ReplicaVolumes,
     spec: &ContainersSpec,
     init: Option<&ContainersSpec>,
@@ -101,7 +101,7 @@ pub fn data_on(
     container_on: impl FnOnce() -> Option<u64>,
 ) -> Option<u64> {
     let Spec::Containers(spec, init) = &definition.spec else { return None };
-    if let Some(volume) = known.and_then(|known| keeps(known, spec, init.as_deref())) {
+    if let Some(volume) = known.and_then(|known| pinning_volume(known, spec, init.as_deref())) {
         return Some(volume.node);
     }
     let pins = |volume: &Volume| holds_data(volume) && !volume.movable;
@@ -144,7 +144,7 @@ pub fn image_volume(container: &str, mount_point: &str) -> String {
     format!("{container}.{path}")
 }
 
-impl Located {
+impl VolumeLocations {
     /// Adds local volume state to a container spec: remounts earlier image-declared volumes, and
     /// marks previously used volumes as required to exist.
     pub(crate) fn prepare(&self, role: Role, spec: &mut EngineSpec) {
@@ -181,7 +181,7 @@ impl Located {
         now: Timestamp,
         container: &ObservedContainer,
         name: &str,
-        wanted: &[WantedVolume],
+        wanted: &[VolumeSettings],
     ) -> Vec<VolumeClaim> {
         let claim = |mount: &Mount| {
             let asked = wanted.iter().find(|volume| volume.mount_point == mount.target);

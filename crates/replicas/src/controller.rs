@@ -11,7 +11,7 @@ use smr_model::{
     keyspace,
 };
 use smr_reconcile::{
-    ActionKind, Outcome, Plan, ProblemKind, RemoteStatus, is_doubtful, plan, record_outcome,
+    ActionKind, Outcome, Plan, ActionErrorKind, RemoteStatus, needs_relist, plan, record_outcome,
 };
 use smr_state::{EventKind, KeyValue};
 
@@ -280,14 +280,14 @@ impl<R: Records> Controller<R> {
         if slot.replica.status.reason.as_ref().is_some_and(|reason| reason.code == PULLING) {
             slot.replica.status.reason = None;
         }
-        if is_doubtful(kind, &outcome) {
+        if needs_relist(kind, &outcome) {
             self.commands.push(Command::List(Duration::ZERO));
         }
         match &outcome {
             Outcome::Started => self.commands.push(Command::List(LIST_SOON)),
             Outcome::Claimed(volumes) => self.world.cluster.locate(key, volumes.clone()),
             Outcome::Failed(problem)
-                if problem.kind == ProblemKind::NotFound
+                if problem.kind == ActionErrorKind::NotFound
                     && matches!(kind, ActionKind::Create(_)) =>
             {
                 self.commands.push(Command::CheckInfrastructure);
@@ -347,7 +347,7 @@ impl<R: Records> Controller<R> {
         let (_, is_new) = self.world.slot(key, now);
         self.world.refresh_wanted(records, key);
         let slot = self.world.slots.get_mut(key).expect("made above if it was not there");
-        let before = RemoteStatus::of(&slot.replica.status);
+        let before = RemoteStatus::from_status(&slot.replica.status);
         slot.replica.engine_down.clone_from(&self.engine_down);
         slot.recognise();
         let Plan { action, cancel, passed, wake_at, gone } = plan(now, &mut slot.replica);
@@ -386,7 +386,7 @@ impl<R: Records> Controller<R> {
             self.moved.insert(key.clone());
         }
         let status = &slot.replica.status;
-        let after = RemoteStatus::of(status);
+        let after = RemoteStatus::from_status(status);
         let is_turn = is_new || (before.ready, before.state) != (after.ready, after.state);
         if is_turn && (status.state == ReplicaState::Running || status.state.needs_attention()) {
             let reason = status.reason.as_ref().map_or("", |reason| reason.message.as_str());

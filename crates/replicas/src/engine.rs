@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use jiff::Timestamp;
 use smr_model::{EngineState, Reason, ReplicaKey};
-use smr_reconcile::{ActionKind, ObservedContainer, OneOff, Part};
+use smr_reconcile::{ActionKind, ObservedContainer, OneOff, ContainerSlot};
 
 use crate::{
     Command, Controller, Records,
@@ -21,7 +21,7 @@ pub struct ListedContainer {
     /// The replica it belongs to.
     pub replica: ReplicaKey,
     /// Its role in the replica.
-    pub part: Part,
+    pub part: ContainerSlot,
     /// Its observed state.
     pub seen: ObservedContainer,
     /// Addresses by network name.
@@ -105,12 +105,12 @@ impl<R: Records> Controller<R> {
                 continue;
             }
             let mut is_news = false;
-            if *part == Part::Main && slot.replica.status.addresses != *addresses {
+            if *part == ContainerSlot::Main && slot.replica.status.addresses != *addresses {
                 slot.replica.status.addresses.clone_from(addresses);
                 is_news = true;
             }
             is_news |= slot.set_addresses(&seen.id, addresses.clone());
-            is_news |= slot.replica.listed(*part, Some(seen.clone()), self.was_down);
+            is_news |= slot.replica.apply_listed(*part, Some(seen.clone()), self.was_down);
             if is_news {
                 self.dirty.insert(replica.clone());
             }
@@ -119,10 +119,10 @@ impl<R: Records> Controller<R> {
             let is_gone = |part| !present.contains(&(key, part));
             if slot.touched > touched || slot.replica.is_changing() {
                 is_partial |=
-                    Part::ALL.into_iter().any(|it| slot.replica.part(it).is_some() && is_gone(it));
+                    ContainerSlot::ALL.into_iter().any(|it| slot.replica.part(it).is_some() && is_gone(it));
                 continue;
             }
-            for part in Part::ALL {
+            for part in ContainerSlot::ALL {
                 if is_gone(part)
                     && let Some(gone) = slot.replica.part_mut(part).take()
                 {
@@ -175,7 +175,7 @@ impl<R: Records> Controller<R> {
                 slot.addresses.remove(id);
             }
             ContainerChange::Signalled => {
-                if part == Part::Main {
+                if part == ContainerSlot::Main {
                     slot.replica.memory.signalled(id);
                 }
                 return;
@@ -203,11 +203,11 @@ impl<R: Records> Controller<R> {
 
     /// Finds the replica and part that an event refers to. It matches by container id, because
     /// network events carry nothing else and containers get renamed.
-    fn find(&self, event: &ContainerEvent) -> Option<(ReplicaKey, Part)> {
+    fn find(&self, event: &ContainerEvent) -> Option<(ReplicaKey, ContainerSlot)> {
         let part_of = |slot: &Slot| {
             let is_it =
-                |part: &Part| slot.replica.part(*part).is_some_and(|it| it.id == event.container);
-            Part::ALL.into_iter().find(is_it)
+                |part: &ContainerSlot| slot.replica.part(*part).is_some_and(|it| it.id == event.container);
+            ContainerSlot::ALL.into_iter().find(is_it)
         };
         if let Some(replica) = &event.replica {
             let slot = self.world.slots.get(replica)?;

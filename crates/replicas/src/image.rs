@@ -36,7 +36,7 @@ impl<R: Records> World<R> {
         let failed = |slot: &Slot| slot.replica.status.image_state == ImageState::Failed;
         let slots = self.slots.iter_mut().filter(|(_, slot)| failed(slot));
         let again = slots.map(|(key, slot)| {
-            slot.replica.try_again();
+            slot.replica.reset_backoff();
             key.clone()
         });
         again.collect()
@@ -95,7 +95,7 @@ mod tests {
 
     use jiff::Timestamp;
     use smr_model::{EngineState, ReplicaKey, ReplicaStatus};
-    use smr_reconcile::{ObservedContainer, Target};
+    use smr_reconcile::{ObservedContainer, RenderedTarget};
 
     use super::*;
     use crate::slot::Rendering;
@@ -133,7 +133,7 @@ mod tests {
             uid: String::new(),
             generation: 1,
             used: std::collections::BTreeSet::new(),
-            target: Ok(Arc::new(Target { rendered, main_hash, init_hash })),
+            target: Ok(Arc::new(RenderedTarget { rendered, main_hash, init_hash })),
             plain_hash: Some("without".to_owned()),
         });
         slot.replica.main = Some(ObservedContainer {

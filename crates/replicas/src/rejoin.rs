@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use smr_model::{EngineState, ObjectKey, Spec};
-use smr_reconcile::{Part, Target};
+use smr_reconcile::{ContainerSlot, RenderedTarget};
 
 use crate::{Command, Controller, ListedContainer, Records, controller::LIST_AGAIN, world::World};
 
@@ -11,7 +11,7 @@ impl<R: Records> Controller<R> {
     /// Queues a reconnect for each listed container that is missing from a network.
     pub(crate) fn rejoin(&mut self, containers: &[ListedContainer]) {
         let mut is_any_disconnected = false;
-        for container in containers.iter().filter(|it| it.part != Part::Init) {
+        for container in containers.iter().filter(|it| it.part != ContainerSlot::Init) {
             let key = &container.replica;
             let Some(slot) = self.world.slots.get(key) else { continue };
             let wanted = slot.replica.wanted.as_ref();
@@ -64,7 +64,7 @@ impl<R: Records> Controller<R> {
 
 impl<R: Records> World<R> {
     /// Returns the managed networks that a running container should be connected to but is not.
-    fn left_networks(&self, container: &ListedContainer, target: &Target) -> Vec<String> {
+    fn left_networks(&self, container: &ListedContainer, target: &RenderedTarget) -> Vec<String> {
         let mode = target.rendered.main.network_mode.as_str();
         let is_plain = !matches!(mode, "host" | "none") && !mode.starts_with("container:");
         if container.seen.state != EngineState::Running || !is_plain {

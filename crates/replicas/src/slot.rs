@@ -7,7 +7,7 @@ use std::{
 
 use jiff::Timestamp;
 use smr_model::{EngineState, ObjectKey, Reason, ReplicaStatus};
-use smr_reconcile::{Action, Replica, Target};
+use smr_reconcile::{Action, Replica, RenderedTarget};
 
 use crate::ListedContainer;
 
@@ -38,14 +38,14 @@ pub(crate) struct Slot {
     /// The status message for a running container that was disconnected from a network.
     pub(crate) disconnected: Option<String>,
     /// The target that its seeds were last synced with.
-    pub(crate) seeded: Option<Arc<Target>>,
+    pub(crate) seeded: Option<Arc<RenderedTarget>>,
 }
 
 pub(crate) struct Rendering {
     pub(crate) uid: String,
     pub(crate) generation: u64,
     pub(crate) used: BTreeSet<ObjectKey>,
-    pub(crate) target: Result<Arc<Target>, Reason>,
+    pub(crate) target: Result<Arc<RenderedTarget>, Reason>,
     /// The container's digest without image pinning; `None` if no image is pinned.
     pub(crate) plain_hash: Option<String>,
 }
@@ -105,7 +105,7 @@ impl Slot {
 /// Returns the ids of the containers that an action stops.
 pub(crate) fn ended_by(action: &Action) -> BTreeSet<String> {
     match action {
-        Action::Stop { id, .. } | Action::Retire { id, .. } => BTreeSet::from([id.clone()]),
+        Action::Stop { id, .. } | Action::RemoveOld { id, .. } => BTreeSet::from([id.clone()]),
         Action::Remove { ids, .. } => ids.iter().cloned().collect(),
         _ => BTreeSet::new(),
     }

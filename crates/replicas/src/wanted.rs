@@ -4,7 +4,7 @@ use std::{borrow::Cow, sync::Arc};
 
 use smr_model::{EngineSpec, Kind, ObjectKey, Reason, ReplicaKey, Spec, spec::Dependency};
 use smr_reconcile::{
-    DependencyState, Desired, Located, NodeFacts, Rendered, ReplicaView, Target, Wanted,
+    DependencyState, Desired, VolumeLocations, NodeFacts, Rendered, ReplicaView, RenderedTarget, DesiredReplica,
     dependencies, render,
 };
 
@@ -24,7 +24,7 @@ impl<R: Records> World<R> {
     }
 
     /// Returns this node's view of a replica's volume locations.
-    fn located(&self, key: &ReplicaKey) -> Located {
+    fn located(&self, key: &ReplicaKey) -> VolumeLocations {
         let owner = key.object();
         let volumes = self.cluster.volumes(key);
         let of_replica = |uid: &str| {
@@ -34,7 +34,7 @@ impl<R: Records> World<R> {
         let definition =
             self.object(&owner).map(|object| of_replica(object.uid).unwrap_or(object).definition);
         let name = |node| self.cluster.name(node);
-        let mut located = Located::new(self.node_id, volumes, definition, name);
+        let mut located = VolumeLocations::new(self.node_id, volumes, definition, name);
         located.is_removed &= !self.unreadable.contains(&owner);
         located
     }
@@ -47,7 +47,7 @@ impl<R: Records> World<R> {
     }
 
     /// Returns a desired state that leaves the replica untouched, for when the real one is unknown.
-    fn held(&self, key: &ReplicaKey, reason: Reason) -> Option<Wanted> {
+    fn held(&self, key: &ReplicaKey, reason: Reason) -> Option<DesiredReplica> {
         Some(self.slots.get(key)?.replica.unchanged(reason))
     }
 
@@ -70,7 +70,7 @@ impl<R: Records> World<R> {
         (R::view(found).uid == uid).then_some(found)
     }
 
-    fn wanted(&mut self, records: &R, key: &ReplicaKey) -> Option<Wanted> {
+    fn wanted(&mut self, records: &R, key: &ReplicaKey) -> Option<DesiredReplica> {
         let owner = key.object();
         if self.unreadable.contains(&owner) {
             return self.held(key, unreadable_object(&owner));
@@ -93,7 +93,7 @@ impl<R: Records> World<R> {
             volumes: &self.cluster.volumes(key),
             runs_here: self.slots.get(key).is_some_and(|slot| slot.replica.runs()),
         };
-        let (generation, order, transfer) = match Desired::of(&view, |node| self.cluster.name(node))
+        let (generation, order, transfer) = match Desired::compute(&view, |node| self.cluster.name(node))
         {
             Desired::Absent => return None,
             Desired::Unchanged(reason) => return self.held(key, reason),
@@ -108,7 +108,7 @@ impl<R: Records> World<R> {
         if let Some(slot) = self.slots.get_mut(key) {
             slot.depends = depends.iter().map(|d| d.group.clone()).collect();
         }
-        Some(Wanted {
+        Some(DesiredReplica {
             generation,
             transfer,
             missing: target.as_ref().ok().and_then(|target| self.missing(target)),
@@ -148,7 +148,7 @@ impl<R: Records> World<R> {
         key: &ReplicaKey,
         uid: &str,
         generation: u64,
-    ) -> Option<Result<Arc<Target>, Reason>> {
+    ) -> Option<Result<Arc<RenderedTarget>, Reason>> {
         let kept = self.slots.get(key).and_then(|slot| slot.rendering.as_ref());
         if let Some(kept) = kept
             && kept.uid == uid
@@ -178,7 +178,7 @@ impl<R: Records> World<R> {
             let plain = (!images.is_empty()).then(|| digests(records, &rendered, restart).0);
             plain_hash = plain.filter(|_| image::pin(&mut rendered, images));
             let (main_hash, init_hash) = digests(records, &rendered, restart);
-            Arc::new(Target { rendered, main_hash, init_hash })
+            Arc::new(RenderedTarget { rendered, main_hash, init_hash })
         });
         if let Some(slot) = self.slots.get_mut(key) {
             if let Ok(target) = &target {
@@ -187,7 +187,7 @@ impl<R: Records> World<R> {
             // The user may have fixed the credentials or pull policy, which are not part of the
             // digest.
             if slot.rendering.is_some() {
-                slot.replica.try_again();
+                slot.replica.reset_backoff();
             }
             let uid = uid.to_owned();
             let target = target.clone();
@@ -204,7 +204,7 @@ impl<R: Records> World<R> {
 
     /// Records the volumes that this node must create and the overlay networks it needs a subnet
     /// in.
-    fn note_needs(&mut self, target: &Target) {
+    fn note_needs(&mut self, target: &RenderedTarget) {
         for key in &target.rendered.needs {
             if key.kind == Kind::Volume && !self.needed_volumes.0.contains(key) {
                 self.needed_volumes.0.insert(key.clone());
@@ -221,7 +221,7 @@ impl<R: Records> World<R> {
     }
 
     /// Returns the reason that the running container is disconnected from a network, if it is.
-    fn cut_off(&self, key: &ReplicaKey, target: &Target) -> Option<Reason> {
+    fn cut_off(&self, key: &ReplicaKey, target: &RenderedTarget) -> Option<Reason> {
         let lost = target.rendered.needs.iter().find(|object| self.lost.contains(*object));
         let lost = lost.map(|object| format!("the bridge of `{object}` is missing on the host"));
         let disconnected = || self.slots.get(key)?.disconnected.clone();
@@ -230,7 +230,7 @@ impl<R: Records> World<R> {
     }
 
     /// Returns the reason that a required network or volume is missing, if one is.
-    fn missing(&self, target: &Target) -> Option<Reason> {
+    fn missing(&self, target: &RenderedTarget) -> Option<Reason> {
         target.rendered.needs.iter().find_map(|object| match self.infrastructure.get(object) {
             Some(Ok(())) => None,
             Some(Err(why)) => {

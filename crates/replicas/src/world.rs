@@ -208,7 +208,7 @@ impl<R: Records> World<R> {
     fn status(&self, key: &ReplicaKey) -> Option<RemoteStatus> {
         let node = self.cluster.assignments.get(key)?.node?;
         if node == self.node_id {
-            return self.slots.get(key).map(|slot| RemoteStatus::of(&slot.replica.status));
+            return self.slots.get(key).map(|slot| RemoteStatus::from_status(&slot.replica.status));
         }
         self.cluster.status(key, node)
     }
@@ -250,7 +250,7 @@ impl<R: Records> World<R> {
         for slot in self.slots.values_mut() {
             if slot.rendering.as_ref().is_some_and(|r| r.used.contains(object)) {
                 slot.rendering = None;
-                slot.replica.try_again();
+                slot.replica.reset_backoff();
             }
         }
     }

@@ -10,7 +10,7 @@ use smr_model::{
     Assignment, Definition, EngineSpec, EngineState, ObjectKey, Reason, ReplicaKey, SourceName,
     keyspace, parse,
 };
-use smr_reconcile::{ActionKind, ObservedContainer, Outcome, Part, Problem, ProblemKind, Role};
+use smr_reconcile::{ActionKind, ObservedContainer, Outcome, ContainerSlot, ActionError, ActionErrorKind, Role};
 use smr_replicas::{Command, Controller, ListedContainer, ObjectView, Records};
 use smr_state::{Event, EventKind, KeyValue};
 
@@ -122,9 +122,9 @@ impl Node {
         self.controller.ended(self.now, &web(), kind, outcome);
     }
 
-    fn failed(&mut self, kind: ActionKind, problem: ProblemKind) {
+    fn failed(&mut self, kind: ActionKind, problem: ActionErrorKind) {
         let (code, message) = ("Test".to_owned(), "it failed".to_owned());
-        self.ended(kind, Outcome::Failed(Problem { kind: problem, code, message }));
+        self.ended(kind, Outcome::Failed(ActionError { kind: problem, code, message }));
     }
 
     /// Reconciles and returns the resulting actions, reports and settled revisions as text.
@@ -203,7 +203,7 @@ fn what_was_removed_while_nobody_watched_is_not_used_any_more() {
     );
     let mut node = Node::ready(&both);
     node.check(&["start", "create container `g-web-1`", "settled 10"]);
-    node.failed(CREATE, ProblemKind::Refused);
+    node.failed(CREATE, ActionErrorKind::Refused);
     node.controller.load(20, &stored(containers, 1), &Plain);
     node.check(&["pending (MissingObject)", "settled 20"]);
 }
@@ -215,9 +215,9 @@ fn corrected_credentials_do_not_sit_out_the_delay_of_the_wrong_ones() {
     for correction in ["registryAuth: dXNlcjpwYXNzd29yZA==", "pullPolicy: Always"] {
         let mut node = Node::ready(&definition("1"));
         node.says();
-        node.failed(CREATE, ProblemKind::ImageMissing);
+        node.failed(CREATE, ActionErrorKind::ImageMissing);
         node.check(&["start", "pull image `i:1`"]);
-        node.failed(PULL, ProblemKind::PullFailed);
+        node.failed(PULL, ActionErrorKind::PullFailed);
         node.check(&["daemon_failure (Test)"]);
         let retry = node.controller.wake_at().expect("it is tried again");
         assert!(retry > node.now);
@@ -234,7 +234,7 @@ fn corrected_credentials_do_not_sit_out_the_delay_of_the_wrong_ones() {
 fn what_failed_is_tried_again_when_its_time_has_come_and_not_before() {
     let mut node = Node::ready(&definition("1"));
     node.says();
-    node.failed(CREATE, ProblemKind::Refused);
+    node.failed(CREATE, ActionErrorKind::Refused);
     node.check(&["daemon_failure (Test)"]);
     let retry = node.controller.wake_at().expect("it is tried again");
     node.now = retry - SignedDuration::from_millis(1);
@@ -250,7 +250,7 @@ fn what_failed_is_tried_again_when_its_time_has_come_and_not_before() {
 fn an_engine_that_stays_away_wakes_nobody() {
     let mut node = Node::ready(&definition("1"));
     node.says();
-    node.failed(CREATE, ProblemKind::Unavailable);
+    node.failed(CREATE, ActionErrorKind::Unavailable);
     node.controller.engine_down("refused");
     let says = node.says();
     assert!(says.iter().any(|it| it.ends_with("(EngineUnavailable)")), "{says:?}");
@@ -263,13 +263,13 @@ fn an_engine_that_stays_away_wakes_nobody() {
 fn a_change_is_settled_when_the_action_it_has_cancelled_has_ended() {
     let mut node = Node::ready(&definition("1"));
     node.says();
-    node.failed(CREATE, ProblemKind::ImageMissing);
+    node.failed(CREATE, ActionErrorKind::ImageMissing);
     node.check(&["start", "pull image `i:1`"]);
     node.changed(11, &definition("2"), 2);
     let says = node.says();
     assert!(says.contains(&"cancel containers/g/g-web-1".to_owned()), "{says:?}");
     assert!(!says.iter().any(|it| it.starts_with("settled")), "{says:?}");
-    node.failed(PULL, ProblemKind::Cancelled);
+    node.failed(PULL, ActionErrorKind::Cancelled);
     let says = node.says();
     assert_eq!(says.last().map(String::as_str), Some("settled 11"), "{says:?}");
     assert!(says.contains(&"create container `g-web-1`".to_owned()), "{says:?}");
@@ -285,7 +285,7 @@ fn a_list_from_before_an_action_ended_removes_nothing() {
     node.controller.listed(node.now, before, &[]);
     let says = node.says();
     assert!(!says.contains(&"create container `g-web-1`".to_owned()), "{says:?}");
-    node.failed(ActionKind::Remove, ProblemKind::Refused);
+    node.failed(ActionKind::Remove, ActionErrorKind::Refused);
     node.controller.listed(node.now, node.controller.touched(), &[]);
     node.now += SignedDuration::from_mins(10);
     let says = node.says();
@@ -300,7 +300,7 @@ fn a_container_that_nobody_wants_is_removed() {
     let replica = ReplicaKey::new("g", "old", 1);
     let found = ListedContainer {
         replica,
-        part: Part::Main,
+        part: ContainerSlot::Main,
         seen: container("", EngineState::Running),
         addresses: BTreeMap::new(),
         images: None,

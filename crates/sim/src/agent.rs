@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use jiff::Timestamp;
 use smr_endpoints::{CLUSTER, Endpoint, Endpoints, LocalEndpoints};
 use smr_model::{ListedVolume, NodeVolumes, ReplicaKey, ReplicaVolumes, VolumeClaim};
-use smr_reconcile::{Action, ActionKind, Outcome, Part, Problem, ProblemKind, Role};
+use smr_reconcile::{Action, ActionKind, Outcome, ContainerSlot, ActionError, ActionErrorKind, Role};
 use smr_replicas::{Command, Controller, ListedContainer, PREFIXES};
 use smr_state::{Cache as _, Event, KeyValue, MemoryView, RangeQuery};
 
@@ -202,7 +202,7 @@ impl Agent {
             let address = (CLUSTER.to_owned(), container.address.to_string());
             Some(ListedContainer {
                 replica,
-                part: Part::of(Role::Main, &container.name),
+                part: ContainerSlot::classify(Role::Main, &container.name),
                 seen: container.seen.clone(),
                 addresses: container.seen.runs().then_some(address).into_iter().collect(),
                 images: None,
@@ -225,8 +225,8 @@ impl Agent {
             }
             Command::Cancel(key) => {
                 let Some((_, kind)) = self.busy.remove(&key) else { return };
-                let problem = Problem {
-                    kind: ProblemKind::Cancelled,
+                let problem = ActionError {
+                    kind: ActionErrorKind::Cancelled,
                     code: "Cancelled".to_owned(),
                     message: "no longer needed".to_owned(),
                 };
@@ -298,8 +298,8 @@ impl Agent {
         let outcome = known.map_or_else(
             |code| {
                 let message = format!("{code}, simulated");
-                let kind = ProblemKind::Refused;
-                Outcome::Failed(Problem { kind, code: code.to_owned(), message })
+                let kind = ActionErrorKind::Refused;
+                Outcome::Failed(ActionError { kind, code: code.to_owned(), message })
             },
             Outcome::Claimed,
         );

@@ -6,7 +6,7 @@ use smr_model::{
     NodeRole, ReplicaKey, RolloutState,
     spec::{ContainersSpec, UpdateOrder},
 };
-use smr_reconcile::{handover_order, keeps};
+use smr_reconcile::{handover_order, pinning_volume};
 
 use crate::{
     Ms,
@@ -266,7 +266,7 @@ impl World {
 fn waits_for_data(key: &ReplicaKey, id: u64, spec: &ContainersSpec, mirror: &Mirror) -> bool {
     let unused = mirror.assignments.get(key).map(|(it, _)| &it.unused_volumes);
     let mut claimed = mirror.located.values().flat_map(|(it, _)| &it.volumes);
-    keeps(&mirror.volumes(key), spec, None).is_some_and(|volume| volume.node != id)
+    pinning_volume(&mirror.volumes(key), spec, None).is_some_and(|volume| volume.node != id)
         || claimed.any(|it| it.node != id && unused.is_some_and(|all| all.contains(&it.source)))
 }
 

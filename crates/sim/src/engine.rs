@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, net::IpAddr};
 
 use jiff::Timestamp;
 use smr_model::{EngineState, Mount, MountKind, ReplicaKey};
-use smr_reconcile::{Action, ObservedContainer, Outcome, Problem, ProblemKind, Role};
+use smr_reconcile::{Action, ObservedContainer, Outcome, ActionError, ActionErrorKind, Role};
 use smr_replicas::{ContainerChange, ContainerEvent};
 
 use crate::{Ms, random::Random};
@@ -76,14 +76,14 @@ impl EngineOp {
                 let (name, image, mounts) = (spec.name, spec.image, spec.mounts);
                 Self::Create { name, image, hash, generation, mounts, has_check }
             }
-            Action::Start { id, .. } | Action::Revive { id } => Self::Start(id),
+            Action::Start { id, .. } | Action::RestartOld { id } => Self::Start(id),
             Action::Stop { id, .. } => Self::Stop(id),
-            Action::SetAside { id, name, image } => Self::Rename { id, name, image: Some(image) },
-            Action::TakeBack { id, name } => Self::Rename { id, name, image: None },
-            Action::Retire { id, .. } => Self::Remove(vec![id]),
+            Action::RenameOld { id, name, image } => Self::Rename { id, name, image: Some(image) },
+            Action::RestoreName { id, name } => Self::Rename { id, name, image: None },
+            Action::RemoveOld { id, .. } => Self::Remove(vec![id]),
             Action::Remove { ids, .. } => Self::Remove(ids),
             Action::Readiness { id, .. } | Action::Liveness { id, .. } => Self::Check(id),
-            Action::Claim { .. } | Action::Discard { .. } => Self::Note,
+            Action::Claim { .. } | Action::RemoveVolumes { .. } => Self::Note,
         }
     }
 
@@ -189,20 +189,20 @@ impl Engine {
         random: &mut Random,
     ) -> Outcome {
         if !self.up {
-            return failed(ProblemKind::Unavailable, "EngineUnavailable");
+            return failed(ActionErrorKind::Unavailable, "EngineUnavailable");
         }
         let fails = random.chance(self.failing);
         if fails && random.chance(500) {
-            return failed(ProblemKind::Refused, "EngineFailed");
+            return failed(ActionErrorKind::Refused, "EngineFailed");
         }
         let outcome = self.work(now, key, what);
-        if fails { failed(ProblemKind::Refused, "EngineFailed") } else { outcome }
+        if fails { failed(ActionErrorKind::Refused, "EngineFailed") } else { outcome }
     }
 
     fn work(&mut self, now: Timestamp, key: &ReplicaKey, what: &EngineOp) -> Outcome {
         match what {
             EngineOp::Pull(image) if image.starts_with("missing") => {
-                failed(ProblemKind::PullFailed, "ImagePullFailed")
+                failed(ActionErrorKind::PullFailed, "ImagePullFailed")
             }
             EngineOp::Pull(image) => {
                 self.images.insert(image.clone());
@@ -211,10 +211,10 @@ impl Engine {
             EngineOp::Note => Outcome::Done,
             EngineOp::Create { name, image, hash, generation, mounts, has_check } => {
                 if self.containers.values().any(|it| it.name == *name) {
-                    return failed(ProblemKind::Refused, "Conflict");
+                    return failed(ActionErrorKind::Refused, "Conflict");
                 }
                 if !self.images.contains(image) {
-                    return failed(ProblemKind::ImageMissing, "ImageMissing");
+                    return failed(ActionErrorKind::ImageMissing, "ImageMissing");
                 }
                 let id = self.id();
                 for volume in mounts.iter().filter(|it| it.kind == MountKind::Volume) {
@@ -257,10 +257,10 @@ impl Engine {
             }
             EngineOp::Rename { id, name, image } => {
                 if image.as_ref().is_some_and(|image| !self.images.contains(image)) {
-                    return failed(ProblemKind::ImageMissing, "ImageMissing");
+                    return failed(ActionErrorKind::ImageMissing, "ImageMissing");
                 }
                 if self.containers.iter().any(|(other, it)| it.name == *name && other != id) {
-                    return failed(ProblemKind::Refused, "Conflict");
+                    return failed(ActionErrorKind::Refused, "Conflict");
                 }
                 match self.containers.get_mut(id) {
                     None => return not_found(),
@@ -279,13 +279,13 @@ impl Engine {
             EngineOp::Check(id) => match self.containers.get_mut(id) {
                 None => not_found(),
                 Some(it) if it.image.starts_with("unready") => {
-                    failed(ProblemKind::CheckFailed, "ReadinessFailed")
+                    failed(ActionErrorKind::CheckFailed, "ReadinessFailed")
                 }
                 Some(it) if it.seen.state == EngineState::Running => {
                     it.awaits_check = false;
                     Outcome::Done
                 }
-                Some(_) => failed(ProblemKind::CheckFailed, "ReadinessFailed"),
+                Some(_) => failed(ActionErrorKind::CheckFailed, "ReadinessFailed"),
             },
         }
     }
@@ -342,10 +342,10 @@ fn fresh(id: &str, hash: &str) -> ObservedContainer {
     }
 }
 
-fn failed(kind: ProblemKind, code: &str) -> Outcome {
-    Outcome::Failed(Problem { kind, code: code.to_owned(), message: format!("{code}, simulated") })
+fn failed(kind: ActionErrorKind, code: &str) -> Outcome {
+    Outcome::Failed(ActionError { kind, code: code.to_owned(), message: format!("{code}, simulated") })
 }
 
 fn not_found() -> Outcome {
-    failed(ProblemKind::NotFound, "NotFound")
+    failed(ActionErrorKind::NotFound, "NotFound")
 }

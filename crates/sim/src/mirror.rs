@@ -125,7 +125,7 @@ impl Mirror {
         let other = |(node, (status, _)): (&u64, &(ReplicaStatus, u64))| OtherNode {
             node: *node,
             down: self.is_down(*node),
-            status: RemoteStatus::of(status),
+            status: RemoteStatus::from_status(status),
         };
         by.map(other).collect()
     }

@@ -6,7 +6,7 @@ use futures_util::FutureExt as _;
 use jiff::Timestamp;
 use smr_engine::PullProgress;
 use smr_model::{EngineSpec, Reason, ReplicaKey};
-use smr_reconcile::{Action, Outcome, Problem, ProblemKind};
+use smr_reconcile::{Action, Outcome, ActionError, ActionErrorKind};
 use smr_replicas::Command;
 use tokio_util::sync::CancellationToken;
 
@@ -85,7 +85,7 @@ impl ControlLoop {
         self.cancels.insert(key.clone(), cancel.clone());
         let kind = action.kind();
         let started = match &action {
-            Action::Start { id, .. } | Action::Revive { id } => Some(id.clone()),
+            Action::Start { id, .. } | Action::RestartOld { id } => Some(id.clone()),
             _ => None,
         };
         let (executor, routes) = (Arc::clone(&self.executor), Arc::clone(&self.parts.routes));
@@ -101,13 +101,13 @@ impl ControlLoop {
             // Catch panics, or the replica would stay busy forever.
             let run = AssertUnwindSafe(executor.run(&key, action, &report)).catch_unwind();
             let outcome = tokio::select! {
-                outcome = run => outcome.unwrap_or_else(|_| Outcome::Failed(Problem {
-                    kind: ProblemKind::Refused,
+                outcome = run => outcome.unwrap_or_else(|_| Outcome::Failed(ActionError {
+                    kind: ActionErrorKind::Refused,
                     code: "Panicked".to_owned(),
                     message: format!("the action {kind:?} panicked; see the node's log"),
                 })),
-                () = cancel.cancelled() => Outcome::Failed(Problem {
-                    kind: ProblemKind::Cancelled,
+                () = cancel.cancelled() => Outcome::Failed(ActionError {
+                    kind: ActionErrorKind::Cancelled,
                     code: "Cancelled".to_owned(),
                     message: "no longer needed".to_owned(),
                 }),
@@ -140,7 +140,7 @@ impl ControlLoop {
                 tokio::spawn(runner.run(one_off, request));
             }
             Err(Reason { code, message }) => {
-                request.refuse(Problem { kind: ProblemKind::Refused, code, message });
+                request.refuse(ActionError { kind: ActionErrorKind::Refused, code, message });
             }
         }
     }

@@ -4,7 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use jiff::Timestamp;
 use smr_engine::{Container, EngineEvent, EngineEventKind, Error, Role};
-use smr_reconcile::Part;
+use smr_reconcile::ContainerSlot;
 use smr_replicas::{ContainerChange, ContainerEvent, ListedContainer, is_volume};
 use tokio::time::Instant;
 
@@ -93,7 +93,7 @@ impl ControlLoop {
         let addresses = container.addresses.iter();
         Some(ListedContainer {
             replica: own.replica.clone(),
-            part: Part::of(role, &container.name),
+            part: ContainerSlot::classify(role, &container.name),
             seen: seen(container),
             addresses: addresses.map(|(network, ip)| (network.clone(), ip.to_string())).collect(),
             images: self.images.of(&container.image_id),

@@ -4,7 +4,7 @@ use std::{fmt, sync::Arc, time::Duration};
 
 use smr_model::{EngineSpec, RegistryAuth, ReplicaVolumes, VolumeClaim};
 
-use super::Target;
+use super::RenderedTarget;
 use crate::seen::ObservedContainer;
 
 /// The role of a container in a replica.
@@ -58,7 +58,7 @@ pub enum Action {
     },
     /// Rename the running container to free its name for the replacement. Requires the
     /// replacement's image to be on the node.
-    SetAside {
+    RenameOld {
         /// Container id.
         id: String,
         /// The new name.
@@ -67,19 +67,19 @@ pub enum Action {
         image: String,
     },
     /// Restore the original name of the previous container.
-    TakeBack {
+    RestoreName {
         /// Container id.
         id: String,
         /// The original name.
         name: String,
     },
     /// Restart a previous container that exited before its replacement was ready.
-    Revive {
+    RestartOld {
         /// Container id.
         id: String,
     },
     /// Stop and remove the previous container.
-    Retire {
+    RemoveOld {
         /// Container id.
         id: String,
         /// The stop signal; empty for the default.
@@ -104,7 +104,7 @@ pub enum Action {
         claims: Vec<VolumeClaim>,
     },
     /// Remove image-declared volumes, provided that the object has not been recreated.
-    Discard {
+    RemoveVolumes {
         /// Their names on the engine.
         volumes: Vec<String>,
     },
@@ -113,14 +113,14 @@ pub enum Action {
         /// Container id.
         id: String,
         /// The rendered replica, which contains the probes.
-        target: Arc<Target>,
+        target: Arc<RenderedTarget>,
     },
     /// Run each liveness probe once.
     Liveness {
         /// Container id.
         id: String,
         /// The rendered replica, which contains the probes.
-        target: Arc<Target>,
+        target: Arc<RenderedTarget>,
     },
 }
 
@@ -135,20 +135,20 @@ pub enum ActionKind {
     Start(Role),
     /// [`Action::Stop`]
     Stop,
-    /// [`Action::SetAside`]
-    SetAside,
-    /// [`Action::TakeBack`]
-    TakeBack,
-    /// [`Action::Revive`]
-    Revive,
-    /// [`Action::Retire`]
-    Retire,
+    /// [`Action::RenameOld`]
+    RenameOld,
+    /// [`Action::RestoreName`]
+    RestoreName,
+    /// [`Action::RestartOld`]
+    RestartOld,
+    /// [`Action::RemoveOld`]
+    RemoveOld,
     /// [`Action::Remove`]
     Remove,
     /// [`Action::Claim`]
     Claim,
-    /// [`Action::Discard`]
-    Discard,
+    /// [`Action::RemoveVolumes`]
+    RemoveVolumes,
     /// [`Action::Readiness`]
     Readiness,
     /// [`Action::Liveness`]
@@ -163,13 +163,13 @@ impl ActionKind {
             Self::Create(_)
             | Self::Start(_)
             | Self::Stop
-            | Self::SetAside
-            | Self::TakeBack
-            | Self::Revive
-            | Self::Retire
+            | Self::RenameOld
+            | Self::RestoreName
+            | Self::RestartOld
+            | Self::RemoveOld
             | Self::Remove
             | Self::Claim
-            | Self::Discard => false,
+            | Self::RemoveVolumes => false,
         }
     }
 }
@@ -182,13 +182,13 @@ impl Action {
             Self::Create { role, .. } => ActionKind::Create(*role),
             Self::Start { role, .. } => ActionKind::Start(*role),
             Self::Stop { .. } => ActionKind::Stop,
-            Self::SetAside { .. } => ActionKind::SetAside,
-            Self::TakeBack { .. } => ActionKind::TakeBack,
-            Self::Revive { .. } => ActionKind::Revive,
-            Self::Retire { .. } => ActionKind::Retire,
+            Self::RenameOld { .. } => ActionKind::RenameOld,
+            Self::RestoreName { .. } => ActionKind::RestoreName,
+            Self::RestartOld { .. } => ActionKind::RestartOld,
+            Self::RemoveOld { .. } => ActionKind::RemoveOld,
             Self::Remove { .. } => ActionKind::Remove,
             Self::Claim { .. } => ActionKind::Claim,
-            Self::Discard { .. } => ActionKind::Discard,
+            Self::RemoveVolumes { .. } => ActionKind::RemoveVolumes,
             Self::Readiness { .. } => ActionKind::Readiness,
             Self::Liveness { .. } => ActionKind::Liveness,
         }
@@ -203,12 +203,12 @@ impl fmt::Display for Action {
             Self::Create { spec, .. } => write!(f, "create container `{}`", spec.name),
             Self::Start { id, .. } => write!(f, "start container {}", short(id)),
             Self::Stop { id, .. } => write!(f, "stop container {}", short(id)),
-            Self::SetAside { id, .. } => {
+            Self::RenameOld { id, .. } => {
                 write!(f, "keep container {} as the previous container", short(id))
             }
-            Self::TakeBack { id, .. } => write!(f, "restore previous container {}", short(id)),
-            Self::Revive { id } => write!(f, "start previous container {}", short(id)),
-            Self::Retire { id, .. } => write!(f, "remove previous container {}", short(id)),
+            Self::RestoreName { id, .. } => write!(f, "restore previous container {}", short(id)),
+            Self::RestartOld { id } => write!(f, "start previous container {}", short(id)),
+            Self::RemoveOld { id, .. } => write!(f, "remove previous container {}", short(id)),
             Self::Remove { ids, .. } => {
                 let ids: Vec<_> = ids.iter().map(|id| short(id)).collect();
                 write!(f, "remove container {}", ids.join(", "))
@@ -217,7 +217,7 @@ impl fmt::Display for Action {
                 let names: Vec<_> = claims.iter().map(|it| it.volume.source.as_str()).collect();
                 write!(f, "record that the data of {} is on this node", names.join(", "))
             }
-            Self::Discard { volumes } => write!(f, "remove volume {}", volumes.join(", ")),
+            Self::RemoveVolumes { volumes } => write!(f, "remove volume {}", volumes.join(", ")),
             Self::Readiness { id, .. } => write!(f, "check readiness of {}", short(id)),
             Self::Liveness { id, .. } => write!(f, "check liveness of {}", short(id)),
         }
@@ -226,7 +226,7 @@ impl fmt::Display for Action {
 
 /// The category of a failure, which determines how the planner reacts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum ProblemKind {
+pub enum ActionErrorKind {
     /// The engine is unreachable, so the result is unknown. Retry when it is back.
     Unavailable,
     /// The engine does not have the image.
@@ -247,9 +247,9 @@ pub enum ProblemKind {
 
 /// The error of a failed action.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Problem {
+pub struct ActionError {
     /// The category of the failure.
-    pub kind: ProblemKind,
+    pub kind: ActionErrorKind,
     /// Stable code, see [`smr_model::Reason`].
     pub code: String,
     /// Human-readable message. Contains no secrets.
@@ -272,5 +272,5 @@ pub enum Outcome {
     /// The action succeeded.
     Done,
     /// The action failed.
-    Failed(Problem),
+    Failed(ActionError),
 }

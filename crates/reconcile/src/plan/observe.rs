@@ -3,13 +3,13 @@
 use smr_model::{Reason, ReplicaStatus, spec::UpdateOrder};
 
 use super::{
-    ActionKind, Memory, Outcome, ProblemKind, Replica, Role, Wanted, replace::is_previous,
+    ActionKind, PlannerState, Outcome, ActionErrorKind, Replica, Role, DesiredReplica, replace::is_previous,
 };
-use crate::{dependencies::DependencyState, seen::ObservedContainer, volumes::Located};
+use crate::{dependencies::DependencyState, seen::ObservedContainer, volumes::VolumeLocations};
 
 /// One of the containers that a replica can have.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Part {
+pub enum ContainerSlot {
     /// The main container.
     Main,
     /// The init container.
@@ -18,12 +18,12 @@ pub enum Part {
     Previous,
 }
 
-impl Part {
+impl ContainerSlot {
     /// All variants.
     pub const ALL: [Self; 3] = [Self::Main, Self::Init, Self::Previous];
 
     /// Classifies a container by its role and name.
-    pub fn of(role: Role, name: &str) -> Self {
+    pub fn classify(role: Role, name: &str) -> Self {
         match role {
             Role::Init => Self::Init,
             Role::Main if is_previous(name) => Self::Previous,
@@ -41,9 +41,9 @@ impl Replica {
             main: None,
             init: None,
             previous: None,
-            located: Located::default(),
+            located: VolumeLocations::default(),
             status,
-            memory: Memory::default(),
+            memory: PlannerState::default(),
             busy: None,
             engine_down: None,
             last_stop_timeout: None,
@@ -52,8 +52,8 @@ impl Replica {
 
     /// Returns a desired state that leaves the replica untouched, for use while the real one is
     /// unknown.
-    pub fn unchanged(&self, reason: Reason) -> Wanted {
-        Wanted {
+    pub fn unchanged(&self, reason: Reason) -> DesiredReplica {
+        DesiredReplica {
             generation: self.status.generation,
             target: Err(reason),
             transfer: None,
@@ -67,20 +67,20 @@ impl Replica {
     }
 
     /// Returns one of the replica's containers.
-    pub fn part(&self, which: Part) -> Option<&ObservedContainer> {
+    pub fn part(&self, which: ContainerSlot) -> Option<&ObservedContainer> {
         match which {
-            Part::Main => self.main.as_ref(),
-            Part::Init => self.init.as_ref(),
-            Part::Previous => self.previous.as_ref(),
+            ContainerSlot::Main => self.main.as_ref(),
+            ContainerSlot::Init => self.init.as_ref(),
+            ContainerSlot::Previous => self.previous.as_ref(),
         }
     }
 
     /// Returns a mutable reference to one of the replica's containers.
-    pub fn part_mut(&mut self, which: Part) -> &mut Option<ObservedContainer> {
+    pub fn part_mut(&mut self, which: ContainerSlot) -> &mut Option<ObservedContainer> {
         match which {
-            Part::Main => &mut self.main,
-            Part::Init => &mut self.init,
-            Part::Previous => &mut self.previous,
+            ContainerSlot::Main => &mut self.main,
+            ContainerSlot::Init => &mut self.init,
+            ContainerSlot::Previous => &mut self.previous,
         }
     }
 
@@ -91,35 +91,35 @@ impl Replica {
             ActionKind::Create(_)
             | ActionKind::Start(_)
             | ActionKind::Stop
-            | ActionKind::SetAside
-            | ActionKind::TakeBack
-            | ActionKind::Revive
-            | ActionKind::Retire
+            | ActionKind::RenameOld
+            | ActionKind::RestoreName
+            | ActionKind::RestartOld
+            | ActionKind::RemoveOld
             | ActionKind::Remove => true,
             ActionKind::Pull(_)
             | ActionKind::Readiness
             | ActionKind::Liveness
             | ActionKind::Claim
-            | ActionKind::Discard => false,
+            | ActionKind::RemoveVolumes => false,
         })
     }
 
     /// Applies the listed container, or its absence, to one part and returns whether the part
     /// changed. `was_down` means that the engine was down since the last list, so an exit does not
     /// count as a crash.
-    pub fn listed(
+    pub fn apply_listed(
         &mut self,
-        which: Part,
+        which: ContainerSlot,
         found: Option<ObservedContainer>,
         was_down: bool,
     ) -> bool {
         let has_ended = found.as_ref().is_some_and(ObservedContainer::ended);
-        if which == Part::Main && was_down && has_ended {
-            self.memory.forgive();
+        if which == ContainerSlot::Main && was_down && has_ended {
+            self.memory.excuse_next_exit();
         }
         // After a power cut, the first list has only exited containers. One that really crashed
         // will crash again.
-        if which == Part::Main && has_ended && (was_down || !self.memory.looked) {
+        if which == ContainerSlot::Main && has_ended && (was_down || !self.memory.looked) {
             self.memory.interrupted = found.as_ref().map(|main| main.id.clone());
         }
         let part = self.part_mut(which);
@@ -131,10 +131,10 @@ impl Replica {
 
 /// Returns whether this outcome requires listing the containers again. A container may have
 /// appeared or vanished without an event, or been renamed despite the error.
-pub fn is_doubtful(kind: ActionKind, outcome: &Outcome) -> bool {
+pub fn needs_relist(kind: ActionKind, outcome: &Outcome) -> bool {
     let Outcome::Failed(problem) = outcome else { return false };
-    let is_rename = matches!(kind, ActionKind::SetAside | ActionKind::TakeBack);
+    let is_rename = matches!(kind, ActionKind::RenameOld | ActionKind::RestoreName);
     problem.code == "Conflict"
-        || problem.kind == ProblemKind::NotFound
-        || (is_rename && problem.kind != ProblemKind::ImageMissing)
+        || problem.kind == ActionErrorKind::NotFound
+        || (is_rename && problem.kind != ActionErrorKind::ImageMissing)
 }

@@ -11,7 +11,7 @@ use smr_model::{
     spec::{RestartPolicy, UpdateOrder},
 };
 
-use super::{Action, Replica, Target, Wanted, span, steps::Planner};
+use super::{Action, Replica, RenderedTarget, DesiredReplica, span, steps::Planner};
 use crate::{backoff::crash_delay, seen::ObservedContainer};
 
 /// Name suffix of a previous container.
@@ -51,7 +51,7 @@ impl Replica {
 impl Planner<'_> {
     /// Marks the replica as not ready if its container is outdated, and remembers whether that
     /// container was serving.
-    pub(super) fn look_at_former(&mut self) {
+    pub(super) fn mark_outdated(&mut self) {
         let Replica { wanted, main, status, memory, engine_down, .. } = &mut *self.replica;
         if engine_down.is_some() {
             return;
@@ -71,7 +71,7 @@ impl Planner<'_> {
     }
 
     /// Returns whether the replacement must be ready before this container is removed.
-    pub(super) fn starts_first(&self, wanted: &Wanted, main: &ObservedContainer) -> bool {
+    pub(super) fn starts_first(&self, wanted: &DesiredReplica, main: &ObservedContainer) -> bool {
         let memory = &self.replica.memory;
         wanted.order == UpdateOrder::StartFirst
             && main.state == EngineState::Running
@@ -81,14 +81,14 @@ impl Planner<'_> {
     }
 
     /// Starts the replacement while the running container keeps serving.
-    pub(super) fn replace_later(&mut self, wanted: &Wanted, target: &Arc<Target>) {
+    pub(super) fn replace_later(&mut self, wanted: &DesiredReplica, target: &Arc<RenderedTarget>) {
         self.expect_replacement(target);
         self.create(wanted, target);
     }
 
     /// Resets the status once per replacement, so that the outdated container is not mistaken for
     /// the desired one.
-    pub(super) fn expect_replacement(&mut self, target: &Arc<Target>) {
+    pub(super) fn expect_replacement(&mut self, target: &Arc<RenderedTarget>) {
         let is_former = |main: &ObservedContainer| main.spec_hash != target.main_hash;
         if self.replica.memory.replacing != target.main_hash
             && self.replica.main.as_ref().is_some_and(is_former)
@@ -101,14 +101,14 @@ impl Planner<'_> {
 
     /// Returns whether the previous container stays when the others are removed.
     pub(super) fn keeps_previous(&self) -> bool {
-        let first = |wanted: &Wanted| wanted.order == UpdateOrder::StartFirst;
+        let first = |wanted: &DesiredReplica| wanted.order == UpdateOrder::StartFirst;
         self.replica.wanted.as_ref().is_some_and(first)
             && self.replica.previous.as_ref().is_some_and(ObservedContainer::runs)
     }
 
     /// Restores, restarts or removes the previous container if that is due. Returns whether
     /// planning ends here.
-    pub(super) fn settles_previous(&mut self, wanted: &Wanted, target: &Arc<Target>) -> bool {
+    pub(super) fn settles_previous(&mut self, wanted: &DesiredReplica, target: &Arc<RenderedTarget>) -> bool {
         let Some(previous) = self.replica.previous.clone() else { return false };
         let has_main = self.replica.main.is_some();
         let is_target = |seen: &ObservedContainer| seen.spec_hash == target.main_hash;
@@ -132,7 +132,7 @@ impl Planner<'_> {
 
     /// Returns whether the previous container should be restarted: it exited and its replacement is
     /// not ready.
-    fn can_revive(&self, previous: &ObservedContainer, target: &Target) -> bool {
+    fn can_revive(&self, previous: &ObservedContainer, target: &RenderedTarget) -> bool {
         previous.state == EngineState::Exited
             && !self.replica.status.ready
             && target.rendered.restart == RestartPolicy::Always
@@ -141,7 +141,7 @@ impl Planner<'_> {
 
     /// Restarts the previous container with the usual crash backoff. Returns whether an action was
     /// planned.
-    fn revives(&mut self, previous: &ObservedContainer, target: &Arc<Target>) -> bool {
+    fn revives(&mut self, previous: &ObservedContainer, target: &Arc<RenderedTarget>) -> bool {
         let name = self.replica.status.key.generated_name();
         let (count, at) = &mut self.replica.memory.revived;
         if let Some(at) = at.filter(|at| *at > self.now) {
@@ -150,12 +150,12 @@ impl Planner<'_> {
         }
         *count += 1;
         *at = Some(self.now + span(crash_delay(*count + 1, &name)));
-        self.act(Action::Revive { id: previous.id.clone() }, &target.main_hash);
+        self.act(Action::RestartOld { id: previous.id.clone() }, &target.main_hash);
         true
     }
 
     /// Switches back to the still running previous container, whose definition is desired again.
-    fn take_back(&mut self, previous: ObservedContainer, target: &Arc<Target>) {
+    fn take_back(&mut self, previous: ObservedContainer, target: &Arc<RenderedTarget>) {
         self.forget_delays_once(&format!("back to {}", target.main_hash));
         if self.waits_for_retry() {
             return;
@@ -165,7 +165,7 @@ impl Planner<'_> {
         let init = self.replica.init.as_ref().map(|init| init.id.clone());
         if ids.is_empty() {
             let name = target.rendered.main.name.clone();
-            return self.act(Action::TakeBack { id: previous.id, name }, &target.main_hash);
+            return self.act(Action::RestoreName { id: previous.id, name }, &target.main_hash);
         }
         self.enter(ReplicaState::Created, None);
         self.enter(ReplicaState::Clean, None);
@@ -178,19 +178,19 @@ impl Planner<'_> {
 
     /// Removes the previous container unless a retry delay is pending. Returns whether an action
     /// was planned.
-    pub(super) fn retires(&mut self, target: &Arc<Target>) -> bool {
+    pub(super) fn retires(&mut self, target: &Arc<RenderedTarget>) -> bool {
         let Some(previous) = self.replica.previous.clone() else { return false };
         if let Some(at) = self.replica.memory.retire_at.filter(|at| *at > self.now) {
             self.wake_at(at);
             return false;
         }
         let (signal, timeout) = stop_of(target);
-        self.act(Action::Retire { id: previous.id, signal, timeout }, &target.main_hash);
+        self.act(Action::RemoveOld { id: previous.id, signal, timeout }, &target.main_hash);
         true
     }
 
     /// Notes in the status reason whether the previous container is still serving.
-    pub(super) fn tell_what_serves(&mut self) {
+    pub(super) fn note_previous_serving(&mut self) {
         let replica = &mut *self.replica;
         let former = |seen: &ObservedContainer| {
             seen.runs() && replica.memory.serves.as_ref() == Some(&seen.id)
@@ -222,6 +222,6 @@ impl Planner<'_> {
     }
 }
 
-fn stop_of(target: &Target) -> (String, std::time::Duration) {
+fn stop_of(target: &RenderedTarget) -> (String, std::time::Duration) {
     (target.rendered.main.stop_signal.clone(), target.rendered.stop_timeout)
 }

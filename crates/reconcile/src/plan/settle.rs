@@ -5,7 +5,7 @@ use smr_model::{EngineState, ImageState, Reason, ReplicaState};
 
 use super::{
     ActionKind, HOST_PORT_TAKEN, MISSING, Replica,
-    action::{Outcome, Problem, ProblemKind, Role},
+    action::{Outcome, ActionError, ActionErrorKind, Role},
     span,
 };
 use crate::{backoff::retry_delay, seen::ObservedContainer};
@@ -29,7 +29,7 @@ fn liveness_limit(replica: &Replica) -> u32 {
 impl Replica {
     /// Resets the backoff of a failed step. Called when an input of the containers changed or
     /// appeared, because the next attempt may succeed.
-    pub fn try_again(&mut self) {
+    pub fn reset_backoff(&mut self) {
         if matches!(
             self.status.state,
             ReplicaState::Pending | ReplicaState::DaemonFailure | ReplicaState::InitFailed
@@ -63,7 +63,7 @@ pub fn record_outcome(now: Timestamp, replica: &mut Replica, kind: ActionKind, o
                 }
             }
         }
-        Outcome::Started if kind == ActionKind::Revive => {
+        Outcome::Started if kind == ActionKind::RestartOld => {
             if let Some(seen) = replica.previous.as_mut() {
                 seen.state = EngineState::Running;
                 seen.started_at = Some(now);
@@ -109,69 +109,69 @@ fn done(replica: &mut Replica, kind: ActionKind) {
             replica.memory.ready_id = replica.main.as_ref().map(|main| main.id.clone());
         }
         ActionKind::Liveness => replica.memory.liveness_failures = 0,
-        ActionKind::SetAside => replica.previous = replica.main.take(),
-        ActionKind::TakeBack => replica.main = replica.previous.take(),
-        ActionKind::Discard => replica.located.discarded(),
+        ActionKind::RenameOld => replica.previous = replica.main.take(),
+        ActionKind::RestoreName => replica.main = replica.previous.take(),
+        ActionKind::RemoveVolumes => replica.located.discarded(),
         // These have dedicated outcome variants.
         ActionKind::Stop
         | ActionKind::Remove
-        | ActionKind::Revive
-        | ActionKind::Retire
+        | ActionKind::RestartOld
+        | ActionKind::RemoveOld
         | ActionKind::Claim
         | ActionKind::Create(_)
         | ActionKind::Start(_) => {}
     }
 }
 
-fn failed(now: Timestamp, replica: &mut Replica, kind: ActionKind, problem: Problem) {
+fn failed(now: Timestamp, replica: &mut Replica, kind: ActionKind, problem: ActionError) {
     let reason = Reason::new(problem.code, problem.message);
     match (problem.kind, kind) {
-        (ProblemKind::Cancelled, _) => {}
-        (ProblemKind::CheckFailed, ActionKind::Liveness) => {
+        (ActionErrorKind::Cancelled, _) => {}
+        (ActionErrorKind::CheckFailed, ActionKind::Liveness) => {
             replica.memory.liveness_failures += 1;
             if replica.memory.liveness_failures >= liveness_limit(replica) {
                 replica.memory.kill = Some((ReplicaState::ReadinessFailed, reason));
             }
         }
-        (ProblemKind::Unhealthy, _) => {
+        (ActionErrorKind::Unhealthy, _) => {
             replica.memory.unhealthy = replica.main.as_ref().map(|main| (main.id.clone(), reason));
             replica.memory.check_at = Some(now + UNHEALTHY_AGAIN);
         }
-        (ProblemKind::CheckFailed, _) => {
+        (ActionErrorKind::CheckFailed, _) => {
             replica.memory.kill = Some((ReplicaState::ReadinessFailed, reason));
         }
         // The probe could not run, so the result is unknown. Rely on the engine's container state.
         (
-            ProblemKind::NotFound | ProblemKind::Unavailable,
+            ActionErrorKind::NotFound | ActionErrorKind::Unavailable,
             ActionKind::Readiness | ActionKind::Liveness,
         ) => replica.memory.check_at = Some(now + CHECK_AGAIN),
-        (ProblemKind::NotFound, ActionKind::Stop) => replica.main = None,
+        (ActionErrorKind::NotFound, ActionKind::Stop) => replica.main = None,
         // Keep the container running: its data is here whether or not the claim is persisted.
         (_, ActionKind::Claim) if replica.main.as_ref().is_some_and(ObservedContainer::runs) => {
             replica.memory.claim_at = Some(now + CLAIM_AGAIN);
         }
-        (_, ActionKind::Revive) => {
+        (_, ActionKind::RestartOld) => {
             replica.memory.revive_failed = replica.previous.as_ref().map(|seen| seen.id.clone());
         }
         // Failing to remove the previous container is not a failure of the current one.
-        (_, ActionKind::Retire) => {
+        (_, ActionKind::RemoveOld) => {
             replica.memory.retire_failures += 1;
             let salt = replica.status.key.generated_name();
             let delay = retry_delay(replica.memory.retire_failures, &salt);
             replica.memory.retire_at = Some(now + span(delay));
         }
-        (ProblemKind::ImageMissing, ActionKind::Create(_) | ActionKind::SetAside)
+        (ActionErrorKind::ImageMissing, ActionKind::Create(_) | ActionKind::RenameOld)
             if !replica.memory.pulled =>
         {
             replica.memory.image_missing = true;
         }
         (problem_kind, _) => {
             match (problem_kind, kind) {
-                (ProblemKind::NotFound, ActionKind::Start(Role::Main) | ActionKind::SetAside) => {
+                (ActionErrorKind::NotFound, ActionKind::Start(Role::Main) | ActionKind::RenameOld) => {
                     replica.main = None;
                 }
-                (ProblemKind::NotFound, ActionKind::TakeBack) => replica.previous = None,
-                (ProblemKind::NotFound, ActionKind::Start(Role::Init)) => replica.init = None,
+                (ActionErrorKind::NotFound, ActionKind::RestoreName) => replica.previous = None,
+                (ActionErrorKind::NotFound, ActionKind::Start(Role::Init)) => replica.init = None,
                 (_, ActionKind::Start(role)) => {
                     let container = match role {
                         Role::Main => &replica.main,
@@ -183,10 +183,10 @@ fn failed(now: Timestamp, replica: &mut Replica, kind: ActionKind, problem: Prob
             }
             // On create, `NotFound` refers to a network or similar resource that may still appear.
             let mut reason = reason;
-            if problem_kind == ProblemKind::NotFound && matches!(kind, ActionKind::Create(_)) {
+            if problem_kind == ActionErrorKind::NotFound && matches!(kind, ActionKind::Create(_)) {
                 MISSING.clone_into(&mut reason.code);
             }
-            if problem_kind == ProblemKind::PullFailed || problem_kind == ProblemKind::ImageMissing
+            if problem_kind == ActionErrorKind::PullFailed || problem_kind == ActionErrorKind::ImageMissing
             {
                 replica.status.image_state = ImageState::Failed;
             }

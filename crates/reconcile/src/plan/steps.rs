@@ -8,7 +8,7 @@ use smr_model::{
     spec::{PullPolicy, RestartPolicy},
 };
 
-use super::{Action, Plan, Replica, Target, Wanted, action::Role, replace::PREVIOUS, span};
+use super::{Action, Plan, Replica, RenderedTarget, DesiredReplica, action::Role, replace::PREVIOUS, span};
 use crate::{
     backoff::{crash_delay, recovery_period, retry_delay},
     dependencies::DependencyState,
@@ -23,7 +23,7 @@ const KILLED: i64 = 137;
 const CRASH_LOOP: u32 = 6;
 
 /// The startup states, in order.
-const LADDER: [ReplicaState; 7] = [
+const STARTUP_STATES: [ReplicaState; 7] = [
     ReplicaState::Created,
     ReplicaState::Clean,
     ReplicaState::Prepare,
@@ -70,15 +70,15 @@ impl<'a> Planner<'a> {
     }
 
     /// Advances through the startup states up to `target`, recording each transition.
-    pub(super) fn climb(&mut self, target: ReplicaState) {
-        let rung = |state| LADDER.iter().position(|&s| s == state);
+    pub(super) fn advance_to(&mut self, target: ReplicaState) {
+        let rung = |state| STARTUP_STATES.iter().position(|&s| s == state);
         let top = rung(target).expect("only states of the ladder are climbed to");
         let next = match rung(self.replica.status.state) {
             Some(here) if here >= top => return,
             Some(here) => (here + 1).max(PREPARE),
             None => PREPARE,
         };
-        for &state in LADDER.get(next..=top).unwrap_or_default() {
+        for &state in STARTUP_STATES.get(next..=top).unwrap_or_default() {
             if state != ReplicaState::Init || target == ReplicaState::Init {
                 self.enter(state, None);
             }
@@ -111,8 +111,8 @@ impl<'a> Planner<'a> {
 
     /// Resets the backoff once per user request, so that earlier failures do not delay the request.
     pub(super) fn forget_delays_once(&mut self, wish: &str) {
-        if self.replica.memory.wish != wish {
-            wish.clone_into(&mut self.replica.memory.wish);
+        if self.replica.memory.last_backoff_reset != wish {
+            wish.clone_into(&mut self.replica.memory.last_backoff_reset);
             self.replica.memory.failures = 0;
             self.replica.memory.problem = None;
             self.replica.status.retry_at = None;
@@ -167,12 +167,12 @@ impl<'a> Planner<'a> {
         token.clone_into(&mut self.replica.status.restart_token);
         self.replica.status.retry_at = None;
         self.replica.status.quick_deaths = 0;
-        self.replica.memory = super::Memory::default();
+        self.replica.memory = super::PlannerState::default();
         self.enter(ReplicaState::Restarting, None);
     }
 
     /// Plans the next step towards creating the main container.
-    pub(super) fn create(&mut self, wanted: &Wanted, target: &Arc<Target>) {
+    pub(super) fn create(&mut self, wanted: &DesiredReplica, target: &Arc<RenderedTarget>) {
         let rests =
             matches!(self.replica.status.state, ReplicaState::Completed | ReplicaState::Failed);
         if rests && self.replica.status.spec_hash == target.main_hash {
@@ -205,7 +205,7 @@ impl<'a> Planner<'a> {
         {
             return;
         }
-        self.climb(ReplicaState::Start);
+        self.advance_to(ReplicaState::Start);
         let rendered = &target.rendered;
         let (image, auth, pull) = (&rendered.main.image, &rendered.auth, rendered.pull);
         if self.has_to_pull(pull, Role::Main) {
@@ -215,7 +215,7 @@ impl<'a> Planner<'a> {
             return self.act(pull, &target.main_hash);
         }
         if let Some(former) = &self.replica.main {
-            let aside = Action::SetAside {
+            let aside = Action::RenameOld {
                 id: former.id.clone(),
                 name: format!("{}{PREVIOUS}", rendered.main.name),
                 image: image.clone(),
@@ -237,11 +237,11 @@ impl<'a> Planner<'a> {
     /// Returns whether an action was planned.
     pub(super) fn claims(
         &mut self,
-        target: &Arc<Target>,
+        target: &Arc<RenderedTarget>,
         role: Role,
         container: &ObservedContainer,
     ) -> bool {
-        let Target { rendered, main_hash, .. } = &**target;
+        let RenderedTarget { rendered, main_hash, .. } = &**target;
         let name = match (&rendered.init, role) {
             (Some(init), Role::Init) => &init.name,
             _ => &rendered.main.name,
@@ -260,7 +260,7 @@ impl<'a> Planner<'a> {
     }
 
     /// Claims the volumes of a running container that an older smr version started without a claim.
-    pub(super) fn claims_late(&mut self, target: &Arc<Target>, main: &ObservedContainer) -> bool {
+    pub(super) fn claims_late(&mut self, target: &Arc<RenderedTarget>, main: &ObservedContainer) -> bool {
         if let Some(at) = self.replica.memory.claim_at.filter(|at| *at > self.now) {
             self.wake_at(at);
             return false;
@@ -275,7 +275,7 @@ impl<'a> Planner<'a> {
 
     fn wait_in(&mut self, state: ReplicaState, reason: &Reason) {
         if self.replica.status.state != state {
-            self.climb(ReplicaState::Prepare);
+            self.advance_to(ReplicaState::Prepare);
         }
         self.enter(state, Some(reason.clone()));
     }
@@ -284,7 +284,7 @@ impl<'a> Planner<'a> {
         let since = *self.replica.memory.depends_since.get_or_insert(self.now);
         let late = since + span(timeout);
         if late > self.now {
-            self.climb(ReplicaState::DependsChecking);
+            self.advance_to(ReplicaState::DependsChecking);
             self.replica.status.reason = Some(Reason::new("DependencyNotReady", message));
             self.wake_at(late);
         } else {
@@ -295,7 +295,7 @@ impl<'a> Planner<'a> {
 
     fn depends_failed(&mut self, reason: Reason) {
         if self.replica.status.state != ReplicaState::DependsFailed {
-            self.climb(ReplicaState::DependsChecking);
+            self.advance_to(ReplicaState::DependsChecking);
         }
         self.enter(ReplicaState::DependsFailed, Some(reason));
     }
@@ -316,12 +316,12 @@ impl<'a> Planner<'a> {
     /// Drives the init container to completion. Returns whether it has exited successfully.
     fn init_is_done(
         &mut self,
-        target: &Arc<Target>,
+        target: &Arc<RenderedTarget>,
         spec: &smr_model::EngineSpec,
         generation: u64,
     ) -> bool {
         let Some(init) = self.replica.init.clone() else {
-            self.climb(ReplicaState::Init);
+            self.advance_to(ReplicaState::Init);
             let policy = target.rendered.init_pull;
             if self.has_to_pull(policy, Role::Init) {
                 let (image, auth) = (spec.image.clone(), target.rendered.init_auth.clone());
@@ -346,7 +346,7 @@ impl<'a> Planner<'a> {
             return false;
         }
         if init.runs() {
-            self.climb(ReplicaState::Init);
+            self.advance_to(ReplicaState::Init);
             return false;
         }
         if !init.ended() {
@@ -354,7 +354,7 @@ impl<'a> Planner<'a> {
                 self.remove_init(init.id, &target.main_hash);
                 return false;
             }
-            self.climb(ReplicaState::Init);
+            self.advance_to(ReplicaState::Init);
             if self.claims(target, Role::Init, &init) {
                 return false;
             }
@@ -368,7 +368,7 @@ impl<'a> Planner<'a> {
             // The retry delay has elapsed: start over with a new init container.
             self.remove_init(init.id, &target.main_hash);
         } else {
-            self.climb(ReplicaState::Init);
+            self.advance_to(ReplicaState::Init);
             let message = format!("the init container {}", exit_text(&init));
             self.replica.memory.failures += 1;
             let name = self.replica.status.key.generated_name();
@@ -381,7 +381,7 @@ impl<'a> Planner<'a> {
     }
 
     /// Handles the exit of the main process.
-    pub(super) fn ended(&mut self, target: &Arc<Target>, main: &ObservedContainer) {
+    pub(super) fn ended(&mut self, target: &Arc<RenderedTarget>, main: &ObservedContainer) {
         let state = self.replica.status.state;
         let accounted = matches!(
             state,
@@ -417,7 +417,7 @@ impl<'a> Planner<'a> {
         Some(Reason::new(Reason::CRASH_LOOP, message))
     }
 
-    fn account_death(&mut self, target: &Arc<Target>, main: &ObservedContainer) {
+    fn account_death(&mut self, target: &Arc<RenderedTarget>, main: &ObservedContainer) {
         let killed = self.replica.memory.kill.take();
         self.replica.status.ready = false;
         let interrupted = self.replica.memory.interrupted.take();

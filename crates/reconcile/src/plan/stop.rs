@@ -3,14 +3,14 @@
 
 use smr_model::{Reason, ReplicaState};
 
-use super::{Action, Wanted, steps::Planner};
+use super::{Action, DesiredReplica, steps::Planner};
 
 /// Reason code: the container is being stopped at a user's request.
 const STOPPING: &str = "Stopping";
 
 impl Planner<'_> {
     /// Stops all running containers of the replica.
-    pub(super) fn stop(&mut self, wanted: &Wanted) {
+    pub(super) fn stop(&mut self, wanted: &DesiredReplica) {
         let target = wanted.target.as_ref().ok();
         let status = &self.replica.status;
         // A finished job keeps its state, so that a later start does not run it again.
@@ -42,7 +42,7 @@ impl Planner<'_> {
         }
     }
 
-    fn enter_stopped(&mut self, wanted: &Wanted) {
+    fn enter_stopped(&mut self, wanted: &DesiredReplica) {
         self.enter(ReplicaState::Stopped, None);
         let status = &mut self.replica.status;
         status.generation = wanted.generation;

@@ -43,12 +43,12 @@ fn rendered(image: &str) -> Rendered {
     }
 }
 
-fn wanted(rendered: Rendered) -> Wanted {
+fn wanted(rendered: Rendered) -> DesiredReplica {
     let main_hash = format!("hash of {}", rendered.main.image);
     let init_hash = rendered.init.as_ref().map_or_else(String::new, |i| i.image.clone());
-    Wanted {
+    DesiredReplica {
         generation: 1,
-        target: Ok(Arc::new(Target { rendered, main_hash, init_hash })),
+        target: Ok(Arc::new(RenderedTarget { rendered, main_hash, init_hash })),
         transfer: None,
         missing: None,
         cut_off: None,
@@ -79,9 +79,9 @@ impl Story {
             main: None,
             init: None,
             previous: None,
-            located: Located { node: 1, ..Located::default() },
+            located: VolumeLocations { node: 1, ..VolumeLocations::default() },
             status: ReplicaStatus::new(key.clone(), "node", 1, now),
-            memory: Memory::default(),
+            memory: PlannerState::default(),
             busy: None,
             engine_down: None,
             last_stop_timeout: None,
@@ -115,7 +115,7 @@ impl Story {
                 let mounts = spec.mounts.clone();
                 Outcome::Created(ObservedContainer { mounts, ..self.seen(&hash.clone()) })
             }
-            Action::Start { .. } | Action::Revive { .. } => Outcome::Started,
+            Action::Start { .. } | Action::RestartOld { .. } => Outcome::Started,
             Action::Stop { .. } => {
                 let mut seen = self.replica.main.clone().unwrap();
                 seen.state = EngineState::Exited;
@@ -124,12 +124,12 @@ impl Story {
                 Outcome::Stopped(Some(seen))
             }
             Action::Remove { ids, .. } => Outcome::Removed(ids.clone()),
-            Action::Retire { id, .. } => Outcome::Removed(vec![id.clone()]),
-            Action::SetAside { .. }
-            | Action::TakeBack { .. }
+            Action::RemoveOld { id, .. } => Outcome::Removed(vec![id.clone()]),
+            Action::RenameOld { .. }
+            | Action::RestoreName { .. }
             | Action::Pull { .. }
             | Action::Readiness { .. }
-            | Action::Discard { .. }
+            | Action::RemoveVolumes { .. }
             | Action::Liveness { .. } => Outcome::Done,
             Action::Claim { claims } => {
                 let mut known = self.replica.located.volumes.clone();
@@ -210,7 +210,7 @@ fn a_matching_running_container_is_adopted_untouched() {
     story.run();
     // Simulate an smr restart: the status is reloaded, the memory is lost, the container is listed
     // again.
-    story.replica.memory = Memory::default();
+    story.replica.memory = PlannerState::default();
     let plan = story.plan();
     assert!(plan.action.is_none() && plan.passed.is_empty());
 }
@@ -233,7 +233,7 @@ fn scale_and_probe_changes_touch_no_container() {
     story.run();
     let mut changed = rendered("a");
     changed.readiness.push(probe());
-    story.replica.wanted = Some(Wanted { generation: 2, ..wanted(changed) });
+    story.replica.wanted = Some(DesiredReplica { generation: 2, ..wanted(changed) });
     assert!(story.plan().action.is_none());
     assert_eq!(story.replica.status.generation, 2);
 }
@@ -242,8 +242,8 @@ fn scale_and_probe_changes_touch_no_container() {
 fn a_missing_image_is_pulled_and_the_creation_tried_again() {
     let mut story = Story::new(rendered("a"));
     let create = story.plan().action.unwrap();
-    let problem = Problem {
-        kind: ProblemKind::ImageMissing,
+    let problem = ActionError {
+        kind: ActionErrorKind::ImageMissing,
         code: "ImageMissing".into(),
         message: "no image".into(),
     };
@@ -271,8 +271,8 @@ fn a_failed_pull_backs_off_and_a_corrected_definition_does_not_wait() {
     let mut story = Story::new(rendered("a"));
     story.replica.memory.image_missing = true;
     let pull = story.plan().action.unwrap();
-    let problem = Problem {
-        kind: ProblemKind::PullFailed,
+    let problem = ActionError {
+        kind: ActionErrorKind::PullFailed,
         code: "ImagePullFailed".into(),
         message: "registry says no".into(),
     };
@@ -338,8 +338,8 @@ fn failed_readiness_kills_and_counts_as_a_death() {
         let plan = story.plan();
         let action = plan.action.unwrap();
         let outcome = match &action {
-            Action::Readiness { .. } => Outcome::Failed(Problem {
-                kind: ProblemKind::CheckFailed,
+            Action::Readiness { .. } => Outcome::Failed(ActionError {
+                kind: ActionErrorKind::CheckFailed,
                 code: "ReadinessFailed".into(),
                 message: "refused".into(),
             }),
@@ -430,7 +430,7 @@ fn without_an_engine_nothing_is_done_and_deaths_by_its_restart_are_forgiven() {
     assert!(story.plan().action.is_none());
     assert_eq!(story.replica.status.reason.as_ref().unwrap().code, "EngineUnavailable");
     story.replica.engine_down = None;
-    story.replica.memory.forgive();
+    story.replica.memory.excuse_next_exit();
     story.die(137);
     story.run();
     story.check(ReplicaState::Running);
@@ -446,8 +446,8 @@ fn liveness_failures_in_a_row_restart_the_replica() {
     for _ in 0..2 {
         story.now = plan.wake_at.expect("the next check is planned");
         let action = story.plan().action.unwrap();
-        let problem = Problem {
-            kind: ProblemKind::CheckFailed,
+        let problem = ActionError {
+            kind: ActionErrorKind::CheckFailed,
             code: "LivenessFailed".into(),
             message: "refused".into(),
         };
@@ -467,8 +467,8 @@ fn a_paused_container_is_not_checked_and_not_failed() {
     assert_eq!(check.kind(), ActionKind::Liveness);
     story.replica.main.as_mut().unwrap().state = EngineState::Paused;
     assert!(story.plan().cancel);
-    let kind = ProblemKind::Cancelled;
-    let problem = Problem { kind, code: "Cancelled".into(), message: String::new() };
+    let kind = ActionErrorKind::Cancelled;
+    let problem = ActionError { kind, code: "Cancelled".into(), message: String::new() };
     story.record_outcome(&check, Outcome::Failed(problem));
     for _ in 0..5 {
         story.advance(Duration::from_secs(60));
@@ -582,8 +582,8 @@ fn a_death_during_a_check_ends_the_check() {
     assert!(!story.plan().cancel);
     story.die(1);
     assert!(story.plan().cancel);
-    let kind = ProblemKind::Cancelled;
-    let problem = Problem { kind, code: "Cancelled".into(), message: String::new() };
+    let kind = ActionErrorKind::Cancelled;
+    let problem = ActionError { kind, code: "Cancelled".into(), message: String::new() };
     story.record_outcome(&check, Outcome::Failed(problem));
     story.run();
     story.check(ReplicaState::Running);
@@ -594,8 +594,8 @@ fn a_death_during_a_check_ends_the_check() {
 fn something_missing_at_creation_is_waited_for_until_it_appears() {
     let mut story = Story::new(rendered("a"));
     let create = story.plan().action.unwrap();
-    let missing = Problem {
-        kind: ProblemKind::NotFound,
+    let missing = ActionError {
+        kind: ActionErrorKind::NotFound,
         code: "NotFound".into(),
         message: "network `x` does not exist".into(),
     };
@@ -604,7 +604,7 @@ fn something_missing_at_creation_is_waited_for_until_it_appears() {
     assert!(plan.action.is_none() && plan.wake_at.is_some());
     story.check(ReplicaState::Pending);
     assert_eq!(story.replica.status.reason.as_ref().unwrap().code, "MissingObject");
-    story.replica.try_again();
+    story.replica.reset_backoff();
     story.run();
     story.check(ReplicaState::Running);
 }

@@ -9,7 +9,7 @@ use super::DEFAULT_FILE_MODE;
 use crate::variables::Scope;
 
 /// Renders the directories of `files` volumes, which contain only the resource's files.
-pub(super) fn of(
+pub(super) fn file_directories(
     key: &ReplicaKey,
     at: &str,
     spec: &ContainersSpec,

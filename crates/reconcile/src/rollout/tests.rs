@@ -32,7 +32,7 @@ impl Story {
             assigned: long_ago,
             reachable: true,
             available_since: Timestamp::UNIX_EPOCH,
-            status: Some(RolloutSeen {
+            status: Some(RolloutReplicaStatus {
                 reason: None,
                 generation: 1,
                 state: ReplicaState::Running,
@@ -64,8 +64,8 @@ impl Story {
             generation: self.generation,
             policy: &self.policy,
             ready_within: Duration::from_secs(60),
-            same: &self.same,
-            known: &self.known,
+            equivalent_generations: &self.same,
+            retained_generations: &self.known,
             record: self.record.as_ref(),
             replicas: &self.replicas,
         };
@@ -98,7 +98,7 @@ impl Story {
 
     pub(super) fn set(&mut self, index: u32, generation: u64, state: ReplicaState) {
         let ready = state == ReplicaState::Running;
-        let status = RolloutSeen { generation, state, since: self.now, ready, reason: None };
+        let status = RolloutReplicaStatus { generation, state, since: self.now, ready, reason: None };
         self.replicas.get_mut(&index).unwrap().status = Some(status);
     }
 

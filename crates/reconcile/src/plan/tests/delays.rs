@@ -2,13 +2,13 @@
 
 use super::*;
 
-fn problem(kind: ProblemKind) -> Outcome {
-    Outcome::Failed(Problem { kind, code: "Code".into(), message: "no".into() })
+fn problem(kind: ActionErrorKind) -> Outcome {
+    Outcome::Failed(ActionError { kind, code: "Code".into(), message: "no".into() })
 }
 
 /// Fails `action`, asserts that the retry is delayed, and returns the waiting plan.
 #[track_caller]
-fn waits_after(story: &mut Story, action: &Action, kind: ProblemKind) -> Plan {
+fn waits_after(story: &mut Story, action: &Action, kind: ActionErrorKind) -> Plan {
     story.record_outcome(action, problem(kind));
     let plan = story.plan();
     assert!(plan.action.is_none(), "tried again at once: {}", plan.action.unwrap());
@@ -28,10 +28,10 @@ fn a_stop_that_is_refused_is_tried_again_later() {
         story.record_outcome(&action, outcome);
     }
     let check = story.plan().action.unwrap();
-    story.record_outcome(&check, problem(ProblemKind::CheckFailed));
+    story.record_outcome(&check, problem(ActionErrorKind::CheckFailed));
     let stop = story.plan().action.unwrap();
     assert_eq!(stop.kind(), ActionKind::Stop);
-    let plan = waits_after(&mut story, &stop, ProblemKind::Refused);
+    let plan = waits_after(&mut story, &stop, ActionErrorKind::Refused);
     story.now = plan.wake_at.unwrap();
     let again = story.plan().action.unwrap();
     assert_eq!(again.kind(), ActionKind::Stop);
@@ -45,7 +45,7 @@ fn a_stop_that_is_refused_is_tried_again_later() {
 fn a_check_that_cannot_be_made_is_made_again_later() {
     let mut with_probe = rendered("a");
     with_probe.readiness.push(probe());
-    for kind in [ProblemKind::NotFound, ProblemKind::Unavailable] {
+    for kind in [ActionErrorKind::NotFound, ActionErrorKind::Unavailable] {
         let mut story = Story::new(with_probe.clone());
         for _ in 0..2 {
             let action = story.plan().action.unwrap();
@@ -68,7 +68,7 @@ fn a_container_that_is_gone_before_its_start_is_made_again_later() {
     let outcome = story.good_outcome(&create);
     story.record_outcome(&create, outcome);
     let start = story.plan().action.unwrap();
-    let plan = waits_after(&mut story, &start, ProblemKind::NotFound);
+    let plan = waits_after(&mut story, &start, ActionErrorKind::NotFound);
     assert!(story.replica.main.is_none());
     story.now = plan.wake_at.unwrap();
     story.run();
@@ -78,7 +78,7 @@ fn a_container_that_is_gone_before_its_start_is_made_again_later() {
 #[test]
 fn whatever_fails_while_one_is_made_or_removed_waits() {
     let mut story = Story::new(rendered("a"));
-    for kind in [ProblemKind::Refused, ProblemKind::Unavailable, ProblemKind::NotFound] {
+    for kind in [ActionErrorKind::Refused, ActionErrorKind::Unavailable, ActionErrorKind::NotFound] {
         let create = story.plan().action.unwrap();
         assert_eq!(create.kind(), ActionKind::Create(Role::Main));
         let plan = waits_after(&mut story, &create, kind);
@@ -87,7 +87,7 @@ fn whatever_fails_while_one_is_made_or_removed_waits() {
     story.run();
     story.check(ReplicaState::Running);
     story.replica.wanted = None;
-    for kind in [ProblemKind::Refused, ProblemKind::Unavailable] {
+    for kind in [ActionErrorKind::Refused, ActionErrorKind::Unavailable] {
         let remove = story.plan().action.unwrap();
         assert_eq!(remove.kind(), ActionKind::Remove);
         let plan = waits_after(&mut story, &remove, kind);
@@ -109,7 +109,7 @@ fn a_failed_check_ends_no_other_container() {
     }
     let check = story.plan().action.unwrap();
     story.replica.main = None;
-    story.record_outcome(&check, problem(ProblemKind::CheckFailed));
+    story.record_outcome(&check, problem(ActionErrorKind::CheckFailed));
     story.run();
     story.check(ReplicaState::Running);
     assert_eq!(story.made, 2);
@@ -120,18 +120,18 @@ fn a_failed_check_ends_no_other_container() {
 fn what_is_known_of_an_image_is_not_said_of_another() {
     let mut story = Story::new(rendered("wrong"));
     let create = story.plan().action.unwrap();
-    story.record_outcome(&create, problem(ProblemKind::ImageMissing));
+    story.record_outcome(&create, problem(ActionErrorKind::ImageMissing));
     let pull = story.plan().action.unwrap();
     assert_eq!(pull.kind(), ActionKind::Pull(Role::Main));
     story.replica.wanted = Some(wanted(rendered("right")));
     assert!(story.plan().cancel);
-    story.record_outcome(&pull, problem(ProblemKind::Cancelled));
+    story.record_outcome(&pull, problem(ActionErrorKind::Cancelled));
     let create = story.plan().action.unwrap();
     assert_eq!(create.kind(), ActionKind::Create(Role::Main));
     // An image that failed to pull may have arrived by other means.
-    story.record_outcome(&create, problem(ProblemKind::ImageMissing));
+    story.record_outcome(&create, problem(ActionErrorKind::ImageMissing));
     let pull = story.plan().action.unwrap();
-    let plan = waits_after(&mut story, &pull, ProblemKind::PullFailed);
+    let plan = waits_after(&mut story, &pull, ActionErrorKind::PullFailed);
     story.now = plan.wake_at.unwrap();
     assert_eq!(story.plan().action.unwrap().kind(), ActionKind::Create(Role::Main));
 }
@@ -139,7 +139,7 @@ fn what_is_known_of_an_image_is_not_said_of_another() {
 /// The engine may keep state from an interrupted start, so the same container would fail forever.
 #[test]
 fn a_container_whose_start_failed_is_made_anew_after_a_delay() {
-    for kind in [ProblemKind::Refused, ProblemKind::Unavailable] {
+    for kind in [ActionErrorKind::Refused, ActionErrorKind::Unavailable] {
         let mut story = Story::new(rendered("a"));
         let mut last = jiff::SignedDuration::ZERO;
         for attempt in 1..=4 {
@@ -174,7 +174,7 @@ fn an_init_container_whose_start_failed_is_made_anew_after_a_delay() {
     let outcome = story.good_outcome(&create);
     story.record_outcome(&create, outcome);
     let start = story.plan().action.unwrap();
-    let plan = waits_after(&mut story, &start, ProblemKind::Refused);
+    let plan = waits_after(&mut story, &start, ActionErrorKind::Refused);
     story.now = plan.wake_at.unwrap();
     assert_eq!(story.plan().action.unwrap().kind(), ActionKind::Remove);
     assert_eq!(story.replica.init.as_ref().unwrap().id, "id1");
@@ -187,10 +187,10 @@ fn a_made_container_is_started_and_a_running_one_kept_whatever_its_start_answere
     let create = story.plan().action.unwrap();
     let outcome = story.good_outcome(&create);
     story.record_outcome(&create, outcome);
-    story.replica.memory = Memory::default();
+    story.replica.memory = PlannerState::default();
     let start = story.plan().action.unwrap();
     assert_eq!(start.kind(), ActionKind::Start(Role::Main));
-    story.record_outcome(&start, problem(ProblemKind::Unavailable));
+    story.record_outcome(&start, problem(ActionErrorKind::Unavailable));
     story.replica.main.as_mut().unwrap().state = EngineState::Running;
     story.advance(Duration::from_secs(1));
     story.run();

@@ -86,7 +86,7 @@ fn suffer(story: &mut Story, shock: &Shock) {
                     0 | 1 => UpdateOrder::StartFirst,
                     _ => UpdateOrder::StopFirst,
                 };
-                Wanted { order, ..wanted(spec) }
+                DesiredReplica { order, ..wanted(spec) }
             });
         }
         Shock::Crash(effect, stored) => story.crash(*effect, *stored),
@@ -108,8 +108,8 @@ fn suffer(story: &mut Story, shock: &Shock) {
         Shock::Pass(seconds) => story.advance(Duration::from_secs((*seconds).into())),
         Shock::Fail | Shock::Good => {
             let Some(action) = story.plan().action else { return };
-            let problem = Problem {
-                kind: ProblemKind::Refused,
+            let problem = ActionError {
+                kind: ActionErrorKind::Refused,
                 code: "Refused".into(),
                 message: "no".into(),
             };

@@ -20,7 +20,7 @@ fn an_unhealthy_container_is_reported_and_may_recover() {
         story.record_outcome(&action, outcome);
     };
     let (code, message) = ("Unhealthy".to_owned(), "no table".to_owned());
-    let problem = Problem { kind: ProblemKind::Unhealthy, code, message };
+    let problem = ActionError { kind: ActionErrorKind::Unhealthy, code, message };
     story.record_outcome(&check, Outcome::Failed(problem));
     let plan = story.plan();
     assert!(plan.action.is_none(), "it is not killed");
@@ -61,8 +61,8 @@ fn only_an_exit_from_outside_is_an_interruption() {
     assert!(!interrupted(|_, _| {}));
     assert!(interrupted(|replica, main| replica.memory.signalled(&main.id)));
     assert!(interrupted(|replica, main| {
-        replica.memory = Memory::default();
-        replica.listed(Part::Main, Some(main), false);
+        replica.memory = PlannerState::default();
+        replica.apply_listed(ContainerSlot::Main, Some(main), false);
     }));
 }
 

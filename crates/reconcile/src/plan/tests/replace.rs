@@ -4,8 +4,8 @@
 use super::*;
 
 /// Returns a desired state with start-first replacement.
-pub(super) fn start_first(image: &str) -> Wanted {
-    Wanted { order: UpdateOrder::StartFirst, ..wanted(rendered(image)) }
+pub(super) fn start_first(image: &str) -> DesiredReplica {
+    DesiredReplica { order: UpdateOrder::StartFirst, ..wanted(rendered(image)) }
 }
 
 impl Story {
@@ -29,7 +29,7 @@ impl Story {
             self.record_outcome(&action, outcome);
         }
         self.replica.busy = None;
-        self.replica.memory = Memory::default();
+        self.replica.memory = PlannerState::default();
         if !stored {
             self.replica.status = before;
         }
@@ -62,7 +62,7 @@ fn the_next_container_is_ready_before_the_one_from_before_goes() {
     let mut kinds = Vec::new();
     while let Some(action) = story.plan().action {
         if kinds.len() > 1 {
-            assert!(!story.replica.status.ready || action.kind() == ActionKind::Retire);
+            assert!(!story.replica.status.ready || action.kind() == ActionKind::RemoveOld);
         }
         if !story.replica.status.ready {
             assert_eq!(story.replica.status.reason.as_ref().unwrap().code, "PreviousServes");
@@ -73,7 +73,7 @@ fn the_next_container_is_ready_before_the_one_from_before_goes() {
         assert!(story.runs());
     }
     let (create, start) = (ActionKind::Create(Role::Main), ActionKind::Start(Role::Main));
-    assert_eq!(kinds, [ActionKind::SetAside, create, start, ActionKind::Retire]);
+    assert_eq!(kinds, [ActionKind::RenameOld, create, start, ActionKind::RemoveOld]);
     assert_eq!(
         story.passed,
         [
@@ -154,7 +154,7 @@ fn the_one_from_before_is_started_again_while_the_next_one_is_not_ready() {
     for death in 1..5 {
         story.replica.previous.as_mut().unwrap().state = EngineState::Exited;
         let revive = story.plan().action.unwrap();
-        assert_eq!(revive.kind(), ActionKind::Revive, "death {death}");
+        assert_eq!(revive.kind(), ActionKind::RestartOld, "death {death}");
         story.record_outcome(&revive, Outcome::Started);
         assert_eq!(story.replica.previous.as_ref().unwrap().id, old);
         // The second restart is delayed, and does not block the replacement.
@@ -177,10 +177,10 @@ fn one_from_before_that_does_not_start_again_is_removed() {
     assert!(story.step());
     story.replica.previous.as_mut().unwrap().state = EngineState::Exited;
     let revive = story.plan().action.unwrap();
-    let kind = ProblemKind::Refused;
-    let problem = Problem { kind, code: "EngineFailed".into(), message: "no".into() };
+    let kind = ActionErrorKind::Refused;
+    let problem = ActionError { kind, code: "EngineFailed".into(), message: "no".into() };
     story.record_outcome(&revive, Outcome::Failed(problem));
-    assert_eq!(story.plan().action.unwrap().kind(), ActionKind::Retire);
+    assert_eq!(story.plan().action.unwrap().kind(), ActionKind::RemoveOld);
     story.replica.busy = None;
     story.run();
     story.check_replaced("hash of b");
@@ -193,8 +193,8 @@ fn a_refused_creation_leaves_the_one_from_before_alone() {
     for _ in 0..3 {
         let create = story.plan().action.unwrap();
         assert_eq!(create.kind(), ActionKind::Create(Role::Main));
-        let kind = ProblemKind::Refused;
-        let problem = Problem { kind, code: "EngineRefused".into(), message: "no".into() };
+        let kind = ActionErrorKind::Refused;
+        let problem = ActionError { kind, code: "EngineRefused".into(), message: "no".into() };
         story.record_outcome(&create, Outcome::Failed(problem));
         let plan = story.plan();
         story.check(ReplicaState::DaemonFailure);
@@ -261,12 +261,12 @@ fn the_one_from_before_is_taken_back_when_it_is_wanted_again() {
 /// attributed to it.
 #[test]
 fn a_death_is_not_told_of_the_generation_that_mends_it() {
-    let again = |wanted: Wanted| Wanted { generation: 3, ..wanted };
+    let again = |wanted: DesiredReplica| DesiredReplica { generation: 3, ..wanted };
     for next in [wanted(rendered("a")), start_first("a"), start_first("c")] {
         // The new definition arrives before the crash is observed, during the cleanup, or after it.
         for steps in 0..3 {
             let mut story = Story::changed();
-            story.replica.wanted = Some(Wanted { generation: 2, ..start_first("b") });
+            story.replica.wanted = Some(DesiredReplica { generation: 2, ..start_first("b") });
             assert!(story.step() && story.step() && story.step());
             story.die(7);
             let removal = (steps > 0).then(|| story.plan().action.unwrap());
@@ -302,8 +302,8 @@ fn a_death_is_not_told_of_the_generation_that_mends_it() {
 fn an_image_that_is_missing_is_pulled_before_anything_is_moved() {
     let mut story = Story::changed();
     let aside = story.plan().action.unwrap();
-    let kind = ProblemKind::ImageMissing;
-    let problem = Problem { kind, code: "ImageMissing".into(), message: "no".into() };
+    let kind = ActionErrorKind::ImageMissing;
+    let problem = ActionError { kind, code: "ImageMissing".into(), message: "no".into() };
     story.record_outcome(&aside, Outcome::Failed(problem));
     let pull = story.plan().action.unwrap();
     assert_eq!(pull.kind(), ActionKind::Pull(Role::Main));
@@ -319,9 +319,9 @@ fn one_that_cannot_be_removed_does_not_disturb_the_next() {
     assert!(story.step() && story.step() && story.step());
     for _ in 0..3 {
         let retire = story.plan().action.unwrap();
-        assert_eq!(retire.kind(), ActionKind::Retire);
-        let kind = ProblemKind::Refused;
-        let problem = Problem { kind, code: "EngineFailed".into(), message: "no".into() };
+        assert_eq!(retire.kind(), ActionKind::RemoveOld);
+        let kind = ActionErrorKind::Refused;
+        let problem = ActionError { kind, code: "EngineFailed".into(), message: "no".into() };
         story.record_outcome(&retire, Outcome::Failed(problem));
         let plan = story.plan();
         assert!(plan.action.is_none() && plan.passed.is_empty());
@@ -399,7 +399,7 @@ fn after_a_restart_of_smr_only_a_container_that_served_before_serves() {
         if did_serve {
             status.serving = status.addresses.clone();
         }
-        story.replica.memory = Memory::default();
+        story.replica.memory = PlannerState::default();
         story.plan();
         assert_eq!(story.replica.serving().is_some(), did_serve);
     }

@@ -18,7 +18,7 @@ fn a_stopped_replica_keeps_its_container_and_starts_without_a_death() {
         assert_eq!(story.passed, ["kill", "stopped"]);
         assert!(story.replica.main.as_ref().is_some_and(ObservedContainer::ended));
         // Simulate an smr restart.
-        story.replica.memory = Memory::default();
+        story.replica.memory = PlannerState::default();
         assert!(story.plan().action.is_none());
         story.replica.is_stopped = false;
         story.run();
@@ -31,7 +31,7 @@ fn a_stopped_replica_keeps_its_container_and_starts_without_a_death() {
 #[test]
 fn another_definition_does_not_start_a_stopped_replica() {
     let mut story = stopped(rendered("a"));
-    story.replica.wanted = Some(Wanted { generation: 2, ..wanted(rendered("b")) });
+    story.replica.wanted = Some(DesiredReplica { generation: 2, ..wanted(rendered("b")) });
     assert!(story.plan().action.is_none());
     let status = &story.replica.status;
     assert_eq!((status.state, status.generation), (ReplicaState::Stopped, 2));

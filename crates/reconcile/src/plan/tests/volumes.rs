@@ -6,7 +6,7 @@ use smr_model::{
 };
 
 use super::*;
-use crate::volumes::{WantedVolume, data_on, image_volume, keeps};
+use crate::volumes::{VolumeSettings, data_on, image_volume, pinning_volume};
 
 fn mount(kind: MountKind, source: &str) -> Mount {
     let (source, target) = (source.to_owned(), "/data".to_owned());
@@ -17,7 +17,7 @@ fn with_volume(kind: MountKind, source: &str) -> Rendered {
     let mut rendered = rendered("db");
     rendered.main.name = "shop-db-1".to_owned();
     rendered.main.mounts.push(mount(kind, source));
-    rendered.volumes.push(WantedVolume {
+    rendered.volumes.push(VolumeSettings {
         mount_point: "/data".to_owned(),
         name: source.to_owned(),
         movable: false,
@@ -65,8 +65,8 @@ fn a_container_does_not_start_while_that_cannot_be_written_down() {
     story.record_outcome(&create, outcome);
     let claim = story.plan().action.unwrap();
     assert_eq!(claim.kind(), ActionKind::Claim);
-    let problem = Problem {
-        kind: ProblemKind::Refused,
+    let problem = ActionError {
+        kind: ActionErrorKind::Refused,
         code: NOT_CLAIMED.to_owned(),
         message: "no quorum".to_owned(),
     };
@@ -95,8 +95,8 @@ fn what_runs_since_before_is_written_down_without_being_touched() {
     story.replica.located.volumes = ReplicaVolumes::default();
     let claim = story.plan().action.unwrap();
     assert_eq!(claim.kind(), ActionKind::Claim);
-    let problem = Problem {
-        kind: ProblemKind::Refused,
+    let problem = ActionError {
+        kind: ActionErrorKind::Refused,
         code: NOT_CLAIMED.to_owned(),
         message: "no quorum".to_owned(),
     };
@@ -132,9 +132,9 @@ fn the_volume_an_image_declares_goes_on_to_the_next_container_and_ends_with_the_
     story.replica.wanted = None;
     assert!(story.plan().gone, "scaled down, the data stay");
     story.replica.located.is_removed = true;
-    let Some(Action::Discard { volumes }) = story.plan().action else { panic!("they go") };
+    let Some(Action::RemoveVolumes { volumes }) = story.plan().action else { panic!("they go") };
     assert_eq!(volumes, [name]);
-    story.record_outcome(&Action::Discard { volumes }, Outcome::Done);
+    story.record_outcome(&Action::RemoveVolumes { volumes }, Outcome::Done);
     assert!(story.plan().gone);
 }
 
@@ -150,7 +150,7 @@ fn a_volume_keeps_its_replica_as_long_as_the_definition_has_it() {
     };
     let spec = |volume| ContainersSpec { volumes: vec![volume], ..ContainersSpec::default() };
     let kept = |known: &ReplicaVolumes, spec: &ContainersSpec| {
-        keeps(known, spec, None).map(|volume| volume.node)
+        pinning_volume(known, spec, None).map(|volume| volume.node)
     };
     let known = located(VolumeOrigin::Volume, "data", 3);
     assert_eq!(kept(&known, &spec(volume(VolumeType::Volume, "data", false))), Some(3));
