@@ -15,7 +15,7 @@ use smr_control::{Change, Control, Reflector, keyspace};
 use smr_engine::{Container, ContainerEngine, EngineEvent, Error as EngineError};
 use smr_model::ReplicaKey;
 use smr_reconcile::{ActionKind, Outcome, ActionErrorKind};
-use smr_replicas::{Command, Controller, Infrastructure, Report, watched};
+use smr_replicas::{Command, Controller, Infrastructure, Report, watch_range};
 use smr_store::{RangeQuery, WatchBatch};
 use tokio::{
     sync::{mpsc, watch},
@@ -196,7 +196,7 @@ impl ControlLoop {
     fn reconcile(&mut self) {
         loop {
             self.controller.reconcile(Timestamp::now(), &self.records);
-            for (key, addresses) in self.controller.take_moved() {
+            for (key, addresses) in self.controller.take_address_changes() {
                 self.parts.publisher.publish_containers(key, addresses);
             }
             let commands = self.controller.take_commands();
@@ -226,7 +226,7 @@ impl ControlLoop {
         while self.actions.join_next().await.is_some() {}
         while let Ok(message) = inbox.try_recv() {
             if let Message::Ended { key, kind, outcome } = message {
-                self.controller.ended(Timestamp::now(), &key, kind, outcome);
+                self.controller.action_finished(Timestamp::now(), &key, kind, outcome);
             }
         }
         for report in self.controller.finish() {
@@ -235,7 +235,7 @@ impl ControlLoop {
     }
 
     fn watch(&self) -> Reflector {
-        Reflector::since(self.parts.control.store(), watched(), self.controller.revision())
+        Reflector::since(self.parts.control.store(), watch_range(), self.controller.revision())
     }
 
     /// Catches the controller up to `revision` and lets it start planning. `None` means that the
@@ -266,7 +266,7 @@ impl ControlLoop {
 
     /// Passes a batch of keyspace events to the controller.
     fn changed(&mut self, batch: &WatchBatch) {
-        self.controller.changed(batch.revision, &batch.events, &self.records);
+        self.controller.apply_events(batch.revision, &batch.events, &self.records);
     }
 
     fn resync(&mut self) {
@@ -287,9 +287,9 @@ impl ControlLoop {
                     self.controller.container_started(&container);
                 }
             }
-            Message::Pulling { key, progress } => self.controller.pulling(&key, progress),
+            Message::Pulling { key, progress } => self.controller.report_pull_progress(&key, progress),
             Message::Warned { key, warnings } => {
-                self.controller.warned(Timestamp::now(), &key, warnings);
+                self.controller.set_warnings(Timestamp::now(), &key, warnings);
             }
             Message::SeedsSynced { key, kept } => {
                 self.controller.seeds_synced(Timestamp::now(), &key, kept);
@@ -319,7 +319,7 @@ impl ControlLoop {
                     "{key}: {}", problem.message);
             }
         }
-        self.controller.ended(now, key, kind, outcome);
+        self.controller.action_finished(now, key, kind, outcome);
     }
 
     /// Publishes a report locally and queues it for the reporter.

@@ -44,7 +44,7 @@ impl smr_replicas::Records for Records {
         self.0.decode(kv).inspect_err(unreadable).ok()
     }
 
-    fn former(&self, key: &ObjectKey, generation: u64) -> Option<DecryptedObject> {
+    fn at_generation(&self, key: &ObjectKey, generation: u64) -> Option<DecryptedObject> {
         let read = || {
             let kv = self.0.store().get(&keyspace::history(key, generation))?;
             kv.map(|kv| self.0.decode_history(&kv)).transpose()

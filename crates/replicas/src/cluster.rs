@@ -13,7 +13,7 @@ use smr_state::{Event, EventKind, KeyRange, KeyValue};
 /// The status fields that other nodes need.
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
-struct Brief {
+struct StatusSummary {
     state: ReplicaState,
     ready: bool,
     generation: u64,
@@ -25,7 +25,7 @@ struct Brief {
 
 /// The name field of a member or node record.
 #[derive(Deserialize)]
-struct Named {
+struct NodeName {
     name: String,
 }
 
@@ -77,7 +77,7 @@ pub const PREFIXES: [&str; 9] = [
 
 /// Returns a single range that covers all of [`PREFIXES`], so that changes arrive in commit order.
 /// The other keys in the range rarely change.
-pub fn watched() -> KeyRange {
+pub fn watch_range() -> KeyRange {
     let after = format!("{}0", keyspace::STATUSES.trim_end_matches('/'));
     KeyRange::Range { start: keyspace::HEALTH.to_owned(), end: after }
 }
@@ -104,8 +104,8 @@ impl Cluster {
             if node == self.me {
                 return Effect::Nothing;
             }
-            let Some(brief) = read::<Brief>(kv) else { return Effect::Nothing };
-            let Brief { state, ready, generation, engine_state, container_id } = brief;
+            let Some(brief) = read::<StatusSummary>(kv) else { return Effect::Nothing };
+            let StatusSummary { state, ready, generation, engine_state, container_id } = brief;
             let container = has_container(state, engine_state, &container_id);
             let status = RemoteStatus { state, ready, generation, container };
             let of_replica = self.statuses.entry(replica.clone()).or_default();
@@ -136,10 +136,10 @@ impl Cluster {
                 Health::Down => self.down.insert(node),
                 Health::Ready => self.down.remove(&node),
             };
-            return if changed { self.on(node) } else { Effect::Nothing };
+            return if changed { self.node_health_effect(node) } else { Effect::Nothing };
         }
         if let Some(node) = name_of(&kv.key)
-            && let Some(Named { name }) = read(kv)
+            && let Some(NodeName { name }) = read(kv)
         {
             self.names.insert(node, name);
         }
@@ -170,13 +170,13 @@ impl Cluster {
         if let Some(node) = keyspace::parse_id(keyspace::HEALTH, key)
             && self.down.remove(&node)
         {
-            return self.on(node);
+            return self.node_health_effect(node);
         }
         Effect::Nothing
     }
 
     /// Returns an effect that lists the replicas `node` has a status for.
-    fn on(&self, node: u64) -> Effect {
+    fn node_health_effect(&self, node: u64) -> Effect {
         let seen = self.statuses.iter().filter(|(_, by)| by.contains_key(&node));
         Effect::Node(seen.map(|(replica, _)| replica.clone()).collect())
     }
@@ -229,7 +229,7 @@ impl Cluster {
     }
 
     /// Returns the display name of a replica's node if that is another node and it is down.
-    pub(crate) fn lost(&self, replica: &ReplicaKey) -> Option<String> {
+    pub(crate) fn down_node_name(&self, replica: &ReplicaKey) -> Option<String> {
         let node = self.assignments.get(replica)?.node?;
         (node != self.me && self.down.contains(&node)).then(|| self.name(node))
     }
@@ -283,7 +283,7 @@ mod tests {
 
     #[test]
     fn all_that_is_needed_is_watched_and_events_are_not() {
-        let KeyRange::Range { start, end } = watched() else { panic!("one range") };
+        let KeyRange::Range { start, end } = watch_range() else { panic!("one range") };
         let inside = |prefix: &str| start.as_str() <= prefix && prefix < end.as_str();
         for prefix in PREFIXES {
             assert!(inside(prefix), "{prefix}");

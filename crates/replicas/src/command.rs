@@ -8,7 +8,7 @@ use smr_reconcile::Action;
 /// A command for the driver. Commands must run in order, so that a container is reported as no
 /// longer serving before it is stopped.
 pub enum Command {
-    /// Run an action for a replica and pass the outcome to [`ended`](crate::Controller::ended).
+    /// Run an action for a replica and pass the outcome to [`ended`](crate::Controller::action_finished).
     Run {
         /// The replica.
         key: ReplicaKey,
@@ -20,7 +20,7 @@ pub enum Command {
     /// Store a status and events.
     Report(Report),
     /// List all containers within this time and pass the result to
-    /// [`listed`](crate::Controller::listed).
+    /// [`listed`](crate::Controller::apply_container_list).
     List(Duration),
     /// All changes up to this revision are processed, and the resulting status reports precede this
     /// command.

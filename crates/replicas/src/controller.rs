@@ -19,8 +19,8 @@ use crate::{
     Command, Infrastructure, Records, Report,
     cluster::{Effect, as_dependency},
     engine::PULLING,
-    slot::{Slot, ended_by},
-    world::World,
+    slot::{ReplicaEntry, ended_by},
+    world::NodeState,
 };
 
 /// Delay before listing containers, so that one list reads the addresses for a burst of starts.
@@ -30,7 +30,7 @@ pub(crate) const LIST_AGAIN: Duration = Duration::from_secs(2);
 
 /// The replica controller of one node.
 pub struct Controller<R: Records> {
-    pub(crate) world: World<R>,
+    pub(crate) world: NodeState<R>,
     /// Replicas that need reconciling.
     pub(crate) dirty: BTreeSet<ReplicaKey>,
     /// Scheduled wakeups of replicas.
@@ -62,7 +62,7 @@ impl<R: Records> Controller<R> {
     /// Creates the controller of node `id`. `kvs` holds all keys under
     /// [`PREFIXES`](crate::PREFIXES) at `revision`.
     pub fn new(id: u64, name: &str, revision: u64, kvs: &[KeyValue], records: &R) -> Self {
-        let mut world = World::new(id, name);
+        let mut world = NodeState::new(id, name);
         world.load(revision, kvs, records);
         world.load_statuses(kvs);
         // Replicas with a stored status have nothing to report until the engine responds.
@@ -128,7 +128,7 @@ impl<R: Records> Controller<R> {
 
     /// Takes the replicas whose addresses changed since the last call, with each container's
     /// addresses by network, ready or not.
-    pub fn take_moved(&mut self) -> Vec<(ReplicaKey, Vec<BTreeMap<String, String>>)> {
+    pub fn take_address_changes(&mut self) -> Vec<(ReplicaKey, Vec<BTreeMap<String, String>>)> {
         let addresses = |key: &ReplicaKey| {
             let slot = self.world.slots.get(key);
             slot.into_iter().flat_map(|slot| slot.addresses.values().cloned()).collect()
@@ -164,7 +164,7 @@ impl<R: Records> Controller<R> {
     }
 
     /// Applies the keyspace events of one revision.
-    pub fn changed(&mut self, revision: u64, events: &[smr_state::Event], records: &R) {
+    pub fn apply_events(&mut self, revision: u64, events: &[smr_state::Event], records: &R) {
         if revision <= self.world.revision {
             // A reload already included these events.
             return;
@@ -271,7 +271,7 @@ impl<R: Records> Controller<R> {
     }
 
     /// Records the outcome of a replica's action.
-    pub fn ended(&mut self, now: Timestamp, key: &ReplicaKey, kind: ActionKind, outcome: Outcome) {
+    pub fn action_finished(&mut self, now: Timestamp, key: &ReplicaKey, kind: ActionKind, outcome: Outcome) {
         self.touched += 1;
         self.cancelled.remove(key);
         let Some(slot) = self.world.slots.get_mut(key) else { return };
@@ -349,7 +349,7 @@ impl<R: Records> Controller<R> {
         let slot = self.world.slots.get_mut(key).expect("made above if it was not there");
         let before = RemoteStatus::from_status(&slot.replica.status);
         slot.replica.engine_down.clone_from(&self.engine_down);
-        slot.recognise();
+        slot.adopt_unpinned();
         let Plan { action, cancel, passed, wake_at, gone } = plan(now, &mut slot.replica);
         if slot.wake_at != wake_at {
             if let Some(at) = std::mem::replace(&mut slot.wake_at, wake_at) {
@@ -381,8 +381,8 @@ impl<R: Records> Controller<R> {
         }
         slot.update_serving();
         slot.update_image();
-        if slot.told_addresses != slot.addresses {
-            slot.told_addresses.clone_from(&slot.addresses);
+        if slot.published_addresses != slot.addresses {
+            slot.published_addresses.clone_from(&slot.addresses);
             self.moved.insert(key.clone());
         }
         let status = &slot.replica.status;
@@ -439,11 +439,11 @@ impl<R: Records> Controller<R> {
 
     /// Returns the final reports, for statuses that the last actions changed.
     pub fn finish(&mut self) -> Vec<Report> {
-        let is_news = |slot: &Slot| {
+        let is_news = |slot: &ReplicaEntry| {
             slot.reported.as_ref().is_some_and(|reported| *reported != slot.replica.status)
         };
         let slots = self.world.slots.iter().filter(|(_, slot)| is_news(slot));
-        let report = |(key, slot): (&ReplicaKey, &Slot)| Report {
+        let report = |(key, slot): (&ReplicaKey, &ReplicaEntry)| Report {
             key: key.clone(),
             status: Some(Box::new(slot.replica.status.clone())),
             events: Vec::new(),

@@ -9,7 +9,7 @@ use smr_reconcile::{ActionKind, ObservedContainer, OneOff, ContainerSlot};
 use crate::{
     Command, Controller, Records,
     controller::{LIST_AGAIN, LIST_SOON, event},
-    slot::Slot,
+    slot::ReplicaEntry,
 };
 
 /// Reason code for image pull progress.
@@ -78,15 +78,15 @@ impl<R: Records> Controller<R> {
     }
 
     /// Returns the change counter. Read it before listing containers and pass it to
-    /// [`listed`](Self::listed).
-    pub fn touched(&self) -> u64 {
+    /// [`apply_container_list`](Self::apply_container_list).
+    pub fn change_counter(&self) -> u64 {
         self.touched
     }
 
     /// Applies a full container list that was requested when the change counter was `touched`.
     /// Replicas that changed since then keep their newer state. Returns whether the engine was
     /// unavailable before.
-    pub fn listed(&mut self, now: Timestamp, touched: u64, containers: &[ListedContainer]) -> bool {
+    pub fn apply_container_list(&mut self, now: Timestamp, touched: u64, containers: &[ListedContainer]) -> bool {
         self.rejoin(containers);
         let mut is_partial = false;
         let mut present = BTreeSet::new();
@@ -204,7 +204,7 @@ impl<R: Records> Controller<R> {
     /// Finds the replica and part that an event refers to. It matches by container id, because
     /// network events carry nothing else and containers get renamed.
     fn find(&self, event: &ContainerEvent) -> Option<(ReplicaKey, ContainerSlot)> {
-        let part_of = |slot: &Slot| {
+        let part_of = |slot: &ReplicaEntry| {
             let is_it =
                 |part: &ContainerSlot| slot.replica.part(*part).is_some_and(|it| it.id == event.container);
             ContainerSlot::ALL.into_iter().find(is_it)
@@ -225,7 +225,7 @@ impl<R: Records> Controller<R> {
     }
 
     /// Reports the progress of a pull, if it is still in progress.
-    pub fn pulling(&mut self, key: &ReplicaKey, progress: String) {
+    pub fn report_pull_progress(&mut self, key: &ReplicaKey, progress: String) {
         let Some(slot) = self.world.slots.get_mut(key) else { return };
         if !slot.replica.busy.as_ref().is_some_and(|(kind, _)| matches!(kind, ActionKind::Pull(_)))
         {
@@ -236,7 +236,7 @@ impl<R: Records> Controller<R> {
     }
 
     /// Sets or clears the warnings that the engine returned when it created a container.
-    pub fn warned(&mut self, now: Timestamp, key: &ReplicaKey, warnings: Vec<String>) {
+    pub fn set_warnings(&mut self, now: Timestamp, key: &ReplicaKey, warnings: Vec<String>) {
         let Some(slot) = self.world.slots.get_mut(key) else { return };
         if slot.replica.status.warnings == warnings {
             return;

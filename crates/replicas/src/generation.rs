@@ -6,16 +6,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use smr_model::{Definition, ObjectKey, Reason};
 use smr_reconcile::Objects;
 
-use crate::{Records, world::World};
+use crate::{Records, world::NodeState};
 
 /// The objects as seen by one generation.
-pub(crate) struct Generation<'a, R: Records> {
-    world: &'a World<R>,
+pub(crate) struct GenerationObjects<'a, R: Records> {
+    world: &'a NodeState<R>,
     /// Pinned versions that override the current ones; `None` if the version is unavailable.
     own: BTreeMap<ObjectKey, Option<Definition>>,
 }
 
-impl<R: Records> Objects for Generation<'_, R> {
+impl<R: Records> Objects for GenerationObjects<'_, R> {
     fn get(&self, key: &ObjectKey) -> Option<&Definition> {
         match self.own.get(key) {
             Some(version) => version.as_ref(),
@@ -24,9 +24,9 @@ impl<R: Records> Objects for Generation<'_, R> {
     }
 }
 
-impl<'a, R: Records> Generation<'a, R> {
+impl<'a, R: Records> GenerationObjects<'a, R> {
     /// Builds the view for `object`'s generation, or returns the reason it cannot be determined.
-    pub(crate) fn of(world: &'a World<R>, records: &R, object: &R::Object) -> Result<Self, Reason> {
+    pub(crate) fn for_object(world: &'a NodeState<R>, records: &R, object: &R::Object) -> Result<Self, Reason> {
         Ok(Self { world, own: records.lookups_at(object)? })
     }
 

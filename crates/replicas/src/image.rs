@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use smr_model::{EngineSpec, ImageState, ReplicaKey, spec::PullPolicy};
 use smr_reconcile::Rendered;
 
-use crate::{Records, slot::Slot, world::World};
+use crate::{Records, slot::ReplicaEntry, world::NodeState};
 
 /// Pins images to their known digests and returns whether any was pinned. A pinned image that is
 /// already present is not pulled again.
@@ -29,11 +29,11 @@ fn digest(reference: &str) -> Option<&str> {
     reference.split_once('@').map(|(_, digest)| digest)
 }
 
-impl<R: Records> World<R> {
+impl<R: Records> NodeState<R> {
     /// Resets the backoff of all failed pulls after registry credentials changed. Returns the
     /// affected replicas.
     pub(crate) fn pull_again(&mut self) -> Vec<ReplicaKey> {
-        let failed = |slot: &Slot| slot.replica.status.image_state == ImageState::Failed;
+        let failed = |slot: &ReplicaEntry| slot.replica.status.image_state == ImageState::Failed;
         let slots = self.slots.iter_mut().filter(|(_, slot)| failed(slot));
         let again = slots.map(|(key, slot)| {
             slot.replica.reset_backoff();
@@ -43,7 +43,7 @@ impl<R: Records> World<R> {
     }
 }
 
-impl Slot {
+impl ReplicaEntry {
     /// Sets the digests of a container's image and returns whether they changed.
     pub(crate) fn set_image(&mut self, container: &str, digests: Vec<String>) -> bool {
         let parts = [&self.replica.main, &self.replica.init, &self.replica.previous];
@@ -54,7 +54,7 @@ impl Slot {
 
     /// Adopts a container that was created before its image was pinned, if it runs the pinned
     /// image.
-    pub(crate) fn recognise(&mut self) {
+    pub(crate) fn adopt_unpinned(&mut self) {
         let Some(rendering) = &self.rendering else { return };
         let (Ok(target), Some(plain)) = (&rendering.target, &rendering.plain_hash) else { return };
         let wanted = digest(&target.rendered.main.image);
@@ -121,9 +121,9 @@ mod tests {
     }
 
     /// Returns a replica whose container was created unpinned and whose image has these digests.
-    fn slot(images: Option<&[&str]>) -> Slot {
+    fn slot(images: Option<&[&str]>) -> ReplicaEntry {
         let now = Timestamp::UNIX_EPOCH;
-        let mut slot = Slot::new(ReplicaStatus::new(ReplicaKey::new("g", "n", 1), "n1", 1, now));
+        let mut slot = ReplicaEntry::new(ReplicaStatus::new(ReplicaKey::new("g", "n", 1), "n1", 1, now));
         let mut rendered = rendered();
         let digests = BTreeMap::from([("r.io/app:1".to_owned(), "sha256:new".to_owned())]);
         assert!(pin(&mut rendered, &digests));
@@ -149,12 +149,12 @@ mod tests {
         if let Some(images) = images {
             assert!(slot.set_image("c", images.iter().map(|it| (*it).to_owned()).collect()));
         }
-        slot.recognise();
+        slot.adopt_unpinned();
         slot.update_image();
         slot
     }
 
-    fn hash(slot: &Slot) -> &str {
+    fn hash(slot: &ReplicaEntry) -> &str {
         &slot.replica.main.as_ref().unwrap().spec_hash
     }
 

@@ -28,7 +28,7 @@ mod slot;
 mod wanted;
 mod world;
 
-pub use cluster::{PREFIXES, is_volume, watched};
+pub use cluster::{PREFIXES, is_volume, watch_range};
 pub use command::{Command, Report};
 pub use controller::Controller;
 pub use engine::{ContainerChange, ContainerEvent, ListedContainer};

@@ -18,7 +18,7 @@ pub trait Records {
     fn decode(&self, kv: &KeyValue) -> Option<Self::Object>;
 
     /// Returns an object at an earlier generation, if that is retained.
-    fn former(&self, key: &ObjectKey, generation: u64) -> Option<Self::Object>;
+    fn at_generation(&self, key: &ObjectKey, generation: u64) -> Option<Self::Object>;
 
     /// Returns the looked-up objects whose version at `object`'s generation differs from the
     /// current one. A value of `None` means that the version is unavailable.

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use smr_model::{EngineState, ObjectKey, Spec};
 use smr_reconcile::{ContainerSlot, RenderedTarget};
 
-use crate::{Command, Controller, ListedContainer, Records, controller::LIST_AGAIN, world::World};
+use crate::{Command, Controller, ListedContainer, Records, controller::LIST_AGAIN, world::NodeState};
 
 impl<R: Records> Controller<R> {
     /// Queues a reconnect for each listed container that is missing from a network.
@@ -62,7 +62,7 @@ impl<R: Records> Controller<R> {
     }
 }
 
-impl<R: Records> World<R> {
+impl<R: Records> NodeState<R> {
     /// Returns the managed networks that a running container should be connected to but is not.
     fn left_networks(&self, container: &ListedContainer, target: &RenderedTarget) -> Vec<String> {
         let mode = target.rendered.main.network_mode.as_str();

@@ -14,7 +14,7 @@ use crate::ListedContainer;
 /// Addresses by network name.
 pub(crate) type Addresses = BTreeMap<String, String>;
 
-pub(crate) struct Slot {
+pub(crate) struct ReplicaEntry {
     pub(crate) replica: Replica,
     /// The cached rendering and its inputs.
     pub(crate) rendering: Option<Rendering>,
@@ -29,8 +29,8 @@ pub(crate) struct Slot {
     /// Addresses of its containers, by id.
     pub(crate) addresses: BTreeMap<String, Addresses>,
     /// The addresses last published through
-    /// [`Controller::take_moved`](crate::Controller::take_moved).
-    pub(crate) told_addresses: BTreeMap<String, Addresses>,
+    /// [`Controller::take_address_changes`](crate::Controller::take_address_changes).
+    pub(crate) published_addresses: BTreeMap<String, Addresses>,
     /// Image digests, by container id.
     pub(crate) images: BTreeMap<String, Vec<String>>,
     /// Containers that the action in progress is stopping.
@@ -50,7 +50,7 @@ pub(crate) struct Rendering {
     pub(crate) plain_hash: Option<String>,
 }
 
-impl Slot {
+impl ReplicaEntry {
     pub(crate) fn new(status: ReplicaStatus) -> Self {
         Self {
             replica: Replica::new(status),
@@ -60,7 +60,7 @@ impl Slot {
             touched: 0,
             depends: BTreeSet::new(),
             addresses: BTreeMap::new(),
-            told_addresses: BTreeMap::new(),
+            published_addresses: BTreeMap::new(),
             images: BTreeMap::new(),
             ending: BTreeSet::new(),
             disconnected: None,

@@ -8,9 +8,9 @@ use smr_reconcile::{
     dependencies, render,
 };
 
-use crate::{ObjectView, Records, generation::Generation, image, slot::Rendering, world::World};
+use crate::{ObjectView, Records, generation::GenerationObjects, image, slot::Rendering, world::NodeState};
 
-impl<R: Records> World<R> {
+impl<R: Records> NodeState<R> {
     /// Updates the desired state and volume locations in a replica's slot, if it has one.
     pub(crate) fn refresh_wanted(&mut self, records: &R, key: &ReplicaKey) {
         let wanted = self.wanted(records, key);
@@ -58,7 +58,7 @@ impl<R: Records> World<R> {
         if is_present || self.former.contains_key(&id) {
             return;
         }
-        if let Some(object) = records.former(owner, generation) {
+        if let Some(object) = records.at_generation(owner, generation) {
             self.former.insert(id, object);
         }
     }
@@ -157,7 +157,7 @@ impl<R: Records> World<R> {
             return Some(kept.target.clone());
         }
         let object = self.version(&key.object(), uid, generation)?;
-        let known = match Generation::of(self, records, object) {
+        let known = match GenerationObjects::for_object(self, records, object) {
             Ok(known) => known,
             Err(reason) => return Some(Err(reason)),
         };

@@ -14,7 +14,7 @@ use smr_state::KeyValue;
 use crate::{
     ObjectView, Records,
     cluster::{Cluster, read},
-    slot::Slot,
+    slot::ReplicaEntry,
 };
 
 /// The state of each network and volume object: `Ok` if it exists on the engine, otherwise the
@@ -22,7 +22,7 @@ use crate::{
 pub type Infrastructure = BTreeMap<ObjectKey, Result<(), String>>;
 
 /// The controller state of one node.
-pub(crate) struct World<R: Records> {
+pub(crate) struct NodeState<R: Records> {
     pub(crate) node_id: u64,
     pub(crate) node: NodeFacts,
     pub(crate) objects: BTreeMap<ObjectKey, R::Object>,
@@ -36,7 +36,7 @@ pub(crate) struct World<R: Records> {
     pub(crate) cluster: Cluster,
     /// Cached earlier generations that local replicas are or were assigned.
     pub(crate) former: BTreeMap<(ObjectKey, u64), R::Object>,
-    pub(crate) slots: BTreeMap<ReplicaKey, Slot>,
+    pub(crate) slots: BTreeMap<ReplicaKey, ReplicaEntry>,
     /// Cached dependency states by object and generation. Cleared on every relevant change.
     pub(crate) waits: BTreeMap<(ObjectKey, u64), DependencyState>,
     /// The state of networks and volumes.
@@ -51,13 +51,13 @@ pub(crate) struct World<R: Records> {
     pub(crate) revision: u64,
 }
 
-impl<R: Records> Objects for World<R> {
+impl<R: Records> Objects for NodeState<R> {
     fn get(&self, key: &ObjectKey) -> Option<&Definition> {
         Some(self.object(key)?.definition)
     }
 }
 
-impl<R: Records> Peers for World<R> {
+impl<R: Records> Peers for NodeState<R> {
     fn group(&self, group: &str) -> Vec<Peer> {
         let first = ObjectKey::new(Kind::Containers, group, "");
         let of_group = self
@@ -79,7 +79,7 @@ impl<R: Records> Peers for World<R> {
                 seen: self.status(&key),
                 is_job: is_job(spec),
                 generation: self.cluster.generation(&key, object.generation, object.revision),
-                lost: self.cluster.lost(&key),
+                lost: self.cluster.down_node_name(&key),
                 key,
             }));
         }
@@ -87,7 +87,7 @@ impl<R: Records> Peers for World<R> {
     }
 }
 
-impl<R: Records> World<R> {
+impl<R: Records> NodeState<R> {
     /// Creates an empty state.
     pub(crate) fn new(node_id: u64, name: &str) -> Self {
         Self {
@@ -162,7 +162,7 @@ impl<R: Records> World<R> {
             }
             match serde_json::from_slice::<ReplicaStatus>(&kv.value) {
                 Ok(status) => {
-                    let mut slot = Slot::new(status.clone());
+                    let mut slot = ReplicaEntry::new(status.clone());
                     slot.reported = Some(status);
                     self.slots.insert(key, slot);
                 }
@@ -232,7 +232,7 @@ impl<R: Records> World<R> {
     /// Returns the replicas that are waiting for a dependency in `group`. Others check their
     /// dependencies when they reach that step.
     pub(crate) fn dependents_of(&self, group: &str) -> Vec<ReplicaKey> {
-        let waits = |slot: &Slot| {
+        let waits = |slot: &ReplicaEntry| {
             matches!(
                 slot.replica.status.state,
                 ReplicaState::DependsChecking | ReplicaState::DependsFailed
@@ -256,13 +256,13 @@ impl<R: Records> World<R> {
     }
 
     /// Returns a replica's slot, creating it if needed, and whether it was created.
-    pub(crate) fn slot(&mut self, key: &ReplicaKey, now: Timestamp) -> (&mut Slot, bool) {
+    pub(crate) fn slot(&mut self, key: &ReplicaKey, now: Timestamp) -> (&mut ReplicaEntry, bool) {
         let fresh = !self.slots.contains_key(key);
         if fresh {
             let mut status = ReplicaStatus::new(key.clone(), &self.node.name, self.node_id, now);
             // Ignore restart requests that predate the replica.
             status.restart_token = self.restarts.get(key).cloned().unwrap_or_default();
-            self.slots.insert(key.clone(), Slot::new(status));
+            self.slots.insert(key.clone(), ReplicaEntry::new(status));
         }
         (self.slots.get_mut(key).expect("inserted just now if it was not there"), fresh)
     }

@@ -44,7 +44,7 @@ impl Records for Plain {
         serde_json::from_slice(&kv.value).ok()
     }
 
-    fn former(&self, _: &ObjectKey, _: u64) -> Option<Object> {
+    fn at_generation(&self, _: &ObjectKey, _: u64) -> Option<Object> {
         None
     }
 
@@ -102,7 +102,7 @@ impl Node {
     /// Returns a node whose engine has responded and that has caught up with the cluster.
     fn ready(text: &str) -> Self {
         let mut node = Self::starting(text);
-        assert!(node.controller.listed(node.now, 0, &[]), "the engine was not usable before");
+        assert!(node.controller.apply_container_list(node.now, 0, &[]), "the engine was not usable before");
         node.controller.begin();
         node
     }
@@ -115,11 +115,11 @@ impl Node {
     fn changed(&mut self, revision: u64, text: &str, generation: u64) {
         let put = |kv| Event { kind: EventKind::Put, kv, prev: None };
         let events: Vec<Event> = stored(text, generation).into_iter().map(put).collect();
-        self.controller.changed(revision, &events, &Plain);
+        self.controller.apply_events(revision, &events, &Plain);
     }
 
     fn ended(&mut self, kind: ActionKind, outcome: Outcome) {
-        self.controller.ended(self.now, &web(), kind, outcome);
+        self.controller.action_finished(self.now, &web(), kind, outcome);
     }
 
     fn failed(&mut self, kind: ActionKind, problem: ActionErrorKind) {
@@ -171,7 +171,7 @@ const PULL: ActionKind = ActionKind::Pull(Role::Main);
 #[test]
 fn nothing_is_begun_before_the_state_of_the_cluster_is_known() {
     let mut node = Node::starting(&definition("1"));
-    node.controller.listed(node.now, 0, &[]);
+    node.controller.apply_container_list(node.now, 0, &[]);
     node.check(&[]);
     node.changed(11, &definition("2"), 2);
     node.check(&[]);
@@ -280,13 +280,13 @@ fn a_change_is_settled_when_the_action_it_has_cancelled_has_ended() {
 fn a_list_from_before_an_action_ended_removes_nothing() {
     let mut node = Node::ready(&definition("1"));
     node.says();
-    let before = node.controller.touched();
+    let before = node.controller.change_counter();
     node.ended(CREATE, Outcome::Created(container("", EngineState::Created)));
-    node.controller.listed(node.now, before, &[]);
+    node.controller.apply_container_list(node.now, before, &[]);
     let says = node.says();
     assert!(!says.contains(&"create container `g-web-1`".to_owned()), "{says:?}");
     node.failed(ActionKind::Remove, ActionErrorKind::Refused);
-    node.controller.listed(node.now, node.controller.touched(), &[]);
+    node.controller.apply_container_list(node.now, node.controller.change_counter(), &[]);
     node.now += SignedDuration::from_mins(10);
     let says = node.says();
     assert!(says.contains(&"create container `g-web-1`".to_owned()), "{says:?}");
@@ -305,6 +305,6 @@ fn a_container_that_nobody_wants_is_removed() {
         addresses: BTreeMap::new(),
         images: None,
     };
-    node.controller.listed(node.now, node.controller.touched(), &[found]);
+    node.controller.apply_container_list(node.now, node.controller.change_counter(), &[found]);
     node.check(&["delete", "remove container c1"]);
 }

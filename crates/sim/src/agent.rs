@@ -108,7 +108,7 @@ impl Agent {
 
     /// Applies keyspace changes.
     pub(crate) fn changed(&mut self, revision: u64, events: &[Event], mirror: &Mirror) {
-        self.controller.changed(revision, events, mirror);
+        self.controller.apply_events(revision, events, mirror);
         self.endpoints.apply(revision, events);
     }
 
@@ -129,7 +129,7 @@ impl Agent {
         self.observe(engine);
         if let Some((touched, containers)) = self.list.take()
             && engine.up
-            && self.controller.listed(clock, touched, &containers)
+            && self.controller.apply_container_list(clock, touched, &containers)
         {
             self.reporter.engine_is(true);
         }
@@ -208,7 +208,7 @@ impl Agent {
                 images: None,
             })
         });
-        self.list = Some((self.controller.touched(), ours.collect()));
+        self.list = Some((self.controller.change_counter(), ours.collect()));
     }
 
     fn carry_out(&mut self, command: Command, clock: Timestamp, cx: &mut Context<'_>) {
@@ -230,7 +230,7 @@ impl Agent {
                     code: "Cancelled".to_owned(),
                     message: "no longer needed".to_owned(),
                 };
-                self.controller.ended(clock, &key, kind, Outcome::Failed(problem));
+                self.controller.action_finished(clock, &key, kind, Outcome::Failed(problem));
             }
             Command::Report(report) => {
                 for event in &report.events {
@@ -280,7 +280,7 @@ impl Agent {
             return;
         };
         self.busy.remove(key);
-        self.controller.ended(clock, key, kind, outcome);
+        self.controller.action_finished(clock, key, kind, outcome);
     }
 
     /// Takes the claims that need to be persisted.

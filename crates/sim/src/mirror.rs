@@ -84,7 +84,7 @@ impl Records for Mirror {
         Some(Object { revision: kv.mod_revision, ..read(kv)? })
     }
 
-    fn former(&self, key: &ObjectKey, generation: u64) -> Option<Object> {
+    fn at_generation(&self, key: &ObjectKey, generation: u64) -> Option<Object> {
         self.former.get(&(key.clone(), generation)).cloned()
     }
 

@@ -33,7 +33,7 @@ impl ControlLoop {
         }
         self.listing = Some(false);
         let (engine, messages) = (Arc::clone(&self.parts.engine), self.parts.messages.clone());
-        let (images, touched) = (Arc::clone(&self.images), self.controller.touched());
+        let (images, touched) = (Arc::clone(&self.images), self.controller.change_counter());
         tokio::spawn(async move {
             let containers = engine.list().await;
             if let Ok(containers) = &containers {
@@ -66,7 +66,7 @@ impl ControlLoop {
         self.parts.routes.check_all(&containers);
         let ours: Vec<ListedContainer> =
             containers.iter().filter_map(|it| self.listed_container(it)).collect();
-        if self.controller.listed(Timestamp::now(), touched, &ours) {
+        if self.controller.apply_container_list(Timestamp::now(), touched, &ours) {
             tracing::info!(containers = containers.len(), "the container engine is reachable");
             one_offs::remove_leftovers(&self.parts.engine, &containers);
             self.parts.status.send_replace(EngineStatus::Ready);

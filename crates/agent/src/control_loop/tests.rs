@@ -145,7 +145,7 @@ async fn a_network_given_back_comes_with_its_route_at_once() {
     };
     let id = engine.create(&spec, &own).await.unwrap();
     engine.start(&id).await.unwrap();
-    lab.control_loop.listed(lab.control_loop.controller.touched(), engine.list().await);
+    lab.control_loop.listed(lab.control_loop.controller.change_counter(), engine.list().await);
     assert_eq!(made.recv().await.unwrap(), ["g-web-1"]);
 
     for kind in [EngineEventKind::Disconnected, EngineEventKind::Connected] {
