@@ -15,11 +15,11 @@ use tokio::{
 };
 
 use crate::{
-    image_source::{ImageSource, Wanted, local_name},
+    image_source::{ImageSource, NeededImage, local_name},
     network::NodeNetwork,
     past_logs::PastLogs,
     probes,
-    seen::{problem, seen},
+    seen::{problem, observed_container},
     volume_seeds::VolumeSeeds,
     volumes,
 };
@@ -115,10 +115,10 @@ impl Executor {
         timeout: Duration,
     ) -> Result<(), ActionError> {
         let signal = (!signal.is_empty()).then_some(signal);
-        let stopping = turn(&self.stops).await?;
+        let stopping = acquire_permit(&self.stops).await?;
         self.engine.stop(id, signal, timeout).await.map_err(|error| problem(&error))?;
         drop(stopping);
-        let _turn = turn(&self.work).await?;
+        let _turn = acquire_permit(&self.work).await?;
         self.past_logs.keep(self.engine.as_ref(), key, id).await;
         let removed = if with_volumes {
             self.engine.remove_with_volumes(id).await
@@ -139,7 +139,7 @@ impl Executor {
     ) -> Result<ObservedContainer, ActionError> {
         let engine = self.engine.as_ref();
         let failed = |error| problem(&error);
-        let _turn = turn(&self.work).await?;
+        let _turn = acquire_permit(&self.work).await?;
         let owner = engine.owner();
         let own = Ownership {
             cluster: owner.cluster.clone(),
@@ -186,7 +186,7 @@ impl Executor {
         let failed = |error| problem(&error);
         match action {
             Action::Pull { image, auth, from_registry, .. } => {
-                let _turn = turn(&self.pulls).await?;
+                let _turn = acquire_permit(&self.pulls).await?;
                 let last = Mutex::new(None::<Instant>);
                 let now_and_then = |progress: PullProgress| {
                     let mut last = last.lock().unwrap_or_else(PoisonError::into_inner);
@@ -195,7 +195,7 @@ impl Executor {
                         pulling(progress);
                     }
                 };
-                let wanted = Wanted { replica: key, image: &image, auth, from_registry };
+                let wanted = NeededImage { replica: key, image: &image, auth, from_registry };
                 self.images.get(&wanted, &now_and_then).await?;
                 Ok(Outcome::Done)
             }
@@ -207,19 +207,19 @@ impl Executor {
                 self.create(key, role, *spec, hash, generation).await.map(Outcome::Created)
             }
             Action::Start { id, .. } | Action::RestartOld { id } => {
-                let _turn = turn(&self.work).await?;
+                let _turn = acquire_permit(&self.work).await?;
                 engine.start(&id).await.map_err(failed)?;
                 Ok(Outcome::Started)
             }
             Action::Stop { id, signal, timeout } => {
-                let _turn = turn(&self.stops).await?;
+                let _turn = acquire_permit(&self.stops).await?;
                 let signal = (!signal.is_empty()).then_some(signal.as_str());
                 engine.stop(&id, signal, timeout).await.map_err(failed)?;
                 let container = engine.inspect(&id).await.map_err(failed)?;
-                Ok(Outcome::Stopped(container.as_ref().map(seen)))
+                Ok(Outcome::Stopped(container.as_ref().map(observed_container)))
             }
             Action::RenameOld { id, name, image } => {
-                let _turn = turn(&self.work).await?;
+                let _turn = acquire_permit(&self.work).await?;
                 if local_name(engine, &image).await.map_err(failed)?.is_none() {
                     return Err(problem(&smr_engine::Error::ImageMissing { image, source: None }));
                 }
@@ -227,7 +227,7 @@ impl Executor {
                 Ok(Outcome::Done)
             }
             Action::RestoreName { id, name } => {
-                let _turn = turn(&self.work).await?;
+                let _turn = acquire_permit(&self.work).await?;
                 engine.rename(&id, &name).await.map_err(failed)?;
                 Ok(Outcome::Done)
             }
@@ -249,7 +249,7 @@ impl Executor {
                 Ok(probes::readiness(engine, &id, &target.rendered).await)
             }
             Action::Liveness { id, target } => {
-                let _turn = turn(&self.checks).await?;
+                let _turn = acquire_permit(&self.checks).await?;
                 Ok(probes::liveness(engine, &id, &target.rendered.liveness).await)
             }
         }
@@ -257,7 +257,7 @@ impl Executor {
 }
 
 /// Waits for a permit. Fails as cancelled once the executor is closed.
-async fn turn(semaphore: &Semaphore) -> Result<SemaphorePermit<'_>, ActionError> {
+async fn acquire_permit(semaphore: &Semaphore) -> Result<SemaphorePermit<'_>, ActionError> {
     semaphore.acquire().await.map_err(|_| ActionError {
         kind: ActionErrorKind::Cancelled,
         code: "Cancelled".to_owned(),

@@ -16,8 +16,8 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 
 use crate::{
-    container_routes::{ContainerRoutes, Interior},
-    control_loop::{ControlLoop, Parts},
+    container_routes::{ContainerRoutes, RouteInstaller},
+    control_loop::{ControlLoop, LoopDependencies},
     debug_log::DebugLog,
     endpoint_publisher::{DrainBarrier, EndpointPublisher},
     host::Host,
@@ -30,7 +30,7 @@ use crate::{
     published_ports::{HostPorts, PublishedPorts},
     records::{Records, read_all},
     reporter::Reporter,
-    volume_lister::{VolumeLister, VolumeQuestion},
+    volume_lister::{VolumeLister, VolumeQuery},
     volume_seeds::VolumeSeeds,
 };
 
@@ -47,7 +47,7 @@ pub struct Options {
     /// Awaited before a serving container is stopped.
     pub drain_barrier: Option<Arc<dyn DrainBarrier>>,
     /// Installs routes inside containers.
-    pub interior: Option<Arc<dyn Interior>>,
+    pub interior: Option<Arc<dyn RouteInstaller>>,
     /// Detects network ranges that conflict with the host's.
     pub host: Option<Arc<dyn Host>>,
     /// Storage for the logs of removed containers.
@@ -127,7 +127,7 @@ impl Agent {
         past_logs.retain(controller.statuses().map(|(key, _)| key));
         volume_seeds.retain(controller.statuses().map(|(key, _)| key));
         let (needed, needed_networks) = watch::channel(BTreeSet::new());
-        let (volumes, questions) = watch::channel(VolumeQuestion::default());
+        let (volumes, questions) = watch::channel(VolumeQuery::default());
         let lister = VolumeLister { engine: Arc::clone(&engine), control: control.clone() };
         let publisher = EndpointPublisher::new(controller.statuses(), drain_barrier, stored);
         let own = publisher.own();
@@ -141,7 +141,7 @@ impl Agent {
             networks: networks_there,
         };
         let images = Arc::new(ImageSource::new(control.clone(), Arc::clone(&engine), images));
-        let parts = Parts {
+        let parts = LoopDependencies {
             control,
             engine: Arc::clone(&engine),
             images,
@@ -207,7 +207,7 @@ impl Agent {
     }
 
     /// Subscribes to the endpoints of this node's replicas.
-    pub fn own(&self) -> watch::Receiver<Arc<LocalEndpoints>> {
+    pub fn local_endpoints(&self) -> watch::Receiver<Arc<LocalEndpoints>> {
         self.own.clone()
     }
 
@@ -234,7 +234,7 @@ impl Agent {
 
     /// Resolves when an agent task exits unexpectedly, which indicates a bug. The node cannot work
     /// after that and should exit so that it gets restarted.
-    pub async fn ended(&mut self) {
+    pub async fn task_exited(&mut self) {
         let (ended, index, _) = futures_util::future::select_all(&mut self.tasks).await;
         // A finished task must not be awaited again.
         drop(self.tasks.swap_remove(index));

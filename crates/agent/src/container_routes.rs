@@ -33,7 +33,7 @@ pub struct Way {
 
 /// An installer of routes in container network namespaces.
 #[async_trait::async_trait]
-pub trait Interior: Send + Sync {
+pub trait RouteInstaller: Send + Sync {
     /// Installs routes idempotently. Returns one result per route, in order.
     async fn ensure(&self, ways: Vec<Way>) -> Vec<Result<(), String>>;
 
@@ -43,7 +43,7 @@ pub trait Interior: Send + Sync {
 
 /// The tracker of routes installed in containers.
 pub(crate) struct ContainerRoutes {
-    interior: Option<Arc<dyn Interior>>,
+    interior: Option<Arc<dyn RouteInstaller>>,
     network: watch::Receiver<NodeNetwork>,
     state: Mutex<State>,
 }
@@ -61,7 +61,7 @@ struct State {
 
 impl ContainerRoutes {
     pub(crate) fn new(
-        interior: Option<Arc<dyn Interior>>,
+        interior: Option<Arc<dyn RouteInstaller>>,
         network: watch::Receiver<NodeNetwork>,
     ) -> Self {
         Self { interior, network, state: Mutex::default() }
@@ -291,7 +291,7 @@ mod tests {
     }
 
     #[async_trait::async_trait]
-    impl Interior for Recorder {
+    impl RouteInstaller for Recorder {
         async fn ensure(&self, ways: Vec<Way>) -> Vec<Result<(), String>> {
             if self.refuses.load(std::sync::atomic::Ordering::Relaxed) {
                 return ways.iter().map(|_| Err("not permitted".to_owned())).collect();
@@ -311,7 +311,7 @@ mod tests {
         let recorder = Arc::new(Recorder::default());
         let facts = NodeNetwork { ranges: ranges(), ..NodeNetwork::default() };
         let (_facts, network) = watch::channel(facts);
-        let interior: Arc<dyn Interior> = Arc::<Recorder>::clone(&recorder);
+        let interior: Arc<dyn RouteInstaller> = Arc::<Recorder>::clone(&recorder);
         let inside = Arc::new(ContainerRoutes::new(Some(interior), network));
         let one = container(&[BRIDGE, CLUSTER]);
         let made = || recorder.made.lock().unwrap().len();
@@ -340,7 +340,7 @@ mod tests {
         recorder.refuses.store(true, std::sync::atomic::Ordering::Relaxed);
         let facts = NodeNetwork { ranges: ranges(), ..NodeNetwork::default() };
         let (_facts, network) = watch::channel(facts);
-        let interior: Arc<dyn Interior> = Arc::<Recorder>::clone(&recorder);
+        let interior: Arc<dyn RouteInstaller> = Arc::<Recorder>::clone(&recorder);
         let inside = Arc::new(ContainerRoutes::new(Some(interior), network));
         inside.started(&container(&[BRIDGE, CLUSTER])).await;
         assert_eq!(recorder.told.lock().unwrap().len(), 1);

@@ -32,7 +32,7 @@ use crate::{
     debug_log::DebugLog,
     endpoint_publisher::EndpointPublisher,
     image_source::ImageSource,
-    images::Images,
+    images::ImageDigestCache,
     infrastructure::Desired,
     network::NodeNetwork,
     one_offs,
@@ -40,7 +40,7 @@ use crate::{
     published_ports::PublishedPorts,
     records::{Records, read_all},
     reporter::Item,
-    volume_lister::VolumeQuestion,
+    volume_lister::VolumeQuery,
     volume_seeds::VolumeSeeds,
 };
 
@@ -79,7 +79,7 @@ const RESYNC: Duration = Duration::from_secs(300);
 const RETRY: Duration = Duration::from_millis(500);
 
 /// The control loop's dependencies and output channels.
-pub(crate) struct Parts {
+pub(crate) struct LoopDependencies {
     pub(crate) control: Control,
     pub(crate) engine: Arc<dyn ContainerEngine>,
     pub(crate) images: Arc<ImageSource>,
@@ -95,7 +95,7 @@ pub(crate) struct Parts {
     /// Names of the overlay networks that local replicas have needed.
     pub(crate) needed: watch::Sender<BTreeSet<String>>,
     /// The current query for the volume lister.
-    pub(crate) volumes: watch::Sender<VolumeQuestion>,
+    pub(crate) volumes: watch::Sender<VolumeQuery>,
     pub(crate) debug: DebugLog,
     pub(crate) network: watch::Receiver<NodeNetwork>,
     pub(crate) routes: Arc<ContainerRoutes>,
@@ -109,9 +109,9 @@ pub(crate) struct Parts {
 pub(crate) struct ControlLoop {
     controller: Controller<Records>,
     records: Records,
-    parts: Parts,
+    parts: LoopDependencies,
     executor: Arc<Executor>,
-    images: Arc<Images>,
+    images: Arc<ImageDigestCache>,
     actions: JoinSet<()>,
     /// Cancellation tokens of the actions in progress, by replica.
     cancels: BTreeMap<ReplicaKey, CancellationToken>,
@@ -122,7 +122,7 @@ pub(crate) struct ControlLoop {
 }
 
 impl ControlLoop {
-    pub(crate) fn new(controller: Controller<Records>, parts: Parts) -> Self {
+    pub(crate) fn new(controller: Controller<Records>, parts: LoopDependencies) -> Self {
         let executor = Executor::new(
             parts.control.clone(),
             Arc::clone(&parts.engine),

@@ -23,11 +23,11 @@ use smr_reconcile::{ActionError, ActionErrorKind};
 
 use self::choice::{Choice, choose};
 pub use self::offers::image_offers;
-use crate::seen::{chain, problem};
+use crate::seen::{error_chain, problem};
 
 /// A node that has images.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Holder {
+pub struct ImageHolder {
     /// The node's id.
     pub id: u64,
     /// The node's name.
@@ -38,14 +38,14 @@ pub struct Holder {
 #[async_trait]
 pub trait OtherNodesImages: Send + Sync {
     /// Returns the matching images of all nodes that respond.
-    async fn find(&self, question: &ImageQuery) -> Vec<(Holder, Vec<ImageOffer>)>;
+    async fn find(&self, question: &ImageQuery) -> Vec<(ImageHolder, Vec<ImageOffer>)>;
 
     /// Streams an image from a node as an archive.
     async fn open(&self, node: u64, request: &ImageRequest) -> Result<Archive<io::Error>, String>;
 }
 
 /// An image that a replica needs.
-pub(crate) struct Wanted<'a> {
+pub(crate) struct NeededImage<'a> {
     pub(crate) replica: &'a ReplicaKey,
     pub(crate) image: &'a str,
     /// Credentials from the definition.
@@ -83,7 +83,7 @@ impl ImageSource {
     /// Fetches an image onto this node.
     pub(crate) async fn get(
         &self,
-        wanted: &Wanted<'_>,
+        wanted: &NeededImage<'_>,
         progress: Progress<'_>,
     ) -> Result<(), ActionError> {
         let image = wanted.image;
@@ -119,7 +119,7 @@ impl ImageSource {
         Err(refused)
     }
 
-    async fn pull(&self, wanted: &Wanted<'_>, progress: Progress<'_>) -> Result<(), Error> {
+    async fn pull(&self, wanted: &NeededImage<'_>, progress: Progress<'_>) -> Result<(), Error> {
         let auth = match &wanted.auth {
             Some(auth) => Some(auth.clone()),
             None => self.control.registry_auth(wanted.image).await,
@@ -130,14 +130,14 @@ impl ImageSource {
     /// Copies an image from another node. Returns `false` if no node has it.
     async fn copy(
         &self,
-        wanted: &Wanted<'_>,
+        wanted: &NeededImage<'_>,
         pushed: Option<&PushedImage>,
         progress: Progress<'_>,
     ) -> Result<bool, String> {
         let Some(others) = &self.others else { return Ok(false) };
         let _turn = self.turn.lock().await;
         let image = wanted.image;
-        if local_name(&*self.engine, image).await.map_err(|error| chain(&error))?.is_some() {
+        if local_name(&*self.engine, image).await.map_err(|error| error_chain(&error))?.is_some() {
             return Ok(true);
         }
         let ReplicaKey { group, name, .. } = wanted.replica;
@@ -152,7 +152,7 @@ impl ImageSource {
         for (holder, offer) in holders {
             let copied = async {
                 let id = self.copy_from(others.as_ref(), &holder, &offer, progress).await?;
-                self.name(&id, image, pushed).await.map_err(|error| chain(&error))
+                self.name(&id, image, pushed).await.map_err(|error| error_chain(&error))
             };
             match copied.await {
                 Ok(()) => {
@@ -171,11 +171,11 @@ impl ImageSource {
     async fn copy_from(
         &self,
         others: &dyn OtherNodesImages,
-        holder: &Holder,
+        holder: &ImageHolder,
         offer: &ImageOffer,
         progress: Progress<'_>,
     ) -> Result<String, String> {
-        let failed = |error: Error| chain(&error);
+        let failed = |error: Error| error_chain(&error);
         let engine = &*self.engine;
         // The image may already be here under another name, or none.
         if let Some(here) = engine.image_content(&offer.id).await.map_err(failed)? {
@@ -196,7 +196,7 @@ impl ImageSource {
     async fn transfer(
         &self,
         others: &dyn OtherNodesImages,
-        holder: &Holder,
+        holder: &ImageHolder,
         offer: &ImageOffer,
         present: usize,
         progress: Progress<'_>,
@@ -212,7 +212,7 @@ impl ImageSource {
             }
             Err(error) => {
                 let mut fault = fault.lock().unwrap_or_else(PoisonError::into_inner);
-                *fault = Some(chain(error));
+                *fault = Some(error_chain(error));
             }
         });
         let layers = |count: usize| u32::try_from(count).unwrap_or(u32::MAX);
@@ -237,7 +237,7 @@ impl ImageSource {
         loaded.map_err(|error| {
             // If the stream broke, report that instead of the engine's resulting error.
             let broken = broken.lock().unwrap_or_else(PoisonError::into_inner).take();
-            broken.unwrap_or_else(|| chain(&error))
+            broken.unwrap_or_else(|| error_chain(&error))
         })
     }
 

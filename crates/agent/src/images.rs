@@ -9,16 +9,16 @@ use smr_engine::{Container, ContainerEngine};
 
 /// Digests (`repository@sha256:...`) by image id. An id always refers to the same content.
 #[derive(Default)]
-pub(crate) struct Images(Mutex<BTreeMap<String, Vec<String>>>);
+pub(crate) struct ImageDigestCache(Mutex<BTreeMap<String, Vec<String>>>);
 
-impl Images {
+impl ImageDigestCache {
     /// Fetches the digests from the engine if any container's image is not cached yet.
     pub(crate) async fn fetch_digests(
         &self,
         engine: &dyn ContainerEngine,
         containers: &[Container],
     ) {
-        let is_new = |it: &Container| !it.image_id.is_empty() && self.of(&it.image_id).is_none();
+        let is_new = |it: &Container| !it.image_id.is_empty() && self.digests(&it.image_id).is_none();
         if !containers.iter().any(is_new) {
             return;
         }
@@ -41,7 +41,7 @@ impl Images {
     }
 
     /// Returns an image's digests, or `None` if they have not been fetched yet.
-    pub(crate) fn of(&self, id: &str) -> Option<Vec<String>> {
+    pub(crate) fn digests(&self, id: &str) -> Option<Vec<String>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).get(id).cloned()
     }
 }

@@ -54,7 +54,7 @@ pub(crate) fn volume_name(key: &ObjectKey) -> String {
 
 impl Desired {
     /// Builds the desired state from `definitions` and the keys of unreadable objects.
-    pub(crate) fn of<'a>(
+    pub(crate) fn from_definitions<'a>(
         definitions: impl Iterator<Item = &'a Definition>,
         unreadable: &BTreeSet<ObjectKey>,
         used_volumes: &BTreeSet<ObjectKey>,
@@ -102,7 +102,7 @@ impl Desired {
                         labels: definition.meta.labels.clone(),
                     };
                     if spec.is_overlay() {
-                        network.desire(&key, request, &mut desired);
+                        network.add_desired_overlay(&key, request, &mut desired);
                     } else {
                         desired.networks.insert(key, request);
                     }

@@ -34,11 +34,11 @@ mod volume_seeds;
 mod volumes;
 
 pub use agent::{Agent, EngineStatus, Networks, Options};
-pub use container_routes::{Interior, Way};
+pub use container_routes::{RouteInstaller, Way};
 pub use debug_log::DebugLog;
 pub use endpoint_publisher::{DrainBarrier, Withdrawn};
 pub use host::Host;
-pub use image_source::{Holder, OtherNodesImages, image_offers};
+pub use image_source::{ImageHolder, OtherNodesImages, image_offers};
 pub use network::{
     CLUSTER, CLUSTER_GROUP, ClusterNetwork, NodeNetwork, Resolver, bridge_address, cluster_network,
 };

@@ -7,7 +7,7 @@ use smr_engine::ContainerEngine;
 use tokio::sync::mpsc::UnboundedSender;
 use tokio_util::sync::CancellationToken;
 
-use crate::{control_loop::Message, seen::chain};
+use crate::{control_loop::Message, seen::error_chain};
 
 const FIRST_RETRY: Duration = Duration::from_millis(100);
 const LAST_RETRY: Duration = Duration::from_secs(2);
@@ -26,7 +26,7 @@ pub(crate) async fn run(
             opened = engine.events(None) => opened,
         };
         let why = match opened {
-            Err(error) => chain(&error),
+            Err(error) => error_chain(&error),
             Ok(mut events) => {
                 delay = FIRST_RETRY;
                 let _ = messages.send(Message::EngineUp);
@@ -39,7 +39,7 @@ pub(crate) async fn run(
                         Some(Ok(event)) => {
                             let _ = messages.send(Message::Engine(Box::new(event)));
                         }
-                        Some(Err(error)) => break chain(&error),
+                        Some(Err(error)) => break error_chain(&error),
                         None => break "the engine closed its event stream".to_owned(),
                     }
                 }

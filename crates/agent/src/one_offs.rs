@@ -25,7 +25,7 @@ use crate::{
     actions::Executor,
     container_routes::ContainerRoutes,
     control_loop::Message,
-    seen::{chain, problem},
+    seen::{error_chain, problem},
 };
 
 /// Identifies this process's containers. Stored in the digest label.
@@ -200,7 +200,7 @@ async fn remove(engine: &dyn ContainerEngine, id: &str, timeout: Duration) {
         engine.remove_with_volumes(id).await
     };
     if let Err(error) = removed.await {
-        tracing::warn!(container = id, error = %chain(&error), "failed to remove a one-off container; it will be \
+        tracing::warn!(container = id, error = %error_chain(&error), "failed to remove a one-off container; it will be \
             removed when the node restarts");
     }
 }

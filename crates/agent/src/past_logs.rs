@@ -11,7 +11,7 @@ use jiff::Timestamp;
 use smr_engine::{Channel, Chunk, ContainerEngine, LogRequest, Role};
 use smr_model::{EngineState, ReplicaKey};
 
-use crate::{replica_files::ReplicaFiles, seen::chain};
+use crate::{replica_files::ReplicaFiles, seen::error_chain};
 
 /// Maximum number of lines and bytes kept.
 const LINES: u64 = 5000;
@@ -64,7 +64,7 @@ impl PastLogs {
                 Ok(()) => return,
                 Err(error) => error.to_string(),
             },
-            Ok(Err(error)) => chain(&error),
+            Ok(Err(error)) => error_chain(&error),
             Err(_) => "the engine timed out".to_owned(),
         };
         tracing::debug!(%replica, why, "failed to save the container's logs");

@@ -9,7 +9,7 @@ use tokio::{net::TcpStream, time::Instant};
 
 use crate::{
     health_output,
-    seen::{chain, problem},
+    seen::{error_chain, problem},
 };
 
 /// Initial and maximum delay between attempts.
@@ -21,15 +21,15 @@ const LONGEST: Duration = Duration::from_hours(24 * 365);
 const ATTEMPT: Duration = Duration::from_secs(10);
 
 /// The reason that a probe attempt did not succeed.
-enum Miss {
+enum ProbeError {
     /// The replica is not ready; try again.
-    NotYet(String),
+    Retry(String),
     /// The engine's health check is failing, with this output.
     Unhealthy(String),
     /// The probe can never succeed, so it is not retried.
-    Never(String),
+    Permanent(String),
     /// The container has exited, or the engine is unreachable.
-    Over(ActionError),
+    ContainerGone(ActionError),
 }
 
 /// Runs the readiness probes in order, retrying each until it succeeds or times out.
@@ -50,12 +50,12 @@ pub(crate) async fn readiness(
             }
             match attempt(engine, id, probe, left.min(ATTEMPT)).await {
                 Ok(()) => break,
-                Err(Miss::Over(problem)) => return Outcome::Failed(problem),
-                Err(Miss::Never(why)) => {
+                Err(ProbeError::ContainerGone(problem)) => return Outcome::Failed(problem),
+                Err(ProbeError::Permanent(why)) => {
                     return failed(engine, "ReadinessFailed", "readiness", probe, why).await;
                 }
-                Err(Miss::NotYet(why)) => last = why,
-                Err(Miss::Unhealthy(output)) => {
+                Err(ProbeError::Retry(why)) => last = why,
+                Err(ProbeError::Unhealthy(output)) => {
                     last = health_output::describe(&output, &replica.main);
                     // With an explicit timeout, keep waiting for a recovery instead.
                     if probe.timeout == Duration::MAX {
@@ -80,12 +80,12 @@ pub(crate) async fn liveness(engine: &dyn ContainerEngine, id: &str, probes: &[P
     for probe in probes {
         match attempt(engine, id, probe, probe.timeout).await {
             Ok(()) => {}
-            Err(Miss::Over(problem)) => return Outcome::Failed(problem),
-            Err(Miss::Unhealthy(_)) => {
+            Err(ProbeError::ContainerGone(problem)) => return Outcome::Failed(problem),
+            Err(ProbeError::Unhealthy(_)) => {
                 let why = "the engine reports the container as unhealthy".to_owned();
                 return failed(engine, "LivenessFailed", "liveness", probe, why).await;
             }
-            Err(Miss::NotYet(why) | Miss::Never(why)) => {
+            Err(ProbeError::Retry(why) | ProbeError::Permanent(why)) => {
                 return failed(engine, "LivenessFailed", "liveness", probe, why).await;
             }
         }
@@ -117,22 +117,22 @@ async fn attempt(
     id: &str,
     probe: &Probe,
     limit: Duration,
-) -> Result<(), Miss> {
+) -> Result<(), ProbeError> {
     match &probe.check {
         ProbeCheck::Command(command) => run_command(engine, id, command, limit).await,
         ProbeCheck::Tcp(port) => {
             let address = address(engine, id).await?;
             match tokio::time::timeout(limit, TcpStream::connect((address, *port))).await {
                 Ok(Ok(_)) => Ok(()),
-                Ok(Err(error)) => Err(Miss::NotYet(format!("port {port}: {error}"))),
-                Err(_) => Err(Miss::NotYet(format!("connection to port {port} timed out"))),
+                Ok(Err(error)) => Err(ProbeError::Retry(format!("port {port}: {error}"))),
+                Err(_) => Err(ProbeError::Retry(format!("connection to port {port} timed out"))),
             }
         }
         ProbeCheck::Healthcheck => health(engine, id).await,
         ProbeCheck::Url { url, method, body } => {
             let url = url_of_container(engine, id, url).await?;
             // The URL may contain rendered secrets, so errors omit it.
-            ask(&url, *method, body, limit).await.map_err(Miss::NotYet)
+            ask(&url, *method, body, limit).await.map_err(ProbeError::Retry)
         }
     }
 }
@@ -142,51 +142,51 @@ async fn run_command(
     id: &str,
     command: &[String],
     limit: Duration,
-) -> Result<(), Miss> {
+) -> Result<(), ProbeError> {
     match engine.exec_check(id, command, limit).await {
         Ok(outcome) if outcome.timed_out => {
-            Err(Miss::NotYet(format!("command timed out after {limit:?}")))
+            Err(ProbeError::Retry(format!("command timed out after {limit:?}")))
         }
         Ok(outcome) if outcome.exit_code == 0 => Ok(()),
         // Omit the output, which may echo secret arguments.
-        Ok(outcome) => Err(Miss::NotYet(format!("command exited with code {}", outcome.exit_code))),
+        Ok(outcome) => Err(ProbeError::Retry(format!("command exited with code {}", outcome.exit_code))),
         Err(error) => Err(match error.class() {
             ErrorClass::Unavailable | ErrorClass::NotFound | ErrorClass::Conflict => {
-                Miss::Over(ActionError { kind: ActionErrorKind::NotFound, ..problem(&error) })
+                ProbeError::ContainerGone(ActionError { kind: ActionErrorKind::NotFound, ..problem(&error) })
             }
-            _ => Miss::NotYet(chain(&error)),
+            _ => ProbeError::Retry(error_chain(&error)),
         }),
     }
 }
 
 /// Checks the status of the engine's own health check.
-async fn health(engine: &dyn ContainerEngine, id: &str) -> Result<(), Miss> {
+async fn health(engine: &dyn ContainerEngine, id: &str) -> Result<(), ProbeError> {
     let container = running(engine, id).await?;
     match container.health {
         Health::Healthy => Ok(()),
         Health::Starting => {
-            Err(Miss::NotYet("the engine has not reported the container as healthy yet".to_owned()))
+            Err(ProbeError::Retry("the engine has not reported the container as healthy yet".to_owned()))
         }
-        Health::Unhealthy => Err(Miss::Unhealthy(container.health_output)),
+        Health::Unhealthy => Err(ProbeError::Unhealthy(container.health_output)),
         Health::None => {
-            Err(Miss::Never("neither the definition nor the image has a `healthcheck`".to_owned()))
+            Err(ProbeError::Permanent("neither the definition nor the image has a `healthcheck`".to_owned()))
         }
     }
 }
 
-async fn running(engine: &dyn ContainerEngine, id: &str) -> Result<Container, Miss> {
+async fn running(engine: &dyn ContainerEngine, id: &str) -> Result<Container, ProbeError> {
     let gone = |message: String| {
-        Miss::Over(ActionError { kind: ActionErrorKind::NotFound, code: "NotFound".to_owned(), message })
+        ProbeError::ContainerGone(ActionError { kind: ActionErrorKind::NotFound, code: "NotFound".to_owned(), message })
     };
     match engine.inspect(id).await {
         Ok(Some(container)) if container.is_running() => Ok(container),
         Ok(_) => Err(gone("the container is not running".to_owned())),
-        Err(error) => Err(Miss::Over(problem(&error))),
+        Err(error) => Err(ProbeError::ContainerGone(problem(&error))),
     }
 }
 
 /// Returns the container's address as seen from the node, or loopback if it uses the host network.
-async fn address(engine: &dyn ContainerEngine, id: &str) -> Result<IpAddr, Miss> {
+async fn address(engine: &dyn ContainerEngine, id: &str) -> Result<IpAddr, ProbeError> {
     running(engine, id).await.map(|container| node_side_address(&container))
 }
 
@@ -202,14 +202,14 @@ async fn url_of_container(
     engine: &dyn ContainerEngine,
     id: &str,
     url: &str,
-) -> Result<reqwest::Url, Miss> {
+) -> Result<reqwest::Url, ProbeError> {
     let mut url: reqwest::Url =
-        url.parse().map_err(|_| Miss::NotYet("the check's `url` is not a valid URL".to_owned()))?;
+        url.parse().map_err(|_| ProbeError::Retry("the check's `url` is not a valid URL".to_owned()))?;
     let host = url.host_str().unwrap_or_default();
     if matches!(host, "localhost" | "127.0.0.1" | "[::1]") || host.ends_with(".private") {
         let address = address(engine, id).await?;
         if url.set_ip_host(address).is_err() {
-            return Err(Miss::NotYet(
+            return Err(ProbeError::Retry(
                 "cannot use the container's IP address in the check's `url`".to_owned(),
             ));
         }
@@ -231,7 +231,7 @@ async fn ask(
         .tls_certs_only(std::iter::empty())
         .no_proxy()
         .build()
-        .map_err(|error| chain(&error.without_url()))?;
+        .map_err(|error| error_chain(&error.without_url()))?;
     let mut request = match method {
         HttpMethod::Get => client.get(url.clone()),
         HttpMethod::Post => client.post(url.clone()),
@@ -239,7 +239,7 @@ async fn ask(
     if !body.is_empty() {
         request = request.json(body);
     }
-    let response = request.send().await.map_err(|error| chain(&error.without_url()))?;
+    let response = request.send().await.map_err(|error| error_chain(&error.without_url()))?;
     let status = response.status();
     if status.is_success() { Ok(()) } else { Err(format!("responded with status {status}")) }
 }

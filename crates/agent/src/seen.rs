@@ -8,7 +8,7 @@ use smr_reconcile::{HOST_PORT_TAKEN, ObservedContainer, ActionError, ActionError
 const PROXY: &str = "docker-proxy";
 
 /// Converts a managed container, which always has ownership labels, to its observed state.
-pub(crate) fn seen(container: &Container) -> ObservedContainer {
+pub(crate) fn observed_container(container: &Container) -> ObservedContainer {
     ObservedContainer {
         id: container.id.clone(),
         state: container.state,
@@ -35,7 +35,7 @@ pub(crate) fn problem(error: &Error) -> ActionError {
         ErrorClass::NotOurs => (ActionErrorKind::Refused, "NotOurs"),
         ErrorClass::Other => (ActionErrorKind::Refused, "EngineFailed"),
     };
-    let mut problem = ActionError { kind, code: code.to_owned(), message: chain(error) };
+    let mut problem = ActionError { kind, code: code.to_owned(), message: error_chain(error) };
     if let Error::Conflict { conflict: Conflict::Port(port), .. } = error {
         HOST_PORT_TAKEN.clone_into(&mut problem.code);
         if let Some(holder) = holder(port) {
@@ -56,7 +56,7 @@ fn holder(port: &str) -> Option<String> {
 }
 
 /// Formats an error and its causes on one line.
-pub(crate) fn chain(error: &dyn std::error::Error) -> String {
+pub(crate) fn error_chain(error: &dyn std::error::Error) -> String {
     let mut text = error.to_string();
     let mut cause = error.source();
     while let Some(inner) = cause {

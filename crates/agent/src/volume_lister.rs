@@ -13,7 +13,7 @@ use smr_model::{ListedVolume, NodeVolumes, is_directory, is_on_one_node};
 use tokio::{sync::watch, time::timeout};
 use tokio_util::sync::CancellationToken;
 
-use crate::seen::chain;
+use crate::seen::error_chain;
 
 /// Maximum number of volumes in a list. Searched volumes come first, so that every search is answered.
 const MOST: usize = 2000;
@@ -28,7 +28,7 @@ const RETRY: Duration = Duration::from_millis(500);
 
 /// The current query about the engine's volumes. Every new value triggers a listing.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct VolumeQuestion {
+pub(crate) struct VolumeQuery {
     /// Volumes that replicas wait for, by their names on the engine.
     searched: BTreeSet<String>,
     /// The keyspace revision at the time of the query. The answer is valid for searches up to it.
@@ -39,7 +39,7 @@ pub(crate) struct VolumeQuestion {
     changes: u64,
 }
 
-impl VolumeQuestion {
+impl VolumeQuery {
     /// Sets the volumes to search for.
     pub(crate) fn search(&mut self, volumes: BTreeSet<String>, revision: u64) {
         (self.searched, self.revision) = (volumes, revision);
@@ -63,7 +63,7 @@ impl VolumeLister {
     /// Answers queries until `stop` is cancelled.
     pub(crate) async fn run(
         self,
-        mut questions: watch::Receiver<VolumeQuestion>,
+        mut questions: watch::Receiver<VolumeQuery>,
         stop: CancellationToken,
     ) {
         tokio::select! {
@@ -72,8 +72,8 @@ impl VolumeLister {
         }
     }
 
-    async fn answer_all(&self, questions: &mut watch::Receiver<VolumeQuestion>) {
-        let mut answered = VolumeQuestion::default();
+    async fn answer_all(&self, questions: &mut watch::Receiver<VolumeQuery>) {
+        let mut answered = VolumeQuery::default();
         loop {
             let question = questions.borrow_and_update().clone();
             if question == answered {
@@ -98,13 +98,13 @@ impl VolumeLister {
     }
 
     /// Lists the volumes and stores the result.
-    async fn answer(&self, question: &VolumeQuestion, is_search: bool) -> Result<(), String> {
-        let found = self.look(question).await.map_err(|error| chain(&error))?;
+    async fn answer(&self, question: &VolumeQuery, is_search: bool) -> Result<(), String> {
+        let found = self.look(question).await.map_err(|error| error_chain(&error))?;
         let is_asked = is_search && !question.searched.is_empty();
-        self.control.put_node_volumes(found, is_asked).await.map_err(|error| chain(&error))
+        self.control.put_node_volumes(found, is_asked).await.map_err(|error| error_chain(&error))
     }
 
-    async fn look(&self, question: &VolumeQuestion) -> Result<NodeVolumes, Error> {
+    async fn look(&self, question: &VolumeQuery) -> Result<NodeVolumes, Error> {
         let there = self.engine.named_volumes().await?;
         let counts = there.into_iter().filter(|volume| {
             is_on_one_node(&volume.driver, &volume.options) && !is_directory(&volume.options)
@@ -129,7 +129,7 @@ impl VolumeLister {
             Ok(Ok(is_empty)) => !is_empty,
             Ok(Err(error)) if error.class() == ErrorClass::NotFound => false,
             Ok(Err(error)) => {
-                tracing::warn!(volume = %name, error = %chain(&error),
+                tracing::warn!(volume = %name, error = %error_chain(&error),
                     "cannot check whether volume `{name}` is empty; assuming it has data");
                 true
             }

@@ -20,8 +20,8 @@ use smr_engine::{ContainerEngine, Error};
 use smr_model::{ContainerFile, EngineSpec, FileDirectory, Mount, MountKind, ReplicaKey};
 use tokio::sync::Mutex;
 
-use self::changes::{Changes, Given};
-use crate::{replica_files::ReplicaFiles, seen::chain};
+use self::changes::{Changes, SeededFiles};
+use crate::{replica_files::ReplicaFiles, seen::error_chain};
 
 /// Maximum number of skipped files named in a warning.
 const NAMED: usize = 3;
@@ -36,7 +36,7 @@ pub struct VolumeSeeds {
 }
 
 /// A replica's seeded files, by the volume's mount point.
-type Record = BTreeMap<String, Given>;
+type Record = BTreeMap<String, SeededFiles>;
 
 impl VolumeSeeds {
     /// Opens the record directory, creating it if needed.
@@ -69,7 +69,7 @@ impl VolumeSeeds {
         }
         let is_known = |mount: &Mount| known.contains(&mount.target);
         if let Err(error) = self.sync(engine, replica, spec, is_known).await {
-            tracing::warn!(%replica, error = %chain(&error), "failed to update files in the replica's volumes");
+            tracing::warn!(%replica, error = %error_chain(&error), "failed to update files in the replica's volumes");
         }
         // The engine would refill an empty read-only volume every time. A volume that was seeded
         // before and is empty now was emptied by others, so leave it.
@@ -102,7 +102,7 @@ impl VolumeSeeds {
             };
             let last = record.get(&seed.target).filter(|last| last.volume == mount.source).cloned();
             let Some(last) = last else {
-                record.insert(seed.target.clone(), Given::new(&mount.source, seed));
+                record.insert(seed.target.clone(), SeededFiles::new(&mount.source, seed));
                 continue;
             };
             if seed.is_synced {
@@ -112,7 +112,7 @@ impl VolumeSeeds {
                     write(&path, &record)
                 };
                 kept.extend(volume.update(seed, &last, begun).await?);
-                record.insert(seed.target.clone(), Given::new(&mount.source, seed));
+                record.insert(seed.target.clone(), SeededFiles::new(&mount.source, seed));
             }
         }
         if record != stored {
@@ -145,10 +145,10 @@ impl Volume<'_> {
     async fn update(
         &self,
         seed: &FileDirectory,
-        last: &Given,
+        last: &SeededFiles,
         before_write: impl FnOnce(BTreeSet<String>),
     ) -> Result<Option<String>, Error> {
-        let paths = last.in_question(seed);
+        let paths = last.changed_paths(seed);
         if paths.is_empty() {
             return Ok(None);
         }
@@ -158,7 +158,7 @@ impl Volume<'_> {
             && let Err(error) =
                 self.engine.delete_volume_files(self.name, self.image, &remove).await
         {
-            tracing::warn!(volume = self.name, files = %remove.join(", "), error = %chain(&error),
+            tracing::warn!(volume = self.name, files = %remove.join(", "), error = %error_chain(&error),
                 "failed to delete volume files that are no longer in the definitions");
         }
         if !write.is_empty() {

@@ -8,7 +8,7 @@ use smr_engine::{ContainerEngine, Error, ErrorClass};
 use smr_model::{EngineSpec, Mount, MountKind, ReplicaKey, VolumeClaim, VolumeOrigin};
 use smr_reconcile::{DATA_ELSEWHERE, NOT_CLAIMED, Outcome, ActionError, ActionErrorKind, image_volume};
 
-use crate::seen::{chain, problem};
+use crate::seen::{error_chain, problem};
 
 /// Adds named mounts for image-declared volume paths that have no mount yet.
 pub(crate) async fn mount_declared(
@@ -94,7 +94,7 @@ pub(crate) async fn claim(
         ClaimError::Reassigned => refused(NOT_CLAIMED, error.to_string()),
         ClaimError::Other(error) => refused(
             NOT_CLAIMED,
-            format!("failed to record that the replica's data is on this node: {}", chain(&error)),
+            format!("failed to record that the replica's data is on this node: {}", error_chain(&error)),
         ),
     })
 }
@@ -112,14 +112,14 @@ pub(crate) async fn discard(
     // being removed.
     let of_image = |volume: &smr_model::LocatedVolume| volume.kind == VolumeOrigin::Image;
     let gone = control.release_volumes(key, of_image, true).await;
-    if !gone.map_err(|error| refused(chain(&error)))? {
+    if !gone.map_err(|error| refused(error_chain(&error)))? {
         return Ok(Outcome::Done);
     }
     for name in volumes {
         if let Err(error) = engine.remove_image_volume(name).await
             && error.class() != ErrorClass::NotFound
         {
-            tracing::warn!(replica = %key, volume = %name, error = %chain(&error),
+            tracing::warn!(replica = %key, volume = %name, error = %error_chain(&error),
                 "failed to remove an unused volume");
         }
     }

@@ -13,7 +13,7 @@ pub(crate) struct Interior {
 }
 
 #[async_trait::async_trait]
-impl smr_agent::Interior for Interior {
+impl smr_agent::RouteInstaller for Interior {
     async fn ensure(&self, ways: Vec<Way>) -> Vec<Result<(), String>> {
         let route = |way: Way| ContainerRoute {
             process: way.process,

@@ -156,7 +156,7 @@ pub(crate) struct HostAccess {
 
 #[async_trait::async_trait]
 impl smr_agent::Host for HostAccess {
-    async fn objection(&self, range: IpNet, besides: Option<&str>) -> Option<String> {
+    async fn range_conflict(&self, range: IpNet, besides: Option<&str>) -> Option<String> {
         let mut landmarks = self.control.node_addresses().unwrap_or_default();
         let look =
             async { HostFacts::look(&HostNet::new(&self.config.overlay.interface)?).await };

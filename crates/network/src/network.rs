@@ -82,7 +82,7 @@ impl Network {
     }
 
     /// Returns the handle that adds routes inside containers.
-    pub fn interior(&self) -> Arc<dyn smr_agent::Interior> {
+    pub fn interior(&self) -> Arc<dyn smr_agent::RouteInstaller> {
         Arc::new(container_routes::Interior { shared: Arc::clone(&self.shared) })
     }
 
@@ -101,7 +101,7 @@ impl Network {
             config: self.config.clone(),
             control: self.control.clone(),
             shared: Arc::clone(&self.shared),
-            local: agent.own(),
+            local: agent.local_endpoints(),
             others,
         })
     }
@@ -129,7 +129,7 @@ impl Network {
         self.tasks.push(tokio::spawn(ground::run(parts.clone())));
         let services = services::Services {
             part: parts.clone(),
-            own: agent.own(),
+            own: agent.local_endpoints(),
             networks: agent.networks(),
             answered: self.answered.clone(),
         };
@@ -147,7 +147,7 @@ impl Network {
         if self.config.dns.enabled {
             let names = names::DnsService {
                 part: parts.clone(),
-                own: agent.own(),
+                own: agent.local_endpoints(),
                 networks: agent.networks(),
                 answered: self.answered.clone(),
                 referred: HashSet::new(),

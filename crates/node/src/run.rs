@@ -100,7 +100,7 @@ async fn node(config: Config, program: &Arc<Program>) -> anyhow::Result<()> {
                     why = doomed.wait_for(Option::is_some) => {
                         why.ok().and_then(|why| why.clone()).map_or(Ok(()), |why| Err(why.into()))
                     }
-                    () = parts.workloads.agent.ended() => {
+                    () = parts.workloads.agent.task_exited() => {
                         Err(anyhow::anyhow!("the agent exited; see the log for the cause"))
                     }
                     fault = store_failure(&store) => {

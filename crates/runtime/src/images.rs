@@ -7,7 +7,7 @@ use bytes::Bytes;
 use futures_util::{
     StreamExt as _, TryStreamExt as _, future::join_all, stream, stream::BoxStream,
 };
-use smr_agent::{Holder, OtherNodesImages, image_offers};
+use smr_agent::{ImageHolder, OtherNodesImages, image_offers};
 use smr_control::{Actor, Control, Images, PushedImage};
 use smr_engine::{Archive, ContainerEngine};
 use smr_model::{ImageOffer, ImageQuery, ImageRequest, copied_digest, full_image_name};
@@ -77,11 +77,11 @@ pub struct PeerImages {
 
 impl PeerImages {
     /// Queries every other member. A member that does not respond gives `None`.
-    async fn ask(&self, question: &ImageQuery) -> Vec<(Holder, Option<Vec<ImageOffer>>)> {
+    async fn ask(&self, question: &ImageQuery) -> Vec<(ImageHolder, Option<Vec<ImageOffer>>)> {
         let members = self.control.members().unwrap_or_default();
         let others = members.into_iter().filter(|member| member.id != self.control.node_id());
         let ask = |member: smr_model::Member| async move {
-            let holder = Holder { id: member.id, name: member.name };
+            let holder = ImageHolder { id: member.id, name: member.name };
             let offers = match self.peers.images(holder.id, question).await {
                 Ok(offers) => Some(offers),
                 // A node of the previous release cannot serve images.
@@ -99,7 +99,7 @@ impl PeerImages {
 
 #[async_trait]
 impl OtherNodesImages for PeerImages {
-    async fn find(&self, question: &ImageQuery) -> Vec<(Holder, Vec<ImageOffer>)> {
+    async fn find(&self, question: &ImageQuery) -> Vec<(ImageHolder, Vec<ImageOffer>)> {
         let found = self.ask(question).await.into_iter();
         found.filter_map(|(holder, offers)| Some((holder, offers?))).collect()
     }

@@ -11,7 +11,7 @@ use smr_replicas::Command;
 use tokio_util::sync::CancellationToken;
 
 use super::{ControlLoop, Message};
-use crate::{infrastructure::Desired, one_offs, reporter::Item, seen::chain};
+use crate::{infrastructure::Desired, one_offs, reporter::Item, seen::error_chain};
 
 impl ControlLoop {
     pub(super) fn carry_out(&mut self, command: Command) {
@@ -64,7 +64,7 @@ impl ControlLoop {
         let (definitions, unreadable) =
             (self.controller.definitions(), self.controller.unreadable());
         let used = self.controller.needed_volumes();
-        let mut desired = Desired::of(definitions, unreadable, used, &self.parts.network.borrow());
+        let mut desired = Desired::from_definitions(definitions, unreadable, used, &self.parts.network.borrow());
         desired.revision = self.controller.infrastructure_revision();
         self.controller.networks_lost(&desired.lost);
         self.parts.desired.send_if_modified(|present| {
@@ -152,7 +152,7 @@ impl ControlLoop {
         tokio::spawn(async move {
             let synced = seeds.sync(engine.as_ref(), &key, &spec, |_| true).await;
             let kept = synced.inspect_err(|error| {
-                tracing::warn!(replica = %key, error = %chain(error),
+                tracing::warn!(replica = %key, error = %error_chain(error),
                     "{key}: failed to update files in its volumes");
             });
             let _ = messages.send(Message::SeedsSynced { key, kept: kept.ok() });
@@ -169,7 +169,7 @@ impl ControlLoop {
                 match engine.join(&id, &spec, &network).await {
                     Ok(()) => tracing::info!(replica = %key, network,
                         "{key} was disconnected from network `{network}` and has been reconnected"),
-                    Err(error) => tracing::warn!(replica = %key, network, error = %chain(&error),
+                    Err(error) => tracing::warn!(replica = %key, network, error = %error_chain(&error),
                         "failed to reconnect {key} to network `{network}`"),
                 }
             }

@@ -12,7 +12,7 @@ use super::{ControlLoop, Message, RETRY};
 use crate::{
     agent::EngineStatus,
     one_offs,
-    seen::{chain, seen},
+    seen::{error_chain, observed_container},
 };
 
 impl ControlLoop {
@@ -58,7 +58,7 @@ impl ControlLoop {
         let containers = match containers {
             Ok(containers) => containers,
             Err(error) => {
-                self.engine_down(&chain(&error));
+                self.engine_down(&error_chain(&error));
                 // Retry here: the monitor triggers a new list only if the event stream broke too.
                 return self.list_within(RETRY);
             }
@@ -94,9 +94,9 @@ impl ControlLoop {
         Some(ListedContainer {
             replica: own.replica.clone(),
             part: ContainerSlot::classify(role, &container.name),
-            seen: seen(container),
+            seen: observed_container(container),
             addresses: addresses.map(|(network, ip)| (network.clone(), ip.to_string())).collect(),
-            images: self.images.of(&container.image_id),
+            images: self.images.digests(&container.image_id),
         })
     }
 

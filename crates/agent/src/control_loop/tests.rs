@@ -13,7 +13,7 @@ struct Lab {
     _reports: mpsc::UnboundedReceiver<Item>,
 }
 
-async fn lab(interior: Option<Arc<dyn crate::Interior>>, network: NodeNetwork) -> Lab {
+async fn lab(interior: Option<Arc<dyn crate::RouteInstaller>>, network: NodeNetwork) -> Lab {
     let dir = tempfile::TempDir::new().unwrap();
     let store = Store::open(smr_store::Options::new(dir.path())).await.unwrap();
     let options = smr_control::Options { node_id: 1, node_name: "one".to_owned() };
@@ -27,7 +27,7 @@ async fn lab(interior: Option<Arc<dyn crate::Interior>>, network: NodeNetwork) -
     let network = watch::channel(network).1;
     let engine = Arc::new(engine);
     let images = Arc::new(ImageSource::new(control.clone(), engine.clone(), None));
-    let parts = Parts {
+    let parts = LoopDependencies {
         control: control.clone(),
         engine,
         images,
@@ -38,7 +38,7 @@ async fn lab(interior: Option<Arc<dyn crate::Interior>>, network: NodeNetwork) -
         status: watch::channel(EngineStatus::Unknown).0,
         network_changes: watch::channel(()).0,
         needed: watch::channel(BTreeSet::new()).0,
-        volumes: watch::channel(VolumeQuestion::default()).0,
+        volumes: watch::channel(VolumeQuery::default()).0,
         debug: DebugLog::default(),
         network: network.clone(),
         routes: Arc::new(ContainerRoutes::new(interior, network)),
@@ -102,7 +102,7 @@ async fn a_node_that_starts_begins_with_the_present_state() {
 struct Routes(mpsc::UnboundedSender<Vec<String>>);
 
 #[async_trait::async_trait]
-impl crate::Interior for Routes {
+impl crate::RouteInstaller for Routes {
     async fn ensure(&self, ways: Vec<crate::Way>) -> Vec<Result<(), String>> {
         let outcomes = ways.iter().map(|_| Ok(())).collect();
         let _ = self.0.send(ways.into_iter().map(|way| way.container).collect());

@@ -3,19 +3,19 @@
 use jiff::Timestamp;
 use smr_model::ImageOffer;
 
-use super::Holder;
+use super::ImageHolder;
 
 /// An image, and the nodes that have it.
 #[derive(Debug, PartialEq)]
 pub(super) struct Choice {
-    pub(super) holders: Vec<(Holder, ImageOffer)>,
+    pub(super) holders: Vec<(ImageHolder, ImageOffer)>,
     /// A warning for the user if the tag is ambiguous.
     pub(super) warning: Option<String>,
 }
 
 /// The nodes that have the same image.
 struct Group<'a> {
-    holders: Vec<(&'a Holder, &'a ImageOffer)>,
+    holders: Vec<(&'a ImageHolder, &'a ImageOffer)>,
 }
 
 impl Group<'_> {
@@ -36,7 +36,7 @@ impl Group<'_> {
         self.holders.iter().filter_map(|(_, offer)| offer.created).max()
     }
 
-    fn told(&self) -> String {
+    fn describe(&self) -> String {
         let nodes: Vec<_> =
             self.holders.iter().map(|(node, _)| format!("`{}`", node.name)).collect();
         let digest = self.holders.first().map_or("", |(_, offer)| offer.digest.as_str());
@@ -49,7 +49,7 @@ impl Group<'_> {
 /// last built.
 pub(super) fn choose(
     image: &str,
-    found: &[(Holder, Vec<ImageOffer>)],
+    found: &[(ImageHolder, Vec<ImageOffer>)],
     pushed: Option<&str>,
 ) -> Option<Choice> {
     let mut groups: Vec<Group<'_>> = Vec::new();
@@ -71,11 +71,11 @@ pub(super) fn choose(
             () if is_pushed(&chosen) => "was pushed last",
             () => "was built last",
         };
-        let others: Vec<String> = groups.iter().rev().map(Group::told).collect();
+        let others: Vec<String> = groups.iter().rev().map(Group::describe).collect();
         format!(
             "image `{image}` differs between nodes: this replica uses the one that {why} ({}), but there is also {}; \
              run `smrctl image push {image}` to choose one for all nodes",
-            chosen.told(),
+            chosen.describe(),
             others.join(" and ")
         )
     });
@@ -98,7 +98,7 @@ mod tests {
         let found: Vec<_> = offers
             .iter()
             .zip(1..)
-            .map(|(offer, id)| (Holder { id, name: format!("n{id}") }, vec![offer.clone()]))
+            .map(|(offer, id)| (ImageHolder { id, name: format!("n{id}") }, vec![offer.clone()]))
             .collect();
         let Choice { holders, warning } = choose("web:dev", &found, pushed).unwrap();
         (holders[0].0.name.clone(), holders.len(), warning.unwrap_or_default())

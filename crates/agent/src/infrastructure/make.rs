@@ -11,12 +11,12 @@ use super::work_queue::{Outcome, Request};
 use crate::{
     host::Host,
     network::{BRIDGE, CLUSTER, INTERFACE, cluster_network},
-    seen::chain,
+    seen::error_chain,
 };
 
 /// The engine and host handles for creating networks and volumes.
 #[derive(Clone, Copy)]
-pub(super) struct Maker<'a> {
+pub(super) struct Provisioner<'a> {
     pub(super) engine: &'a dyn ContainerEngine,
     pub(super) host: Option<&'a dyn Host>,
 }
@@ -36,16 +36,16 @@ impl Outcome {
             ErrorClass::Unavailable => MadeState::Waiting,
             _ => MadeState::Failed,
         };
-        Self::new(state, chain(error))
+        Self::new(state, error_chain(error))
     }
 }
 
-impl Maker<'_> {
+impl Provisioner<'_> {
     pub(super) async fn make(self, key: &ObjectKey, request: &Request) -> Outcome {
         match request {
             Request::Network(request) => self.network(request).await,
-            Request::Spanning(request, is_lost) => self.spanning(key, request, *is_lost).await,
-            Request::Later(why) => self.without_subnet(why).await,
+            Request::Overlay(request, is_lost) => self.spanning(key, request, *is_lost).await,
+            Request::PendingCluster(why) => self.without_subnet(why).await,
             Request::Volume(request, is_used) => self.volume(request, *is_used).await,
         }
     }
@@ -74,7 +74,7 @@ impl Maker<'_> {
                 let why = if error.class() == ErrorClass::Conflict {
                     "it will be recreated once no containers are connected to it".to_owned()
                 } else {
-                    chain(&error)
+                    error_chain(&error)
                 };
                 return Outcome::new(MadeState::Differs, format!("{message}; {why}"));
             }
@@ -103,7 +103,7 @@ impl Maker<'_> {
             return Ok(None);
         }
         let bridge = there.as_ref().map(bridge_of);
-        Ok(host.objection(range, bridge.as_deref()).await)
+        Ok(host.range_conflict(range, bridge.as_deref()).await)
     }
 
     /// Checks a range that the engine chose. The engine avoids directly attached networks, but not
@@ -118,7 +118,7 @@ impl Maker<'_> {
         }
         let bridge = bridge_of(&made);
         for range in made.subnets.iter().filter_map(|subnet| subnet.parse::<IpNet>().ok()) {
-            let Some(why) = host.objection(range, Some(&bridge)).await else { continue };
+            let Some(why) = host.range_conflict(range, Some(&bridge)).await else { continue };
             if let Err(error) = self.engine.remove_network(&request.name).await {
                 return Outcome::failed(&error);
             }
@@ -274,7 +274,7 @@ impl Maker<'_> {
             },
             // Here `NotFound` means that the driver is missing.
             Err(error) if error.class() == ErrorClass::NotFound => {
-                let why = std::error::Error::source(&error).map_or_else(|| chain(&error), chain);
+                let why = std::error::Error::source(&error).map_or_else(|| error_chain(&error), error_chain);
                 let driver = if request.driver.is_empty() { "local" } else { &request.driver };
                 let message = format!("volume driver `{driver}` not found on the engine: {why}");
                 Outcome::new(MadeState::Failed, message)

@@ -15,10 +15,10 @@ use tokio_util::sync::CancellationToken;
 
 use super::{
     Desired, inventory_reporter,
-    make::Maker,
+    make::Provisioner,
     work_queue::{Outcome, Request, Task, WorkQueue},
 };
-use crate::{agent::Networks, control_loop::Message, host::Host, seen::chain};
+use crate::{agent::Networks, control_loop::Message, host::Host, seen::error_chain};
 
 /// Concurrency limit per driver, so that an unresponsive driver blocks only its own objects.
 const AT_ONCE: usize = 8;
@@ -51,7 +51,7 @@ impl Reconciler {
     pub(crate) async fn run(self, mut desired: watch::Receiver<Desired>, stop: CancellationToken) {
         // An unreadable inventory is rewritten.
         let told = self.control.inventory().unwrap_or_default();
-        let mut queue = WorkQueue::after(&told);
+        let mut queue = WorkQueue::from_inventory(&told);
         let (inventory, news) = watch::channel(told.clone());
         let reporter = inventory_reporter::run(self.control.clone(), told, news, stop.clone());
         let reporter = tokio::spawn(reporter);
@@ -107,13 +107,13 @@ impl Reconciler {
                 let driver = match &request {
                     Request::Volume(volume, _) => format!("volume {}", volume.driver),
                     Request::Network(network) => format!("network {}", network.driver),
-                    Request::Spanning(..) | Request::Later(_) => "spanning".to_owned(),
+                    Request::Overlay(..) | Request::PendingCluster(_) => "spanning".to_owned(),
                 };
                 let lane = lanes.entry(driver).or_insert_with(|| Arc::new(Semaphore::new(AT_ONCE)));
                 let lane = Arc::clone(lane);
                 work.spawn(async move {
                     let _turn = lane.acquire().await;
-                    let maker = Maker { engine: engine.as_ref(), host: host.as_deref() };
+                    let maker = Provisioner { engine: engine.as_ref(), host: host.as_deref() };
                     let outcome = maker.make(&key, &request).await;
                     Done::Made(key, outcome)
                 });
@@ -149,7 +149,7 @@ impl Reconciler {
                             "{key}: {}", outcome.message),
                     }
                 }
-                queue.made(&key, outcome, now);
+                queue.record_outcome(&key, outcome, now);
             }
             Ok(Done::Listed(revision, Ok(Listed { networks, ours }))) => {
                 self.networks.send_if_modified(|present| {
@@ -160,7 +160,7 @@ impl Reconciler {
                 queue.listed(revision, Some(ours), now);
             }
             Ok(Done::Listed(revision, Err(error))) => {
-                tracing::debug!(error = %chain(&error), "failed to list the engine's networks and volumes");
+                tracing::debug!(error = %error_chain(&error), "failed to list the engine's networks and volumes");
                 queue.listed(revision, None, now);
             }
             Ok(Done::Removed(kind, name, Ok(()))) => {
@@ -168,7 +168,7 @@ impl Reconciler {
                 queue.removed(kind, &name, None, now);
             }
             Ok(Done::Removed(kind, name, Err(error))) => {
-                let why = chain(&error);
+                let why = error_chain(&error);
                 // A conflict is expected while containers are being removed or others still use it.
                 // Retry later.
                 if error.class() != ErrorClass::Conflict {

@@ -26,10 +26,10 @@ pub(super) enum Request {
     /// A node-local network.
     Network(NetworkRequest),
     /// A network that spans nodes. The flag is whether its bridge is missing from the host.
-    Spanning(NetworkRequest, bool),
+    Overlay(NetworkRequest, bool),
     /// The `cluster` network cannot be created yet, for the given reason. A foreign network may
     /// hold its name.
-    Later(String),
+    PendingCluster(String),
     /// A volume. The flag is whether a local replica uses it; if not, it is neither created nor
     /// removed.
     Volume(VolumeRequest, bool),
@@ -57,18 +57,18 @@ pub(super) struct Outcome {
 struct Item {
     request: Request,
     outcome: Option<Outcome>,
-    turn: Turn,
+    turn: TaskSchedule,
 }
 
 #[derive(Debug, Default)]
 struct Leftover {
     why: String,
-    turn: Turn,
+    turn: TaskSchedule,
 }
 
 /// The scheduling state of one task.
 #[derive(Debug, Default)]
-struct Turn {
+struct TaskSchedule {
     busy: bool,
     /// Whether the task must run again because its input changed while it was running.
     again: bool,
@@ -76,7 +76,7 @@ struct Turn {
     tries: u32,
 }
 
-impl Turn {
+impl TaskSchedule {
     fn now(now: Instant) -> Self {
         Self { at: Some(now), ..Self::default() }
     }
@@ -128,21 +128,21 @@ pub(super) struct WorkQueue {
     leftovers: BTreeMap<(Kind, String), Leftover>,
     /// The current or last object for each engine name.
     keys: BTreeMap<(Kind, String), ObjectKey>,
-    list: Turn,
+    list: TaskSchedule,
 }
 
 fn name(key: &ObjectKey, request: &Request) -> (Kind, String) {
     let name = match request {
-        Request::Network(it) | Request::Spanning(it, _) => it.name.clone(),
+        Request::Network(it) | Request::Overlay(it, _) => it.name.clone(),
         Request::Volume(it, _) => it.name.clone(),
-        Request::Later(_) => key.name.clone(),
+        Request::PendingCluster(_) => key.name.clone(),
     };
     (key.kind, name)
 }
 
 impl WorkQueue {
     /// Creates a queue from the stored inventory, which identifies the objects of pending removals.
-    pub(super) fn after(former: &Inventory) -> Self {
+    pub(super) fn from_inventory(former: &Inventory) -> Self {
         let left = former.items.iter().filter(|it| it.state == MadeState::Removing);
         let key = |made: &Made| {
             let object = made.object.clone();
@@ -168,7 +168,7 @@ impl WorkQueue {
         let mut requests = BTreeMap::new();
         for (key, request) in &wanted.networks {
             let request = if wanted.overlays.contains(key) {
-                Request::Spanning(request.clone(), wanted.lost.contains(key))
+                Request::Overlay(request.clone(), wanted.lost.contains(key))
             } else {
                 Request::Network(request.clone())
             };
@@ -179,7 +179,7 @@ impl WorkQueue {
             requests.insert(key.clone(), Request::Volume(request.clone(), is_used));
         }
         let later = wanted.waiting.iter().filter(|(key, _)| **key == crate::cluster_network());
-        requests.extend(later.map(|(key, why)| (key.clone(), Request::Later(why.clone()))));
+        requests.extend(later.map(|(key, why)| (key.clone(), Request::PendingCluster(why.clone()))));
         let state = |key: &ObjectKey| {
             if wanted.unused.contains(key) { MadeState::Unused } else { MadeState::Waiting }
         };
@@ -195,7 +195,7 @@ impl WorkQueue {
                     item.turn.run_now(now);
                 }
                 None => {
-                    let item = Item { request, outcome: None, turn: Turn::now(now) };
+                    let item = Item { request, outcome: None, turn: TaskSchedule::now(now) };
                     self.items.insert(key, item);
                 }
             }
@@ -246,7 +246,7 @@ impl WorkQueue {
     }
 
     /// Records the outcome of ensuring an object.
-    pub(super) fn made(&mut self, key: &ObjectKey, outcome: Outcome, now: Instant) {
+    pub(super) fn record_outcome(&mut self, key: &ObjectKey, outcome: Outcome, now: Instant) {
         let Some(item) = self.items.get_mut(key) else {
             // The object was deleted in the meantime, so the engine may now have a leftover.
             return self.list.run_now(now);
@@ -273,7 +273,7 @@ impl WorkQueue {
         self.leftovers.retain(|key, it| it.turn.busy || found.contains(key));
         for (kind, name) in found {
             if !self.is_wanted(kind, &name) {
-                let fresh = || Leftover { why: String::new(), turn: Turn::now(now) };
+                let fresh = || Leftover { why: String::new(), turn: TaskSchedule::now(now) };
                 self.leftovers.entry((kind, name)).or_insert_with(fresh);
             }
         }
@@ -413,7 +413,7 @@ mod tests {
         assert_eq!(names(&queue.due(start)), ["make slow", "list 5"]);
         queue.set_desired(&desired(6, &["data", "slow"]), start);
         assert_eq!(names(&queue.due(start)), ["make data"], "the list is under way");
-        queue.made(&volume("data").0, outcome(MadeState::Ready), start);
+        queue.record_outcome(&volume("data").0, outcome(MadeState::Ready), start);
         assert_eq!(queue.ready().get(&volume("data").0), Some(&Ok(())));
         assert_eq!(queue.ready().get(&volume("slow").0), None);
         queue.listed(5, Some(Vec::new()), start);
@@ -422,11 +422,11 @@ mod tests {
         let told = queue.inventory();
         assert_eq!(told.state_of(&volume("data").0, 6).0, MadeState::Ready);
         assert_eq!(told.state_of(&volume("slow").0, 6).0, MadeState::Making);
-        queue.made(&volume("slow").0, outcome(MadeState::Failed), start);
+        queue.record_outcome(&volume("slow").0, outcome(MadeState::Failed), start);
         assert_eq!(queue.inventory().state_of(&volume("slow").0, 6), (MadeState::Failed, "why"));
         assert_eq!(queue.next(), Some(start + FIRST_RETRY));
         assert_eq!(names(&queue.due(start + FIRST_RETRY)), ["make slow"]);
-        queue.made(&volume("slow").0, outcome(MadeState::Failed), start);
+        queue.record_outcome(&volume("slow").0, outcome(MadeState::Failed), start);
         assert_eq!(queue.next(), Some(start + FIRST_RETRY * 2));
     }
 
@@ -436,7 +436,7 @@ mod tests {
         let there = || Some(vec![(Kind::Volume, "shop-data".to_owned())]);
         queue.set_desired(&desired(5, &["data"]), now);
         queue.due(now);
-        queue.made(&volume("data").0, outcome(MadeState::Ready), now);
+        queue.record_outcome(&volume("data").0, outcome(MadeState::Ready), now);
         queue.listed(5, there(), now);
         assert_eq!(names(&queue.due(now)), [""; 0]);
         queue.set_desired(&desired(7, &[]), now);
@@ -461,7 +461,7 @@ mod tests {
         queue.set_desired(&desired(6, &["data"]), now);
         assert_eq!(names(&queue.due(now)), ["make data", "list 6"]);
         // The volume still existed when it was checked.
-        queue.made(&volume("data").0, outcome(MadeState::Ready), now);
+        queue.record_outcome(&volume("data").0, outcome(MadeState::Ready), now);
         queue.removed(Kind::Volume, "shop-data", None, now);
         assert_eq!(names(&queue.due(now)), ["make data"]);
     }
@@ -474,7 +474,7 @@ mod tests {
         assert_eq!((queue.due(now), queue.next()), (Vec::new(), None));
         queue.set_desired(&up, now);
         queue.due(now);
-        queue.made(&volume("data").0, outcome(MadeState::Ready), now);
+        queue.record_outcome(&volume("data").0, outcome(MadeState::Ready), now);
         queue.listed(5, Some(Vec::new()), now);
         queue.set_desired(&up, now);
         assert_eq!(names(&queue.due(now)), ["list 5"]);

@@ -9,7 +9,7 @@ use crate::infrastructure::Desired;
 impl NodeNetwork {
     /// Keeps a container on an isolated network off the default bridge, where all other containers
     /// could reach it.
-    pub(super) fn enclose(&self, spec: &mut EngineSpec) {
+    pub(super) fn leave_default_bridge(&self, spec: &mut EngineSpec) {
         let is_plain = matches!(spec.network_mode.as_str(), "" | "default" | BRIDGE);
         if let Some(first) = self.isolated(spec).filter(|_| is_plain) {
             spec.network_mode = first.to_owned();
@@ -35,7 +35,7 @@ impl NodeNetwork {
 
     /// Adds an isolated network to `desired`, either as a request or as waiting with a reason. An
     /// existing network is kept while it waits.
-    pub(crate) fn desire(&self, key: &ObjectKey, request: NetworkRequest, desired: &mut Desired) {
+    pub(crate) fn add_desired_overlay(&self, key: &ObjectKey, request: NetworkRequest, desired: &mut Desired) {
         let why = match self.overlays.get(&key.name) {
             _ if self.cluster == ClusterNetwork::Off => {
                 "the overlay network is disabled on this node (`overlay.enabled` is false)"
@@ -103,7 +103,7 @@ mod tests {
         let mode = |names: &[&str], mode: &str| {
             let mut spec = listing(names);
             mode.clone_into(&mut spec.network_mode);
-            node(here("10.10.1.0/24")).enclose(&mut spec);
+            node(here("10.10.1.0/24")).leave_default_bridge(&mut spec);
             spec.network_mode
         };
         assert_eq!(mode(&["back"], ""), "back");
@@ -135,7 +135,7 @@ mod tests {
             let key = ObjectKey::new(Kind::Network, "shop", name);
             let request = NetworkRequest { name: name.to_owned(), ..NetworkRequest::default() };
             let mut desired = Desired::default();
-            node.desire(&key, request, &mut desired);
+            node.add_desired_overlay(&key, request, &mut desired);
             let subnet = desired.networks.get(&key).map(|request| request.subnet.clone());
             assert_eq!(subnet.is_none(), desired.left_alone == BTreeSet::from([name.to_owned()]));
             subnet.or_else(|| desired.waiting.get(&key).cloned()).unwrap_or_default()

@@ -10,7 +10,7 @@ use smr_model::{ContainerFile, FileDirectory};
 
 /// The files last seeded into a volume.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Given {
+pub(super) struct SeededFiles {
     /// The volume's name on the engine.
     pub(super) volume: String,
     /// The files, by path.
@@ -48,7 +48,7 @@ pub(super) struct Changes<'a> {
     pub(super) kept: Vec<&'a str>,
 }
 
-impl Given {
+impl SeededFiles {
     pub(super) fn new(volume: &str, seed: &FileDirectory) -> Self {
         let files = seed.files.iter().map(|file| (file.path.clone(), File::new(file))).collect();
         Self { volume: volume.to_owned(), files, unfinished: BTreeSet::new() }
@@ -61,7 +61,7 @@ impl Given {
 
     /// Returns the sorted paths that need checking: those whose seed changed or whose write was
     /// interrupted.
-    pub(super) fn in_question(&self, seed: &FileDirectory) -> Vec<String> {
+    pub(super) fn changed_paths(&self, seed: &FileDirectory) -> Vec<String> {
         let now = Self::new(&self.volume, seed).files;
         let paths: BTreeSet<&String> = self.files.keys().chain(now.keys()).collect();
         let is_other = |path: &&String| {
@@ -121,14 +121,14 @@ mod tests {
 
     /// Returns the volume's files after a sync, and the paths that were kept.
     fn after(
-        last: &Given,
+        last: &SeededFiles,
         now: &FileDirectory,
         volume: &[(&str, &str)],
     ) -> (Vec<(String, String)>, Vec<String>) {
         let text = |text: &str| VolumeFile::Text(text.as_bytes().to_vec());
         let mut found: BTreeMap<String, VolumeFile> =
             volume.iter().map(|(path, it)| ((*path).to_owned(), text(it))).collect();
-        let paths = last.in_question(now);
+        let paths = last.changed_paths(now);
         let changes = last.changes(now, &paths, &found);
         let kept = changes.kept.iter().map(|path| (*path).to_owned()).collect();
         found.retain(|path, _| !changes.remove.contains(path));
@@ -148,7 +148,7 @@ mod tests {
     fn only_what_is_as_it_was_given_follows() {
         let first =
             seed(&[("page", "1"), ("settings", "1"), ("old", "1"), ("log", "1"), ("gone", "1")]);
-        let last = Given::new("data", &first);
+        let last = SeededFiles::new("data", &first);
         let now =
             seed(&[("page", "2"), ("settings", "2"), ("new", "2"), ("theirs", "2"), ("gone", "2")]);
         let volume = [
@@ -175,12 +175,12 @@ mod tests {
     #[test]
     fn what_has_not_changed_is_not_even_looked_at() {
         let first = seed(&[("a", "1"), ("b", "1")]);
-        let last = Given::new("data", &first);
-        assert!(last.in_question(&first).is_empty());
-        assert_eq!(last.in_question(&seed(&[("a", "1"), ("b", "2")])), ["b"]);
+        let last = SeededFiles::new("data", &first);
+        assert!(last.changed_paths(&first).is_empty());
+        assert_eq!(last.changed_paths(&seed(&[("a", "1"), ("b", "2")])), ["b"]);
         let mut runnable = first.clone();
         runnable.files[0].mode = 0o755;
-        assert_eq!(last.in_question(&runnable), ["a"], "another mode is a change");
+        assert_eq!(last.changed_paths(&runnable), ["a"], "another mode is a change");
         assert_eq!(after(&last, &runnable, &[("a", "1")]).1, Vec::<String>::new());
     }
 
@@ -188,7 +188,7 @@ mod tests {
     fn a_write_that_was_cut_off_is_repeated_and_nothing_else_is_taken_for_one() {
         let first = seed(&[("a", "one"), ("b", "one"), ("c", "one")]);
         let now = seed(&[("a", "twenty"), ("b", "twenty"), ("c", "twenty")]);
-        let mut last = Given::new("data", &first);
+        let mut last = SeededFiles::new("data", &first);
         let cut_off = [("a", "twe"), ("c", "theirs")];
         assert_eq!(
             after(&last, &now, &cut_off).0,
@@ -200,17 +200,17 @@ mod tests {
         assert_eq!(files, owned(&[("a", "twenty"), ("b", "twenty"), ("c", "theirs")]));
         assert_eq!(kept, ["c"]);
         // The change was reverted in the meantime.
-        assert_eq!(last.in_question(&first), ["a", "b", "c"]);
+        assert_eq!(last.changed_paths(&first), ["a", "b", "c"]);
     }
 
     #[test]
     fn the_same_again_changes_nothing() {
         let (first, now) = (seed(&[("a", "1"), ("b", "1")]), seed(&[("a", "2"), ("c", "2")]));
-        let (files, _) = after(&Given::new("data", &first), &now, &[("a", "1"), ("b", "1")]);
+        let (files, _) = after(&SeededFiles::new("data", &first), &now, &[("a", "1"), ("b", "1")]);
         let files: Vec<(&str, &str)> =
             files.iter().map(|(a, b)| (a.as_str(), b.as_str())).collect();
         // The record was lost, or not written in time.
-        for last in [Given::new("data", &first), Given::new("data", &now)] {
+        for last in [SeededFiles::new("data", &first), SeededFiles::new("data", &now)] {
             assert_eq!(after(&last, &now, &files), (owned(&files), Vec::new()));
         }
     }

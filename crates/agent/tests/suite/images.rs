@@ -4,7 +4,7 @@ use std::{io, sync::Arc};
 
 use async_trait::async_trait;
 use futures_util::{StreamExt as _, TryStreamExt as _};
-use smr_agent::{Holder, OtherNodesImages, image_offers};
+use smr_agent::{ImageHolder, OtherNodesImages, image_offers};
 use smr_engine::{Archive, ImageStore as _, MemoryEngine, Operation, Owner, PullFailure};
 use smr_model::{ImageOffer, ImageQuery, ImageRequest, ReplicaState};
 
@@ -15,9 +15,9 @@ struct Other(MemoryEngine);
 
 #[async_trait]
 impl OtherNodesImages for Other {
-    async fn find(&self, question: &ImageQuery) -> Vec<(Holder, Vec<ImageOffer>)> {
+    async fn find(&self, question: &ImageQuery) -> Vec<(ImageHolder, Vec<ImageOffer>)> {
         let offers = image_offers(&self.0, question).await.unwrap();
-        vec![(Holder { id: 2, name: "node-2".to_owned() }, offers)]
+        vec![(ImageHolder { id: 2, name: "node-2".to_owned() }, offers)]
     }
 
     async fn open(&self, _: u64, request: &ImageRequest) -> Result<Archive<io::Error>, String> {

@@ -81,7 +81,7 @@ struct Lives(IpNet, Mutex<Vec<String>>);
 
 #[async_trait::async_trait]
 impl Host for Lives {
-    async fn objection(&self, range: IpNet, _: Option<&str>) -> Option<String> {
+    async fn range_conflict(&self, range: IpNet, _: Option<&str>) -> Option<String> {
         (range == self.0).then(|| format!("`{range}` is where the nodes are"))
     }
 
