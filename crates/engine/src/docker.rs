@@ -45,10 +45,10 @@ pub use node_container::{NodeContainer, NodeContainerRequest, NodeContainerState
 
 use self::{
     client::{Connection, Endpoint, Limits},
-    containers::Known,
-    failure::{Task, classify},
+    containers::CachedInspection,
+    failure::{OperationContext, classify},
     file_volume::FileVolumes,
-    transfer::Contents,
+    transfer::LayerCache,
     volumes::is_of_image,
 };
 use crate::{
@@ -68,7 +68,7 @@ pub struct DockerEngine {
     connection: Connection,
     owner: Owner,
     /// Cached inspection results of running containers, by id.
-    known: Mutex<HashMap<String, Known>>,
+    known: Mutex<HashMap<String, CachedInspection>>,
     /// Ids of containers whose ownership labels have been verified.
     owned: Mutex<HashSet<String>>,
     /// The volumes that hold files mounted into containers.
@@ -76,7 +76,7 @@ pub struct DockerEngine {
     /// Warnings from container creation, by id, kept until taken.
     warnings: Mutex<HashMap<String, Vec<String>>>,
     /// Cached layer lists of images.
-    contents: Contents,
+    contents: LayerCache,
     /// Whether the engine's default log configuration has no size limit, once determined.
     has_unlimited_logs: tokio::sync::Mutex<Option<bool>>,
     /// Serializes network creation, because concurrent requests can create two networks with one
@@ -95,7 +95,7 @@ impl DockerEngine {
             owned: Mutex::default(),
             file_volumes: Mutex::default(),
             warnings: Mutex::default(),
-            contents: Contents::default(),
+            contents: LayerCache::default(),
             has_unlimited_logs: tokio::sync::Mutex::default(),
             networks: tokio::sync::Mutex::default(),
         }
@@ -108,7 +108,7 @@ impl DockerEngine {
         self
     }
 
-    fn classify(&self, task: &Task, error: ApiError) -> Error {
+    fn classify(&self, task: &OperationContext, error: ApiError) -> Error {
         classify(&self.connection.endpoint, task, error)
     }
 
@@ -126,11 +126,11 @@ impl DockerEngine {
         HashMap::from([("label", labels.iter().map(|(k, v)| format!("{k}={v}")).collect())])
     }
 
-    fn with_known<T>(&self, act: impl FnOnce(&mut HashMap<String, Known>) -> T) -> T {
+    fn with_known<T>(&self, act: impl FnOnce(&mut HashMap<String, CachedInspection>) -> T) -> T {
         act(&mut self.known.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
-    fn with_shelves<T>(&self, act: impl FnOnce(&mut FileVolumes) -> T) -> T {
+    fn with_file_volumes<T>(&self, act: impl FnOnce(&mut FileVolumes) -> T) -> T {
         act(&mut self.file_volumes.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
@@ -146,7 +146,7 @@ impl ContainerEngine for DockerEngine {
     }
 
     async fn info(&self) -> Result<EngineInfo, Error> {
-        let task = Task::engine("get system information");
+        let task = OperationContext::engine("get system information");
         let (info, api) = self
             .connection
             .call(&task, self.connection.limits.read, |api| async move {
@@ -265,7 +265,7 @@ impl ContainerEngine for DockerEngine {
         id: &str,
         request: LogRequest,
     ) -> Result<BoxStream<'static, Result<Chunk, Error>>, Error> {
-        let task = Task::container("read the logs of", id);
+        let task = OperationContext::container("read the logs of", id);
         // Check first, because the logs request does not respond until there is a line.
         let Some(container) = self.inspect_container(id).await? else {
             return Err(task.not_found());
@@ -312,7 +312,7 @@ impl ContainerEngine for DockerEngine {
         self.delete_network(name).await
     }
 
-    async fn take_network_away(&self, name: &str) -> Result<Vec<String>, Error> {
+    async fn remove_foreign_network(&self, name: &str) -> Result<Vec<String>, Error> {
         self.delete_unused_network(name).await
     }
 

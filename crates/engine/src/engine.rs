@@ -164,7 +164,7 @@ pub trait ContainerEngine: ImageStore {
 
     /// Removes a foreign network unless running or stopped containers use it. In that case it is
     /// kept and their names are returned. Succeeds if it is missing.
-    async fn take_network_away(&self, name: &str) -> Result<Vec<String>, Error>;
+    async fn remove_foreign_network(&self, name: &str) -> Result<Vec<String>, Error>;
 
     /// Lists this node's networks, sorted by name.
     async fn list_networks(&self) -> Result<Vec<Network>, Error>;

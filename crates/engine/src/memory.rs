@@ -410,7 +410,7 @@ impl ContainerEngine for MemoryEngine {
         Ok(())
     }
 
-    async fn take_network_away(&self, name: &str) -> Result<Vec<String>, Error> {
+    async fn remove_foreign_network(&self, name: &str) -> Result<Vec<String>, Error> {
         self.enter(Operation::RemoveNetwork, name).await?;
         let mut world = self.world();
         let containers = world.containers.values().map(|cell| &cell.container);

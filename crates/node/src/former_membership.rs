@@ -106,7 +106,7 @@ async fn remove(engine: &DockerEngine) -> anyhow::Result<Vec<String>> {
     let mut names: Vec<String> = containers.into_iter().map(|container| container.name).collect();
     for network in engine.list_networks().await? {
         // A network that unmanaged containers still use is kept.
-        let users = engine.take_network_away(&network.name).await?;
+        let users = engine.remove_foreign_network(&network.name).await?;
         if users.is_empty() {
             names.push(network.name);
         } else {

@@ -231,7 +231,7 @@ impl Provisioner<'_> {
 
     /// Removes another program's network named `cluster`, unless containers use it.
     async fn remove_foreign_cluster(self) -> Result<(), Outcome> {
-        match self.engine.take_network_away(CLUSTER).await {
+        match self.engine.remove_foreign_network(CLUSTER).await {
             Ok(users) if users.is_empty() => {
                 tracing::info!(
                     "removed an unused network `{CLUSTER}` that another program created"

@@ -57,7 +57,7 @@ async fn a_replica_has_the_former_secret_until_its_turn_comes() {
     assert_eq!(applied.followers.len(), 1);
     // The agent reloads everything and recreates the container.
     node.kill_agent().await;
-    node.engine.vanish("shop-web-1");
+    node.engine.remove_externally("shop-web-1");
     node.start_agent().await;
     let has = |engine: &smr_engine::MemoryEngine, value: &str| {
         engine.spec("shop-web-1").is_some_and(|spec| spec.env == [value])

@@ -196,7 +196,7 @@ async fn containers_of_others_are_never_touched() {
 
     node.apply(&containers("web", "1", 1, "")).await;
     node.until_all(&["shop-web-1"], ReplicaState::DaemonFailure).await;
-    node.engine.vanish("shop-web-1");
+    node.engine.remove_externally("shop-web-1");
     node.until_running(&["shop-web-1"]).await;
     assert!(node.engine.container(&other).unwrap().is_running());
     let touched = [Operation::Stop, Operation::Remove];

@@ -33,7 +33,7 @@ async fn a_container_that_dies_or_vanishes_comes_back() {
     for (name, vanishes) in [("shop-web-1", false), ("shop-web-2", true)] {
         let old = node.id(name);
         if vanishes {
-            node.engine.vanish(name);
+            node.engine.remove_externally(name);
         } else {
             node.engine.kill_for_memory(name);
         }
@@ -175,7 +175,7 @@ async fn a_container_that_stops_being_alive_is_replaced() {
 #[tokio::test]
 async fn a_container_that_never_starts_again_is_made_anew() {
     let node = Node::start().await;
-    node.engine.spoil_starts(2);
+    node.engine.fail_starts_permanently(2);
     node.apply(&containers("web", "1", 1, "")).await;
     node.until_running(&["shop-web-1"]).await;
     let calls = calls_of(&node.engine.take_calls(), &CHANGING);
@@ -190,7 +190,7 @@ async fn what_a_container_said_before_it_died_is_kept_until_the_replica_is_gone(
     let mut node = Node::without_agent().await;
     node.past_logs = PastLogs::open(dir.path().join("logs")).unwrap();
     node.start_agent().await;
-    node.engine.set_program("shop-web-1", Program::forever().says("begins"));
+    node.engine.set_program("shop-web-1", Program::forever().with_output("begins"));
     node.apply(&containers("web", "1", 1, "")).await;
     node.until_running(&["shop-web-1"]).await;
     node.engine.write_log("shop-web-1", Channel::Stderr, "cannot go on\n");

@@ -182,7 +182,7 @@ async fn a_failing_init_container_is_tried_again() {
 #[tokio::test]
 async fn removal_kills_what_does_not_obey_within_its_grace_time() {
     let node = Node::start().await;
-    node.engine.set_program("web:1", Program::forever().deaf());
+    node.engine.set_program("web:1", Program::forever().ignoring_stop_signal());
     node.apply(&containers("web", "1", 2, "stopTimeout: 200ms")).await;
     node.until_running(&["shop-web-1", "shop-web-2"]).await;
     node.remove(Kind::Containers, "shop", "web").await;

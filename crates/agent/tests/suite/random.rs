@@ -59,7 +59,7 @@ async fn disturb(node: &mut Node, numbers: &mut Numbers) {
         }
         10 => {
             if let Some(name) = some_container(numbers) {
-                node.engine.vanish(&name);
+                node.engine.remove_externally(&name);
             }
         }
         11 => node.engine.set_reachable(numbers.below(2) == 0),

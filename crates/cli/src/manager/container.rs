@@ -170,7 +170,7 @@ pub(super) async fn run(
             missing: vec!["the node is still starting; `docker logs smr` shows its log".to_owned()],
         });
     }
-    Ok(engine.keep().await?)
+    Ok(engine.enable_restart().await?)
 }
 
 /// Refuses to replace a container that `smrmgr` did not create, because its mounts and settings are

@@ -13,7 +13,7 @@ use super::{
     DockerEngine,
     client::{Api, Endpoint},
     exec::{chunk, feed},
-    failure::{Task, classify},
+    failure::{OperationContext, classify},
 };
 use crate::{
     engine::{ExecControl, ExecSession},
@@ -28,7 +28,7 @@ impl DockerEngine {
         id: &str,
         stdin: bool,
     ) -> Result<ExecSession, Error> {
-        let task = Task::container("attach to", id);
+        let task = OperationContext::container("attach to", id);
         if !is_name(id) {
             return Err(task.refused("invalid container name"));
         }
@@ -60,7 +60,7 @@ impl DockerEngine {
 struct Control {
     api: Arc<Api>,
     id: String,
-    task: Task,
+    task: OperationContext,
     endpoint: Endpoint,
     limit: Duration,
 }

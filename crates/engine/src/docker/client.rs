@@ -20,8 +20,8 @@ use hyper_util::{
 use tokio::net::UnixStream;
 
 use super::{
-    failure::{Task, classify, is_version_mismatch},
-    socket::Watchman,
+    failure::{OperationContext, classify, is_version_mismatch},
+    socket::SocketActivationGuard,
 };
 use crate::error::Error;
 
@@ -118,7 +118,7 @@ pub(super) struct Connection {
     pub(super) endpoint: Endpoint,
     pub(super) limits: Limits,
     api: RwLock<Option<Arc<Api>>>,
-    watchman: Arc<Watchman>,
+    watchman: Arc<SocketActivationGuard>,
 }
 
 impl Connection {
@@ -134,7 +134,7 @@ impl Connection {
         if let Some(api) = known {
             return Ok(api);
         }
-        let task = Task::engine("report its version");
+        let task = OperationContext::engine("report its version");
         let negotiation = negotiate(&self.endpoint, &self.watchman);
         let api = match tokio::time::timeout(self.limits.read, negotiation).await {
             Ok(result) => Arc::new(result.map_err(|e| classify(&self.endpoint, &task, e))?),
@@ -157,7 +157,7 @@ impl Connection {
     /// them.
     pub(super) async fn try_call<T, F>(
         &self,
-        task: &Task,
+        task: &OperationContext,
         limit: Duration,
         call: impl Fn(Arc<Api>) -> F,
     ) -> Result<Result<T, ApiError>, Error>
@@ -189,7 +189,7 @@ impl Connection {
     /// Makes one call with a timeout and classifies any error.
     pub(super) async fn call<T, F>(
         &self,
-        task: &Task,
+        task: &OperationContext,
         limit: Duration,
         call: impl Fn(Arc<Api>) -> F,
     ) -> Result<T, Error>
@@ -200,7 +200,7 @@ impl Connection {
     }
 }
 
-async fn negotiate(endpoint: &Endpoint, watchman: &Arc<Watchman>) -> Result<Api, ApiError> {
+async fn negotiate(endpoint: &Endpoint, watchman: &Arc<SocketActivationGuard>) -> Result<Api, ApiError> {
     let prefix = Arc::new(OnceLock::new());
     let docker = match endpoint {
         Endpoint::Unix(path) => {

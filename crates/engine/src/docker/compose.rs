@@ -6,7 +6,7 @@ use std::collections::HashMap;
 use bollard::{models::ContainerSummary, query_parameters::ListContainersOptionsBuilder};
 use smr_model::{EngineSpec, Mount, MountKind};
 
-use super::{DockerEngine, failure::Task};
+use super::{DockerEngine, failure::OperationContext};
 use crate::error::{Conflict, Error};
 
 /// The label that assigns a resource to a Docker Compose project.
@@ -15,7 +15,7 @@ pub const COMPOSE_PROJECT: &str = "com.docker.compose.project";
 impl DockerEngine {
     /// Fails if a running Compose container writes to a mount that `spec` uses for the first time.
     /// Previously used mounts are not checked.
-    pub(super) async fn check_compose(&self, task: &Task, spec: &EngineSpec) -> Result<(), Error> {
+    pub(super) async fn check_compose(&self, task: &OperationContext, spec: &EngineSpec) -> Result<(), Error> {
         if !spec.mounts.iter().any(is_new) {
             return Ok(());
         }
@@ -27,7 +27,7 @@ impl DockerEngine {
     }
 
     /// Adds the Compose project to a name conflict error if a Compose container holds the name.
-    pub(super) async fn name_of_compose(&self, task: &Task, error: Error) -> Error {
+    pub(super) async fn name_of_compose(&self, task: &OperationContext, error: Error) -> Error {
         let Error::Conflict { conflict: Conflict::Name(name), .. } = &error else { return error };
         let Ok(all) = self.of_compose(task, true).await else { return error };
         let holder = all.iter().find(|summary| container_name(summary) == *name);
@@ -41,7 +41,7 @@ impl DockerEngine {
         }
     }
 
-    async fn of_compose(&self, task: &Task, all: bool) -> Result<Vec<ContainerSummary>, Error> {
+    async fn of_compose(&self, task: &OperationContext, all: bool) -> Result<Vec<ContainerSummary>, Error> {
         let filters = HashMap::from([("label", vec![COMPOSE_PROJECT.to_owned()])]);
         let options = ListContainersOptionsBuilder::new().all(all).filters(&filters).build();
         let found = self.connection.call(task, self.connection.limits.read, |api| {

@@ -24,11 +24,11 @@ use super::{
     DockerEngine,
     client::{Api, ApiVersion},
     convert::{create_body, from_inspect, from_summary, network_plan, start_mark, user_networks},
-    failure::{Task, is_status},
+    failure::{OperationContext, is_status},
     file_volume::{FILES, is_helper},
     files,
     mounts::is_seeded,
-    sysctls::of_interface,
+    sysctls::move_sysctls_to_endpoint,
 };
 use crate::{
     error::Error,
@@ -44,14 +44,14 @@ const PARALLEL: usize = 16;
 
 /// A cached inspection result, valid while the container's start mark is unchanged.
 #[derive(Debug, Clone)]
-pub(super) struct Known {
+pub(super) struct CachedInspection {
     mark: Vec<String>,
     container: Container,
 }
 
 impl DockerEngine {
     pub(super) async fn summaries(&self) -> Result<Vec<ContainerSummary>, Error> {
-        let task = Task::engine("list containers");
+        let task = OperationContext::engine("list containers");
         let options =
             ListContainersOptionsBuilder::new().all(true).filters(&self.owner_filter()).build();
         self.connection
@@ -64,7 +64,7 @@ impl DockerEngine {
 
     pub(super) async fn list_containers(&self) -> Result<Vec<Container>, Error> {
         let mut summaries = self.summaries().await?;
-        self.tidy_shelves(&summaries).await;
+        self.collect_file_volumes(&summaries).await;
         summaries.retain(|summary| !is_helper(summary));
         // Collected first: the compiler cannot prove a lazy stream of these futures `Send`.
         let looks: Vec<_> = summaries.iter().map(|summary| self.complete(summary)).collect();
@@ -95,14 +95,14 @@ impl DockerEngine {
         }
         let Some(container) = self.inspect_container(&brief.id).await? else { return Ok(None) };
         if container.state == EngineState::Running {
-            let entry = Known { mark, container: container.clone() };
+            let entry = CachedInspection { mark, container: container.clone() };
             self.with_known(|known| known.insert(brief.id.clone(), entry));
         }
         Ok(Some(container))
     }
 
     pub(super) async fn inspect_container(&self, id: &str) -> Result<Option<Container>, Error> {
-        let task = Task::container("inspect", id);
+        let task = OperationContext::container("inspect", id);
         if !is_name(id) {
             return Err(task.refused("invalid container name"));
         }
@@ -116,7 +116,7 @@ impl DockerEngine {
             Ok(response) => {
                 let container = from_inspect(response);
                 if self.owner.owns(&container.labels) {
-                    self.note_shelf(&container.id, container.labels.get(FILES));
+                    self.record_file_volume(&container.id, container.labels.get(FILES));
                     self.with_owned(|owned| owned.insert(container.id.clone()));
                 }
                 Ok(Some(container))
@@ -128,7 +128,7 @@ impl DockerEngine {
 
     /// Returns the container's id if it exists, or an error if it has another owner. Labels are
     /// immutable, so verified ids are cached.
-    async fn our_id(&self, task: &Task, id: &str) -> Result<Option<String>, Error> {
+    async fn our_id(&self, task: &OperationContext, id: &str) -> Result<Option<String>, Error> {
         if self.with_owned(|owned| owned.contains(id)) {
             return Ok(Some(id.to_owned()));
         }
@@ -144,7 +144,7 @@ impl DockerEngine {
         spec: &EngineSpec,
         own: &Ownership,
     ) -> Result<String, Error> {
-        let task = Task::container("create", &spec.name).with_image(&spec.image);
+        let task = OperationContext::container("create", &spec.name).with_image(&spec.image);
         if own.owner() != self.owner {
             return Err(task.not_ours());
         }
@@ -183,19 +183,19 @@ impl DockerEngine {
     /// Creates a container with its files, which are copied in or mounted from a dedicated volume.
     async fn create_with_files(
         &self,
-        task: &Task,
+        task: &OperationContext,
         spec: &EngineSpec,
         own: &Ownership,
     ) -> Result<String, Error> {
         self.find_directories(task, spec).await?;
-        let Some((spec, file_volume)) = self.shelve(task, spec).await? else {
+        let Some((spec, file_volume)) = self.create_file_volume(task, spec).await? else {
             return self.create_from(task, spec, own.labels(Timestamp::now())).await;
         };
         let mut labels = own.labels(Timestamp::now());
         labels.insert(FILES.to_owned(), file_volume.clone());
         let created = self.create_from(task, &spec, labels).await;
         match &created {
-            Ok(id) => self.note_shelf(id, Some(&file_volume)),
+            Ok(id) => self.record_file_volume(id, Some(&file_volume)),
             Err(_) => self.clear_file_volume(&file_volume).await,
         }
         created
@@ -204,7 +204,7 @@ impl DockerEngine {
     /// Creates a container whose files can all be copied in.
     async fn create_from(
         &self,
-        task: &Task,
+        task: &OperationContext,
         spec: &EngineSpec,
         labels: BTreeMap<String, String>,
     ) -> Result<String, Error> {
@@ -225,7 +225,7 @@ impl DockerEngine {
                 if let (Some(host), Some(log)) = (&mut body.host_config, &default_log) {
                     host.log_config = Some(log.clone());
                 }
-                of_interface(&mut body, api.version);
+                move_sysctls_to_endpoint(&mut body, api.version);
                 let options = options.clone();
                 async move {
                     let response = api.docker.create_container(Some(options), body).await?;
@@ -254,7 +254,7 @@ impl DockerEngine {
 
     /// Verifies that the user-defined networks exist, which the engine would check only at start.
     /// Makes no call if there are none.
-    async fn check_networks(&self, task: &Task, spec: &EngineSpec) -> Result<(), Error> {
+    async fn check_networks(&self, task: &OperationContext, spec: &EngineSpec) -> Result<(), Error> {
         let wanted = user_networks(spec);
         if let Some(bad) = wanted.iter().find(|name| !is_name(name)) {
             return Err(task.refused(format!("invalid network name `{bad}`")));
@@ -264,14 +264,14 @@ impl DockerEngine {
         }
         let there = self.networks_named(task, &wanted).await?;
         match wanted.iter().find(|name| !there.iter().any(|network| &network.name == *name)) {
-            Some(missing) => Err(Task::network("join", missing).not_found()),
+            Some(missing) => Err(OperationContext::network("join", missing).not_found()),
             None => Ok(()),
         }
     }
 
     async fn finish_creation(
         &self,
-        task: &Task,
+        task: &OperationContext,
         id: &str,
         spec: &EngineSpec,
         networks: Vec<(String, EndpointSettings)>,
@@ -288,7 +288,7 @@ impl DockerEngine {
             match self.connection.try_call(task, limit, connect).await? {
                 Ok(()) => {}
                 Err(error) if is_status(&error, 404) => {
-                    return Err(self.classify(&Task::network("join", network), error));
+                    return Err(self.classify(&OperationContext::network("join", network), error));
                 }
                 Err(error) => return Err(self.classify(task, error)),
             }
@@ -319,7 +319,7 @@ impl DockerEngine {
     }
 
     /// Returns whether a directory or mount in a container is empty.
-    pub(super) async fn is_empty(&self, task: &Task, id: &str, path: &str) -> Result<bool, Error> {
+    pub(super) async fn is_empty(&self, task: &OperationContext, id: &str, path: &str) -> Result<bool, Error> {
         let options = DownloadFromContainerOptionsBuilder::new().path(path).build();
         self.connection
             .call(task, self.connection.limits.change, |api| {
@@ -339,7 +339,7 @@ impl DockerEngine {
     }
 
     pub(super) async fn start_container(&self, id: &str) -> Result<(), Error> {
-        let task = Task::container("start", id);
+        let task = OperationContext::container("start", id);
         if !is_name(id) {
             return Err(task.refused("invalid container name"));
         }
@@ -357,7 +357,7 @@ impl DockerEngine {
         signal: Option<&str>,
         timeout: Duration,
     ) -> Result<(), Error> {
-        let task = Task::container("stop", id);
+        let task = OperationContext::container("stop", id);
         let Some(id) = self.our_id(&task, id).await? else { return Ok(()) };
         let id = id.as_str();
         self.forget_start(id);
@@ -394,7 +394,7 @@ impl DockerEngine {
     /// container has exited.
     async fn signal_and_wait(
         &self,
-        task: &Task,
+        task: &OperationContext,
         id: &str,
         signal: &str,
         timeout: Duration,
@@ -420,7 +420,7 @@ impl DockerEngine {
     }
 
     pub(super) async fn rename_container(&self, id: &str, name: &str) -> Result<(), Error> {
-        let task = Task { name: name.to_owned(), ..Task::container("rename", id) };
+        let task = OperationContext { name: name.to_owned(), ..OperationContext::container("rename", id) };
         if !is_name(name) {
             return Err(task.refused(format!("invalid container name `{name}`")));
         }
@@ -442,7 +442,7 @@ impl DockerEngine {
     }
 
     pub(super) async fn remove_container(&self, id: &str, with_volumes: bool) -> Result<(), Error> {
-        let task = Task::container("remove", id);
+        let task = OperationContext::container("remove", id);
         let Some(id) = self.our_id(&task, id).await? else { return Ok(()) };
         let id = id.as_str();
         let limit = self.connection.limits.change;
@@ -474,14 +474,14 @@ impl DockerEngine {
         if gone.is_ok() {
             self.with_owned(|owned| owned.remove(id));
             self.forget_start(id);
-            self.clear_shelf_of(id).await;
+            self.remove_file_volume_of(id).await;
         }
         gone
     }
 
     /// Waits for `condition` without a timeout and returns the exit code.
     pub(super) async fn wait_for(&self, id: &str, condition: &str) -> Result<i64, Error> {
-        let task = Task::container("wait for", id);
+        let task = OperationContext::container("wait for", id);
         if !is_name(id) {
             return Err(task.refused("invalid container name"));
         }

@@ -12,7 +12,7 @@ use jiff::Timestamp;
 use super::{
     DockerEngine,
     convert::time,
-    failure::{Task, classify},
+    failure::{OperationContext, classify},
 };
 use crate::{
     error::Error,
@@ -39,7 +39,7 @@ impl DockerEngine {
         &self,
         since: Option<Timestamp>,
     ) -> Result<BoxStream<'static, Result<EngineEvent, Error>>, Error> {
-        let task = Task::engine("stream events");
+        let task = OperationContext::engine("stream events");
         // The request is sent only on the first poll, and the engine responds only with the first
         // event. To miss nothing in between, request events from the engine's current time.
         let since = match since {

@@ -14,7 +14,7 @@ use tokio::{io::AsyncWriteExt, sync::mpsc};
 use super::{
     DockerEngine,
     client::{Api, Endpoint},
-    failure::{Task, classify},
+    failure::{OperationContext, classify},
 };
 use crate::{
     engine::{ExecControl, ExecSession},
@@ -41,7 +41,7 @@ impl DockerEngine {
         command: &[String],
         timeout: Duration,
     ) -> Result<ExecOutcome, Error> {
-        let task = Task::container("run a check in", id);
+        let task = OperationContext::container("run a check in", id);
         let config = ExecConfig {
             attach_stdout: Some(true),
             attach_stderr: Some(true),
@@ -85,7 +85,7 @@ impl DockerEngine {
         id: &str,
         request: ExecRequest,
     ) -> Result<ExecSession, Error> {
-        let task = Task::container("run a command in", id);
+        let task = OperationContext::container("run a command in", id);
         let config = ExecConfig {
             attach_stdin: Some(request.stdin),
             attach_stdout: Some(true),
@@ -128,7 +128,7 @@ impl DockerEngine {
 
     async fn create_exec(
         &self,
-        task: &Task,
+        task: &OperationContext,
         id: &str,
         config: ExecConfig,
     ) -> Result<(Arc<Api>, String), Error> {
@@ -148,7 +148,7 @@ impl DockerEngine {
 
     async fn start_exec(
         &self,
-        task: &Task,
+        task: &OperationContext,
         api: &Api,
         exec_id: &str,
         tty: bool,
@@ -179,7 +179,7 @@ pub(super) async fn feed(
 /// register the exit and does not announce it on this connection.
 async fn exit_code(
     endpoint: &Endpoint,
-    task: &Task,
+    task: &OperationContext,
     api: &Api,
     exec_id: &str,
     limit: Duration,
@@ -202,7 +202,7 @@ async fn exit_code(
 struct Control {
     api: Arc<Api>,
     exec_id: String,
-    task: Task,
+    task: OperationContext,
     endpoint: Endpoint,
     limit: Duration,
 }

@@ -9,7 +9,7 @@ use crate::error::{Conflict, Error, PullFailure};
 
 /// A description of the current operation, for error messages.
 #[derive(Debug, Clone)]
-pub(super) struct Task {
+pub(super) struct OperationContext {
     /// For example `create container `a-b-1``.
     pub(super) operation: String,
     /// For example `container `a-b-1``.
@@ -20,7 +20,7 @@ pub(super) struct Task {
     pub(super) image: Option<String>,
 }
 
-impl Task {
+impl OperationContext {
     fn new(verb: &str, kind: &str, name: &str) -> Self {
         let what = format!("{kind} `{name}`");
         Self { operation: format!("{verb} {what}"), what, name: name.to_owned(), image: None }
@@ -86,15 +86,15 @@ impl Task {
 /// An error message from the engine.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
-struct EngineWords(String);
+struct EngineMessage(String);
 
 fn words(text: impl Into<String>) -> Box<dyn std::error::Error + Send + Sync> {
     let text = text.into();
     // The engine echoes a malformed variable in full, and its value may be secret.
     if text.contains("environment variable") {
-        return Box::new(EngineWords("an environment variable is malformed".to_owned()));
+        return Box::new(EngineMessage("an environment variable is malformed".to_owned()));
     }
-    Box::new(EngineWords(text.trim().to_owned()))
+    Box::new(EngineMessage(text.trim().to_owned()))
 }
 
 /// Returns whether the engine was unreachable or the connection broke.
@@ -121,7 +121,7 @@ pub(super) fn is_status(error: &ApiError, status: u16) -> bool {
 }
 
 /// Classifies an error by how the caller can react to it.
-pub(super) fn classify(endpoint: &Endpoint, task: &Task, error: ApiError) -> Error {
+pub(super) fn classify(endpoint: &Endpoint, task: &OperationContext, error: ApiError) -> Error {
     if is_connection_error(&error) {
         let source: Box<dyn std::error::Error + Send + Sync> = match error {
             // The wrapper's message adds nothing to its cause.
@@ -290,10 +290,10 @@ pub(super) fn pull_error(endpoint: &Endpoint, image: &str, error: ApiError) -> E
     let message = match error {
         ApiError::DockerResponseServerError { message, .. } => message,
         ApiError::DockerStreamError { error } => error,
-        other => return classify(endpoint, &Task::image("pull", image), other),
+        other => return classify(endpoint, &OperationContext::image("pull", image), other),
     };
     if contains_any(&message, &["invalid reference", "invalid tag", "repository name must"]) {
-        return Task::image("pull", image).refused(message);
+        return OperationContext::image("pull", image).refused(message);
     }
     if contains_any(&message, &WRONG_PLATFORM) {
         return Error::WrongPlatform { image: image.to_owned(), source: words(message) };
@@ -320,7 +320,7 @@ mod tests {
     use crate::error::ErrorClass;
 
     fn sort(status_code: u16, message: &str) -> Error {
-        let task = Task::container("start", "a-b-1").with_image("app:1");
+        let task = OperationContext::container("start", "a-b-1").with_image("app:1");
         let error = ApiError::DockerResponseServerError { status_code, message: message.into() };
         classify(&Endpoint::parse("/x.sock"), &task, error)
     }

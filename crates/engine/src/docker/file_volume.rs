@@ -29,7 +29,7 @@ use jiff::Timestamp;
 use smr_model::{ContainerFile, EngineSpec, Mount, MountKind};
 use tokio::time::Instant;
 
-use super::{DockerEngine, client::Api, failure::Task, files, mounts};
+use super::{DockerEngine, client::Api, failure::OperationContext, files, mounts};
 use crate::{error::Error, types::Volume};
 
 /// On a container, the label that names its file volume. On a file volume, it holds the volume's
@@ -54,7 +54,7 @@ static COUNT: AtomicU32 = AtomicU32::new(0);
 
 /// The method by which a file is delivered to a container.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Way {
+enum FileDelivery {
     Copied,
     Mounted { read_only: bool },
 }
@@ -67,7 +67,7 @@ pub(super) struct FileVolumes {
 }
 
 /// Chooses the delivery method based on the innermost mount that contains the file.
-fn way(spec: &EngineSpec, path: &str) -> Way {
+fn way(spec: &EngineSpec, path: &str) -> FileDelivery {
     let mounts = spec.mounts.iter().map(|it| (it.target.as_str(), it.kind, it.read_only));
     let memory = spec.tmpfs.keys().map(String::as_str).chain(["/dev"]);
     let directories = spec.directories.iter().map(|it| (it.target.as_str(), MountKind::Bind, true));
@@ -78,10 +78,10 @@ fn way(spec: &EngineSpec, path: &str) -> Way {
         .filter(|(target, ..)| path.strip_prefix(target).is_some_and(|rest| rest.starts_with('/')))
         .max_by_key(|(target, ..)| target.len());
     match above {
-        Some((_, MountKind::Tmpfs, _)) => Way::Mounted { read_only: false },
-        Some((.., read_only)) if read_only || spec.read_only => Way::Mounted { read_only },
-        None if spec.read_only || OWN.contains(&path) => Way::Mounted { read_only: spec.read_only },
-        _ => Way::Copied,
+        Some((_, MountKind::Tmpfs, _)) => FileDelivery::Mounted { read_only: false },
+        Some((.., read_only)) if read_only || spec.read_only => FileDelivery::Mounted { read_only },
+        None if spec.read_only || OWN.contains(&path) => FileDelivery::Mounted { read_only: spec.read_only },
+        _ => FileDelivery::Copied,
     }
 }
 
@@ -91,7 +91,7 @@ pub(super) fn is_helper(summary: &ContainerSummary) -> bool {
 }
 
 /// Returns whether a mount source is inside a file volume.
-pub(super) fn is_shelved(source: &str) -> bool {
+pub(super) fn is_in_file_volume(source: &str) -> bool {
     source.split('/').any(|part| part.starts_with(PREFIX))
 }
 
@@ -121,17 +121,17 @@ fn is_old(name: &str, now: Timestamp) -> bool {
 impl DockerEngine {
     /// Moves the files of `spec` that cannot be copied into a new volume. Returns the spec with
     /// mounts in their place and the volume's name, or `None` if all files can be copied.
-    pub(super) async fn shelve(
+    pub(super) async fn create_file_volume(
         &self,
-        task: &Task,
+        task: &OperationContext,
         spec: &EngineSpec,
     ) -> Result<Option<(EngineSpec, String)>, Error> {
         let mut shelved = EngineSpec { files: Vec::new(), directories: Vec::new(), ..spec.clone() };
         let mut files = Vec::new();
         for file in &spec.files {
             match way(spec, &file.path) {
-                Way::Copied => shelved.files.push(file.clone()),
-                Way::Mounted { read_only } => files.push((file, read_only)),
+                FileDelivery::Copied => shelved.files.push(file.clone()),
+                FileDelivery::Mounted { read_only } => files.push((file, read_only)),
             }
         }
         if files.is_empty() && spec.directories.is_empty() {
@@ -195,9 +195,9 @@ impl DockerEngine {
     }
 
     /// Creates a helper container with these mounts that is never started.
-    pub(super) async fn lend(
+    pub(super) async fn create_mount_helper(
         &self,
-        task: &Task,
+        task: &OperationContext,
         name: &str,
         image: &str,
         mounts: Vec<ApiMount>,
@@ -209,7 +209,7 @@ impl DockerEngine {
     /// Creates a helper container with these mounts that runs `command` as root.
     pub(super) async fn make_helper(
         &self,
-        task: &Task,
+        task: &OperationContext,
         name: &str,
         image: &str,
         mounts: Vec<ApiMount>,
@@ -241,12 +241,12 @@ impl DockerEngine {
     /// it.
     pub(super) async fn find_directories(
         &self,
-        task: &Task,
+        task: &OperationContext,
         spec: &EngineSpec,
     ) -> Result<(), Error> {
-        if let Some(mounts) = mounts::to_be_found(spec) {
-            let helper = self.lend(task, &new_name(), &spec.image, mounts).await?;
-            self.dismiss(&helper).await;
+        if let Some(mounts) = mounts::required_directories(spec) {
+            let helper = self.create_mount_helper(task, &new_name(), &spec.image, mounts).await?;
+            self.remove_helper(&helper).await;
         }
         Ok(())
     }
@@ -254,7 +254,7 @@ impl DockerEngine {
     /// Returns whether a volume is empty. Uses a helper container, so that it also works with
     /// remote and rootless engines.
     pub(super) async fn is_volume_empty(&self, name: &str) -> Result<bool, Error> {
-        let task = Task::volume("check the contents of", name);
+        let task = OperationContext::volume("check the contents of", name);
         // Mounting a missing volume would create it.
         if self.find_volume(name).await?.is_none() {
             return Err(task.not_found());
@@ -264,26 +264,26 @@ impl DockerEngine {
         let Some(image) = smallest else {
             return Err(task.refused("no image is available for a helper container"));
         };
-        let helper = self.lend_volume(&task, name, &image.id).await?;
+        let helper = self.create_volume_helper(&task, name, &image.id).await?;
         let is_empty = self.is_empty(&task, &helper, POINT).await;
-        self.dismiss(&helper).await;
+        self.remove_helper(&helper).await;
         is_empty
     }
 
     /// Creates a never-started helper container with the volume at [`POINT`].
-    pub(super) async fn lend_volume(
+    pub(super) async fn create_volume_helper(
         &self,
-        task: &Task,
+        task: &OperationContext,
         volume: &str,
         image: &str,
     ) -> Result<String, Error> {
-        self.lend(task, &new_name(), image, vec![volume_mount(volume)]).await
+        self.create_mount_helper(task, &new_name(), image, vec![volume_mount(volume)]).await
     }
 
     /// Uploads files into a volume through a helper container.
     async fn fill(
         &self,
-        task: &Task,
+        task: &OperationContext,
         volume: &str,
         image: &str,
         directories: &[String],
@@ -295,19 +295,19 @@ impl DockerEngine {
             target: Some(POINT.to_owned()),
             ..Default::default()
         };
-        let helper = self.lend(task, volume, image, vec![mount]).await?;
+        let helper = self.create_mount_helper(task, volume, image, vec![mount]).await?;
         let helper = helper.as_str();
         let archive =
             files::private_archive(directories, files).map_err(|e| task.refused(e.to_string()))?;
         let filled = self.upload(task, helper, POINT, archive).await;
-        self.dismiss(helper).await;
+        self.remove_helper(helper).await;
         filled
     }
 
     /// Extracts an archive into a container at `path`.
     pub(super) async fn upload(
         &self,
-        task: &Task,
+        task: &OperationContext,
         container: &str,
         path: &str,
         archive: Vec<u8>,
@@ -322,8 +322,8 @@ impl DockerEngine {
     }
 
     /// Removes a helper container. On failure, a later sweep removes it.
-    pub(super) async fn dismiss(&self, helper: &str) {
-        let task = Task::container("remove", helper);
+    pub(super) async fn remove_helper(&self, helper: &str) {
+        let task = OperationContext::container("remove", helper);
         let options = RemoveContainerOptionsBuilder::new().force(true).v(true).build();
         let limit = self.connection.limits.change;
         let removed = self.connection.call(&task, limit, |api| {
@@ -344,16 +344,16 @@ impl DockerEngine {
     }
 
     /// Records a container's file volume, if it has one.
-    pub(super) fn note_shelf(&self, container: &str, volume: Option<&String>) {
+    pub(super) fn record_file_volume(&self, container: &str, volume: Option<&String>) {
         if let Some(volume) = volume {
             let note = (container.to_owned(), volume.clone());
-            self.with_shelves(|file_volumes| file_volumes.by_container.extend([note]));
+            self.with_file_volumes(|file_volumes| file_volumes.by_container.extend([note]));
         }
     }
 
     /// Removes the file volume of a removed container.
-    pub(super) async fn clear_shelf_of(&self, container: &str) {
-        let volume = self.with_shelves(|file_volumes| file_volumes.by_container.remove(container));
+    pub(super) async fn remove_file_volume_of(&self, container: &str) {
+        let volume = self.with_file_volumes(|file_volumes| file_volumes.by_container.remove(container));
         if let Some(volume) = volume {
             self.clear_file_volume(&volume).await;
         }
@@ -361,13 +361,13 @@ impl DockerEngine {
 
     /// Removes the file volumes of externally removed containers, and periodically sweeps leftovers
     /// of interrupted creations. `all` holds this node's containers.
-    pub(super) async fn tidy_shelves(&self, all: &[ContainerSummary]) {
+    pub(super) async fn collect_file_volumes(&self, all: &[ContainerSummary]) {
         for summary in all {
             let volume = summary.labels.as_ref().and_then(|labels| labels.get(FILES));
-            self.note_shelf(summary.id.as_deref().unwrap_or_default(), volume);
+            self.record_file_volume(summary.id.as_deref().unwrap_or_default(), volume);
         }
         let there: BTreeSet<&str> = all.iter().filter_map(|it| it.id.as_deref()).collect();
-        let (gone, used, sweeps) = self.with_shelves(|file_volumes| {
+        let (gone, used, sweeps) = self.with_file_volumes(|file_volumes| {
             let ids = file_volumes.by_container.keys();
             let gone: Vec<String> =
                 ids.filter(|id| !there.contains(id.as_str())).cloned().collect();
@@ -381,7 +381,7 @@ impl DockerEngine {
         for container in gone {
             // A container that was created after `all` was listed is missing from it too.
             if matches!(self.inspect_container(&container).await, Ok(None)) {
-                self.clear_shelf_of(&container).await;
+                self.remove_file_volume_of(&container).await;
             }
         }
         if !sweeps {
@@ -391,7 +391,7 @@ impl DockerEngine {
         for helper in all.iter().filter(|it| is_helper(it)) {
             let volume = helper.labels.as_ref().and_then(|labels| labels.get(HELPER));
             if let (Some(id), true) = (&helper.id, volume.is_some_and(|it| is_old(it, now))) {
-                self.dismiss(id).await;
+                self.remove_helper(id).await;
             }
         }
         let Ok(volumes) = self.volumes_with_label(FILES).await else { return };
@@ -422,14 +422,14 @@ mod tests {
             ],
             ..EngineSpec::default()
         };
-        let mounted = |read_only| Way::Mounted { read_only };
+        let mounted = |read_only| FileDelivery::Mounted { read_only };
         for (path, expected, with_read_only_root) in [
-            ("/etc/app.conf", Way::Copied, mounted(true)),
-            ("/running/app.conf", Way::Copied, mounted(true)),
+            ("/etc/app.conf", FileDelivery::Copied, mounted(true)),
+            ("/running/app.conf", FileDelivery::Copied, mounted(true)),
             ("/run/secrets/token", mounted(false), mounted(false)),
             ("/cache/seed", mounted(false), mounted(false)),
             ("/dev/shm/seed", mounted(false), mounted(false)),
-            ("/run/data/app.conf", Way::Copied, mounted(false)),
+            ("/run/data/app.conf", FileDelivery::Copied, mounted(false)),
             ("/fixed/app.conf", mounted(true), mounted(true)),
             ("/etc/hosts", mounted(false), mounted(true)),
         ] {

@@ -13,7 +13,7 @@ use smr_model::RegistryAuth;
 
 use super::{
     DockerEngine,
-    failure::{Task, is_connection_error, is_status, pull_error, pull_silence},
+    failure::{OperationContext, is_connection_error, is_status, pull_error, pull_silence},
 };
 use crate::{
     error::Error,
@@ -26,7 +26,7 @@ pub(super) const UNPACKING: u32 = 12;
 
 impl DockerEngine {
     pub(super) async fn list_images(&self) -> Result<Vec<Image>, Error> {
-        let task = Task::engine("list images");
+        let task = OperationContext::engine("list images");
         let options = ListImagesOptionsBuilder::new().build();
         let summaries = self
             .connection
@@ -50,7 +50,7 @@ impl DockerEngine {
     }
 
     pub(super) async fn has_image(&self, reference: &str) -> Result<bool, Error> {
-        let task = Task::image("inspect", reference);
+        let task = OperationContext::image("inspect", reference);
         if !is_image_reference(reference) {
             return Err(task.refused("invalid image reference"));
         }
@@ -74,7 +74,7 @@ impl DockerEngine {
         reference: &str,
         auth: Option<&RegistryAuth>,
     ) -> Result<String, Error> {
-        let task = Task::engine(&format!("query the registry for image `{reference}`"));
+        let task = OperationContext::engine(&format!("query the registry for image `{reference}`"));
         if !is_image_reference(reference) {
             return Err(task.refused("invalid image reference"));
         }
@@ -97,7 +97,7 @@ impl DockerEngine {
         progress: Progress<'_>,
     ) -> Result<(), Error> {
         if !is_image_reference(reference) {
-            return Err(Task::image("pull", reference).refused("invalid image reference"));
+            return Err(OperationContext::image("pull", reference).refused("invalid image reference"));
         }
         let parsed = ImageReference::parse(reference);
         let credentials = auth.map(|auth| credentials(&parsed, auth));

@@ -8,7 +8,7 @@ use std::{collections::HashMap, sync::Arc};
 
 use bollard::{models::HostConfigLogConfig, query_parameters::InspectContainerOptions};
 
-use super::{DockerEngine, client::Api, failure::Task, file_volume::new_name};
+use super::{DockerEngine, client::Api, failure::OperationContext, file_volume::new_name};
 use crate::error::Error;
 
 const DRIVER: &str = "json-file";
@@ -19,7 +19,7 @@ impl DockerEngine {
     /// `image` can be any local image.
     pub(super) async fn default_log_config(
         &self,
-        task: &Task,
+        task: &OperationContext,
         image: &str,
     ) -> Result<Option<HostConfigLogConfig>, Error> {
         let mut cached = self.has_unlimited_logs.lock().await;
@@ -37,16 +37,16 @@ impl DockerEngine {
 
     async fn engine_log_config(
         &self,
-        task: &Task,
+        task: &OperationContext,
         image: &str,
     ) -> Result<HostConfigLogConfig, Error> {
-        let helper = self.lend(task, &new_name(), image, Vec::new()).await?;
+        let helper = self.create_mount_helper(task, &new_name(), image, Vec::new()).await?;
         let id = helper.as_str();
         let inspect = |api: Arc<Api>| async move {
             api.docker.inspect_container(id, None::<InspectContainerOptions>).await
         };
         let inspected = self.connection.call(task, self.connection.limits.read, inspect).await;
-        self.dismiss(id).await;
+        self.remove_helper(id).await;
         Ok(inspected?.host_config.and_then(|host| host.log_config).unwrap_or_default())
     }
 }

@@ -5,7 +5,7 @@ use std::collections::HashMap;
 use bollard::models::{self as api, MountPoint, MountType, MountVolumeOptions};
 use smr_model::{EngineSpec, Mount, MountKind};
 
-use super::file_volume::is_shelved;
+use super::file_volume::is_in_file_volume;
 use crate::ownership::IMAGE_VOLUME;
 
 /// Returns the mounts that need the legacy `docker run -v` form: host directories to create if
@@ -71,7 +71,7 @@ fn is_bind(mount: &Mount) -> bool {
 }
 
 /// Returns strict mounts for the directories that must exist but that the legacy form would create.
-pub(super) fn to_be_found(spec: &EngineSpec) -> Option<Vec<api::Mount>> {
+pub(super) fn required_directories(spec: &EngineSpec) -> Option<Vec<api::Mount>> {
     let known = |mount: &&Mount| mount.kind == MountKind::Bind && mount.is_known && is_bind(mount);
     let plain = |mount: &Mount| Mount { selinux: String::new(), ..mount.clone() };
     let wanted = spec.mounts.iter().filter(known).map(plain).collect();
@@ -89,7 +89,7 @@ pub(super) fn mounted(points: Option<&[MountPoint]>) -> Vec<Mount> {
         let target = point.destination.clone()?;
         let read_only = point.rw == Some(false);
         Some(Mount { kind, source, target, read_only, ..Default::default() })
-            .filter(|mount| !is_shelved(&mount.source))
+            .filter(|mount| !is_in_file_volume(&mount.source))
     };
     let mut mounts: Vec<Mount> = points.into_iter().flatten().filter_map(mount).collect();
     mounts.sort_by(|a, b| a.target.cmp(&b.target));
@@ -117,10 +117,10 @@ mod tests {
         let labelled = |mount| Mount { selinux: "Z".to_owned(), read_only: true, ..mount };
         let known = spec(labelled(mount(MountKind::Bind, "/srv/a", true)));
         assert_eq!(binds(&known).unwrap(), ["/srv/a:/data:ro,Z"]);
-        assert_eq!(to_be_found(&known).unwrap().len(), 1, "the engine does not look for it");
+        assert_eq!(required_directories(&known).unwrap().len(), 1, "the engine does not look for it");
         let volume = spec(labelled(mount(MountKind::Volume, "a", false)));
         assert_eq!(binds(&volume).unwrap(), ["a:/data:ro,Z"]);
-        assert_eq!((to_be_found(&volume), to_be_found(&first)), (None, None));
+        assert_eq!((required_directories(&volume), required_directories(&first)), (None, None));
         for mount in [
             mount(MountKind::Bind, "/srv/a", true),
             mount(MountKind::Bind, "/srv/a:b", false),

@@ -14,7 +14,7 @@ use super::{
     DockerEngine,
     client::ApiVersion,
     convert::{network_plan, sorted},
-    failure::{Task, is_status},
+    failure::{OperationContext, is_status},
 };
 use crate::{
     error::Error,
@@ -26,7 +26,7 @@ use crate::{
 impl DockerEngine {
     pub(super) async fn networks_where(
         &self,
-        task: &Task,
+        task: &OperationContext,
         filters: HashMap<&'static str, Vec<String>>,
     ) -> Result<Vec<Network>, Error> {
         let options = ListNetworksOptionsBuilder::new().filters(&filters).build();
@@ -43,25 +43,25 @@ impl DockerEngine {
     }
 
     pub(super) async fn our_networks(&self) -> Result<Vec<Network>, Error> {
-        self.networks_where(&Task::engine("list networks"), self.owner_filter()).await
+        self.networks_where(&OperationContext::engine("list networks"), self.owner_filter()).await
     }
 
     pub(super) async fn other_networks(&self) -> Result<Vec<Network>, Error> {
         let user_defined = HashMap::from([("type", vec!["custom".to_owned()])]);
         let mut networks =
-            self.networks_where(&Task::engine("list networks"), user_defined).await?;
+            self.networks_where(&OperationContext::engine("list networks"), user_defined).await?;
         networks.retain(|network| !self.owner.owns(&network.labels));
         Ok(networks)
     }
 
     pub(super) async fn find_network(&self, name: &str) -> Result<Option<Network>, Error> {
-        let task = Task::network("inspect", name);
+        let task = OperationContext::network("inspect", name);
         Ok(self.networks_named(&task, &[name.to_owned()]).await?.into_iter().next())
     }
 
     pub(super) async fn networks_named(
         &self,
-        task: &Task,
+        task: &OperationContext,
         names: &[String],
     ) -> Result<Vec<Network>, Error> {
         // The engine's name filter matches substrings.
@@ -73,7 +73,7 @@ impl DockerEngine {
         &self,
         request: &NetworkRequest,
     ) -> Result<NetworkOutcome, Error> {
-        let task = Task::network("create", &request.name);
+        let task = OperationContext::network("create", &request.name);
         if !is_name(&request.name) {
             return Err(
                 task.refused("a network name may contain only letters, digits, `.`, `_` and `-`")
@@ -125,7 +125,7 @@ impl DockerEngine {
     }
 
     pub(super) async fn delete_network(&self, name: &str) -> Result<(), Error> {
-        let task = Task::network("remove", name);
+        let task = OperationContext::network("remove", name);
         let Some(network) = self.find_network(name).await? else { return Ok(()) };
         if !self.owner.owns(&network.labels) {
             return Err(task.not_ours());
@@ -145,7 +145,7 @@ impl DockerEngine {
     }
 
     pub(super) async fn delete_unused_network(&self, name: &str) -> Result<Vec<String>, Error> {
-        let task = Task::network("remove", name);
+        let task = OperationContext::network("remove", name);
         let Some(network) = self.find_network(name).await? else { return Ok(Vec::new()) };
         // Check stopped containers too. The engine would remove the network anyway, and they could
         // no longer start.
@@ -183,12 +183,12 @@ impl DockerEngine {
         spec: &EngineSpec,
         network: &str,
     ) -> Result<(), Error> {
-        let task = Task::network("join", network);
+        let task = OperationContext::network("join", network);
         let Some(container) = self.inspect_container(id).await? else {
-            return Err(Task::container("connect a network to", id).not_found());
+            return Err(OperationContext::container("connect a network to", id).not_found());
         };
         if !self.owner.owns(&container.labels) {
-            return Err(Task::container("connect a network to", id).not_ours());
+            return Err(OperationContext::container("connect a network to", id).not_ours());
         }
         if container.addresses.contains_key(network) {
             return Ok(());

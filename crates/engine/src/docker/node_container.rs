@@ -20,7 +20,7 @@ use futures_util::StreamExt as _;
 
 use super::{
     client::{Connection, Endpoint},
-    failure::{Task, classify, is_status},
+    failure::{OperationContext, classify, is_status},
 };
 use crate::{error::Error, reference::is_image_reference};
 
@@ -150,7 +150,7 @@ impl NodeContainer {
     }
 
     async fn inspect(&self) -> Result<Option<ContainerInspectResponse>, Error> {
-        let task = Task::container("inspect", &self.name);
+        let task = OperationContext::container("inspect", &self.name);
         let asked = self
             .connection
             .try_call(&task, self.connection.limits.read, |api| async move {
@@ -179,7 +179,7 @@ impl NodeContainer {
     /// # Errors
     /// Fails if the engine is unreachable.
     pub async fn has_image(&self, reference: &str) -> Result<bool, Error> {
-        let task = Task::image("inspect", reference);
+        let task = OperationContext::image("inspect", reference);
         if !is_image_reference(reference) {
             return Ok(false);
         }
@@ -204,7 +204,7 @@ impl NodeContainer {
     /// # Errors
     /// Fails if the engine is unreachable or rejects the request.
     pub async fn make_image(&self, reference: &str, file_system: Bytes) -> Result<(), Error> {
-        let task = Task::image("make", reference);
+        let task = OperationContext::image("make", reference);
         let (repository, tag) = reference.rsplit_once(':').unwrap_or((reference, "latest"));
         let options = CreateImageOptionsBuilder::new()
             .from_src("-")
@@ -227,12 +227,12 @@ impl NodeContainer {
     }
 
     /// Creates and starts the container with the host privileges that container networking needs.
-    /// It has no restart policy until [`keep`](Self::keep) is called.
+    /// It has no restart policy until [`enable_restart`](Self::enable_restart) is called.
     ///
     /// # Errors
     /// Fails if the engine is unreachable or rejects the request. No container is left behind.
     pub async fn run(&self, request: &NodeContainerRequest) -> Result<(), Error> {
-        let task = Task::container("create", &self.name).with_image(&request.image);
+        let task = OperationContext::container("create", &self.name).with_image(&request.image);
         let body = ContainerCreateBody {
             image: Some(request.image.clone()),
             cmd: Some(request.arguments.clone()),
@@ -272,7 +272,7 @@ impl NodeContainer {
     /// # Errors
     /// Fails if the engine is unreachable or rejects the request.
     pub async fn start(&self) -> Result<(), Error> {
-        let task = Task::container("start", &self.name);
+        let task = OperationContext::container("start", &self.name);
         self.connection
             .call(&task, self.connection.limits.change, |api| async move {
                 api.docker.start_container(&self.name, None::<StartContainerOptions>).await
@@ -285,8 +285,8 @@ impl NodeContainer {
     ///
     /// # Errors
     /// Fails if the engine is unreachable or rejects the request.
-    pub async fn keep(&self) -> Result<(), Error> {
-        let task = Task::container("update", &self.name);
+    pub async fn enable_restart(&self) -> Result<(), Error> {
+        let task = OperationContext::container("update", &self.name);
         let update = ContainerUpdateBody {
             restart_policy: Some(RestartPolicy {
                 name: Some(RestartPolicyNameEnum::UNLESS_STOPPED),
@@ -307,7 +307,7 @@ impl NodeContainer {
     /// # Errors
     /// Fails if the engine is unreachable or rejects the request.
     pub async fn stop(&self, patience: Duration) -> Result<(), Error> {
-        let task = Task::container("stop", &self.name);
+        let task = OperationContext::container("stop", &self.name);
         let seconds = i32::try_from(patience.as_secs()).unwrap_or(i32::MAX);
         let options = StopContainerOptionsBuilder::new().t(seconds).build();
         self.connection
@@ -323,7 +323,7 @@ impl NodeContainer {
     /// # Errors
     /// Fails if the engine is unreachable or rejects the request.
     pub async fn restart(&self, patience: Duration) -> Result<(), Error> {
-        let task = Task::container("restart", &self.name);
+        let task = OperationContext::container("restart", &self.name);
         let seconds = i32::try_from(patience.as_secs()).unwrap_or(i32::MAX);
         let options = RestartContainerOptionsBuilder::new().t(seconds).build();
         self.connection
@@ -339,7 +339,7 @@ impl NodeContainer {
     /// # Errors
     /// Fails if the engine is unreachable or rejects the request.
     pub async fn remove(&self) -> Result<(), Error> {
-        let task = Task::container("remove", &self.name);
+        let task = OperationContext::container("remove", &self.name);
         // Remove anonymous volumes too, or they would be orphaned.
         let options = RemoveContainerOptionsBuilder::new().v(true).force(true).build();
         self.connection
@@ -355,7 +355,7 @@ impl NodeContainer {
     /// # Errors
     /// Fails if the engine is unreachable.
     pub async fn remove_image(&self, reference: &str) -> Result<(), Error> {
-        let task = Task::image("remove", reference);
+        let task = OperationContext::image("remove", reference);
         let removed = self
             .connection
             .try_call(&task, self.connection.limits.change, |api| async move {
@@ -375,7 +375,7 @@ impl NodeContainer {
     /// # Errors
     /// Fails if the engine is unreachable.
     pub async fn last_log(&self) -> Result<String, Error> {
-        let task = Task::container("read the log of", &self.name);
+        let task = OperationContext::container("read the log of", &self.name);
         let options = LogsOptionsBuilder::new().stdout(true).stderr(true).tail(LAST_LINES).build();
         let api = self.connection.api().await?;
         let mut pieces = api.docker.logs(&self.name, Some(options));
@@ -387,7 +387,7 @@ impl NodeContainer {
         Ok(text)
     }
 
-    fn failed(&self, task: &Task, error: bollard::errors::Error) -> Error {
+    fn failed(&self, task: &OperationContext, error: bollard::errors::Error) -> Error {
         classify(&self.connection.endpoint, task, error)
     }
 }

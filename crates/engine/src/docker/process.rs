@@ -5,7 +5,7 @@
 
 use smr_model::{EngineSpec, spec::is_emptied};
 
-use super::{DockerEngine, failure::Task};
+use super::{DockerEngine, failure::OperationContext};
 use crate::error::Error;
 
 /// The entrypoint and command of a create request.
@@ -28,7 +28,7 @@ impl DockerEngine {
     /// added.
     pub(super) async fn missing_entrypoint(
         &self,
-        task: &Task,
+        task: &OperationContext,
         spec: &EngineSpec,
     ) -> Result<Option<Vec<String>>, Error> {
         if !is_emptied(&spec.command) || !spec.entrypoint.is_empty() {

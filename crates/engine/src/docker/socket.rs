@@ -18,7 +18,7 @@ const LISTENS: u32 = 0x1_0000;
 
 /// A guard that tracks which process holds the engine's socket.
 #[derive(Debug)]
-pub(super) struct Watchman {
+pub(super) struct SocketActivationGuard {
     proc: PathBuf,
     /// Whether the engine has ever responded to this process. Until then, it is not assumed to be
     /// stopped on purpose.
@@ -27,13 +27,13 @@ pub(super) struct Watchman {
     holder: Mutex<Option<(PathBuf, PathBuf)>>,
 }
 
-impl Default for Watchman {
+impl Default for SocketActivationGuard {
     fn default() -> Self {
         Self::new(PathBuf::from("/proc"))
     }
 }
 
-impl Watchman {
+impl SocketActivationGuard {
     fn new(proc: PathBuf) -> Self {
         Self { proc, answered: AtomicBool::new(false), holder: Mutex::default() }
     }
@@ -45,7 +45,7 @@ impl Watchman {
 
     /// Fails if connecting to `socket` would start a stopped engine.
     pub(super) fn check(&self, socket: &Path) -> io::Result<()> {
-        if !self.answered.load(Ordering::Relaxed) || !self.sleeps(socket) {
+        if !self.answered.load(Ordering::Relaxed) || !self.is_held_by_systemd_only(socket) {
             return Ok(());
         }
         let message = "the engine is stopped; start it with `systemctl start docker`";
@@ -53,7 +53,7 @@ impl Watchman {
     }
 
     /// Returns whether only systemd holds the socket. Returns `false` if that cannot be determined.
-    fn sleeps(&self, socket: &Path) -> bool {
+    fn is_held_by_systemd_only(&self, socket: &Path) -> bool {
         let mut holder = self.holder.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some((descriptor, link)) = &*holder
             && fs::read_link(descriptor).is_ok_and(|found| found == *link)
@@ -114,7 +114,7 @@ mod tests {
             fs::create_dir_all(proc.join(process).join("fd")).unwrap();
             symlink("socket:[77]", proc.join(process).join("fd/3")).unwrap();
         };
-        let watchman = Watchman::new(proc.clone());
+        let watchman = SocketActivationGuard::new(proc.clone());
         open("200");
         watchman.answered();
         assert!(watchman.check(&socket).is_ok(), "the engine made its socket itself");
@@ -122,7 +122,7 @@ mod tests {
         assert!(watchman.check(&socket).is_ok(), "the engine has it from systemd");
         fs::remove_dir_all(proc.join("200")).unwrap();
         assert!(watchman.check(&socket).is_err());
-        assert!(Watchman::new(proc.clone()).check(&socket).is_ok(), "nobody stopped it");
+        assert!(SocketActivationGuard::new(proc.clone()).check(&socket).is_ok(), "nobody stopped it");
         open("300");
         assert!(watchman.check(&socket).is_ok(), "it was started again");
     }

@@ -12,7 +12,7 @@ const OPTION: &str = "com.docker.network.endpoint.sysctls";
 const FIRST: (&str, &str) = (".eth0.", ".IFNAME.");
 
 /// Moves the first interface's sysctls to its endpoint if the API version requires that.
-pub(super) fn of_interface(body: &mut ContainerCreateBody, version: ApiVersion) {
+pub(super) fn move_sysctls_to_endpoint(body: &mut ContainerCreateBody, version: ApiVersion) {
     let Some(host) = body.host_config.as_mut().filter(|_| version >= ApiVersion::ENDPOINT_SYSCTLS)
     else {
         return;
@@ -51,10 +51,10 @@ mod tests {
             ContainerCreateBody { host_config, ..Default::default() }
         };
         let mut older = body();
-        of_interface(&mut older, ApiVersion(1, 47));
+        move_sysctls_to_endpoint(&mut older, ApiVersion(1, 47));
         assert_eq!(older, body());
         let mut newer = body();
-        of_interface(&mut newer, ApiVersion(1, 48));
+        move_sysctls_to_endpoint(&mut newer, ApiVersion(1, 48));
         let host = newer.host_config.unwrap();
         assert_eq!(host.sysctls.unwrap(), [sysctl(shared)].into());
         assert_eq!(host.network_mode.as_deref(), Some("bridge"));

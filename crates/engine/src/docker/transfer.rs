@@ -18,7 +18,7 @@ use futures_util::StreamExt;
 use super::{
     DockerEngine,
     client::ApiVersion,
-    failure::{Task, is_connection_error, is_status},
+    failure::{OperationContext, is_connection_error, is_status},
     images::UNPACKING,
 };
 use crate::{
@@ -32,7 +32,7 @@ const REMEMBERED: usize = 512;
 
 /// A cache of the immutable layer lists of images, by id.
 #[derive(Debug, Default)]
-pub(super) struct Contents {
+pub(super) struct LayerCache {
     layers: Mutex<HashMap<String, Vec<String>>>,
     /// The paths of the layers in each image's archive, once determined.
     places: Mutex<HashMap<String, Vec<String>>>,
@@ -53,7 +53,7 @@ fn remember(known: &Mutex<HashMap<String, Vec<String>>>, id: &str, list: &[Strin
 #[async_trait]
 impl ImageStore for DockerEngine {
     async fn image_content(&self, reference: &str) -> Result<Option<ImageContent>, Error> {
-        let task = Task::image("inspect", reference);
+        let task = OperationContext::image("inspect", reference);
         if !is_image_reference(reference) {
             return Err(task.refused("invalid image reference"));
         }
@@ -101,12 +101,12 @@ impl ImageStore for DockerEngine {
     }
 
     async fn save_image(&self, id: &str, without: usize) -> Result<Archive<Error>, Error> {
-        let task = Task::image("save", id);
+        let task = OperationContext::image("save", id);
         let Some(image) = self.image_content(id).await? else { return Err(task.not_found()) };
         let left_out = match without.min(image.layers.len()) {
             0 => BTreeSet::new(),
             without => {
-                let places = self.places(&image).await?;
+                let places = self.layer_paths(&image).await?;
                 left_out(&image.layers, &places, without)
             }
         };
@@ -118,7 +118,7 @@ impl ImageStore for DockerEngine {
     }
 
     async fn load_image(&self, archive: Archive<io::Error>) -> Result<String, Error> {
-        let task = Task::engine("load an image");
+        let task = OperationContext::engine("load an image");
         let api = self.connection.api().await?;
         let passed = Arc::new(AtomicU64::new(0));
         let counter = Arc::clone(&passed);
@@ -155,7 +155,7 @@ impl ImageStore for DockerEngine {
     }
 
     async fn tag_image(&self, id: &str, reference: &str) -> Result<(), Error> {
-        let task = Task::image("tag", reference);
+        let task = OperationContext::image("tag", reference);
         if !is_image_reference(id) || !is_image_reference(reference) || reference.contains('@') {
             return Err(task.refused("invalid image reference"));
         }
@@ -174,7 +174,7 @@ impl ImageStore for DockerEngine {
 impl DockerEngine {
     /// Returns whether the engine uses the containerd image store, which keeps registry blobs.
     async fn keeps_blobs(&self) -> Result<bool, Error> {
-        let task = Task::engine("get system information");
+        let task = OperationContext::engine("get system information");
         let limit = self.connection.limits.read;
         let info = self.connection.call(&task, limit, |api| async move { api.docker.info().await });
         let status = info.await?.driver_status.unwrap_or_default();
@@ -182,7 +182,7 @@ impl DockerEngine {
     }
 
     async fn export(&self, id: &str) -> Result<Archive<Error>, Error> {
-        let task = Task::image("save", id);
+        let task = OperationContext::image("save", id);
         let (api, id) = (self.connection.api().await?, id.to_owned());
         let endpoint = self.connection.endpoint.clone();
         let pieces = api.docker.export_image(&id);
@@ -192,7 +192,7 @@ impl DockerEngine {
     }
 
     /// Returns the paths of an image's layers in its archive, in layer order.
-    async fn places(&self, image: &ImageContent) -> Result<Vec<String>, Error> {
+    async fn layer_paths(&self, image: &ImageContent) -> Result<Vec<String>, Error> {
         if let Some(known) = recall(&self.contents.places, &image.id) {
             return Ok(known);
         }

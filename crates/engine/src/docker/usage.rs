@@ -7,13 +7,13 @@ use futures_util::TryStreamExt as _;
 
 use super::{
     DockerEngine,
-    failure::{Task, is_status},
+    failure::{OperationContext, is_status},
 };
 use crate::{error::Error, types::Usage};
 
 impl DockerEngine {
     pub(super) async fn container_usage(&self, id: &str) -> Result<Option<Usage>, Error> {
-        let task = Task::container("get the resource usage of", id);
+        let task = OperationContext::container("get the resource usage of", id);
         let options = StatsOptionsBuilder::new().stream(false).one_shot(true).build();
         let answer = self
             .connection

@@ -11,7 +11,7 @@ use smr_model::ContainerFile;
 
 use super::{
     DockerEngine,
-    failure::{Task, is_status},
+    failure::{OperationContext, is_status},
     file_volume::{POINT, new_name, volume_mount},
     files,
 };
@@ -28,7 +28,7 @@ fn inside(path: &str) -> String {
 
 impl DockerEngine {
     /// Fails if the volume does not exist, because mounting it would create it.
-    async fn look_for_volume(&self, task: &Task, name: &str) -> Result<(), Error> {
+    async fn look_for_volume(&self, task: &OperationContext, name: &str) -> Result<(), Error> {
         self.find_volume(name).await?.map(|_| ()).ok_or_else(|| task.not_found())
     }
 
@@ -38,9 +38,9 @@ impl DockerEngine {
         image: &str,
         paths: &[String],
     ) -> Result<BTreeMap<String, VolumeFile>, Error> {
-        let task = Task::volume("read files from", volume);
+        let task = OperationContext::volume("read files from", volume);
         self.look_for_volume(&task, volume).await?;
-        let helper = self.lend_volume(&task, volume, image).await?;
+        let helper = self.create_volume_helper(&task, volume, image).await?;
         let read = async {
             let mut found = BTreeMap::new();
             for path in paths {
@@ -51,13 +51,13 @@ impl DockerEngine {
             Ok(found)
         };
         let found = read.await;
-        self.dismiss(&helper).await;
+        self.remove_helper(&helper).await;
         found
     }
 
     async fn volume_file(
         &self,
-        task: &Task,
+        task: &OperationContext,
         helper: &str,
         path: &str,
     ) -> Result<Option<VolumeFile>, Error> {
@@ -88,14 +88,14 @@ impl DockerEngine {
         image: &str,
         files: &[ContainerFile],
     ) -> Result<(), Error> {
-        let task = Task::volume("write files to", volume);
+        let task = OperationContext::volume("write files to", volume);
         self.look_for_volume(&task, volume).await?;
         let files: Vec<_> =
             files.iter().map(|it| ContainerFile { path: inside(&it.path), ..it.clone() }).collect();
         let archive = files::archive(&files).map_err(|error| task.refused(error.to_string()))?;
-        let helper = self.lend_volume(&task, volume, image).await?;
+        let helper = self.create_volume_helper(&task, volume, image).await?;
         let written = self.upload(&task, &helper, "/", archive).await;
-        self.dismiss(&helper).await;
+        self.remove_helper(&helper).await;
         written
     }
 
@@ -106,7 +106,7 @@ impl DockerEngine {
         image: &str,
         paths: &[String],
     ) -> Result<(), Error> {
-        let task = Task::volume("remove files from", volume);
+        let task = OperationContext::volume("remove files from", volume);
         self.look_for_volume(&task, volume).await?;
         let words = ["rm", "-f", "--"].map(str::to_owned).into_iter();
         let command = words.chain(paths.iter().map(|path| inside(path))).collect();
@@ -123,7 +123,7 @@ impl DockerEngine {
             }
         };
         let removed = run.await;
-        self.dismiss(&helper).await;
+        self.remove_helper(&helper).await;
         removed
     }
 }

@@ -9,7 +9,7 @@ use bollard::{
 
 use super::{
     DockerEngine,
-    failure::{Task, is_status},
+    failure::{OperationContext, is_status},
     file_volume::FILES,
 };
 use crate::{
@@ -56,7 +56,7 @@ impl DockerEngine {
         &self,
         filters: &HashMap<&'static str, Vec<String>>,
     ) -> Result<Vec<Volume>, Error> {
-        let task = Task::engine("list volumes");
+        let task = OperationContext::engine("list volumes");
         let options = ListVolumesOptionsBuilder::new().filters(filters).build();
         let found = self.connection.call(&task, self.connection.limits.read, |api| {
             let options = options.clone();
@@ -66,7 +66,7 @@ impl DockerEngine {
     }
 
     pub(super) async fn find_volume(&self, name: &str) -> Result<Option<Volume>, Error> {
-        let task = Task::volume("inspect", name);
+        let task = OperationContext::volume("inspect", name);
         if !is_name(name) {
             return Err(
                 task.refused("a volume name may contain only letters, digits, `.`, `_` and `-`")
@@ -100,7 +100,7 @@ impl DockerEngine {
                 },
             });
         }
-        let task = Task::volume("create", &request.name);
+        let task = OperationContext::volume("create", &request.name);
         let mut labels: HashMap<String, String> = request.labels.clone().into_iter().collect();
         labels.extend(self.owner.labels());
         let body = VolumeCreateRequest {
@@ -121,7 +121,7 @@ impl DockerEngine {
 
     /// Returns the mount points of the volumes that an image declares.
     pub(super) async fn declared_volumes(&self, reference: &str) -> Result<Vec<String>, Error> {
-        let task = Task::image("inspect", reference);
+        let task = OperationContext::image("inspect", reference);
         if !is_image_reference(reference) {
             return Err(task.refused("invalid image reference"));
         }
@@ -146,7 +146,7 @@ impl DockerEngine {
         name: &str,
         is_ours: impl Fn(&Volume) -> bool,
     ) -> Result<(), Error> {
-        let task = Task::volume("remove", name);
+        let task = OperationContext::volume("remove", name);
         let Some(volume) = self.find_volume(name).await? else { return Ok(()) };
         if !is_ours(&volume) {
             return Err(task.not_ours());

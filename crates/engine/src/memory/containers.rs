@@ -4,7 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use smr_model::{EngineSpec, EngineState, MountKind, spec::is_emptied};
 
-use super::{MemoryEngine, Program, source, world::Cell};
+use super::{MemoryEngine, Program, source, world::SimulatedContainer};
 use crate::{
     error::{Conflict, Error},
     ownership::Ownership,
@@ -87,7 +87,7 @@ impl MemoryEngine {
         let command: Vec<String> = words.flatten().cloned().collect();
         let program = arranged.cloned();
         let program = program.or_else(|| Program::from_command(&command, &spec.files));
-        let cell = Cell {
+        let cell = SimulatedContainer {
             container,
             spec: spec.clone(),
             program: program.unwrap_or_else(Program::forever),

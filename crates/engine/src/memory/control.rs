@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Duration};
 use jiff::Timestamp;
 use smr_model::{EngineSpec, EngineState};
 
-use super::{Call, MemoryEngine, Operation, Program, world::Cell};
+use super::{Call, MemoryEngine, Operation, Program, world::SimulatedContainer};
 use crate::{
     error::{ErrorClass, PullFailure},
     types::{Container, EngineEventKind, Health, Volume},
@@ -76,7 +76,7 @@ impl MemoryEngine {
 
     /// Makes the next `containers` started containers fail this and every later start, as after an
     /// engine crash during a start.
-    pub fn spoil_starts(&self, containers: usize) {
+    pub fn fail_starts_permanently(&self, containers: usize) {
         self.world().spoil = containers;
     }
 
@@ -135,7 +135,7 @@ impl MemoryEngine {
     }
 
     /// Removes a container, like `docker rm -f`.
-    pub fn vanish(&self, id_or_name: &str) {
+    pub fn remove_externally(&self, id_or_name: &str) {
         let mut world = self.world();
         if let Some(id) = world.resolve(id_or_name) {
             world.discard(&id);
@@ -191,7 +191,7 @@ impl MemoryEngine {
             started_at: Some(now),
             ..Default::default()
         };
-        let cell = Cell {
+        let cell = SimulatedContainer {
             container,
             spec: EngineSpec::default(),
             program: Program::forever(),

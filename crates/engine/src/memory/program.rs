@@ -33,12 +33,12 @@ impl Program {
     }
 
     /// Makes the program ignore the stop signal.
-    pub fn deaf(self) -> Self {
+    pub fn ignoring_stop_signal(self) -> Self {
         Self { obeys: false, ..self }
     }
 
     /// Adds a line to the program's standard output.
-    pub fn says(mut self, line: &str) -> Self {
+    pub fn with_output(mut self, line: &str) -> Self {
         self.output.push(chunk(Channel::Stdout, format!("{line}\n")));
         self
     }
@@ -139,7 +139,7 @@ mod tests {
     #[test]
     fn scripts_say_wait_and_end() {
         let program = shell("echo one two; sleep 2; exit 3; echo never").unwrap();
-        let expected = Program::ends(Duration::from_secs(2), 3).says("one two");
+        let expected = Program::ends(Duration::from_secs(2), 3).with_output("one two");
         assert_eq!(program, expected);
         assert_eq!(shell("nginx -g x"), None);
     }

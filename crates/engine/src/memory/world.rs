@@ -22,7 +22,7 @@ use crate::{
 pub(super) type Clock = Arc<dyn Fn() -> Timestamp + Send + Sync>;
 
 /// A container with its simulated process and log.
-pub(super) struct Cell {
+pub(super) struct SimulatedContainer {
     pub(super) container: Container,
     pub(super) spec: EngineSpec,
     pub(super) program: Program,
@@ -51,7 +51,7 @@ pub(super) struct World {
     pub(super) image_volumes: BTreeMap<String, Vec<String>>,
     pub(super) registry: BTreeMap<String, Result<(), PullFailure>>,
     pub(super) programs: HashMap<String, Program>,
-    pub(super) containers: BTreeMap<String, Cell>,
+    pub(super) containers: BTreeMap<String, SimulatedContainer>,
     pub(super) networks: BTreeMap<String, Network>,
     pub(super) volumes: BTreeMap<String, Volume>,
     /// Volumes that a container has written to.

@@ -27,10 +27,10 @@ pub(super) fn without(
     failed: impl Fn(String) -> Error + Send + Sync + 'static,
 ) -> Archive<Error> {
     let (sender, receiver) = mpsc::channel(WAITING);
-    let pieces = Pieces::of(archive);
+    let pieces = StreamReader::from_archive(archive);
     let end = sender.clone();
     tokio::task::spawn_blocking(move || {
-        let output = BufWriter::with_capacity(PIECE, Outlet(sender));
+        let output = BufWriter::with_capacity(PIECE, StreamWriter(sender));
         if let Err(error) = copy(pieces, output, &names) {
             // Pass the error on. If the receiver is gone, it no longer matters.
             let _ = end.blocking_send(Err(error));
@@ -61,7 +61,7 @@ fn copy(input: impl Read, output: impl Write, names: &BTreeSet<String>) -> io::R
 
 /// Returns the layer paths of the single image in an archive, or none if they cannot be determined.
 pub(super) async fn layers(archive: Archive<Error>) -> Vec<String> {
-    let pieces = Pieces::of(archive);
+    let pieces = StreamReader::from_archive(archive);
     let read = tokio::task::spawn_blocking(move || listed(pieces));
     match read.await {
         Ok(Ok(layers)) => layers,
@@ -91,13 +91,13 @@ fn listed(input: impl Read) -> io::Result<Vec<String>> {
 }
 
 /// A blocking reader over an async stream.
-struct Pieces {
+struct StreamReader {
     receiver: mpsc::Receiver<io::Result<Bytes>>,
     piece: Bytes,
 }
 
-impl Pieces {
-    fn of(mut archive: Archive<Error>) -> Self {
+impl StreamReader {
+    fn from_archive(mut archive: Archive<Error>) -> Self {
         let (sender, receiver) = mpsc::channel(WAITING);
         tokio::spawn(async move {
             while let Some(piece) = archive.next().await {
@@ -112,7 +112,7 @@ impl Pieces {
     }
 }
 
-impl Read for Pieces {
+impl Read for StreamReader {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         while self.piece.is_empty() {
             match self.receiver.blocking_recv() {
@@ -127,9 +127,9 @@ impl Read for Pieces {
 }
 
 /// A blocking writer into an async stream.
-struct Outlet(mpsc::Sender<io::Result<Bytes>>);
+struct StreamWriter(mpsc::Sender<io::Result<Bytes>>);
 
-impl Write for Outlet {
+impl Write for StreamWriter {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         let sent = self.0.blocking_send(Ok(Bytes::copy_from_slice(bytes)));
         sent.map_err(|_| io::Error::from(io::ErrorKind::BrokenPipe))?;
