@@ -105,16 +105,16 @@ impl Control {
                     Some(_) => VolumePlacement { data_on, ..VolumePlacement::default() },
                     None => find(replica, definition, Some(assignment)),
                 };
-                let held = held.as_ref().and_then(containers).map(Request::of);
+                let held = held.as_ref().and_then(containers).map(Request::from_spec);
                 replicas.push(Replica {
                     index: replica.index,
                     node: assignment.node,
                     changed: held.is_none() && !is_of(assignment, object),
                     misplaced: assignment.is_misplaced(),
-                    held: held.map(Box::new),
+                    old_request: held.map(Box::new),
                     data_on: found.data_on,
-                    hold: found.hold,
-                    makes: found.makes,
+                    blocked_reason: found.hold,
+                    creates_volumes: found.makes,
                     done: assignment.node.is_some_and(|node| {
                         done.contains(&(replica.clone(), node, assignment.generation))
                     }),
@@ -137,7 +137,7 @@ impl Control {
                 let replica = ReplicaKey::new(&key.group, &key.name, index);
                 let VolumePlacement { data_on, hold, makes, .. } =
                     find(&replica, &object.definition, None);
-                replicas.push(Replica { index, data_on, hold, makes, ..Replica::default() });
+                replicas.push(Replica { index, data_on, blocked_reason: hold, creates_volumes: makes, ..Replica::default() });
             }
             let home = if object.home == 0 { first } else { object.home };
             workloads.extend(workload(&object.definition, home, replicas));
@@ -340,7 +340,7 @@ impl Control {
         }
         for replica in &mut replicas {
             replica.changed = true;
-            replica.held = None;
+            replica.old_request = None;
         }
         let known: BTreeSet<u32> = replicas.iter().map(|it| it.index).collect();
         let count = match containers(definition) {
@@ -355,7 +355,7 @@ impl Control {
                 UnlocatedReplica { key: &replica, definition, home, search: None, node: None, bound: None };
             let VolumePlacement { data_on, hold, makes, .. } =
                 view.volumes.place(newcomer, &view.members, view.revision, view.cluster.now);
-            replicas.push(Replica { index, data_on, hold, makes, ..Replica::default() });
+            replicas.push(Replica { index, data_on, blocked_reason: hold, creates_volumes: makes, ..Replica::default() });
         }
         view.cluster.workloads.extend(workload(definition, home, replicas));
     }

@@ -239,10 +239,10 @@ impl Controller {
                     && assignment.generation != generation
                     && !object.has_equal_definition(assignment.generation),
                 misplaced: assignment.is_misplaced(),
-                held: held.map(Box::new),
+                old_request: held.map(Box::new),
                 data_on,
-                hold,
-                makes,
+                blocked_reason: hold,
+                creates_volumes: makes,
                 done: assignment.node.is_some_and(|it| object.is_done(*index, it, generation)),
             });
         }
@@ -266,11 +266,11 @@ impl Controller {
             };
             let VolumePlacement { data_on, hold, makes, .. } = found.take(index, volumes);
             if data_on.is_some() || hold.is_some() || !makes.is_empty() {
-                replicas.push(Replica { index, data_on, hold, makes, ..Replica::default() });
+                replicas.push(Replica { index, data_on, blocked_reason: hold, creates_volumes: makes, ..Replica::default() });
             }
         }
         found.unused.retain(|_, volumes| !volumes.is_empty());
-        if !found.unused.is_empty() || replicas.iter().any(|it| !it.makes.is_empty()) {
+        if !found.unused.is_empty() || replicas.iter().any(|it| !it.creates_volumes.is_empty()) {
             self.creating.insert(name.clone());
         } else {
             self.creating.remove(name);
@@ -330,7 +330,7 @@ impl Controller {
             let mut node = verdict.data_on;
             if node.is_none() {
                 let here = verdict.makes.iter().find_map(|volume| making.get(volume)).copied();
-                node = here.or_else(|| self.scheduler.maker(&verdict.makes));
+                node = here.or_else(|| self.scheduler.node_creating_volumes(&verdict.makes));
                 let makes = verdict.makes.iter().cloned();
                 let creator = node.or(before.node);
                 making.extend(makes.filter_map(|volume| Some((volume, creator?))));

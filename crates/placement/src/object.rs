@@ -226,7 +226,7 @@ impl PreviousGeneration {
     /// Summarizes a previous definition relative to the current one.
     pub(crate) fn new(former: AppliedObject, current: &CurrentGeneration) -> Option<Self> {
         let Spec::Containers(spec, _) = &former.definition.spec else { return None };
-        let request = Request::of(spec);
+        let request = Request::from_spec(spec);
         let beside = (&current.definition, current.turn);
         let is_same = is_same_but_for_count((&former.definition, former.turn), beside);
         let is_equal = former.definition == current.definition && former.home == current.home;

@@ -246,16 +246,16 @@ fn contains(network: IpAddr, bits: u8, address: IpAddr) -> bool {
 
 /// A compiled affinity.
 #[derive(Debug, Clone)]
-pub(crate) struct Target {
+pub(crate) struct AffinityMatcher {
     /// The display text, without the anti-affinity and preference markers.
     pub(crate) text: String,
     pub(crate) anti: bool,
     pub(crate) soft: bool,
-    what: What,
+    what: TargetKind,
 }
 
 #[derive(Debug, Clone)]
-enum What {
+enum TargetKind {
     /// A group and name without wildcards.
     Object(String, String),
     Objects(Pattern, Pattern),
@@ -275,30 +275,30 @@ pub(crate) enum Lookup<'a> {
     Nothing,
 }
 
-impl Target {
+impl AffinityMatcher {
     pub(crate) fn new(affinity: Affinity) -> Self {
         let text = affinity.target.to_string();
         let what = match affinity.target {
             AffinityTarget::Object { group, name } if group.contains('*') || name.contains('*') => {
-                What::Objects(Pattern::text(&group), Pattern::text(&name))
+                TargetKind::Objects(Pattern::text(&group), Pattern::text(&name))
             }
-            AffinityTarget::Object { group, name } => What::Object(group, name),
-            AffinityTarget::Label { key, value } => What::Label(key, Pattern::new(&value)),
+            AffinityTarget::Object { group, name } => TargetKind::Object(group, name),
+            AffinityTarget::Label { key, value } => TargetKind::Label(key, Pattern::new(&value)),
         };
         Self { text, anti: affinity.anti, soft: affinity.soft, what }
     }
 
     /// Creates a target that nothing satisfies, for an unparsable affinity.
     pub(crate) fn never(text: &str) -> Self {
-        Self { text: text.to_owned(), anti: false, soft: false, what: What::Never }
+        Self { text: text.to_owned(), anti: false, soft: false, what: TargetKind::Never }
     }
 
     pub(crate) fn lookup(&self) -> Lookup<'_> {
         match &self.what {
-            What::Object(group, name) => Lookup::Object(group, name),
-            What::Label(key, _) => Lookup::Label(key),
-            What::Objects(..) => Lookup::All,
-            What::Never => Lookup::Nothing,
+            TargetKind::Object(group, name) => Lookup::Object(group, name),
+            TargetKind::Label(key, _) => Lookup::Label(key),
+            TargetKind::Objects(..) => Lookup::All,
+            TargetKind::Never => Lookup::Nothing,
         }
     }
 
@@ -309,10 +309,10 @@ impl Target {
         labels: &BTreeMap<String, String>,
     ) -> bool {
         match &self.what {
-            What::Object(g, n) => g == group && n == name,
-            What::Objects(g, n) => g.matches(group) && n.matches(name),
-            What::Label(key, value) => labels.get(key).is_some_and(|it| value.matches(it)),
-            What::Never => false,
+            TargetKind::Object(g, n) => g == group && n == name,
+            TargetKind::Objects(g, n) => g.matches(group) && n.matches(name),
+            TargetKind::Label(key, value) => labels.get(key).is_some_and(|it| value.matches(it)),
+            TargetKind::Never => false,
         }
     }
 }
@@ -418,7 +418,7 @@ mod tests {
     fn targets_match_objects_and_labels() {
         let labels = [("tier".to_owned(), "cache".to_owned())].into();
         let check = |text: &str, expected: bool| {
-            let target = Target::new(text.parse().unwrap());
+            let target = AffinityMatcher::new(text.parse().unwrap());
             assert_eq!(target.matches("shop", "redis", &labels), expected, "{text}");
         };
         check("containers/shop/redis", true);

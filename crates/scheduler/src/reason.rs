@@ -79,7 +79,7 @@ impl Refusal {
 }
 
 /// The context needed to format rejections.
-pub(crate) struct Words<'a> {
+pub(crate) struct RefusalFormatter<'a> {
     pub(crate) rules: &'a Rules,
     /// Display name of the node that the object was applied at.
     pub(crate) origin: String,
@@ -87,7 +87,7 @@ pub(crate) struct Words<'a> {
     pub(crate) memory: u64,
 }
 
-impl Words<'_> {
+impl RefusalFormatter<'_> {
     /// Formats one rejection of one node.
     pub(crate) fn refused(&self, refusal: Refusal) -> Refused {
         let message = self.predicate(refusal, true, refusal.free());

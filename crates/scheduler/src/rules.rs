@@ -9,7 +9,7 @@ use smr_model::{
     spec::{ContainersSpec, Placement, Reschedule, SpreadKind, Strategy, VolumeType},
 };
 
-use crate::matcher::{NodeTest, Target};
+use crate::matcher::{NodeTest, AffinityMatcher};
 
 /// A host port.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -46,7 +46,7 @@ pub struct Request {
 impl Request {
     /// Returns the resources that a replica of this definition reserves. With host networking, its
     /// container ports count as host ports. Ports that the engine picks do not count.
-    pub fn of(spec: &ContainersSpec) -> Self {
+    pub fn from_spec(spec: &ContainersSpec) -> Self {
         let own_host = spec.network_mode == "host";
         let mut host_ports: Vec<HostPort> = ports(spec)
             .unwrap_or_default()
@@ -93,7 +93,7 @@ pub(crate) struct Rules {
     pub(crate) platforms: Vec<String>,
     /// Networks named without a group, which may exist on some engines only.
     pub(crate) external_networks: Vec<String>,
-    pub(crate) affinity: Vec<Target>,
+    pub(crate) affinity: Vec<AffinityMatcher>,
     pub(crate) spread_over: Vec<Attribute>,
     pub(crate) max_per_node: Option<u32>,
     pub(crate) reschedule: Reschedule,
@@ -115,7 +115,7 @@ pub fn runs_where_applied(spec: &ContainersSpec) -> bool {
 }
 
 impl Rules {
-    pub(crate) fn of(spec: &ContainersSpec) -> Self {
+    pub(crate) fn from_spec(spec: &ContainersSpec) -> Self {
         let none = Placement::default();
         let placement = spec.placement.as_ref().unwrap_or(&none);
         let mode = match (&spec.spread, &spec.placement) {
@@ -135,15 +135,15 @@ impl Rules {
             Err(_) => NodeTest::never(text),
         });
         let affinity = placement.affinity.iter().map(|text| match text.parse::<Affinity>() {
-            Ok(affinity) => Target::new(affinity),
-            Err(_) => Target::never(text),
+            Ok(affinity) => AffinityMatcher::new(affinity),
+            Err(_) => AffinityMatcher::never(text),
         });
         let external = spec.networks.iter().filter(|it| it.group.is_empty());
         let external_networks: Vec<String> = external.map(|it| it.name.clone()).collect();
         Self {
             replicas: spec.replica_count(),
             mode,
-            request: Request::of(spec),
+            request: Request::from_spec(spec),
             tests: tests.collect(),
             tests_key: format!(
                 "{:?}{:?}{external_networks:?}",

@@ -14,7 +14,7 @@ use jiff::Timestamp;
 use smr_model::{Availability, Health, ReplicaKey};
 
 use self::{
-    jobs::{Item, Jobs},
+    jobs::{ReplicaEntry, Jobs},
     nodes::Nodes,
     view::Cache,
 };
@@ -41,7 +41,7 @@ pub struct Scheduler {
     /// Objects with a pending or waiting replica.
     unsettled: BTreeSet<u32>,
     /// Whether something changed that may unblock the unsettled objects.
-    stirred: bool,
+    retry_unsettled: bool,
     /// Grace period deadlines, with their objects.
     timers: BTreeSet<(Timestamp, u32)>,
     /// Removed replicas that have not been reported yet.
@@ -101,7 +101,7 @@ impl Scheduler {
         self.nodes.set(at, node);
         self.dirty.extend(self.nodes.slots[at as usize].replicas.iter().map(|(job, _)| *job));
         self.dirty.extend(&self.jobs.global);
-        self.stirred = true;
+        self.retry_unsettled = true;
     }
 
     /// Adds or replaces an object and the assignments of its replicas.
@@ -111,14 +111,14 @@ impl Scheduler {
             .find(&workload.group, &workload.name)
             .map(|at| self.take_job(at))
             .unwrap_or_default();
-        let mut said: BTreeMap<u32, Item> =
+        let mut said: BTreeMap<u32, ReplicaEntry> =
             before.into_iter().map(|item| (item.index, item)).collect();
         let mut replicas = std::mem::take(&mut workload.replicas);
         replicas.sort_by_key(|replica| replica.index);
         replicas.dedup_by_key(|replica| replica.index);
         let at = self.jobs.insert(workload);
         for (position, replica) in replicas.into_iter().enumerate() {
-            let (mut item, node) = Item::new(replica);
+            let (mut item, node) = ReplicaEntry::new(replica);
             // Keep the previous decision as long as it matches the actual assignment.
             item.decision = said
                 .remove(&item.index)
@@ -137,7 +137,7 @@ impl Scheduler {
         let lost = said.into_values().filter(|item| item.decision.is_some());
         self.gone.extend(lost.map(|item| job.key(&item)));
         self.dirty.insert(at);
-        self.stirred = true;
+        self.retry_unsettled = true;
     }
 
     /// Removes an object and its replicas.
@@ -146,11 +146,11 @@ impl Scheduler {
         for item in self.take_job(at) {
             self.gone.insert(ReplicaKey::new(group, name, item.index));
         }
-        self.stirred = true;
+        self.retry_unsettled = true;
     }
 
     /// Removes an object, releases its replicas' reservations and returns the replicas.
-    fn take_job(&mut self, at: u32) -> Vec<Item> {
+    fn take_job(&mut self, at: u32) -> Vec<ReplicaEntry> {
         let Some(job) = self.jobs.remove(at) else { return Vec::new() };
         for (position, item) in job.items.iter().enumerate() {
             if let Some(node) = item.node {
@@ -167,7 +167,7 @@ impl Scheduler {
     }
 
     /// Returns the node on which a replica is creating one of these volumes.
-    pub fn maker(&self, volumes: &[String]) -> Option<u64> {
+    pub fn node_creating_volumes(&self, volumes: &[String]) -> Option<u64> {
         self.nodes.maker(volumes)
     }
 
@@ -209,7 +209,7 @@ impl Scheduler {
     }
 
     /// Returns the CPU (millicores) and memory (bytes) reserved on a node.
-    pub fn promised_on(&self, node: u64) -> (u64, u64) {
+    pub fn reserved_on(&self, node: u64) -> (u64, u64) {
         self.nodes.find(node).map_or((0, 0), |at| {
             let load = &self.nodes.loads[at as usize];
             (load.used_cpu, load.used_memory)

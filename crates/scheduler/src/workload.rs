@@ -42,15 +42,15 @@ pub struct Replica {
     pub misplaced: bool,
     /// Its reservations under the old definition, until the rollout reaches it. Meanwhile it stays
     /// on its node unless that is lost or drained.
-    pub held: Option<Box<Request>>,
+    pub old_request: Option<Box<Request>>,
     /// The node that its data pins it to. It runs there or not at all.
     pub data_on: Option<u64>,
     /// The reason it cannot be placed while its data location is unknown. An assigned replica stays
     /// on its node.
-    pub hold: Option<Reason>,
+    pub blocked_reason: Option<Reason>,
     /// Engine names of shared volumes that do not exist yet. Each must be created on only one node,
     /// so all replicas that need it follow the first.
-    pub makes: Vec<String>,
+    pub creates_volumes: Vec<String>,
     /// Whether it has run to completion. It is not run again if its node is lost, drained or
     /// removed, or for rebalancing.
     pub done: bool,
@@ -75,7 +75,7 @@ impl Workload {
             home,
             blocked: BTreeSet::new(),
             replicas: Vec::new(),
-            rules: Arc::new(Rules::of(spec)),
+            rules: Arc::new(Rules::from_spec(spec)),
         }
     }
 

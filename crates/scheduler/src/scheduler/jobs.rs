@@ -6,16 +6,16 @@ use smr_model::{Reason, ReplicaKey};
 
 use crate::{
     decision::Decision,
-    matcher::{Lookup, Target},
+    matcher::{Lookup, AffinityMatcher},
     rules::Request,
     workload::{Replica, Workload},
 };
 
 /// An object. Its replicas are in `items`, sorted by index.
 #[derive(Debug, Clone)]
-pub(super) struct Job {
+pub(super) struct WorkloadEntry {
     pub(super) workload: Workload,
-    pub(super) items: Vec<Item>,
+    pub(super) items: Vec<ReplicaEntry>,
     /// Data locations of scaled-down replicas, by index, in case they are scaled up again.
     pub(super) data: BTreeMap<u32, u64>,
     /// The seed for the `random` strategy.
@@ -24,7 +24,7 @@ pub(super) struct Job {
 
 /// A replica.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Item {
+pub(super) struct ReplicaEntry {
     pub(super) index: u32,
     /// Position of the node it is counted on.
     pub(super) node: Option<u32>,
@@ -39,20 +39,20 @@ pub(super) struct Item {
     pub(super) decision: Option<Decision>,
 }
 
-impl Job {
-    pub(super) fn key(&self, item: &Item) -> ReplicaKey {
+impl WorkloadEntry {
+    pub(super) fn key(&self, item: &ReplicaEntry) -> ReplicaKey {
         ReplicaKey::new(&self.workload.group, &self.workload.name, item.index)
     }
 
     /// Returns the resources that a replica reserves.
-    pub(super) fn request<'a>(&'a self, item: &'a Item) -> &'a Request {
+    pub(super) fn request<'a>(&'a self, item: &'a ReplicaEntry) -> &'a Request {
         item.held.as_deref().unwrap_or(&self.workload.rules.request)
     }
 }
 
-impl Item {
+impl ReplicaEntry {
     pub(super) fn new(replica: Replica) -> (Self, Option<u64>) {
-        let Replica { index, node, changed, misplaced, held, data_on, hold, makes, done } = replica;
+        let Replica { index, node, changed, misplaced, old_request: held, data_on, blocked_reason: hold, creates_volumes: makes, done } = replica;
         let item = Self {
             index,
             node: None,
@@ -72,7 +72,7 @@ impl Item {
 /// All objects, by position. Positions are reused.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Jobs {
-    slots: Vec<Option<Job>>,
+    slots: Vec<Option<WorkloadEntry>>,
     free: BTreeSet<u32>,
     /// Positions, by group and name.
     by_key: BTreeMap<String, BTreeMap<String, u32>>,
@@ -89,11 +89,11 @@ impl Jobs {
         self.by_key.get(group)?.get(name).copied()
     }
 
-    pub(super) fn get(&self, at: u32) -> Option<&Job> {
+    pub(super) fn get(&self, at: u32) -> Option<&WorkloadEntry> {
         self.slots.get(at as usize)?.as_ref()
     }
 
-    pub(super) fn get_mut(&mut self, at: u32) -> Option<&mut Job> {
+    pub(super) fn get_mut(&mut self, at: u32) -> Option<&mut WorkloadEntry> {
         self.slots.get_mut(at as usize)?.as_mut()
     }
 
@@ -157,11 +157,11 @@ impl Jobs {
         }
         let seed = seed(&workload.group, &workload.name);
         self.slots[at as usize] =
-            Some(Job { workload, items: Vec::new(), data: BTreeMap::new(), seed });
+            Some(WorkloadEntry { workload, items: Vec::new(), data: BTreeMap::new(), seed });
         at
     }
 
-    pub(super) fn remove(&mut self, at: u32) -> Option<Job> {
+    pub(super) fn remove(&mut self, at: u32) -> Option<WorkloadEntry> {
         let job = self.slots.get_mut(at as usize)?.take()?;
         let workload = &job.workload;
         self.free.insert(at);
@@ -192,7 +192,7 @@ impl Jobs {
     }
 
     /// Returns the positions of the objects that match a target.
-    pub(super) fn meant(&self, target: &Target) -> Vec<u32> {
+    pub(super) fn matching(&self, target: &AffinityMatcher) -> Vec<u32> {
         let matches = |at: &u32| {
             self.get(*at).is_some_and(|job| {
                 let it = &job.workload;
@@ -211,7 +211,7 @@ impl Jobs {
     }
 
     /// Returns the positions of other objects with a hard anti-affinity to this one.
-    pub(super) fn guards(&self, at: u32) -> BTreeSet<u32> {
+    pub(super) fn anti_affine_to(&self, at: u32) -> BTreeSet<u32> {
         let Some(job) = self.get(at) else { return BTreeSet::new() };
         let it = &job.workload;
         if self.guards_of_object.is_empty()
@@ -235,7 +235,7 @@ impl Jobs {
 }
 
 /// Returns an object's hard anti-affinities, except those that target only itself.
-fn guards(workload: &Workload) -> impl Iterator<Item = &Target> {
+fn guards(workload: &Workload) -> impl Iterator<Item = &AffinityMatcher> {
     workload.rules.affinity.iter().filter(move |target| {
         let itself = matches!(
             target.lookup(),

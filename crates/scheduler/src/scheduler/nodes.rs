@@ -7,14 +7,14 @@ use std::{
 
 use smr_model::{Availability, Health, Protocol};
 
-use super::order::Order;
+use super::order::LoadIndex;
 use crate::{
     node::Node,
     rules::{HostPort, Request},
 };
 
 /// A reference to a replica: its job's position and its position within the job.
-pub(super) type Seat = (u32, u32);
+pub(super) type ReplicaRef = (u32, u32);
 
 /// All nodes, by position. A position is never reused, even after its node is removed.
 #[derive(Debug, Clone, Default)]
@@ -23,7 +23,7 @@ pub(super) struct Nodes {
     pub(super) loads: Vec<Load>,
     pub(super) slots: Vec<Slot>,
     /// The nodes that accept new replicas, sorted by reserved share.
-    pub(super) order: Order,
+    pub(super) order: LoadIndex,
     by_id: BTreeMap<u64, u32>,
     /// For each volume being created, the number of replicas creating it, by node.
     making: BTreeMap<String, BTreeMap<u32, u32>>,
@@ -49,7 +49,7 @@ pub(super) struct Load {
 pub(super) struct Slot {
     /// `None` if the node is not a member.
     pub(super) info: Option<Node>,
-    pub(super) replicas: BTreeSet<Seat>,
+    pub(super) replicas: BTreeSet<ReplicaRef>,
     ports: BTreeMap<(Protocol, u16), Vec<Option<IpAddr>>>,
 }
 
@@ -99,7 +99,7 @@ impl Nodes {
         self.slots[at as usize].info = info;
     }
 
-    pub(super) fn add(&mut self, at: u32, seat: Seat, request: &Request) {
+    pub(super) fn add(&mut self, at: u32, seat: ReplicaRef, request: &Request) {
         let (load, slot) = (&mut self.loads[at as usize], &mut self.slots[at as usize]);
         if !slot.replicas.insert(seat) {
             return;
@@ -116,7 +116,7 @@ impl Nodes {
         }
     }
 
-    pub(super) fn remove(&mut self, at: u32, seat: Seat, request: &Request) {
+    pub(super) fn remove(&mut self, at: u32, seat: ReplicaRef, request: &Request) {
         let (load, slot) = (&mut self.loads[at as usize], &mut self.slots[at as usize]);
         if !slot.replicas.remove(&seat) {
             return;

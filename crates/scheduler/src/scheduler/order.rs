@@ -12,7 +12,7 @@ const ROUNDING: i64 = 2;
 
 /// The nodes that accept new replicas, in ascending order of reserved share.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Order {
+pub(super) struct LoadIndex {
     /// Pairs of reserved share and position.
     nodes: Vec<(i64, u32)>,
     /// The smallest and largest capacity reciprocals, which bound how much a request adds to any
@@ -26,7 +26,7 @@ struct Bounds {
     memory: (f64, f64),
 }
 
-impl Order {
+impl LoadIndex {
     /// Adds a node.
     pub(super) fn insert(&mut self, at: u32, load: &Load) {
         let (per_cpu, per_memory) = load.reciprocals();

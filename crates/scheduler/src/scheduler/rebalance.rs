@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use smr_model::spec::{Reschedule, Strategy};
 
-use super::{Scheduler, jobs::Job, view::View};
+use super::{Scheduler, jobs::WorkloadEntry, view::NodeEvaluator};
 use crate::{
     decision::{Decision, Move},
     rules::Mode,
@@ -47,7 +47,7 @@ impl Scheduler {
         if !is_even(job) {
             return None;
         }
-        let mut view = View::new(&self.nodes, &self.jobs, at, job, &mut self.cache);
+        let mut view = NodeEvaluator::new(&self.nodes, &self.jobs, at, job, &mut self.cache);
         // Prefer the node with most of its replicas, then the fullest node, then the highest index.
         let mut candidates: Vec<(u32, u32)> = job
             .items
@@ -110,7 +110,7 @@ impl Scheduler {
 }
 
 /// Returns whether an object's replicas should be spread evenly.
-fn is_even(job: &Job) -> bool {
+fn is_even(job: &WorkloadEntry) -> bool {
     let rules = &job.workload.rules;
     let spread = matches!(rules.mode, Mode::Uniform | Mode::Ranked(Strategy::Spread));
     let levelled =

@@ -10,14 +10,14 @@ use smr_model::{Assignment, Availability, GoDuration, Health, Reason, spec::Resc
 
 use super::{
     Scheduler,
-    jobs::{Item, Job},
-    nodes::{Nodes, Seat},
-    view::{Ranking, View},
+    jobs::{ReplicaEntry, WorkloadEntry},
+    nodes::{Nodes, ReplicaRef},
+    view::{Ranking, NodeEvaluator},
 };
 use crate::{
     NODE_UNAVAILABLE, UNSCHEDULABLE,
     decision::{Change, Decision},
-    reason::{Refusal, Words},
+    reason::{Refusal, RefusalFormatter},
     rules::Mode,
 };
 
@@ -38,9 +38,9 @@ struct Pass {
     now: Timestamp,
     changes: Vec<Change>,
     /// Replicas to be placed.
-    queue: BTreeSet<Seat>,
+    queue: BTreeSet<ReplicaRef>,
     /// The nodes that queued replicas currently run on. They stay there if no other node fits.
-    left: BTreeMap<Seat, u32>,
+    left: BTreeMap<ReplicaRef, u32>,
 }
 
 impl Scheduler {
@@ -57,7 +57,7 @@ impl Scheduler {
         for key in std::mem::take(&mut self.gone) {
             pass.changes.push(Change { key, decision: None });
         }
-        if std::mem::take(&mut self.stirred) || !self.dirty.is_empty() {
+        if std::mem::take(&mut self.retry_unsettled) || !self.dirty.is_empty() {
             self.dirty.extend(&self.unsettled);
         }
         let dirty = std::mem::take(&mut self.dirty);
@@ -124,7 +124,7 @@ impl Scheduler {
         for (position, verdict) in verdicts.into_iter().enumerate() {
             let position = position as u32;
             match verdict {
-                Verdict::Stay(decision) => self.say((at, position), decision, pass),
+                Verdict::Stay(decision) => self.record_decision((at, position), decision, pass),
                 Verdict::Check => checks.push((position, false)),
                 Verdict::Improve => checks.push((position, true)),
                 Verdict::Place => {
@@ -143,7 +143,7 @@ impl Scheduler {
     fn fill(&mut self, at: u32, pass: &mut Pass) {
         let Some(job) = self.jobs.get(at) else { return };
         let wanted: Vec<u32> = if job.workload.rules.is_global() {
-            let view = View::new(&self.nodes, &self.jobs, at, job, &mut self.cache);
+            let view = NodeEvaluator::new(&self.nodes, &self.jobs, at, job, &mut self.cache);
             let wanted = self.nodes.members().filter(|&node| {
                 let index = self.nodes.id(node) as u32;
                 let there = job.items.iter().find(|item| item.index == index);
@@ -185,7 +185,7 @@ impl Scheduler {
                 Some(kept) => items.push(kept),
                 None => {
                     let data_on = job.data.remove(&index);
-                    items.push((Item { index, data_on, ..Item::default() }, None));
+                    items.push((ReplicaEntry { index, data_on, ..ReplicaEntry::default() }, None));
                 }
             }
         }
@@ -206,7 +206,7 @@ impl Scheduler {
     /// Re-evaluates the nodes of replicas that were classified for a check.
     fn check(&mut self, at: u32, found: &[(u32, bool)], pass: &mut Pass) {
         let Some(job) = self.jobs.get(at) else { return };
-        let mut view = View::new(&self.nodes, &self.jobs, at, job, &mut self.cache);
+        let mut view = NodeEvaluator::new(&self.nodes, &self.jobs, at, job, &mut self.cache);
         for &(position, improve) in found {
             let seat = (at, position);
             let Some(node) = self.uncount(seat) else { continue };
@@ -236,7 +236,7 @@ impl Scheduler {
                 Some((node, decision)) => {
                     self.count(seat, node);
                     view.add(node);
-                    self.say(seat, decision, pass);
+                    self.record_decision(seat, decision, pass);
                 }
                 None => {
                     pass.queue.insert(seat);
@@ -248,16 +248,16 @@ impl Scheduler {
 
     /// Returns the replica, pinned to the node where another replica is already creating a volume
     /// they share.
-    fn bound<'a>(&self, item: &'a Item) -> Cow<'a, Item> {
+    fn bound<'a>(&self, item: &'a ReplicaEntry) -> Cow<'a, ReplicaEntry> {
         match self.nodes.maker(&item.makes) {
             maker @ Some(_) if item.data_on.is_none() => {
-                Cow::Owned(Item { data_on: maker, ..item.clone() })
+                Cow::Owned(ReplicaEntry { data_on: maker, ..item.clone() })
             }
             _ => Cow::Borrowed(item),
         }
     }
 
-    fn unfit(&self, job: &Job, node: u32, refusal: Refusal) -> Decision {
+    fn unfit(&self, job: &WorkloadEntry, node: u32, refusal: Refusal) -> Decision {
         let words = words(&self.nodes, job, None);
         let why = words.refused(refusal).message;
         let text = format!("node {} no longer fits: it {why}; no other node fits", self.name(node));
@@ -270,7 +270,7 @@ impl Scheduler {
         let positions: Vec<u32> =
             pass.queue.range((at, 0)..=(at, u32::MAX)).map(|(_, position)| *position).collect();
         let Some(job) = self.jobs.get(at).filter(|_| !positions.is_empty()) else { return false };
-        let mut view = View::new(&self.nodes, &self.jobs, at, job, &mut self.cache);
+        let mut view = NodeEvaluator::new(&self.nodes, &self.jobs, at, job, &mut self.cache);
         let mut items = positions.iter().map(|position| &job.items[*position as usize]);
         let first = items.next();
         let equal = first
@@ -292,7 +292,7 @@ impl Scheduler {
             let may_stay = pass.left.contains_key(&seat);
             if let Some(reason) = item.hold.clone() {
                 if !may_stay {
-                    self.say(seat, Decision::Pending(reason), pass);
+                    self.record_decision(seat, Decision::Pending(reason), pass);
                 }
                 continue;
             }
@@ -306,7 +306,7 @@ impl Scheduler {
                     continue;
                 }
                 let decision = Decision::Pending(Reason::new(UNSCHEDULABLE, text));
-                self.say(seat, decision, pass);
+                self.record_decision(seat, decision, pass);
                 continue;
             }
             let desired = view
@@ -325,7 +325,7 @@ impl Scheduler {
                         let item = &job.items[position as usize];
                         ranking.update(&view, &self.nodes, job, item, node);
                     }
-                    self.say(seat, Decision::Node(id), pass);
+                    self.record_decision(seat, Decision::Node(id), pass);
                     pass.queue.remove(&seat);
                     refused = None;
                     placed = true;
@@ -336,7 +336,7 @@ impl Scheduler {
                         refused = Some((data_on, text.clone()));
                     }
                     if !may_stay {
-                        self.say(seat, Decision::Pending(Reason::new(UNSCHEDULABLE, text)), pass);
+                        self.record_decision(seat, Decision::Pending(Reason::new(UNSCHEDULABLE, text)), pass);
                     }
                 }
             }
@@ -348,10 +348,10 @@ impl Scheduler {
     /// unsatisfiable rule must not stop a workload such as a database.
     fn keep(&mut self, at: u32, pass: &mut Pass) {
         let queue = pass.queue.range((at, 0)..=(at, u32::MAX));
-        let seats: Vec<(Seat, u32)> =
+        let seats: Vec<(ReplicaRef, u32)> =
             queue.filter_map(|seat| Some((*seat, *pass.left.get(seat)?))).collect();
         let Some(job) = self.jobs.get(at).filter(|_| !seats.is_empty()) else { return };
-        let mut view = View::new(&self.nodes, &self.jobs, at, job, &mut self.cache);
+        let mut view = NodeEvaluator::new(&self.nodes, &self.jobs, at, job, &mut self.cache);
         for (seat, node) in seats {
             let Some(job) = self.jobs.get(at) else { return };
             let item = self.bound(&job.items[seat.1 as usize]).into_owned();
@@ -372,12 +372,12 @@ impl Scheduler {
                 view.add(node);
                 pass.queue.remove(&seat);
             }
-            self.say(seat, decision, pass);
+            self.record_decision(seat, decision, pass);
         }
     }
 
     /// Returns the decision for a replica that stays on a node because no other one fits.
-    fn misplaced(&self, view: &View, job: &Job, item: &Item, node: u32) -> Decision {
+    fn misplaced(&self, view: &NodeEvaluator, job: &WorkloadEntry, item: &ReplicaEntry, node: u32) -> Decision {
         let availability = self.nodes.info(node).map(|info| info.availability);
         if availability == Some(Availability::Drain) {
             let others = match self.nodes.members().count() {
@@ -395,7 +395,7 @@ impl Scheduler {
     }
 
     /// Returns a message that explains why no node fits.
-    pub(super) fn refused(&self, view: &View, job: &Job, item: &Item) -> String {
+    pub(super) fn refused(&self, view: &NodeEvaluator, job: &WorkloadEntry, item: &ReplicaEntry) -> String {
         let mut refusals: Vec<Refusal> = self
             .nodes
             .members()
@@ -422,7 +422,7 @@ impl Scheduler {
         }
     }
 
-    pub(super) fn count(&mut self, seat: Seat, node: u32) {
+    pub(super) fn count(&mut self, seat: ReplicaRef, node: u32) {
         let Some(job) = self.jobs.get_mut(seat.0) else { return };
         let item = &mut job.items[seat.1 as usize];
         item.node = Some(node);
@@ -431,7 +431,7 @@ impl Scheduler {
     }
 
     /// Releases a replica's reservations and returns the node it was counted on.
-    pub(super) fn uncount(&mut self, seat: Seat) -> Option<u32> {
+    pub(super) fn uncount(&mut self, seat: ReplicaRef) -> Option<u32> {
         let job = self.jobs.get_mut(seat.0)?;
         let node = job.items[seat.1 as usize].node.take()?;
         let item = &job.items[seat.1 as usize];
@@ -440,7 +440,7 @@ impl Scheduler {
         Some(node)
     }
 
-    fn say(&mut self, seat: Seat, decision: Decision, pass: &mut Pass) {
+    fn record_decision(&mut self, seat: ReplicaRef, decision: Decision, pass: &mut Pass) {
         let Some(job) = self.jobs.get_mut(seat.0) else { return };
         let item = &mut job.items[seat.1 as usize];
         item.changed = false;
@@ -465,9 +465,9 @@ fn name(nodes: &Nodes, node: u32) -> String {
     }
 }
 
-pub(super) fn words<'a>(nodes: &Nodes, job: &'a Job, item: Option<&'a Item>) -> Words<'a> {
+pub(super) fn words<'a>(nodes: &Nodes, job: &'a WorkloadEntry, item: Option<&'a ReplicaEntry>) -> RefusalFormatter<'a> {
     let request = item.map_or(&job.workload.rules.request, |item| job.request(item));
-    Words {
+    RefusalFormatter {
         rules: &job.workload.rules,
         origin: match nodes.find(job.workload.home) {
             Some(node) => name(nodes, node),
@@ -479,7 +479,7 @@ pub(super) fn words<'a>(nodes: &Nodes, job: &'a Job, item: Option<&'a Item>) -> 
 }
 
 /// Classifies a replica and returns when its grace period ends, if one is running.
-fn verdict(nodes: &Nodes, job: &Job, item: &Item, now: Timestamp) -> (Verdict, Option<Timestamp>) {
+fn verdict(nodes: &Nodes, job: &WorkloadEntry, item: &ReplicaEntry, now: Timestamp) -> (Verdict, Option<Timestamp>) {
     let Some(node) = item.node else { return (Verdict::Place, None) };
     let rules = &job.workload.rules;
     let id = nodes.id(node);

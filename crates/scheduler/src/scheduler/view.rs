@@ -10,7 +10,7 @@ use std::{
 use smr_model::{Availability, Health, constraint::Attribute, spec::Strategy};
 
 use super::{
-    jobs::{Item, Job, Jobs},
+    jobs::{ReplicaEntry, WorkloadEntry, Jobs},
     nodes::{Load, Nodes},
     order::MOST_RESERVED,
 };
@@ -23,7 +23,7 @@ use crate::{
 
 /// The result of an object's constraints and platforms for one node.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Static {
+pub(super) struct ConstraintResult {
     refused: Option<Refusal>,
     /// Number of preferences that the node violates.
     broken: u32,
@@ -33,7 +33,7 @@ pub(super) struct Static {
 /// and cleared when a node's properties change.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Cache {
-    statics: BTreeMap<String, Arc<Vec<Static>>>,
+    statics: BTreeMap<String, Arc<Vec<ConstraintResult>>>,
     branches: BTreeMap<Vec<Attribute>, Arc<Vec<Branches>>>,
     /// Sorted ids of the nodes that are up, active and not rejected.
     open: BTreeMap<String, Arc<[u64]>>,
@@ -61,7 +61,7 @@ impl Cache {
         self.open.clear();
     }
 
-    fn open(&mut self, nodes: &Nodes, rules: &Rules, statics: &[Static]) -> Arc<[u64]> {
+    fn open(&mut self, nodes: &Nodes, rules: &Rules, statics: &[ConstraintResult]) -> Arc<[u64]> {
         if let Some(found) = self.open.get(&rules.tests_key) {
             return Arc::clone(found);
         }
@@ -77,7 +77,7 @@ impl Cache {
         made
     }
 
-    fn statics(&mut self, nodes: &Nodes, rules: &Rules) -> Arc<Vec<Static>> {
+    fn statics(&mut self, nodes: &Nodes, rules: &Rules) -> Arc<Vec<ConstraintResult>> {
         if let Some(found) =
             self.statics.get(&rules.tests_key).filter(|it| it.len() == nodes.loads.len())
         {
@@ -117,8 +117,8 @@ pub(super) struct Score {
 }
 
 /// The state for filtering and ranking all nodes for one object.
-pub(super) struct View {
-    statics: Arc<Vec<Static>>,
+pub(super) struct NodeEvaluator {
+    statics: Arc<Vec<ConstraintResult>>,
     /// The object's replica count, by node.
     pub(super) own: Vec<u32>,
     terms: Vec<Term>,
@@ -144,8 +144,8 @@ struct Term {
     total: u32,
 }
 
-impl View {
-    pub(super) fn new(nodes: &Nodes, jobs: &Jobs, at: u32, job: &Job, cache: &mut Cache) -> Self {
+impl NodeEvaluator {
+    pub(super) fn new(nodes: &Nodes, jobs: &Jobs, at: u32, job: &WorkloadEntry, cache: &mut Cache) -> Self {
         let rules = &job.workload.rules;
         let count = nodes.loads.len();
         let statics = cache.statics(nodes, rules);
@@ -168,7 +168,7 @@ impl View {
                 counts: vec![0; count],
                 total: 0,
             };
-            for meant in jobs.meant(target) {
+            for meant in jobs.matching(target) {
                 if meant == at {
                     // Counted by `add`, together with `own`.
                     term.own = true;
@@ -181,7 +181,7 @@ impl View {
             }
             view.terms.push(term);
         }
-        let guards = jobs.guards(at);
+        let guards = jobs.anti_affine_to(at);
         if !guards.is_empty() {
             view.guarded = vec![false; count];
             for guard in guards.iter().filter_map(|it| jobs.get(*it)) {
@@ -247,8 +247,8 @@ impl View {
     pub(super) fn refusal(
         &self,
         nodes: &Nodes,
-        job: &Job,
-        item: &Item,
+        job: &WorkloadEntry,
+        item: &ReplicaEntry,
         node: u32,
         staying: bool,
     ) -> Option<Refusal> {
@@ -261,7 +261,7 @@ impl View {
 
     /// Returns whether a replica could keep running on this node, ignoring its placement rules. It
     /// cannot if the node is down or removed, lacks its data, or has its host port taken.
-    pub(super) fn can_run(&self, nodes: &Nodes, job: &Job, item: &Item, node: u32) -> bool {
+    pub(super) fn can_run(&self, nodes: &Nodes, job: &WorkloadEntry, item: &ReplicaEntry, node: u32) -> bool {
         let test = self.test(nodes, job, item, node, true, |refusal| match refusal {
             Refusal::Removed | Refusal::Down | Refusal::Data(_) | Refusal::Port(..) => {
                 ControlFlow::Break(refusal)
@@ -275,8 +275,8 @@ impl View {
     pub(super) fn refusals(
         &self,
         nodes: &Nodes,
-        job: &Job,
-        item: &Item,
+        job: &WorkloadEntry,
+        item: &ReplicaEntry,
         node: u32,
         staying: bool,
     ) -> Vec<Refusal> {
@@ -306,8 +306,8 @@ impl View {
     fn test(
         &self,
         nodes: &Nodes,
-        job: &Job,
-        item: &Item,
+        job: &WorkloadEntry,
+        item: &ReplicaEntry,
         node: u32,
         staying: bool,
         mut refuse: impl FnMut(Refusal) -> ControlFlow<Refusal>,
@@ -359,7 +359,7 @@ impl View {
     }
 
     /// Returns whether the placement mode allows the replica on this node.
-    fn allowed(&self, job: &Job, item: &Item, node: u32, load: &Load) -> bool {
+    fn allowed(&self, job: &WorkloadEntry, item: &ReplicaEntry, node: u32, load: &Load) -> bool {
         match &job.workload.rules.mode {
             // The data location, which has its own filter, overrides the home node.
             Mode::Home => item.data_on.is_some() || self.home.is_none_or(|home| home == node),
@@ -371,7 +371,7 @@ impl View {
 
     /// Scores a node that fits.
     #[inline]
-    pub(super) fn score(&self, nodes: &Nodes, job: &Job, item: &Item, node: u32) -> Score {
+    pub(super) fn score(&self, nodes: &Nodes, job: &WorkloadEntry, item: &ReplicaEntry, node: u32) -> Score {
         let at = node as usize;
         let load = &nodes.loads[at];
         let mut broken = self.statics[at].broken;
@@ -393,7 +393,7 @@ impl View {
     }
 
     /// Returns the best node that fits.
-    pub(super) fn best(&self, nodes: &Nodes, job: &Job, item: &Item) -> Option<u32> {
+    pub(super) fn best(&self, nodes: &Nodes, job: &WorkloadEntry, item: &ReplicaEntry) -> Option<u32> {
         let fits = |node: &u32| self.refusal(nodes, job, item, *node, false).is_none();
         if let Some(only) = item.data_on {
             return nodes.find(only).filter(fits);
@@ -431,10 +431,10 @@ impl View {
 
 /// The state of a search for the best node.
 struct Best<'a> {
-    view: &'a View,
+    view: &'a NodeEvaluator,
     nodes: &'a Nodes,
-    job: &'a Job,
-    item: &'a Item,
+    job: &'a WorkloadEntry,
+    item: &'a ReplicaEntry,
     found: Option<(Score, u32)>,
 }
 
@@ -476,7 +476,7 @@ pub(super) struct Ranking(BinaryHeap<Reverse<(Score, u32)>>);
 impl Ranking {
     /// Builds a ranking for replicas like `item`. Returns `None` if placing one changes the scores
     /// of other nodes, or if there is nothing to rank.
-    pub(super) fn new(view: &View, nodes: &Nodes, job: &Job, item: &Item) -> Option<Self> {
+    pub(super) fn new(view: &NodeEvaluator, nodes: &Nodes, job: &WorkloadEntry, item: &ReplicaEntry) -> Option<Self> {
         let mode = &job.workload.rules.mode;
         let local = view.branches.is_empty()
             && view.home.is_none()
@@ -495,10 +495,10 @@ impl Ranking {
     /// Pops the best node. Call [`update`](Self::update) after counting a replica on it.
     pub(super) fn take(
         &mut self,
-        view: &View,
+        view: &NodeEvaluator,
         nodes: &Nodes,
-        job: &Job,
-        item: &Item,
+        job: &WorkloadEntry,
+        item: &ReplicaEntry,
     ) -> Option<u32> {
         while let Some(Reverse((score, node))) = self.0.pop() {
             // Drop rejected nodes, since they only get fuller. Drop stale entries too: the heap has
@@ -513,7 +513,7 @@ impl Ranking {
     }
 
     /// Pushes a node with its current score.
-    pub(super) fn update(&mut self, view: &View, nodes: &Nodes, job: &Job, item: &Item, node: u32) {
+    pub(super) fn update(&mut self, view: &NodeEvaluator, nodes: &Nodes, job: &WorkloadEntry, item: &ReplicaEntry, node: u32) {
         self.0.push(Reverse((view.score(nodes, job, item, node), node)));
     }
 }
@@ -549,14 +549,14 @@ fn closed(nodes: &Nodes, node: u32, staying: bool) -> Option<Refusal> {
     }
 }
 
-fn statics(nodes: &Nodes, rules: &Rules) -> Vec<Static> {
+fn statics(nodes: &Nodes, rules: &Rules) -> Vec<ConstraintResult> {
     // A preference, not a filter: the name may also be that of a `network` object, which every node can create.
     let infos = || nodes.slots.iter().filter_map(|slot| slot.info.as_ref());
     let is_on_some_node = |name: &&String| infos().any(|it| it.external_networks.contains(*name));
     let networks: Vec<&String> = rules.external_networks.iter().filter(is_on_some_node).collect();
     let one = |at: usize| {
         let Some(info) = &nodes.slots[at].info else {
-            return Static { refused: Some(Refusal::Removed), broken: 0 };
+            return ConstraintResult { refused: Some(Refusal::Removed), broken: 0 };
         };
         let missing = networks.iter().filter(|name| !info.external_networks.contains(**name));
         let mut broken = missing.count() as u32;
@@ -574,7 +574,7 @@ fn statics(nodes: &Nodes, rules: &Rules) -> Vec<Static> {
         if refused.is_none() && !platform_fits(rules, info) {
             refused = Some(Refusal::Platform);
         }
-        Static { refused, broken }
+        ConstraintResult { refused, broken }
     };
     (0..nodes.loads.len()).map(one).collect()
 }

@@ -55,7 +55,7 @@ fn applying_again_moves_replicas() {
     assert_eq!(again(&[1], [1, 2]), "web-1 1, web-2 1");
     assert_eq!(again(&[2], [1, 1]), "web-1 2, web-2 2");
     // They stay until the rollout reaches them.
-    let held = |i: u32| Replica { changed: true, held: Some(Box::default()), ..on(i, 1) };
+    let held = |i: u32| Replica { changed: true, old_request: Some(Box::default()), ..on(i, 1) };
     let web = object("web", &spread(2, Specific, &[2])).with_replicas(vec![held(1), held(2)]);
     assert_eq!(shown(&cluster(nodes(), vec![web])), "web-1 1, web-2 1");
 }

@@ -137,9 +137,9 @@ fn refusal(
         .filter(|(_, at)| **at == Some(id))
         .filter_map(|((name, _), _)| objects.iter().find(|it| it.name == name))
         .collect();
-    let request = Request::of(&object.spec);
+    let request = Request::from_spec(&object.spec);
     let used = |part: fn(&Request) -> u64| -> u64 {
-        there.iter().map(|it| part(&Request::of(&it.spec))).sum()
+        there.iter().map(|it| part(&Request::from_spec(&it.spec))).sum()
     };
     let none = Placement::default();
     let rules = object.spec.placement.as_ref().unwrap_or(&none);
@@ -185,7 +185,7 @@ fn refusal(
         (
             "port",
             there.iter().any(|it| {
-                Request::of(&it.spec)
+                Request::from_spec(&it.spec)
                     .ports
                     .iter()
                     .any(|a| request.ports.iter().any(|b| a.overlaps(b)))
@@ -308,9 +308,9 @@ proptest! {
         for node in &nodes {
             let there: Vec<&Object> = after.iter().filter(|(_, at)| **at == Some(node.id))
                 .filter_map(|((name, _), _)| objects.iter().find(|it| it.name == name)).collect();
-            let cpu: u64 = there.iter().map(|it| Request::of(&it.spec).cpu_millis).sum();
+            let cpu: u64 = there.iter().map(|it| Request::from_spec(&it.spec).cpu_millis).sum();
             prop_assert!(cpu <= node.cpu_millis);
-            let mut ports: Vec<_> = there.iter().flat_map(|it| Request::of(&it.spec).ports).collect();
+            let mut ports: Vec<_> = there.iter().flat_map(|it| Request::from_spec(&it.spec).ports).collect();
             ports.sort_unstable();
             let all = ports.len();
             ports.dedup();
@@ -362,9 +362,9 @@ proptest! {
             let there: Vec<Request> = placement.decisions.iter()
                 .filter(|(_, it)| it.node() == Some(id))
                 .filter_map(|(key, _)| objects.iter().find(|it| it.name == key.name))
-                .map(|it| Request::of(&it.spec)).collect();
+                .map(|it| Request::from_spec(&it.spec)).collect();
             let sums = (there.iter().map(|it| it.cpu_millis).sum(), there.iter().map(|it| it.memory).sum());
-            prop_assert_eq!(scheduler.promised_on(id), sums);
+            prop_assert_eq!(scheduler.reserved_on(id), sums);
             prop_assert_eq!(scheduler.replicas_on(id).len(), there.len());
         }
         prop_assert!(scheduler.replicas_on(2).is_empty());

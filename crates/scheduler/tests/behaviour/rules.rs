@@ -323,7 +323,7 @@ fn volumes_pin_replicas_to_their_data() {
     assert_eq!(back, "db-1 1");
     // It moved under a definition without the volume, and now has the volume again.
     let replica = Replica { index: 1, node: Some(2), data_on: Some(1), ..Replica::default() };
-    let held = Replica { held: Some(Box::default()), ..replica.clone() };
+    let held = Replica { old_request: Some(Box::default()), ..replica.clone() };
     for replica in [replica, held] {
         let away = object("db", &spec).with_replicas(vec![replica]);
         assert_eq!(shown(&cluster(vec![node(1), node(2)], vec![away.clone()])), "db-1 1");
@@ -448,7 +448,7 @@ fn rules_that_no_node_satisfies_stop_nothing() {
 #[test]
 fn held_replicas_count_as_they_were() {
     let held = Request { memory: 6 << 30, ..Request::default() };
-    let old = Replica { held: Some(Box::new(held)), changed: true, ..on(1, 1) };
+    let old = Replica { old_request: Some(Box::new(held)), changed: true, ..on(1, 1) };
     let a = object("a", &sized(placed(1, |_| {}), 0, 1 << 30)).with_replicas(vec![old]);
     let b = object("b", &sized(placed(1, |_| {}), 0, 4 << 30));
     assert_eq!(shown(&cluster(vec![node(1), node(2)], vec![a, b])), "a-1 1, b-1 2");
@@ -514,7 +514,7 @@ fn removals_are_reported() {
     scheduler.set_node(node(1));
     scheduler.set_workload(object("web", &placed(3, |_| {})));
     assert_eq!(scheduler.settle(now()).len(), 3);
-    assert_eq!(scheduler.promised_on(1), (0, 0));
+    assert_eq!(scheduler.reserved_on(1), (0, 0));
     let now_there = scheduler.replicas_on(1).iter().map(|it| on(it.index, 1)).collect();
     scheduler.set_workload(object("web", &placed(1, |_| {})).with_replicas(now_there));
     let gone: Vec<_> =
@@ -531,7 +531,7 @@ fn a_volume_that_several_make_is_made_on_one_node() {
     let makes = |index, node: Option<u64>, volume: &str| Replica {
         index,
         node,
-        makes: vec![volume.to_owned()],
+        creates_volumes: vec![volume.to_owned()],
         ..Replica::default()
     };
     let spec = placed(1, |it| it.strategy = Some(Strategy::Spread));
@@ -562,7 +562,7 @@ fn a_replica_whose_data_are_searched_waits_and_says_so() {
     let hold = Some(smr_model::Reason::new("VolumeSearch", "looks for `v`"));
     let spec = placed(1, |_| {});
     let with = |node| {
-        let replica = Replica { index: 1, node, hold: hold.clone(), ..Replica::default() };
+        let replica = Replica { index: 1, node, blocked_reason: hold.clone(), ..Replica::default() };
         vec![object("db", &spec).with_replicas(vec![replica])]
     };
     assert_eq!(shown(&cluster(vec![node(1), node(2)], with(None))), "db-1 (looks for `v`)");

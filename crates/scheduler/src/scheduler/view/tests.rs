@@ -75,8 +75,8 @@ proptest! {
         let Scheduler { nodes, jobs, cache, .. } = &mut scheduler;
         for at in jobs.positions() {
             let job = jobs.get(at).unwrap();
-            let view = View::new(nodes, jobs, at, job, cache);
-            for item in job.items.iter().chain([&Item::default()]) {
+            let view = NodeEvaluator::new(nodes, jobs, at, job, cache);
+            for item in job.items.iter().chain([&ReplicaEntry::default()]) {
                 let mut all = Best { view: &view, nodes, job, item, found: None };
                 all.try_all();
                 prop_assert_eq!(view.best(nodes, job, item), all.found.map(|(_, node)| node));
