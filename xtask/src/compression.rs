@@ -8,7 +8,7 @@ use std::{
 
 use anyhow::{Context as _, Result, ensure};
 
-use crate::{apt, program::Program};
+use crate::{apt, program::Binary};
 
 /// The compression level.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -22,7 +22,7 @@ pub(crate) enum Compression {
 impl Compression {
     /// Chooses `Best` for a static binary, which is a release. A development build is dynamically
     /// linked and three times as large.
-    pub(crate) fn of(program: &Program) -> Result<Self> {
+    pub(crate) fn for_program(program: &Binary) -> Result<Self> {
         if !program.is_static() {
             return Ok(Self::Fast);
         }

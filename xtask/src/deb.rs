@@ -17,7 +17,7 @@ use crate::{
     compression::Compression,
     options,
     paths::{source_time, target},
-    program::Program,
+    program::Binary,
     release_build,
     run::{output, say, timed},
 };
@@ -27,7 +27,7 @@ pub(crate) fn deb(words: &[&str]) -> Result<()> {
     let [program, version, out] = options::parse(words, ["--program", "--version", "--out"])?;
     apt::ensure(&[apt::PACKAGES])?;
     let program = release_build::program(program)?;
-    let compression = Compression::of(&program)?;
+    let compression = Compression::for_program(&program)?;
     let folder = match out {
         Some(folder) => PathBuf::from(folder),
         None => target()?.join("debian"),
@@ -38,7 +38,7 @@ pub(crate) fn deb(words: &[&str]) -> Result<()> {
 
 /// Writes the package into a directory and returns its path.
 pub(crate) fn write(
-    program: &Program,
+    program: &Binary,
     version: &str,
     compression: Compression,
     folder: &Path,

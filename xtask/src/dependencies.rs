@@ -42,7 +42,7 @@ fn url(name: &str, version: &str) -> String {
 }
 
 /// Returns `smr` followed by all its dependencies, sorted. Cargo downloads any that are not cached.
-pub(crate) fn of_smr() -> Result<Vec<Package>> {
+pub(crate) fn smr_packages() -> Result<Vec<Package>> {
     let triple = format!("{}-unknown-linux-gnu", std::env::consts::ARCH);
     let text = output(cargo().args([
         "metadata",

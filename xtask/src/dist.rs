@@ -14,7 +14,7 @@ use crate::{
     compression::{Compression, gzip},
     deb, dependencies, image, licences, options,
     paths::{root, source_time, target, version},
-    program::{COMPLETED, NAMES, Program},
+    program::{COMPLETED, NAMES, Binary},
     release_build,
     run::{say, timed},
     tree::Tree,
@@ -29,7 +29,7 @@ pub(crate) fn dist(words: &[&str]) -> Result<()> {
     let [program, out] = options::parse(words, ["--program", "--out"])?;
     apt::ensure(&[apt::PACKAGES])?;
     let program = release_build::program(program)?;
-    let compression = Compression::of(&program)?;
+    let compression = Compression::for_program(&program)?;
     let folder = match out {
         Some(folder) => PathBuf::from(folder),
         None => target()?.join("dist"),
@@ -43,7 +43,7 @@ pub(crate) fn dist(words: &[&str]) -> Result<()> {
     );
     clear(&folder)?;
     let name = format!("smr-{version}-linux-{}", program.machine.oci);
-    let third_party = licences::third_party(&dependencies::of_smr()?)?;
+    let third_party = licences::third_party(&dependencies::smr_packages()?)?;
     timed(&format!("writing {name}.tar.gz"), || {
         archive(&program, &name, &third_party, compression, &folder)
     })?;
@@ -73,7 +73,7 @@ fn clear(folder: &Path) -> Result<()> {
 
 /// Writes a tarball of the binary and its support files, for installation without a package.
 fn archive(
-    program: &Program,
+    program: &Binary,
     name: &str,
     third_party: &str,
     compression: Compression,

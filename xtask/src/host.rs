@@ -33,7 +33,7 @@ pub(crate) fn engine(version: Option<DockerVersion>) -> Result<Docker> {
     let name = version.map_or_else(String::new, |version| version.to_string());
     let started = dev().join("docker/version");
     if docker.answers() {
-        let ours = recorded(&pid_file(), "dockerd").is_some();
+        let ours = running_pid(&pid_file(), "dockerd").is_some();
         if version.is_some() && !(ours && fs::read_to_string(&started).is_ok_and(|it| it == name)) {
             bail!(
                 "another Docker engine answers on `{}`; stop it (`cargo xtask down` if it was started here) to have version {name}",
@@ -85,14 +85,14 @@ pub(crate) fn engine(version: Option<DockerVersion>) -> Result<Docker> {
 
 /// Stops the engine that [`engine`] started and returns whether there was one.
 pub(crate) fn stop_engine() -> Result<bool> {
-    let Some(pid) = recorded(&pid_file(), "dockerd") else { return Ok(false) };
+    let Some(pid) = running_pid(&pid_file(), "dockerd") else { return Ok(false) };
     process::stop(pid, Duration::from_secs(30))?;
     Ok(true)
 }
 
 /// Returns the PID in a file if that process is running and its command line contains `word`. A
 /// stale PID may have been reused.
-pub(crate) fn recorded(file: &Path, word: &str) -> Option<u32> {
+pub(crate) fn running_pid(file: &Path, word: &str) -> Option<u32> {
     let pid: u32 = fs::read_to_string(file).ok()?.trim().parse().ok()?;
     let command = fs::read(format!("/proc/{pid}/cmdline")).ok()?;
     let command = String::from_utf8_lossy(&command).replace('\0', " ");

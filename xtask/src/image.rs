@@ -17,7 +17,7 @@ use crate::{
     compression::Compression,
     dependencies, host, licences, options,
     paths::{target, version},
-    program::Program,
+    program::Binary,
     release_build,
     run::{output, say, timed},
     sbom,
@@ -33,7 +33,7 @@ const NAME: &str = "smr:dev";
 pub(crate) fn image(words: &[&str]) -> Result<()> {
     let [program, out] = options::parse(words, ["--program", "--out"])?;
     let program = release_build::program(program)?;
-    let compression = Compression::of(&program)?;
+    let compression = Compression::for_program(&program)?;
     let file = match &out {
         Some(file) => PathBuf::from(file),
         None => target()?.join("image/smr-image.tar"),
@@ -43,14 +43,14 @@ pub(crate) fn image(words: &[&str]) -> Result<()> {
 }
 
 /// Writes an image archive and its SBOM.
-pub(crate) fn write(program: &Program, compression: Compression, file: &Path) -> Result<()> {
+pub(crate) fn write(program: &Binary, compression: Compression, file: &Path) -> Result<()> {
     let folder = match file.parent() {
         Some(folder) if folder != Path::new("") => folder,
         _ => Path::new("."),
     };
     fs::create_dir_all(folder).with_context(|| format!("create `{}`", folder.display()))?;
     let version = version();
-    let packages = dependencies::of_smr()?;
+    let packages = dependencies::smr_packages()?;
     let layer = contents::tree(program, &licences::third_party(&packages)?);
     let names = [NAME.to_owned(), format!("smr:{}", config::tag(&version))];
     archive::write(&layer, compression, &names, file, |layer| {

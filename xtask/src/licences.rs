@@ -35,7 +35,7 @@ pub(crate) fn third_party(packages: &[Package]) -> Result<String> {
     let mut texts: BTreeMap<String, Vec<String>> = BTreeMap::new();
     for package in packages.iter().filter(|package| !package.is_own) {
         let title = format!("{} {} ({})", package.name, package.version, package.licence);
-        let is_shared = can_be_had_with(&package.licence, OWN);
+        let is_shared = offers_licence(&package.licence, OWN);
         let begin: &[&str] = if is_shared { &["NOTICE"] } else { TEXTS };
         let mut found = texts_in(&package.folder, begin)?;
         if is_shared {
@@ -83,7 +83,7 @@ fn write_text(all: &mut String, title: &str, text: &str) {
 }
 
 /// Returns whether an SPDX expression offers `licence` for the whole package.
-fn can_be_had_with(expression: &str, licence: &str) -> bool {
+fn offers_licence(expression: &str, licence: &str) -> bool {
     !expression.contains(" AND ") && expression.split(" OR ").any(|offer| offer.trim() == licence)
 }
 
@@ -116,16 +116,16 @@ mod tests {
 
     #[test]
     fn an_offer_counts_and_a_part_does_not() {
-        assert!(can_be_had_with("MIT OR Apache-2.0", OWN));
-        assert!(can_be_had_with("Apache-2.0", OWN));
-        assert!(!can_be_had_with("Apache-2.0 AND ISC", OWN));
-        assert!(!can_be_had_with("(MIT OR Apache-2.0) AND Unicode-3.0", OWN));
-        assert!(!can_be_had_with("Apache-2.0 WITH LLVM-exception OR MIT", OWN));
+        assert!(offers_licence("MIT OR Apache-2.0", OWN));
+        assert!(offers_licence("Apache-2.0", OWN));
+        assert!(!offers_licence("Apache-2.0 AND ISC", OWN));
+        assert!(!offers_licence("(MIT OR Apache-2.0) AND Unicode-3.0", OWN));
+        assert!(!offers_licence("Apache-2.0 WITH LLVM-exception OR MIT", OWN));
     }
 
     #[test]
     fn every_package_of_the_program_has_its_text() {
-        let packages = dependencies::of_smr().unwrap();
+        let packages = dependencies::smr_packages().unwrap();
         let text = third_party(&packages).unwrap();
         assert!(text.contains("Cloudflare, Inc."), "a text that was added");
         assert!(text.contains("\nring 0."), "a text of the package");

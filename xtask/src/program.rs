@@ -21,11 +21,11 @@ pub(crate) const COMPLETED: [&str; 2] = ["smr", "smrctl"];
 
 /// A stripped binary.
 #[derive(Debug)]
-pub(crate) struct Program {
+pub(crate) struct Binary {
     /// The file.
     pub(crate) file: PathBuf,
     /// Its target architecture.
-    pub(crate) machine: &'static Machine,
+    pub(crate) machine: &'static TargetArchitecture,
     /// Its shared libraries and their loader. Empty if it is static.
     pub(crate) libraries: Vec<PathBuf>,
     _folder: TempDir,
@@ -33,7 +33,7 @@ pub(crate) struct Program {
 
 /// An architecture with its names in other formats.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Machine {
+pub(crate) struct TargetArchitecture {
     architecture: Architecture,
     /// The OCI architecture name.
     pub(crate) oci: &'static str,
@@ -48,11 +48,11 @@ const fn machine(
     oci: &'static str,
     variant: Option<&'static str>,
     debian: &'static str,
-) -> Machine {
-    Machine { architecture, oci, variant, debian }
+) -> TargetArchitecture {
+    TargetArchitecture { architecture, oci, variant, debian }
 }
 
-const MACHINES: &[Machine] = &[
+const MACHINES: &[TargetArchitecture] = &[
     machine(Architecture::X86_64, "amd64", None, "amd64"),
     machine(Architecture::Aarch64, "arm64", Some("v8"), "arm64"),
     machine(Architecture::Arm, "arm", Some("v7"), "armhf"),
@@ -62,7 +62,7 @@ const MACHINES: &[Machine] = &[
     machine(Architecture::S390x, "s390x", None, "s390x"),
 ];
 
-impl Program {
+impl Binary {
     /// Copies a binary, stripping it if `strip` supports its architecture.
     pub(crate) fn read(file: &Path) -> Result<Self> {
         let bytes = fs::read(file).with_context(|| format!("read `{}`", file.display()))?;
@@ -93,7 +93,7 @@ impl Program {
 }
 
 /// Returns a binary's architecture and whether it needs a dynamic loader.
-fn inspect(bytes: &[u8]) -> Result<(&'static Machine, bool)> {
+fn inspect(bytes: &[u8]) -> Result<(&'static TargetArchitecture, bool)> {
     let file = object::File::parse(bytes).context("is no program for Linux")?;
     let architecture = file.architecture();
     let machine = MACHINES.iter().find(|machine| machine.architecture == architecture);
@@ -123,7 +123,7 @@ mod tests {
     #[test]
     fn the_machine_and_the_libraries_of_a_program_are_found() {
         let own = std::env::current_exe().unwrap();
-        let program = Program::read(&own).unwrap();
+        let program = Binary::read(&own).unwrap();
         let oci = if cfg!(target_arch = "x86_64") { "amd64" } else { program.machine.oci };
         assert_eq!(program.machine.oci, oci);
         assert!(!program.is_static());

@@ -7,7 +7,7 @@ use anyhow::{Context as _, Result, bail};
 use crate::{
     apt,
     paths::{self, target},
-    program::Program,
+    program::Binary,
     run::{cargo, output, run, say, timed},
 };
 
@@ -33,14 +33,14 @@ fn link_arguments() -> Vec<String> {
 }
 
 /// Returns the given binary, or builds the release binary.
-pub(crate) fn program(given: Option<String>) -> Result<Program> {
+pub(crate) fn program(given: Option<String>) -> Result<Binary> {
     match given {
-        Some(file) => Program::read(Path::new(&file)),
+        Some(file) => Binary::read(Path::new(&file)),
         None => build(),
     }
 }
 
-fn build() -> Result<Program> {
+fn build() -> Result<Binary> {
     apt::ensure(&[apt::PACKAGES])?;
     let host = output(Command::new("rustc").arg("-vV"))?;
     let triple = host
@@ -64,7 +64,7 @@ fn build() -> Result<Program> {
         run(build.env("RUSTFLAGS", STATIC).arg("--").args(link_arguments()))
     })?;
     let file = target()?.join(&triple).join("packaged/smr");
-    let program = Program::read(&file)?;
+    let program = Binary::read(&file)?;
     if !program.is_static() {
         bail!("`{}` is not static: it needs {:?}", file.display(), program.libraries);
     }
@@ -90,7 +90,7 @@ mod tests {
         let mut rustc = Command::new("rustc");
         rustc.args(STATIC.split(' ')).args(link_arguments());
         output(rustc.arg(file("hello.rs")).arg("-o").arg(file("hello"))).unwrap();
-        assert!(Program::read(&file("hello")).unwrap().is_static());
+        assert!(Binary::read(&file("hello")).unwrap().is_static());
         assert_eq!(output(&mut Command::new(file("hello"))).unwrap(), "Some(\"hello\")\n");
     }
 }

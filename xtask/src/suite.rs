@@ -115,7 +115,7 @@ fn run_all(suite: &mut Suite, preparing: ScopedJoinHandle<'_, Result<()>>) {
         return suite.fail("packages and images for the tests", &error);
     }
     let mut tests = if has_nextest() {
-        let lanes = lanes().to_string();
+        let lanes = test_threads().to_string();
         make(&["nextest", "run", "--workspace", "--no-fail-fast", "--test-threads", &lanes])
     } else {
         say("no cargo-nextest here: using cargo test");
@@ -161,7 +161,7 @@ fn run_all(suite: &mut Suite, preparing: ScopedJoinHandle<'_, Result<()>>) {
 
 /// Returns the test concurrency: one more than the CPU count, because engine tests spend part of
 /// their time waiting.
-fn lanes() -> usize {
+fn test_threads() -> usize {
     thread::available_parallelism().map_or(1, usize::from) + 1
 }
 

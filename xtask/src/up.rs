@@ -214,7 +214,7 @@ pub(crate) fn smrctl() -> Command {
 
 /// Returns the development node's PID if it is running.
 pub(crate) fn running() -> Option<u32> {
-    host::recorded(&pid_file(), &config_file().to_string_lossy())
+    host::running_pid(&pid_file(), &config_file().to_string_lossy())
 }
 
 fn config_file() -> PathBuf {

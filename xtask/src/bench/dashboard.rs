@@ -39,7 +39,7 @@ const FILTER: &str = "new Promise((done) => { const find = document.querySelecto
                       requestAnimationFrame(() => setTimeout(() => done(performance.now() - start))); })";
 
 /// Starts a dashboard on the simulated cluster.
-fn play(lab: &Lab, program: &Path, changes: &str) -> Result<Dashboard> {
+fn start_simulated(lab: &Lab, program: &Path, changes: &str) -> Result<Dashboard> {
     Dashboard::run(lab.command(program).args(["200", "1000", changes]))
 }
 
@@ -57,7 +57,7 @@ pub(super) fn dashboard() -> Result<()> {
     println!("\n200 nodes, 1,000 replicas\n");
     let mut rows = Vec::new();
     for changes in ["0", "100"] {
-        let played = play(&lab, &program, changes)?;
+        let played = start_simulated(&lab, &program, changes)?;
         browser.open(played.link())?;
         browser.wait_text(".tile", "replicas ready")?;
         watch(&browser, played.link(), changes, &mut rows)?;

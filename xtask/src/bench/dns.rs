@@ -90,7 +90,7 @@ fn measure(folder: &Path) -> Result<()> {
             .collect();
         let questions = folder.join("questions");
         fs::write(&questions, lines(&records, |name, _| format!("{name} A")))?;
-        let samples = one(folder, &records, &questions, forwards)?;
+        let samples = measure_servers(folder, &records, &questions, forwards)?;
         println!("\n{kind}: {NAMES} names, {ROUNDS} rounds of {SECONDS} s in turn, median\n");
         let rows = samples.iter().map(|(name, sample)| {
             vec![
@@ -122,7 +122,7 @@ fn measure(folder: &Path) -> Result<()> {
 }
 
 /// Measures all servers and returns their results, smr first.
-fn one(
+fn measure_servers(
     folder: &Path,
     records: &[(String, String)],
     questions: &Path,

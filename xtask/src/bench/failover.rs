@@ -10,7 +10,7 @@ use anyhow::{Context, Result, ensure};
 use smr_integration::{Docker, Rig, wait};
 
 use super::{
-    hosts::{LIMIT, Starts, containers, definition, formed, others, say_load, wait_gone},
+    hosts::{LIMIT, Starts, containers, definition, form_cluster, others, say_load, wait_gone},
     stats::{median, ms, ratio, s, table, verdict},
     swarm::{self, Swarm},
 };
@@ -92,7 +92,7 @@ fn shown(time: Duration) -> String {
 
 fn smr(rig: &Rig) -> Result<Times> {
     let mut times = Times::default();
-    let cluster = formed(rig, "")?;
+    let cluster = form_cluster(rig, "")?;
     for round in 0..ROUNDS {
         say_load();
         for cut_leader in [false, true] {

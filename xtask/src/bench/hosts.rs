@@ -19,7 +19,7 @@ pub(super) const LIMIT: Duration = Duration::from_mins(5);
 pub(super) const HOSTS: u32 = 3;
 
 /// Forms a cluster on all hosts and waits until every node is a voter.
-pub(super) fn formed<'rig>(rig: &'rig Rig, extra: &str) -> Result<Cluster<'rig>> {
+pub(super) fn form_cluster<'rig>(rig: &'rig Rig, extra: &str) -> Result<Cluster<'rig>> {
     let cluster = Cluster::form_binary(rig, &super::binary()?, extra)?;
     wait("all nodes to vote", LIMIT, || {
         let text = cluster[1].ok(&["cluster", "status", "--output", "json"]);

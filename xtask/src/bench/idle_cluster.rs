@@ -6,7 +6,7 @@ use anyhow::{Result, ensure};
 use smr_integration::{Rig, cpu, events::Events};
 
 use super::{
-    hosts::{HOSTS, Starts, containers, definition, formed, say_load},
+    hosts::{HOSTS, Starts, containers, definition, form_cluster, say_load},
     stats::{s, table, verdict},
 };
 
@@ -30,9 +30,9 @@ const MEMORY: f64 = 80.0;
 const CPU: f64 = 1.0;
 
 pub(super) fn idle_cluster(rig: &Rig) -> Result<()> {
-    let cluster = formed(rig, "")?;
+    let cluster = form_cluster(rig, "")?;
     let hosts: Vec<u32> = rig.hosts().iter().map(|host| host.number()).collect();
-    let fresh: Vec<f64> = figures(&cluster)?;
+    let fresh: Vec<f64> = resident_megabytes(&cluster)?;
     let configurations = (WORKLOADS..OBJECTS).map(|number| {
         format!(
             "prefix: simplecontainer.io/v1\nkind: configuration\n\
@@ -60,7 +60,7 @@ pub(super) fn idle_cluster(rig: &Rig) -> Result<()> {
     let (before, start) = (used(&pids)?, Instant::now());
     let silent = events.next(Instant::now() + WATCH, |_| true).is_err();
     let (after, watched) = (used(&pids)?, start.elapsed());
-    let memory = figures(&cluster)?;
+    let memory = resident_megabytes(&cluster)?;
     let leader = cluster.leader(1)?;
 
     println!(
@@ -87,6 +87,6 @@ pub(super) fn idle_cluster(rig: &Rig) -> Result<()> {
 }
 
 /// Returns the resident memory of each node in MB.
-fn figures(cluster: &smr_integration::Cluster) -> Result<Vec<f64>> {
+fn resident_megabytes(cluster: &smr_integration::Cluster) -> Result<Vec<f64>> {
     cluster.nodes().iter().map(|node| Ok(cpu::resident_bytes(node.pid())? as f64 / 1e6)).collect()
 }

@@ -9,7 +9,7 @@ use anyhow::{Result, anyhow};
 use smr_integration::{Cluster, Rig, cpu};
 
 use super::{
-    hosts::{HOSTS, Starts, containers, definition, formed, say_load, wait_gone},
+    hosts::{HOSTS, Starts, containers, definition, form_cluster, say_load, wait_gone},
     plain,
     stats::{median, ratio, s, table, verdict},
     swarm::Swarm,
@@ -30,7 +30,7 @@ struct Round {
 }
 
 pub(super) fn spread(rig: &Rig) -> Result<()> {
-    let cluster = formed(rig, "")?;
+    let cluster = form_cluster(rig, "")?;
     let swarm = Swarm::form(rig)?;
     for count in COUNTS {
         compare(rig, &cluster, &swarm, count)?;

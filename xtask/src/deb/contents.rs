@@ -8,7 +8,7 @@ use super::{control, unit};
 use crate::{
     dependencies, licences,
     paths::root,
-    program::{COMPLETED, NAMES, Program},
+    program::{COMPLETED, NAMES, Binary},
     run::output,
     tree::Tree,
 };
@@ -17,7 +17,7 @@ const MAN: &str = "usr/share/man/man1";
 const DOC: &str = "usr/share/doc/smr";
 
 /// Returns all files of the package, uncompressed.
-pub(super) fn tree(program: &Program, version: &str, time: u64) -> Result<Tree> {
+pub(super) fn tree(program: &Binary, version: &str, time: u64) -> Result<Tree> {
     let mut tree = Tree::default();
     let read = |path: &str| {
         fs::read_to_string(root().join(path)).with_context(|| format!("read `{path}`"))
@@ -43,7 +43,7 @@ pub(super) fn tree(program: &Program, version: &str, time: u64) -> Result<Tree> 
     tree.copy_folder(MAN, &root().join("docs/man"))?;
     tree.text(&format!("{DOC}/copyright"), 0o644, read("packaging/debian/copyright")?);
     tree.text(&format!("{DOC}/changelog"), 0o644, control::changelog(version, time)?);
-    let third_party = licences::third_party(&dependencies::of_smr()?)?;
+    let third_party = licences::third_party(&dependencies::smr_packages()?)?;
     tree.text(&format!("{DOC}/{}", licences::THIRD_PARTY), 0o644, third_party);
     Ok(tree)
 }

@@ -4,7 +4,7 @@ use std::{fs, path::Path, process::Command};
 
 use anyhow::{Context as _, Result};
 
-use crate::{paths::root, program::Program, run::output, tree::Tree};
+use crate::{paths::root, program::Binary, run::output, tree::Tree};
 
 const MAINTAINER: &str = "smr maintainers <smr@users.noreply.github.com>";
 
@@ -14,7 +14,7 @@ pub(super) fn version(version: &str) -> String {
 }
 
 /// Builds the `DEBIAN` directory for the files under `installed`.
-pub(super) fn tree(program: &Program, version: &str, installed: &Path) -> Result<Tree> {
+pub(super) fn tree(program: &Binary, version: &str, installed: &Path) -> Result<Tree> {
     let mut tree = Tree::default();
     let size = output(Command::new("du").args(["-sk", "--apparent-size"]).arg(installed))?;
     let size = size.split_whitespace().next().context("`du` answers nothing")?;
@@ -31,7 +31,7 @@ pub(super) fn tree(program: &Program, version: &str, installed: &Path) -> Result
     Ok(tree)
 }
 
-fn control(program: &Program, version: &str, size: &str) -> Result<String> {
+fn control(program: &Binary, version: &str, size: &str) -> Result<String> {
     let architecture = program.machine.debian;
     let depends = if program.is_static() {
         String::new()

@@ -24,7 +24,7 @@ struct Blob {
 }
 
 impl Blob {
-    fn of(file: PathBuf) -> Result<Self> {
+    fn from_file(file: PathBuf) -> Result<Self> {
         Ok(Self { sum: sha256(&file)?, size: fs::metadata(&file)?.len(), file })
     }
 
@@ -54,12 +54,12 @@ pub(super) fn write(
     let json_blob = |name: &str, value: &Value| {
         let file = work.path().join(name);
         fs::write(&file, value.to_string())?;
-        Blob::of(file)
+        Blob::from_file(file)
     };
     let tar = work.path().join("layer.tar");
     layer.write_tar(0, BufWriter::new(fs::File::create(&tar)?))?.into_inner()?;
     let config = json_blob("config", &config(&sha256(&tar)?))?;
-    let layer = Blob::of(gzip(&tar, compression)?)?;
+    let layer = Blob::from_file(gzip(&tar, compression)?)?;
     let manifest = json!({
         "schemaVersion": 2,
         "mediaType": "application/vnd.oci.image.manifest.v1+json",

@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use crate::program::Machine;
+use crate::program::TargetArchitecture;
 
 /// Exposed ports: the control API, peer traffic and the overlay. The etcd port needs no client
 /// certificate, so it is omitted and `docker run -P` does not publish it.
@@ -18,7 +18,7 @@ const CREATED: &str = "1970-01-01T00:00:00Z";
 ///
 /// It declares no `VOLUME`, because every container without an explicit volume would leave an
 /// anonymous one behind.
-pub(super) fn config(machine: &Machine, version: &str, layer: &str) -> Value {
+pub(super) fn config(machine: &TargetArchitecture, version: &str, layer: &str) -> Value {
     let repository = env!("CARGO_PKG_REPOSITORY");
     let mut config = json!({
         "created": CREATED,

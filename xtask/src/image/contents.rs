@@ -3,12 +3,12 @@
 use crate::{
     licences,
     paths::root,
-    program::{NAMES, Program},
+    program::{NAMES, Binary},
     tree::Tree,
 };
 
 /// Returns the binary with its aliases, the directories it expects, and the licences.
-pub(super) fn tree(program: &Program, third_party: &str) -> Tree {
+pub(super) fn tree(program: &Binary, third_party: &str) -> Tree {
     let mut tree = Tree::default();
     tree.copy("smr", 0o755, &program.file);
     for name in &NAMES[1..] {

@@ -93,7 +93,7 @@ const CRATES: &[Crate] = &[
 ];
 
 /// Packages that are not part of the product; nothing in the product may use them.
-const BESIDE: &[&str] = &["xtask", "smr-integration", "smr-bench", "smr-testkit", "smr-sim"];
+const DEV_ONLY: &[&str] = &["xtask", "smr-integration", "smr-bench", "smr-testkit", "smr-sim"];
 
 /// Libraries restricted to certain crates, so that they can be replaced in one place.
 const RESERVED: &[(&str, &[&str])] = &[
@@ -145,7 +145,7 @@ pub(super) fn problems(metadata: &Value) -> Vec<String> {
     let mut problems = Vec::new();
     for package in metadata["packages"].as_array().into_iter().flatten() {
         let name = package["name"].as_str().unwrap_or_default();
-        if BESIDE.contains(&name) {
+        if DEV_ONLY.contains(&name) {
             continue;
         }
         let Some(own) = find(name) else {
@@ -168,7 +168,7 @@ pub(super) fn problems(metadata: &Value) -> Vec<String> {
 }
 
 fn complaint(own: &Crate, other: &str) -> Option<String> {
-    if BESIDE.contains(&other) {
+    if DEV_ONLY.contains(&other) {
         return Some("that is a development tool".to_owned());
     }
     if let Some(target) = find(other) {

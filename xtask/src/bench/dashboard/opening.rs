@@ -8,7 +8,7 @@ use smr_integration::{Lab, browser::Browser};
 
 use super::{
     super::stats::{table, verdict},
-    play,
+    start_simulated,
 };
 
 /// A script injected before the page. It records when the whole cluster is rendered and how much
@@ -118,7 +118,7 @@ pub(super) fn measure(lab: &Lab, program: &Path, browser: &Browser) -> Result<()
 
 /// Loads the page once and returns the [`FIGURES`].
 fn open(lab: &Lab, program: &Path, browser: &Browser) -> Result<Vec<f64>> {
-    let played = play(lab, program, "0")?;
+    let played = start_simulated(lab, program, "0")?;
     browser.open(WORD)?;
     browser.wait("one word", &format!("({PAINTED}) > 0"))?;
     let word = browser.eval(PAINTED)?.as_f64();

@@ -9,7 +9,7 @@ use smr_integration::{Lab, browser::Browser, cpu, pace};
 
 use super::{
     super::stats::{percentile, table, verdict},
-    SETTLED, play,
+    SETTLED, start_simulated,
 };
 
 /// Number of additional pages opened.
@@ -32,7 +32,7 @@ const NOTE_CHANGES: &str = "(() => {
 })()";
 
 pub(super) fn measure(lab: &Lab, program: &Path, browser: &Browser) -> Result<()> {
-    let played = play(lab, program, "100")?;
+    let played = start_simulated(lab, program, "100")?;
     let memory = || cpu::resident_bytes(played.pid()).map(|bytes| bytes as f64 / 1e6);
     let alone = memory()?;
     browser.open(played.link())?;
