@@ -16,7 +16,7 @@ use smr_wire::{ObjectQuery, ReplicaQuery};
 use crate::{
     args::Shell,
     error::Error,
-    outcome::{DONE, Outcome, block},
+    outcome::{DONE, Outcome, block_on},
     settings::{Settings, home},
 };
 
@@ -28,7 +28,7 @@ pub const VARIABLE: &str = "COMPLETE";
 const BASH: &str = include_str!("complete/bash.sh");
 
 /// Timeout for fetching candidates.
-const PATIENCE: Duration = Duration::from_secs(2);
+const COMPLETION_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Prints the script that registers this binary as the shell's completer.
 pub fn script(settings: &Settings, shell: Shell) -> Outcome {
@@ -124,7 +124,7 @@ where
         Ok(name) if !name.is_empty() => store.get(&name).ok()?,
         _ => store.current().ok()?,
     };
-    let options = Options { connect: PATIENCE, answer: PATIENCE, ..Options::default() };
+    let options = Options { connect: COMPLETION_TIMEOUT, answer: COMPLETION_TIMEOUT, ..Options::default() };
     let client = Client::new(&context, options).ok()?;
-    block(async { Ok(question(client).await?) }).ok()
+    block_on(async { Ok(question(client).await?) }).ok()
 }

@@ -8,7 +8,7 @@ use std::{error::Error as StdError, fmt::Write as _, io, path::PathBuf};
 use smr_wire::{ApiError, Code, ErrorDetail};
 
 pub use self::words::count;
-use self::words::{after_colon, config_message, left, listed, mistakes};
+use self::words::{after_colon, config_message, upgrade_progress, listed, definition_errors};
 
 /// Exit codes. Scripts depend on these.
 pub mod exit {
@@ -162,7 +162,7 @@ pub enum Error {
     },
     /// The edited definition was rejected. It is kept in a file.
     #[error("the edited definition was rejected; it is saved in `{}`", path.display())]
-    Edited {
+    EditRejected {
         /// The file with the edited definition.
         path: PathBuf,
         /// The cause.
@@ -188,7 +188,7 @@ pub enum Error {
     },
     /// Nodes did not complete a CA rotation step in time.
     #[error("not {what} within {seconds} s")]
-    AuthorityWaits {
+    CaRotationTimeout {
         /// The awaited condition.
         what: String,
         /// The timeout.
@@ -210,7 +210,7 @@ pub enum Error {
     },
     /// Nodes failed to create networks or volumes.
     #[error("failed to create {}", if failed.len() == 1 { "a network or volume" } else { "networks or volumes" })]
-    NotMade {
+    CreationFailed {
         /// Object, node and reason, one line each.
         failed: Vec<String>,
     },
@@ -241,7 +241,7 @@ pub enum Error {
     },
     /// Users still have certificates from the old CA and would be locked out.
     #[error("certificates from the old CA are still in use by {}", listed(users))]
-    OldUsers {
+    UsersOnOldCa {
         /// Their names.
         users: Vec<String>,
     },
@@ -273,7 +273,7 @@ pub enum Error {
         lines: Vec<String>,
     },
     /// The cluster upgrade stopped because one node failed to upgrade.
-    #[error("the upgrade stopped at node `{node}`: {state}{}", left(done, rest))]
+    #[error("the upgrade stopped at node `{node}`: {state}{}", upgrade_progress(done, rest))]
     UpgradeStopped {
         /// The node.
         node: String,
@@ -296,13 +296,13 @@ pub enum Error {
     },
     /// Neither a context nor a token is available to join a cluster.
     #[error("joining a cluster requires a context for that cluster or a join token")]
-    NoWayIn,
+    NoJoinCredentials,
     /// The user declined a confirmation prompt.
     #[error("action aborted by user")]
     Aborted,
     /// The network range cannot be changed because it is in use.
     #[error("the network was not changed from `{network}`")]
-    NetworkStays {
+    NetworkRangeInUse {
         /// The range.
         network: String,
         /// The conflicts, each with a remedy.
@@ -354,7 +354,7 @@ pub enum Error {
     },
     /// The node exited before it was ready.
     #[error("the node exited before it was ready: {status}")]
-    StartedAndEnded {
+    ExitedBeforeReady {
         /// The last lines of its log.
         lines: Vec<String>,
         /// The exit status.
@@ -487,7 +487,7 @@ impl Error {
     pub fn exit_code(&self) -> u8 {
         match self {
             Self::Client(err) if err.is_unreachable() => exit::UNREACHABLE,
-            Self::Edited { source, .. } | Self::NotDrained { source } => source.exit_code(),
+            Self::EditRejected { source, .. } | Self::NotDrained { source } => source.exit_code(),
             Self::Usage { .. } => exit::USAGE,
             Self::BrokenPipe => exit::DONE,
             Self::Serialise { .. } => exit::BUG,
@@ -499,7 +499,7 @@ impl Error {
     /// because each gets its own line.
     fn headline(&self) -> String {
         let Self::Client(smr_client::Error::Api(err)) = self else { return self.to_string() };
-        match mistakes(err).as_slice() {
+        match definition_errors(err).as_slice() {
             [] => err.to_string(),
             [only] => only.to_string(),
             several => format!("{} in the definitions", count(several.len(), "error")),
@@ -510,7 +510,7 @@ impl Error {
     fn lines(&self) -> Vec<String> {
         match self {
             Self::Client(smr_client::Error::Api(err)) => {
-                let single = mistakes(err).len() == 1;
+                let single = definition_errors(err).len() == 1;
                 let told = |detail: &&ErrorDetail| !(single && detail.is_error());
                 err.details.iter().filter(told).map(ToString::to_string).collect()
             }
@@ -519,15 +519,15 @@ impl Error {
             }
             Self::Definitions { issues } | Self::Variables { issues } => issues.clone(),
             Self::WaitTimeout { missing: lines, .. }
-            | Self::AuthorityWaits { nodes: lines, .. } => lines.clone(),
-            Self::NetworkStays { reasons, .. } => reasons.clone(),
-            Self::ReplicasFailed { failed } | Self::NotMade { failed } => failed.clone(),
+            | Self::CaRotationTimeout { nodes: lines, .. } => lines.clone(),
+            Self::NetworkRangeInUse { reasons, .. } => reasons.clone(),
+            Self::ReplicasFailed { failed } | Self::CreationFailed { failed } => failed.clone(),
             Self::ContainerEnded { log, .. } => log.lines().map(str::to_owned).collect(),
             Self::UpgradeRefused { lines }
-            | Self::StartedAndEnded { lines, .. }
+            | Self::ExitedBeforeReady { lines, .. }
             | Self::NotStopped { replicas: lines } => lines.clone(),
             Self::UpgradeStopped { missing, .. } => missing.clone(),
-            Self::Edited { source, .. } => source.lines(),
+            Self::EditRejected { source, .. } => source.lines(),
             _ => Vec::new(),
         }
     }
@@ -541,7 +541,7 @@ impl Error {
     pub fn report(&self) -> String {
         let mut text = format!("error: {}\n", self.headline());
         let mut cause = self.source();
-        if let Self::Edited { source, .. } = self {
+        if let Self::EditRejected { source, .. } = self {
             let _ = writeln!(text, "  caused by: {}", source.headline());
             cause = source.source();
         }
@@ -623,7 +623,7 @@ mod tests {
             err(vec![detail(1, "warning: unknown"), detail(2, "is missing")]),
             format!("{one}  a.yaml:1:1: warning: unknown; do\n")
         );
-        let edited = Error::Edited {
+        let edited = Error::EditRejected {
             path: "kept".into(),
             source: Box::new(
                 ApiError::new(Code::Invalid, "x").details(vec![detail(2, "is missing")]).into(),

@@ -14,7 +14,7 @@ pub type Outcome = Result<u8, Error>;
 pub const DONE: u8 = exit::DONE;
 
 /// Runs a future on a single-threaded runtime. Does not wait for threads that are blocked on input.
-pub fn block<T>(future: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
+pub fn block_on<T>(future: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()
@@ -25,12 +25,12 @@ pub fn block<T>(future: impl Future<Output = Result<T, Error>>) -> Result<T, Err
 }
 
 /// Delay before a progress note is printed.
-const QUIET: Duration = Duration::from_secs(1);
+const PROGRESS_NOTE_DELAY: Duration = Duration::from_secs(1);
 
 /// Awaits `future`, and prints `what` as a progress note if it takes longer than a second.
-pub async fn patiently<T>(settings: &Settings, what: &str, future: impl Future<Output = T>) -> T {
+pub async fn with_progress_note<T>(settings: &Settings, what: &str, future: impl Future<Output = T>) -> T {
     let mut future = std::pin::pin!(future);
-    match tokio::time::timeout(QUIET, &mut future).await {
+    match tokio::time::timeout(PROGRESS_NOTE_DELAY, &mut future).await {
         Ok(done) => done,
         Err(_) => {
             settings.printer.note(format_args!("{what} ..."));

@@ -17,12 +17,12 @@ pub use cluster_tables::{
 };
 pub use gitops_state::gitops_state;
 pub use gitops_tables::{definitions_table, gitops_table, repositories_table, syncs_table};
-pub use older_tables::{older_gitops_table, older_replica_table};
+pub use older_tables::{legacy_gitops_table, legacy_replica_table};
 pub use printer::Printer;
 pub use qr::qr_code;
-pub use table::{Paint, Table};
+pub use table::{CellColour, Table};
 pub use tables::{
-    image_table, object_table, reason_lines, replica_table, silent_nodes, sort_replicas,
+    image_table, object_table, reason_lines, replica_table, unavailable_node_notes, sort_replicas,
 };
 
 use std::{collections::BTreeMap, fmt::Write as _, io::Write as _};
@@ -38,7 +38,7 @@ pub fn pairs(map: &BTreeMap<String, String>) -> String {
 }
 
 /// Writes to standard error, for use before the settings exist.
-pub fn tell(text: &str) {
+pub fn write_stderr(text: &str) {
     let mut err = std::io::stderr().lock();
     let _ = err.write_all(text.as_bytes()).and_then(|()| err.flush());
 }

@@ -48,7 +48,7 @@ pub fn ask(
     let mut writer = terminal;
     // Disable echo before prompting, so that input typed right after the prompt is neither shown
     // nor flushed.
-    let hidden = if is_hidden { Some(Hidden::new(terminal)?) } else { None };
+    let hidden = if is_hidden { Some(EchoGuard::new(terminal)?) } else { None };
     write!(writer, "{question}")?;
     let answer = read(terminal);
     if hidden.is_some() {
@@ -59,12 +59,12 @@ pub fn ask(
 }
 
 /// A guard that disables terminal echo until it is dropped.
-struct Hidden<'a> {
+struct EchoGuard<'a> {
     terminal: &'a File,
     before: Termios,
 }
 
-impl<'a> Hidden<'a> {
+impl<'a> EchoGuard<'a> {
     fn new(terminal: &'a File) -> io::Result<Self> {
         let before = tcgetattr(terminal)?;
         let mut silent = before.clone();
@@ -74,7 +74,7 @@ impl<'a> Hidden<'a> {
     }
 }
 
-impl Drop for Hidden<'_> {
+impl Drop for EchoGuard<'_> {
     fn drop(&mut self) {
         let _ = tcsetattr(self.terminal, OptionalActions::Now, &self.before);
     }

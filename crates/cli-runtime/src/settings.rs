@@ -28,7 +28,7 @@ pub enum Persona {
 
 impl Persona {
     /// Selects the persona from `argv[0]`.
-    pub fn of(argv0: &OsStr) -> Self {
+    pub fn from_argv0(argv0: &OsStr) -> Self {
         match Path::new(argv0).file_name().and_then(OsStr::to_str) {
             Some("smrctl") => Self::Smrctl,
             Some("smrmgr") => Self::Smrmgr,
@@ -236,10 +236,10 @@ mod tests {
 
     #[test]
     fn the_name_of_the_program_decides() {
-        assert_eq!(Persona::of(OsStr::new("/usr/bin/smrctl")), Persona::Smrctl);
-        assert_eq!(Persona::of(OsStr::new("smrmgr")), Persona::Smrmgr);
-        assert_eq!(Persona::of(OsStr::new("./smr")), Persona::Smr);
-        assert_eq!(Persona::of(OsStr::new("")), Persona::Smr);
+        assert_eq!(Persona::from_argv0(OsStr::new("/usr/bin/smrctl")), Persona::Smrctl);
+        assert_eq!(Persona::from_argv0(OsStr::new("smrmgr")), Persona::Smrmgr);
+        assert_eq!(Persona::from_argv0(OsStr::new("./smr")), Persona::Smr);
+        assert_eq!(Persona::from_argv0(OsStr::new("")), Persona::Smr);
     }
 
     #[test]

@@ -13,7 +13,7 @@ use smr_cli_runtime::{
 use smr_ctl::{context, events, nodes};
 use smr_pki::ContextStore;
 
-use super::{DONE, Outcome, block, local::Local, manager::container, node, relaunch, upgrade};
+use super::{DONE, Outcome, block_on, local::Local, manager::container, node, relaunch, upgrade};
 use crate::running;
 
 /// The message that the original simplecontainer printed after accepting a command.
@@ -35,8 +35,8 @@ pub(crate) fn run(settings: &Settings, command: AgentCommand) -> Outcome {
             context::import(&settings.with_contexts(&config.contexts.dir), &args.import)
         }
         AgentCommand::Peer(args) => peer(settings, &args),
-        AgentCommand::Events(args) => block(follow(settings, args)),
-        AgentCommand::Drain(args) => block(drain(settings, &args)),
+        AgentCommand::Events(args) => block_on(follow(settings, args)),
+        AgentCommand::Drain(args) => block_on(drain(settings, &args)),
         AgentCommand::Restart(args) => restart(settings, &args),
         AgentCommand::Upgrade(args) => upgrade_to(settings, &args),
     }
@@ -115,13 +115,13 @@ fn restart(settings: &Settings, args: &AgentDrainArgs) -> Outcome {
     let dir = local.config.data.dir.clone();
     let Some(process) = running::running(&dir)? else { return Err(Error::NotRunning { dir }) };
     let launched = relaunch::Launched::of(process.pid, &local.config)?;
-    let before = block(async { Ok(local.broken(settings).await) })?;
-    let drained = block(local.drain(settings, false, args.timeout.0))?;
+    let before = block_on(async { Ok(local.broken(settings).await) })?;
+    let drained = block_on(local.drain(settings, false, args.timeout.0))?;
     let restarted = relaunch::restart(settings, &launched, &process, &local.config, READY);
-    let works = restarted.and_then(|()| block(local.wait(settings, &before, READY)));
+    let works = restarted.and_then(|()| block_on(local.wait(settings, &before, READY)));
     // Reactivate even an unhealthy node, so that it does not stay drained forever.
     if drained {
-        block(local.activate(settings, READY))?;
+        block_on(local.activate(settings, READY))?;
     }
     works?;
     settings.printer.line(TAKEN)?;
@@ -134,13 +134,13 @@ fn upgrade_to(settings: &Settings, args: &AgentUpgradeArgs) -> Outcome {
         // Support the original simplecontainer syntax, `smr agent upgrade IMAGE TAG`.
         let image = [Some(args.file.display().to_string()), args.tag.clone()];
         let image = image.into_iter().flatten().collect::<Vec<_>>().join(":");
-        if !block(async { Ok(container::running(&local.config).await.is_some()) })? {
+        if !block_on(async { Ok(container::running(&local.config).await.is_some()) })? {
             return Err(Error::usage(
                 format!("`{image}` is not a file: this node runs from a binary, not an image"),
                 "download the new `smr` and run `smr agent upgrade FILE`",
             ));
         }
-        block(container::upgrade(settings, &local.config, &image, args.timeout.0))?;
+        block_on(container::upgrade(settings, &local.config, &image, args.timeout.0))?;
     } else {
         upgrade::upgrade(settings, &local, &args.file, args.timeout.0)?;
     }

@@ -21,7 +21,7 @@ use smr_config::Config;
 use smr_pki::{KdfCosts, ExposeSecret as _, KeyLock, SecretString};
 use smr_wire::BackupInfo;
 
-use super::{DONE, Outcome, block, node};
+use super::{DONE, Outcome, block_on, node};
 use crate::{
     hooks::{BackupKeys, Failure, Hooks, RestoreWish},
     running::Held,
@@ -49,9 +49,9 @@ fn create(settings: &Settings, args: BackupCreateArgs, hooks: Hooks) -> Outcome 
     let lock = passphrase.as_ref().map(|it| KeyLock::new(it, KdfCosts::default())).transpose();
     let lock = lock.map_err(|err| Error::Passphrase { source: err.into() })?;
     if to_stdout {
-        return block(stream(settings, lock.as_ref()));
+        return block_on(stream(settings, lock.as_ref()));
     }
-    let info = block(write(settings, &path, lock.as_ref(), passphrase.as_ref(), hooks))?;
+    let info = block_on(write(settings, &path, lock.as_ref(), passphrase.as_ref(), hooks))?;
     settings.printer.line(summary(&path, &info))?;
     if !info.has_key {
         settings.printer.note(
@@ -182,7 +182,7 @@ fn refuse_beside_a_working_cluster(
     if others == 0 {
         return Ok(());
     }
-    let asked = block(recover::everybody(settings, config, &known, &[]))?;
+    let asked = block_on(recover::everybody(settings, config, &known, &[]))?;
     if let Some(why) = recover::works_without(&known, &asked) {
         let text = format!(
             "{why}; the cluster is more up to date than a backup. To repair this node, run `smrctl node rm {}` on \

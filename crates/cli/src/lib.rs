@@ -32,8 +32,8 @@ use smr_cli_runtime::{
     },
     complete,
     error::{Error, exit},
-    outcome::{DONE, Outcome, block},
-    output::tell,
+    outcome::{DONE, Outcome, block_on},
+    output::write_stderr,
     settings::{Persona, Seconds, Settings},
 };
 
@@ -50,14 +50,14 @@ pub fn main(arguments: impl IntoIterator<Item = OsString>, hooks: Hooks) -> Exit
     let arguments: Vec<OsString> = arguments.into_iter().collect();
     let run = AssertUnwindSafe(|| dispatch(&arguments, hooks));
     let code = std::panic::catch_unwind(run).unwrap_or_else(|_| {
-        tell("hint: this is a bug in smr; please report it with the output above\n");
+        write_stderr("hint: this is a bug in smr; please report it with the output above\n");
         exit::BUG
     });
     ExitCode::from(code)
 }
 
 fn dispatch(arguments: &[OsString], hooks: Hooks) -> u8 {
-    let persona = arguments.first().map_or(Persona::Smr, |name| Persona::of(name));
+    let persona = arguments.first().map_or(Persona::Smr, |name| Persona::from_argv0(name));
     if std::env::var_os(complete::VARIABLE).is_some() {
         let current_dir = std::env::current_dir().ok();
         let completed = CompleteEnv::with_factory(move || command(persona))
@@ -67,7 +67,7 @@ fn dispatch(arguments: &[OsString], hooks: Hooks) -> u8 {
             Ok(true) => return exit::DONE,
             Ok(false) => {}
             Err(err) => {
-                tell(&err.render().to_string());
+                write_stderr(&err.render().to_string());
                 return exit::USAGE;
             }
         }
@@ -76,7 +76,7 @@ fn dispatch(arguments: &[OsString], hooks: Hooks) -> u8 {
         Ok(Ok(code)) => code,
         Ok(Err(err)) => {
             if !matches!(err, Error::BrokenPipe) {
-                tell(&err.report());
+                write_stderr(&err.report());
             }
             err.exit_code()
         }
@@ -125,9 +125,9 @@ fn parse_and_run(
             let settings = Settings::new(persona, &global);
             match command {
                 SmrctlCommand::Client(command) => smr_ctl::client(&settings, command),
-                SmrctlCommand::Stop(args) => block(smr_ctl::lifecycle::stop(&settings, &args)),
-                SmrctlCommand::Start(args) => block(smr_ctl::lifecycle::start(&settings, &args)),
-                SmrctlCommand::Upgrade(args) => block(smr_ctl::upgrade::run(&settings, &args)),
+                SmrctlCommand::Stop(args) => block_on(smr_ctl::lifecycle::stop(&settings, &args)),
+                SmrctlCommand::Start(args) => block_on(smr_ctl::lifecycle::start(&settings, &args)),
+                SmrctlCommand::Upgrade(args) => block_on(smr_ctl::upgrade::run(&settings, &args)),
             }
         }
         Persona::Smrmgr => {
@@ -142,12 +142,12 @@ fn node_command(settings: &Settings, command: NodeCommand, hooks: Hooks) -> Outc
         NodeCommand::Start(StartArgs { replica: Some(replica), .. }) => {
             let waiting = WaitArgs { wait: false, timeout: Seconds(Duration::ZERO), monitor: None };
             let args = ReplicaStartArgs { replica: ReplicaArg { replica }, waiting };
-            block(smr_ctl::lifecycle::start(settings, &args))
+            block_on(smr_ctl::lifecycle::start(settings, &args))
         }
         NodeCommand::Stop(NodeStopArgs { replica: Some(replica), stop, .. }) => {
             let replica = ReplicaArg { replica };
             let args = ReplicaStopArgs { replica, no_wait: false, timeout: stop.timeout };
-            block(smr_ctl::lifecycle::stop(settings, &args))
+            block_on(smr_ctl::lifecycle::stop(settings, &args))
         }
         NodeCommand::Start(args) => node::start(settings, &args, hooks),
         NodeCommand::Stop(args) => node::stop_node(settings, &args, hooks),
@@ -166,7 +166,7 @@ fn node_command(settings: &Settings, command: NodeCommand, hooks: Hooks) -> Outc
 fn usage(err: &clap::Error) -> u8 {
     let rendered = err.render();
     if err.use_stderr() {
-        tell(&rendered.to_string());
+        write_stderr(&rendered.to_string());
         return exit::USAGE;
     }
     let mut out = std::io::stdout().lock();

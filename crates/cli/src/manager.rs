@@ -26,7 +26,7 @@ use smr_ctl::context;
 use smr_pki::ContextStore;
 use tokio::time::Instant;
 
-use super::{DONE, Outcome, agent, block, local::Local, node, upgrade};
+use super::{DONE, Outcome, agent, block_on, local::Local, node, upgrade};
 use crate::{hooks::Hooks, running};
 
 const PAUSE: Duration = Duration::from_millis(200);
@@ -43,7 +43,7 @@ pub(crate) fn run(settings: &Settings, command: ManagerCommand, hooks: Hooks) ->
         ManagerCommand::Start(args) => start(settings, &args),
         ManagerCommand::Stop(args) => stop(settings, &args),
         ManagerCommand::Restart(args) => restart(settings, &args),
-        ManagerCommand::Wait(args) => block(wait(settings, args.timeout)),
+        ManagerCommand::Wait(args) => block_on(wait(settings, args.timeout)),
         ManagerCommand::Export(args) => {
             let export = ContextCommand::Export(ExportArgs { names: Vec::new(), api: args.api });
             context::run(settings, ContextArgs { command: Some(export) })
@@ -71,7 +71,7 @@ fn start(settings: &Settings, args: &ManagerStartArgs) -> Outcome {
     }
     let image = match args.service {
         true => None,
-        false => block(container::image(settings, args, &loaded))?,
+        false => block_on(container::image(settings, args, &loaded))?,
     };
     let named = args.config.as_deref();
     let (file, mut left) = config_file::write(settings, named, &loaded, overrides)?;
@@ -88,7 +88,7 @@ fn start(settings: &Settings, args: &ManagerStartArgs) -> Outcome {
             let config = loaded.clone().override_with(&left)?;
             let timeout = args.timeout.0;
             let run = container::start(settings, &config, file.as_deref(), &left, image, timeout);
-            let started = block(run);
+            let started = block_on(run);
             if let Some(token) = token {
                 let _ = fs::remove_file(token);
             }
@@ -97,14 +97,14 @@ fn start(settings: &Settings, args: &ManagerStartArgs) -> Outcome {
         }
         None => {
             let log = loaded.data.dir.join("smr.log");
-            block(background::start(settings, args, file.as_deref(), &left, &log))?;
+            block_on(background::start(settings, args, file.as_deref(), &left, &log))?;
             log.display().to_string()
         }
     };
     let listen = loaded.api.listen.clone();
     let dir = loaded.data.dir.clone();
     let local = Local::of(loaded);
-    block(async {
+    block_on(async {
         local.wait_until_ready(settings, ACTIVATE.min(args.timeout.0)).await;
         Ok(())
     })?;
@@ -133,7 +133,7 @@ fn is_running(config: &Config) -> Result<bool, Error> {
         // The data may belong to a node in a container, which this user can still check through
         // Docker.
         Err(err) if running::is_denied(&err) => {
-            Ok(block(async { Ok(container::running(config).await.is_some()) })?)
+            Ok(block_on(async { Ok(container::running(config).await.is_some()) })?)
         }
         Err(err) => Err(err),
     }
@@ -164,7 +164,7 @@ fn check_join(settings: &Settings, config: &Config) -> Result<(), Error> {
         config.cluster.token_file.is_some() || std::env::var_os(node::TOKEN_VARIABLE).is_some();
     match has_token || ContextStore::open(&config.contexts.dir).current().is_ok() {
         true => Ok(()),
-        false => Err(Error::NoWayIn),
+        false => Err(Error::NoJoinCredentials),
     }
 }
 
@@ -173,7 +173,7 @@ fn work_again(settings: &Settings, local: &Local, mark: &Path) -> Result<(), Err
     if !mark.exists() {
         return Ok(());
     }
-    block(local.activate(settings, ACTIVATE))?;
+    block_on(local.activate(settings, ACTIVATE))?;
     fs::remove_file(mark).map_err(|source| Error::Write { path: mark.to_owned(), source })
 }
 
@@ -182,7 +182,7 @@ fn stop(settings: &Settings, args: &ManagerStopArgs) -> Outcome {
     let config = node::load_with_data(settings, config, args.stop.data_dir.as_deref())?;
     let mark = mark(settings, &config.data.dir);
     if !args.now && is_running(&config)? {
-        let drained = block(Local::of(config).drain(settings, true, args.drain_timeout.0));
+        let drained = block_on(Local::of(config).drain(settings, true, args.drain_timeout.0));
         if drained.map_err(|err| Error::NotDrained { source: Box::new(err) })? {
             fs::write(&mark, "").map_err(|source| Error::Write { path: mark, source })?;
         }
@@ -207,13 +207,13 @@ fn restart(settings: &Settings, args: &ManagerStartArgs) -> Outcome {
 
 fn upgrade_to(settings: &Settings, args: &ManagerUpgradeArgs) -> Outcome {
     let config = node::load(settings, &ConfigArg { config: args.config.clone() })?;
-    let container = block(async { Ok(container::running(&config).await) })?;
+    let container = block_on(async { Ok(container::running(&config).await) })?;
     match (&args.version, container) {
         (Some(file), _) if Path::new(file).is_file() => {
             upgrade::upgrade(settings, &Local::of(config), Path::new(file), args.timeout.0)?;
         }
         (Some(image), Some(_)) => {
-            block(container::upgrade(settings, &config, image, args.timeout.0))?;
+            block_on(container::upgrade(settings, &config, image, args.timeout.0))?;
         }
         (Some(file), None) => {
             let source = io::ErrorKind::NotFound.into();

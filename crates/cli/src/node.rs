@@ -18,7 +18,7 @@ use smr_engine::NodeContainer;
 use smr_model::NodeRole;
 use smr_pki::ContextStore;
 
-use super::{DONE, Outcome, block, manager::container, relaunch};
+use super::{DONE, Outcome, block_on, manager::container, relaunch};
 use crate::{
     hooks::Hooks,
     running::{self, Held},
@@ -164,12 +164,12 @@ pub(crate) fn stop(settings: &Settings, args: &StopArgs) -> Outcome {
     let dir = config.data.dir.clone();
     let node = match running::running(&dir) {
         Err(err) if running::is_denied(&err) => {
-            let container = block(async { Ok(container::running(&config).await) })?;
+            let container = block_on(async { Ok(container::running(&config).await) })?;
             return stop_container(settings, &container.ok_or(err)?, args);
         }
         running => running?.ok_or(Error::NotRunning { dir })?,
     };
-    if let Some(container) = block(async { Ok(container::made_for(&config, node.pid).await) })? {
+    if let Some(container) = block_on(async { Ok(container::made_for(&config, node.pid).await) })? {
         return stop_container(settings, &container, args);
     }
     settings.printer.note(format_args!("stopping process {}", node.pid));
@@ -187,7 +187,7 @@ pub(crate) fn stop(settings: &Settings, args: &StopArgs) -> Outcome {
 /// Stops the node through the engine, which would otherwise restart it.
 fn stop_container(settings: &Settings, container: &NodeContainer, args: &StopArgs) -> Outcome {
     settings.printer.note("stopping the node's container");
-    block(async { Ok(container.stop(args.timeout.0).await?) })?;
+    block_on(async { Ok(container.stop(args.timeout.0).await?) })?;
     settings.printer.line("node stopped")?;
     Ok(DONE)
 }
@@ -241,7 +241,7 @@ pub(crate) fn status(settings: &Settings, args: &StatusArgs) -> Outcome {
     let config = load_with_data(settings, &args.config, args.data_dir.as_deref())?;
     let data = config.data.dir.clone();
     let running = running::running(&data);
-    let health = block(async { Ok(local_client(settings, &config)?.health().await?) });
+    let health = block_on(async { Ok(local_client(settings, &config)?.health().await?) });
     let node = seen(running, health.is_ok())?;
     let printer = settings.printer;
     let output = args.output.output;

@@ -15,7 +15,7 @@ use smr_config::Config;
 use smr_engine::NodeContainer;
 
 use super::{
-    block,
+    block_on,
     manager::{background, container},
 };
 use crate::running::Running;
@@ -62,7 +62,7 @@ impl Launched {
             environment: environment(&read("environ")?),
             directory: link("cwd")?,
             unit: Unit::of(pid),
-            container: block(async { Ok(container::made_for(config, pid).await) })?,
+            container: block_on(async { Ok(container::made_for(config, pid).await) })?,
         })
     }
 }
@@ -79,7 +79,7 @@ pub(crate) fn restart(
     let data = &config.data.dir;
     if let Some(container) = &launched.container {
         settings.printer.note("restarting the node's container");
-        return block(async { Ok(container.restart(timeout).await?) });
+        return block_on(async { Ok(container.restart(timeout).await?) });
     }
     if let Some(unit) = &launched.unit {
         settings.printer.note(format_args!("restarting {}", unit.name));
@@ -120,7 +120,7 @@ pub(crate) fn start(
     command.arg0("smr").args(&launched.arguments);
     command.env_clear().envs(launched.environment.iter().map(|(name, value)| (name, value)));
     command.current_dir(&launched.directory);
-    block(background::launch(command, &log, timeout))
+    block_on(background::launch(command, &log, timeout))
 }
 
 impl Unit {

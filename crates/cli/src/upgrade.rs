@@ -11,7 +11,7 @@ use std::{
 
 use smr_cli_runtime::{args::UpgradeArgs, error::Error, settings::Settings};
 
-use super::{DONE, Outcome, block, local::Local, node, relaunch};
+use super::{DONE, Outcome, block_on, local::Local, node, relaunch};
 use crate::running;
 
 /// Runs `upgrade`.
@@ -41,11 +41,11 @@ pub(crate) fn upgrade(
     }
     let printer = settings.printer;
     let version = version(file)?;
-    let before = block(async { Ok(local.broken(settings).await) })?;
+    let before = block_on(async { Ok(local.broken(settings).await) })?;
     let swapped = Swapped::put(file, &launched.program)?;
     printer.note(format_args!("{} is now {version}", launched.program.display()));
     let restarted = relaunch::restart(settings, &launched, &process, &local.config, timeout);
-    let works = restarted.and_then(|()| block(local.wait(settings, &before, timeout)));
+    let works = restarted.and_then(|()| block_on(local.wait(settings, &before, timeout)));
     let Err(err) = works else {
         printer.line(format_args!("node {} runs {version}", local.name))?;
         let before = swapped.before.display();
@@ -58,7 +58,7 @@ pub(crate) fn upgrade(
         Some(process) => relaunch::restart(settings, &launched, &process, &local.config, timeout),
         None => relaunch::start(settings, &launched, &dir, timeout),
     };
-    let works_again = back.and_then(|()| block(local.wait(settings, &before, timeout))).is_ok();
+    let works_again = back.and_then(|()| block_on(local.wait(settings, &before, timeout))).is_ok();
     Err(Error::NotUpgraded { version, works_again, source: Box::new(err) })
 }
 

@@ -12,7 +12,7 @@ use smr_config::Config;
 use smr_pki::{Authority, Context, Role, SecretString, Subject, local_api};
 use smr_wire::UserCreate;
 
-use super::{DONE, Outcome, block, node};
+use super::{DONE, Outcome, block_on, node};
 
 /// The directory of the CA, relative to the data directory.
 const PKI: &str = "pki";
@@ -58,7 +58,7 @@ fn create(settings: &Settings, args: &UserCreateArgs) -> Outcome {
         let client = node::local_client(settings, &config)?;
         let days = args.days.map(|days| days.to_string());
         let flags = [("ttlSeconds", "--days", days), ("role", "--role", None)];
-        let made = block(async {
+        let made = block_on(async {
             Ok(client.create_user(&request).await.map_err(|err| err.in_flags(&flags))?)
         })?;
         SecretString::from(made.bundle.expose().to_owned())

@@ -4,7 +4,7 @@ use jiff::Timestamp;
 use smr_cli_runtime::{
     args::{AlertsArgs, AlertsCommand, Output},
     error::exit,
-    output::{Paint, Table, age},
+    output::{CellColour, Table, age},
     settings::Settings,
 };
 use smr_wire::{Alert, AlertAnswer, ToldState};
@@ -75,15 +75,15 @@ fn table(alerts: &[Alert], wide: bool, now: Timestamp) -> Table {
         let knows: Vec<&str> = knows.map(|(receiver, _)| receiver.as_str()).collect();
         let dash = |text: String| if text.is_empty() { "-".to_owned() } else { text };
         let mut cells = vec![
-            (alert.object.clone(), Paint::Plain),
-            (dash(alert.node.clone()), Paint::Plain),
-            (alert.state.clone(), Paint::Bad),
-            (age(alert.since, now), Paint::Plain),
-            (dash(knows.join(",")), Paint::Plain),
-            (dash(alert.reason.clone()), Paint::Plain),
+            (alert.object.clone(), CellColour::Plain),
+            (dash(alert.node.clone()), CellColour::Plain),
+            (alert.state.clone(), CellColour::Bad),
+            (age(alert.since, now), CellColour::Plain),
+            (dash(knows.join(",")), CellColour::Plain),
+            (dash(alert.reason.clone()), CellColour::Plain),
         ];
         if wide {
-            cells.push((alert.help.clone(), Paint::Plain));
+            cells.push((alert.help.clone(), CellColour::Plain));
         }
         table.row(cells);
     }
@@ -93,10 +93,10 @@ fn table(alerts: &[Alert], wide: bool, now: Timestamp) -> Table {
 fn answers(answers: &[AlertAnswer]) -> Table {
     let mut table = Table::new(["RECEIVER", "TYPE", "ANSWER"]);
     for answer in answers {
-        let paint = if answer.ok { Paint::Good } else { Paint::Bad };
+        let paint = if answer.ok { CellColour::Good } else { CellColour::Bad };
         table.row([
-            (answer.receiver.clone(), Paint::Plain),
-            (answer.kind.clone(), Paint::Plain),
+            (answer.receiver.clone(), CellColour::Plain),
+            (answer.kind.clone(), CellColour::Plain),
             (answer.message.clone(), paint),
         ]);
     }

@@ -12,7 +12,7 @@ use smr_cli_runtime::{
 };
 use smr_wire::{CertificateInfo, RevokeRequest};
 
-use super::{DONE, Outcome, patiently};
+use super::{DONE, Outcome, with_progress_note};
 
 /// Runs a `cert` subcommand.
 pub(crate) async fn run(settings: &Settings, command: CertCommand) -> Outcome {
@@ -53,7 +53,7 @@ async fn revoke(settings: &Settings, args: &CertRevokeArgs) -> Outcome {
     let client = settings.client()?;
     let request = RevokeRequest { reason: args.reason.clone() };
     let asked = client.revoke(&args.which, &request);
-    let response = patiently(settings, "revoking", asked).await?;
+    let response = with_progress_note(settings, "revoking", asked).await?;
     for certificate in &response.revoked {
         settings
             .printer

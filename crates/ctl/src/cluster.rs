@@ -14,7 +14,7 @@ use smr_wire::{
     TransferRequest,
 };
 
-use super::{DONE, Outcome, patiently};
+use super::{DONE, Outcome, with_progress_note};
 
 /// Runs a `cluster` subcommand.
 pub(crate) async fn run(settings: &Settings, command: ClusterCommand) -> Outcome {
@@ -92,7 +92,7 @@ async fn transfer(settings: &Settings, args: &TransferArgs) -> Outcome {
     let client = settings.client()?;
     let request = TransferRequest { to: args.node.clone() };
     let asked = client.transfer(&request);
-    let status = patiently(settings, "transferring leadership", asked).await?;
+    let status = with_progress_note(settings, "transferring leadership", asked).await?;
     let leader = find_leader(&status).ok_or(Error::NoLeader)?;
     settings.printer.line(format_args!("{} leads", named(leader)))?;
     Ok(DONE)
@@ -105,7 +105,7 @@ async fn change(settings: &Settings, args: &SettingsArgs) -> Outcome {
         true => client.settings().await?,
         false => {
             let changing = client.patch_settings(&patch);
-            let changed = patiently(settings, "changing the settings", changing).await;
+            let changed = with_progress_note(settings, "changing the settings", changing).await;
             changed.map_err(|err| as_typed(err, &patch))?
         }
     };

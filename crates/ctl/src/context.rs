@@ -11,7 +11,7 @@ use serde::Serialize;
 use smr_cli_runtime::{
     args::{ContextArgs, ContextCommand, ExportArgs, ImportArgs, Output},
     error::Error,
-    output::{Paint, Table},
+    output::{CellColour, Table},
     prompt::{self, read_input},
     settings::{Persona, Settings},
 };
@@ -19,7 +19,7 @@ use smr_client::{Client, Options};
 use smr_pki::{Context, ContextError, ExportedContext};
 use tokio::time::Instant;
 
-use super::{DONE, Outcome, block};
+use super::{DONE, Outcome, block_on};
 
 /// Timeout for checking an imported context. A node that just started needs some time to accept it.
 const TEST: Duration = Duration::from_secs(10);
@@ -89,12 +89,12 @@ fn list(settings: &Settings, output: Output) -> Outcome {
             for context in listed {
                 let active = if context.active { "*" } else { "" };
                 table.row([
-                    (active.to_owned(), Paint::Good),
-                    (context.name, Paint::Plain),
-                    (context.api, Paint::Plain),
-                    (context.user, Paint::Plain),
-                    (context.role, Paint::Plain),
-                    (context.expires, Paint::Plain),
+                    (active.to_owned(), CellColour::Good),
+                    (context.name, CellColour::Plain),
+                    (context.api, CellColour::Plain),
+                    (context.user, CellColour::Plain),
+                    (context.role, CellColour::Plain),
+                    (context.expires, CellColour::Plain),
                 ]);
             }
             printer.table(&table)?;
@@ -184,7 +184,7 @@ pub fn print_exported(settings: &Settings, name: &str, api: Option<&str>) -> Out
         keep_key(settings, name, &exported);
     }
     if api.is_some() && !is_loopback(context.host()) {
-        block(check_name(settings, &own, &context))?;
+        block_on(check_name(settings, &own, &context))?;
     }
     if is_loopback(context.host()) {
         settings.printer.note(format_args!(
@@ -252,7 +252,7 @@ pub fn import(settings: &Settings, args: &ImportArgs) -> Outcome {
         overwrite(settings, &name)?;
     }
     if !args.offline {
-        block(test(settings, &context))?;
+        block_on(test(settings, &context))?;
     }
     settings.contexts.save(&context)?;
     settings.contexts.switch(&name)?;

@@ -35,7 +35,7 @@ pub(crate) async fn run(settings: &Settings, resource: &ObjectRef) -> Outcome {
         }
     };
     if let Err(err) = same_object(&key, &after) {
-        return Err(Error::Edited { path: file, source: Box::new(err) });
+        return Err(Error::EditRejected { path: file, source: Box::new(err) });
     }
     let query = ApplyQuery { source: Some(file.display().to_string()), ..ApplyQuery::default() };
     match client.apply(&query, after).await {
@@ -45,7 +45,7 @@ pub(crate) async fn run(settings: &Settings, resource: &ObjectRef) -> Outcome {
             }
             discard(&file);
         }
-        Err(err) => return Err(Error::Edited { path: file, source: Box::new(err.into()) }),
+        Err(err) => return Err(Error::EditRejected { path: file, source: Box::new(err.into()) }),
     }
     let object = fetch(&client, &key, false).await?;
     settings.printer.json(&object.definition)?;
@@ -134,7 +134,7 @@ mod tests {
                     .starts_with("cannot change the object's identity from `custom/a/b` to"),
                 "{err}"
             );
-            let kept = Error::Edited { path: "kept".into(), source: Box::new(err) };
+            let kept = Error::EditRejected { path: "kept".into(), source: Box::new(err) };
             assert_eq!(kept.exit_code(), 1);
         }
     }

@@ -8,7 +8,7 @@ use smr_cli_runtime::{
     args::{GitopsActionArgs, GitopsCommand, GitopsCommitArgs, GitopsViewArgs, Output},
     error::Error,
     output::{
-        definitions_table, gitops_table, older_gitops_table, repositories_table, syncs_table,
+        definitions_table, gitops_table, legacy_gitops_table, repositories_table, syncs_table,
     },
     settings::{Persona, Settings},
 };
@@ -19,7 +19,7 @@ use smr_wire::{
 };
 use tokio::time::Instant;
 
-use super::{DONE, Outcome, apply::change_line, object_key, patiently};
+use super::{DONE, Outcome, apply::change_line, object_key, with_progress_note};
 
 /// Poll interval while waiting for a repository.
 const PAUSE: Duration = Duration::from_millis(300);
@@ -52,7 +52,7 @@ pub(crate) async fn list(settings: &Settings, output: Output) -> Outcome {
         Output::Table | Output::Wide => {
             let wide = output == Output::Wide;
             printer.table(&match settings.persona {
-                Persona::Smr if !wide => older_gitops_table(&list.items),
+                Persona::Smr if !wide => legacy_gitops_table(&list.items),
                 _ => gitops_table(&list.items, wide, Timestamp::now()),
             })?;
             for view in list.items.iter().filter(|_| !wide && printer.is_terminal()) {
@@ -194,7 +194,7 @@ pub(crate) async fn ask(
     ))?;
     if args.wait {
         let done = wait(&client, &key, action, args.timeout.0);
-        patiently(settings, &format!("waiting for {key}"), done).await?;
+        with_progress_note(settings, &format!("waiting for {key}"), done).await?;
     }
     Ok(DONE)
 }

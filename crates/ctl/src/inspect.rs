@@ -4,7 +4,7 @@ use std::fmt::Display;
 
 use serde::Serialize;
 use smr_cli_runtime::{
-    args::{Data, GetArgs, InspectArgs},
+    args::{ObjectFormat, GetArgs, InspectArgs},
     error::Error,
     output::gitops_state,
     settings::Settings,
@@ -94,11 +94,11 @@ pub(crate) async fn fetch(client: &Client, key: &ObjectKey, reveal: bool) -> Res
     })
 }
 
-fn print(settings: &Settings, data: Data, key: &impl Display, value: &impl Serialize) -> Outcome {
+fn print(settings: &Settings, data: ObjectFormat, key: &impl Display, value: &impl Serialize) -> Outcome {
     match data {
-        Data::Json => settings.printer.json(value)?,
-        Data::Yaml => settings.printer.yaml(value)?,
-        Data::Name => settings.printer.line(key)?,
+        ObjectFormat::Json => settings.printer.json(value)?,
+        ObjectFormat::Yaml => settings.printer.yaml(value)?,
+        ObjectFormat::Name => settings.printer.line(key)?,
     }
     Ok(DONE)
 }

@@ -7,7 +7,7 @@ use serde::Serialize;
 use smr_cli_runtime::{
     args::{Output, PsArgs},
     error::Error,
-    output::{Paint, Table},
+    output::{CellColour, Table},
     settings::Settings,
 };
 use smr_client::Client;
@@ -40,7 +40,7 @@ pub(super) struct OnNode {
     #[serde(skip_serializing_if = "String::is_empty")]
     message: String,
     #[serde(skip)]
-    paint: Paint,
+    paint: CellColour,
 }
 
 /// An object with its per-node states.
@@ -64,13 +64,13 @@ pub(super) fn on_nodes(object: &ObjectKey, revision: u64, nodes: &[NodeView]) ->
         let name = node.status.name.clone();
         if is_down(node) {
             let message = "the node is down".to_owned();
-            return Some(OnNode { node: name, state: "unavailable", message, paint: Paint::Bad });
+            return Some(OnNode { node: name, state: "unavailable", message, paint: CellColour::Bad });
         }
         let (state, message) = inventory.state_of(object, revision);
         let paint = match state {
-            MadeState::Ready | MadeState::Unused => Paint::Good,
-            MadeState::Making | MadeState::Waiting | MadeState::Removing => Paint::Busy,
-            MadeState::Differs | MadeState::Failed => Paint::Bad,
+            MadeState::Ready | MadeState::Unused => CellColour::Good,
+            MadeState::Making | MadeState::Waiting | MadeState::Removing => CellColour::Busy,
+            MadeState::Differs | MadeState::Failed => CellColour::Bad,
         };
         let (state, message) = (state.as_str(), message.to_owned());
         Some(OnNode { node: name, state, message, paint })
@@ -107,10 +107,10 @@ fn table(objects: &[Object], nodes: &[NodeView]) -> Table {
         for it in on {
             let reason = if it.message.is_empty() { "-".to_owned() } else { it.message };
             table.row([
-                (object.key.to_string(), Paint::Plain),
-                (it.node, Paint::Plain),
+                (object.key.to_string(), CellColour::Plain),
+                (it.node, CellColour::Plain),
                 (it.state.to_owned(), it.paint),
-                (reason, Paint::Plain),
+                (reason, CellColour::Plain),
             ]);
         }
     }
@@ -198,7 +198,7 @@ pub(super) async fn made(
             Some(*failing.get_or_insert_with(Instant::now))
         };
         if since.is_some_and(|since| since.elapsed() >= PATIENCE) && !now.failed.is_empty() {
-            return Err(Error::NotMade { failed: now.failed });
+            return Err(Error::CreationFailed { failed: now.failed });
         }
         if started.elapsed() >= timeout {
             let seconds = timeout.as_secs();

@@ -46,7 +46,7 @@ use smr_cli_runtime::{
     args::{ClientCommand, ContainersCommand},
     complete,
     error::Error,
-    outcome::{DONE, Outcome, block, patiently},
+    outcome::{DONE, Outcome, block_on, with_progress_note},
     output::pairs,
     settings::Settings,
 };
@@ -58,74 +58,74 @@ pub fn client(settings: &Settings, command: ClientCommand) -> Outcome {
     match command {
         ClientCommand::Context(args) => context::run(settings, args),
         ClientCommand::Explain(args) if args.path.contains('/') => {
-            block(placement::explain(settings, &args.path, args.output.output))
+            block_on(placement::explain(settings, &args.path, args.output.output))
         }
         ClientCommand::Explain(args) => explain::explain(settings, &args.path),
-        ClientCommand::Pack(args) => block(pack::run(settings, args)),
-        ClientCommand::Plan(args) => block(placement::plan(settings, args)),
-        ClientCommand::Rollout(command) => block(rollout::run(settings, command)),
-        ClientCommand::Cert(command) => block(cert::run(settings, command)),
+        ClientCommand::Pack(args) => block_on(pack::run(settings, args)),
+        ClientCommand::Plan(args) => block_on(placement::plan(settings, args)),
+        ClientCommand::Rollout(command) => block_on(rollout::run(settings, command)),
+        ClientCommand::Cert(command) => block_on(cert::run(settings, command)),
         ClientCommand::Schema => explain::schema(settings),
         ClientCommand::Completion(args) => complete::script(settings, args.shell),
-        ClientCommand::Apply(args) => block(apply::run(settings, args)),
-        ClientCommand::Remove(args) => block(remove::run(settings, args)),
-        ClientCommand::Diff(args) => block(apply::diff(settings, args)),
-        ClientCommand::Template(args) => block(template::run(settings, args)),
-        ClientCommand::Convert(args) => block(convert::run(settings, args)),
+        ClientCommand::Apply(args) => block_on(apply::run(settings, args)),
+        ClientCommand::Remove(args) => block_on(remove::run(settings, args)),
+        ClientCommand::Diff(args) => block_on(apply::diff(settings, args)),
+        ClientCommand::Template(args) => block_on(template::run(settings, args)),
+        ClientCommand::Convert(args) => block_on(convert::run(settings, args)),
         ClientCommand::Ps(args) if args.kind == Kind::Containers => {
-            block(ps::replicas(settings, &args.view))
+            block_on(ps::replicas(settings, &args.view))
         }
         ClientCommand::Ps(args) if args.kind == Kind::Gitops => {
-            block(gitops::list(settings, args.view.output.output))
+            block_on(gitops::list(settings, args.view.output.output))
         }
-        ClientCommand::Gitops(args) => block(match args.command {
+        ClientCommand::Gitops(args) => block_on(match args.command {
             None => Either::Left(gitops::list(settings, args.output.output)),
             Some(command) => Either::Right(gitops::run(settings, command)),
         }),
-        ClientCommand::Sync(args) => block(gitops::ask(settings, &args, GitopsAction::Sync)),
-        ClientCommand::Refresh(args) => block(gitops::ask(settings, &args, GitopsAction::Refresh)),
-        ClientCommand::Commit(args) => block(gitops::commit(settings, args)),
+        ClientCommand::Sync(args) => block_on(gitops::ask(settings, &args, GitopsAction::Sync)),
+        ClientCommand::Refresh(args) => block_on(gitops::ask(settings, &args, GitopsAction::Refresh)),
+        ClientCommand::Commit(args) => block_on(gitops::commit(settings, args)),
         ClientCommand::Ps(args) if inventory::shows(&args) => {
-            block(inventory::list(settings, args.kind))
+            block_on(inventory::list(settings, args.kind))
         }
         ClientCommand::Ps(args) => {
-            block(list::run(settings, Some(args.kind), None, None, args.view.output.output))
+            block_on(list::run(settings, Some(args.kind), None, None, args.view.output.output))
         }
         ClientCommand::Containers(args) => match args.command {
-            None => block(ps::replicas(settings, &args.view)),
-            Some(ContainersCommand::Images(output)) => block(ps::images(settings, output.output)),
-            Some(ContainersCommand::Restart(args)) => block(lifecycle::restart(settings, &args)),
+            None => block_on(ps::replicas(settings, &args.view)),
+            Some(ContainersCommand::Images(output)) => block_on(ps::images(settings, output.output)),
+            Some(ContainersCommand::Restart(args)) => block_on(lifecycle::restart(settings, &args)),
         },
         ClientCommand::List(args) => {
-            block(list::run(settings, args.kind, args.selector, args.prefix, args.output.output))
+            block_on(list::run(settings, args.kind, args.selector, args.prefix, args.output.output))
         }
-        ClientCommand::Get(args) => block(inspect::get(settings, args)),
-        ClientCommand::Inspect(args) => block(inspect::inspect(settings, args)),
-        ClientCommand::Edit(args) => block(edit::run(settings, &args.resource.resource)),
-        ClientCommand::Restart(args) => block(lifecycle::restart(settings, &args)),
-        ClientCommand::Scale(args) => block(lifecycle::scale(settings, &args)),
-        ClientCommand::Logs(args) => block(logs::logs(settings, args)),
-        ClientCommand::Trace(args) => block(logs::trace(settings, args)),
-        ClientCommand::Exec(args) => block(exec::exec(settings, &args)),
-        ClientCommand::Run(args) => block(exec::run(settings, args)),
-        ClientCommand::Events(args) => block(events::run(settings, args)),
-        ClientCommand::Top(args) => block(top::run(settings, args)),
-        ClientCommand::Alerts(args) => block(alerts::run(settings, args)),
-        ClientCommand::Images(output) => block(ps::images(settings, output.output)),
-        ClientCommand::Image(command) => block(image::run(settings, command)),
-        ClientCommand::Registry(command) => block(registry::run(settings, command)),
-        ClientCommand::Node(args) => block(match args.command {
+        ClientCommand::Get(args) => block_on(inspect::get(settings, args)),
+        ClientCommand::Inspect(args) => block_on(inspect::inspect(settings, args)),
+        ClientCommand::Edit(args) => block_on(edit::run(settings, &args.resource.resource)),
+        ClientCommand::Restart(args) => block_on(lifecycle::restart(settings, &args)),
+        ClientCommand::Scale(args) => block_on(lifecycle::scale(settings, &args)),
+        ClientCommand::Logs(args) => block_on(logs::logs(settings, args)),
+        ClientCommand::Trace(args) => block_on(logs::trace(settings, args)),
+        ClientCommand::Exec(args) => block_on(exec::exec(settings, &args)),
+        ClientCommand::Run(args) => block_on(exec::run(settings, args)),
+        ClientCommand::Events(args) => block_on(events::run(settings, args)),
+        ClientCommand::Top(args) => block_on(top::run(settings, args)),
+        ClientCommand::Alerts(args) => block_on(alerts::run(settings, args)),
+        ClientCommand::Images(output) => block_on(ps::images(settings, output.output)),
+        ClientCommand::Image(command) => block_on(image::run(settings, command)),
+        ClientCommand::Registry(command) => block_on(registry::run(settings, command)),
+        ClientCommand::Node(args) => block_on(match args.command {
             None => Either::Left(nodes::list(settings, args.output.output)),
             Some(command) => Either::Right(nodes::run(settings, command)),
         }),
-        ClientCommand::Nodes(args) => block(nodes::list(settings, args.output.output)),
-        ClientCommand::Cluster(command) => block(cluster::run(settings, command)),
-        ClientCommand::Net(command) => block(net::run(settings, command)),
-        ClientCommand::Volume(command) => block(volume::run(settings, command)),
-        ClientCommand::Token(command) => block(token::run(settings, command)),
-        ClientCommand::Dashboard(args) => block(dashboard::run(settings, args)),
-        ClientCommand::Health(output) => block(version::health(settings, output.output)),
-        ClientCommand::Version(args) => block(version::run(settings, args)),
+        ClientCommand::Nodes(args) => block_on(nodes::list(settings, args.output.output)),
+        ClientCommand::Cluster(command) => block_on(cluster::run(settings, command)),
+        ClientCommand::Net(command) => block_on(net::run(settings, command)),
+        ClientCommand::Volume(command) => block_on(volume::run(settings, command)),
+        ClientCommand::Token(command) => block_on(token::run(settings, command)),
+        ClientCommand::Dashboard(args) => block_on(dashboard::run(settings, args)),
+        ClientCommand::Health(output) => block_on(version::health(settings, output.output)),
+        ClientCommand::Version(args) => block_on(version::run(settings, args)),
     }
 }
 

@@ -5,7 +5,7 @@ mod merged;
 use futures_util::StreamExt as _;
 use jiff::Timestamp;
 use smr_cli_runtime::{
-    args::{LogsArgs, Part, TraceArgs},
+    args::{LogsArgs, ContainerPart, TraceArgs},
     settings::Settings,
 };
 use smr_client::{Client, LogSource};
@@ -76,9 +76,9 @@ pub(crate) async fn trace(settings: &Settings, args: TraceArgs) -> Outcome {
     Ok(DONE)
 }
 
-fn part(part: Part) -> Option<String> {
+fn part(part: ContainerPart) -> Option<String> {
     match part {
-        Part::Main => None,
-        Part::Init => Some("init".to_owned()),
+        ContainerPart::Main => None,
+        ContainerPart::Init => Some("init".to_owned()),
     }
 }

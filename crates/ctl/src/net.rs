@@ -6,7 +6,7 @@ use jiff::Timestamp;
 use smr_cli_runtime::{
     args::{NetCommand, Output},
     error::exit,
-    output::{Paint, Table, age},
+    output::{CellColour, Table, age},
     settings::Settings,
 };
 use smr_wire::{NetworkPeer, NetworkService, NetworkStatus, NetworkSubnet};
@@ -184,11 +184,11 @@ fn peer_table(peers: &[NetworkPeer], wide: bool, now: Timestamp) -> Table {
     let mut table = Table::new(header);
     for peer in peers {
         let state = match peer.alive {
-            Some(true) => ("up".to_owned(), Paint::Good),
-            Some(false) => ("silent".to_owned(), Paint::Bad),
-            None => ("-".to_owned(), Paint::Plain),
+            Some(true) => ("up".to_owned(), CellColour::Good),
+            Some(false) => ("silent".to_owned(), CellColour::Bad),
+            None => ("-".to_owned(), CellColour::Plain),
         };
-        let plain = |text: String| (text, Paint::Plain);
+        let plain = |text: String| (text, CellColour::Plain);
         let mut cells = vec![
             plain(if peer.name.is_empty() { "(foreign)".to_owned() } else { peer.name.clone() }),
             state,
@@ -232,13 +232,13 @@ async fn trace(settings: &Settings, host: &str, output: Output) -> Outcome {
             let mut table = Table::new(["STEP", "", "WHAT IS KNOWN"]);
             for step in &trace.steps {
                 let mark = match step.ok {
-                    true => ("ok".to_owned(), Paint::Good),
-                    false => ("ends here".to_owned(), Paint::Bad),
+                    true => ("ok".to_owned(), CellColour::Good),
+                    false => ("ends here".to_owned(), CellColour::Bad),
                 };
                 table.row([
-                    (step.what.clone(), Paint::Plain),
+                    (step.what.clone(), CellColour::Plain),
                     mark,
-                    (step.detail.clone(), Paint::Plain),
+                    (step.detail.clone(), CellColour::Plain),
                 ]);
             }
             printer.table(&table)?;

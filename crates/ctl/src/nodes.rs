@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 pub use drain::{Evacuation, drain};
 use jiff::Timestamp;
 use smr_cli_runtime::{
-    args::{Data, NodeDrainArgs, NodeInspectArgs, NodeLabelArgs, NodeRmArgs, NodesCommand, Output},
+    args::{ObjectFormat, NodeDrainArgs, NodeInspectArgs, NodeLabelArgs, NodeRmArgs, NodesCommand, Output},
     error::Error,
     output::node_table,
     settings::Settings,
@@ -16,7 +16,7 @@ use smr_cli_runtime::{
 use smr_model::{Availability, NodeRole};
 use smr_wire::{NodePatch, NodeView};
 
-use super::{DONE, Outcome, patiently};
+use super::{DONE, Outcome, with_progress_note};
 
 /// Runs a `node` subcommand.
 pub(crate) async fn run(settings: &Settings, command: NodesCommand) -> Outcome {
@@ -58,9 +58,9 @@ async fn inspect(settings: &Settings, args: &NodeInspectArgs) -> Outcome {
     let client = settings.client()?;
     let node = client.node(&args.node.node).await?;
     match args.output {
-        Data::Json => settings.printer.json(&node)?,
-        Data::Yaml => settings.printer.yaml(&node)?,
-        Data::Name => settings.printer.line(&node.status.name)?,
+        ObjectFormat::Json => settings.printer.json(&node)?,
+        ObjectFormat::Yaml => settings.printer.yaml(&node)?,
+        ObjectFormat::Name => settings.printer.line(&node.status.name)?,
     }
     settings.note_stale(&client, None);
     Ok(DONE)
@@ -68,7 +68,7 @@ async fn inspect(settings: &Settings, args: &NodeInspectArgs) -> Outcome {
 
 async fn patch(settings: &Settings, node: &str, patch: &NodePatch) -> Result<NodeView, Error> {
     let client = settings.client()?;
-    Ok(patiently(settings, "updating the node", client.patch_node(node, patch)).await?)
+    Ok(with_progress_note(settings, "updating the node", client.patch_node(node, patch)).await?)
 }
 
 async fn role(settings: &Settings, node: &str, role: NodeRole) -> Outcome {
@@ -150,7 +150,7 @@ fn label_changes(changes: &[String]) -> Result<(BTreeMap<String, String>, Vec<St
 async fn remove(settings: &Settings, args: &NodeRmArgs) -> Outcome {
     let client = settings.client()?;
     let removing = client.remove_node(&args.node.node, args.force);
-    let removed = patiently(settings, "removing the node", removing).await?;
+    let removed = with_progress_note(settings, "removing the node", removing).await?;
     let status = &removed.node.status;
     settings.printer.line(format_args!("node {} ({}) removed", status.name, status.id))?;
     for certificate in &removed.revoked {

@@ -13,7 +13,7 @@ use smr_cli_runtime::args::pack::{
     RegistryArgs, VerifyArgs,
 };
 use smr_cli_runtime::{
-    args::{Data, Output},
+    args::{ObjectFormat, Output},
     error::{Error, exit},
     output::Table,
     settings::Settings,
@@ -25,7 +25,7 @@ use smr_registry::{
 };
 
 pub(super) use self::error::{failed, refused, wrong};
-use super::{DONE, Outcome, patiently};
+use super::{DONE, Outcome, with_progress_note};
 
 /// Runs a `pack` subcommand.
 pub(crate) async fn run(settings: &Settings, args: PackArgs) -> Outcome {
@@ -63,7 +63,7 @@ async fn login(settings: &Settings, args: LoginArgs) -> Outcome {
     };
     let options = options(&registry, args.ca.as_deref(), args.plain_http)?;
     let client = Client::new(&registry, Some(credential.clone()), &options).map_err(failed)?;
-    patiently(settings, "contacting the registry", client.ping()).await.map_err(failed)?;
+    with_progress_note(settings, "contacting the registry", client.ping()).await.map_err(failed)?;
     store(&credentials_path(&settings.home), &registry, &credential).map_err(failed)?;
     settings.printer.line("login successfully")?;
     Ok(DONE)
@@ -87,7 +87,7 @@ async fn push(settings: &Settings, args: PushArgs) -> Outcome {
     // registry.
     let key = args.sign.as_deref().map(private_key).transpose()?;
     let dir = local::source(&reference.repository)?;
-    let pushed = patiently(settings, "pushing the pack", client.push(&reference, &dir)).await;
+    let pushed = with_progress_note(settings, "pushing the pack", client.push(&reference, &dir)).await;
     let pushed = pushed.map_err(failed)?;
     if let Some(key) = key {
         let signer = (args.author.is_some() || args.email.is_some()).then(|| Signer {
@@ -108,7 +108,7 @@ async fn pull(settings: &Settings, args: PullArgs) -> Outcome {
     let (client, reference) = client(settings, &args.reference, &args.registry).await?;
     let target = Path::new(&reference.repository);
     let pulled = client.pull(&reference, target, Access::Usual);
-    let pulled = patiently(settings, "pulling the pack", pulled).await;
+    let pulled = with_progress_note(settings, "pulling the pack", pulled).await;
     let smr_registry::Description { name, version } = pulled.map_err(failed)?.description;
     let [name, version] = [name, version].map(|text| text.replace(char::is_control, " "));
     settings.printer.line(format_args!("pack pulled successfully:  {name} {version}"))?;
@@ -118,7 +118,7 @@ async fn pull(settings: &Settings, args: PullArgs) -> Outcome {
 async fn verify(settings: &Settings, args: VerifyArgs) -> Outcome {
     let trusted = args.keys.iter().map(|path| trusted_key(path)).collect::<Result<Vec<_>, _>>()?;
     let (client, reference) = client(settings, &args.reference, &args.registry).await?;
-    let checked = patiently(settings, "verifying the pack", client.verify(&reference, &trusted));
+    let checked = with_progress_note(settings, "verifying the pack", client.verify(&reference, &trusted));
     let found = checked.await.map_err(failed)?;
     let printer = settings.printer;
     match args.output.output {
@@ -156,13 +156,13 @@ fn said(found: &Verification) -> Result<String, Error> {
 
 async fn inspect(settings: &Settings, args: InspectArgs) -> Outcome {
     let (client, reference) = client(settings, &args.reference, &args.registry).await?;
-    let found = patiently(settings, "reading the pack", client.inspect(&reference)).await;
+    let found = with_progress_note(settings, "reading the pack", client.inspect(&reference)).await;
     let found: Inspection = found.map_err(failed)?;
     let printer = settings.printer;
     match args.output {
-        Data::Json => printer.json(&found)?,
-        Data::Yaml => printer.yaml(&found)?,
-        Data::Name => {
+        ObjectFormat::Json => printer.json(&found)?,
+        ObjectFormat::Yaml => printer.yaml(&found)?,
+        ObjectFormat::Name => {
             let version = smr_registry::Version::Digest(found.digest);
             printer.line(reference.at(version))?;
         }
@@ -198,7 +198,7 @@ pub(crate) async fn bundle(settings: &Settings, name: &str) -> Result<serde_json
         plain_http: false,
     };
     let (client, reference) = client(settings, name, &args).await?;
-    let bundle = patiently(settings, "pulling the pack", client.bundle(&reference)).await;
+    let bundle = with_progress_note(settings, "pulling the pack", client.bundle(&reference)).await;
     Ok(serde_json::to_value(bundle.map_err(failed)?).expect("a pack is plain data"))
 }
 

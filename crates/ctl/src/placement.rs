@@ -5,7 +5,7 @@ use std::fmt::Write as _;
 use smr_cli_runtime::{
     args::{Output, PlanArgs},
     error::{Error, count},
-    output::{Paint, Table},
+    output::{CellColour, Table},
     settings::Settings,
 };
 use smr_model::{Kind, ObjectRef};
@@ -13,7 +13,7 @@ use smr_wire::{
     ApplyQuery, NodeVerdict, PlacementExplanation, PlacementPlan, PlanAction, PlannedReplica,
 };
 
-use super::{DONE, Outcome, patiently, replica_name};
+use super::{DONE, Outcome, with_progress_note, replica_name};
 use crate::source::{self, Reading};
 
 /// Explains the placement of one replica or of all replicas of an object.
@@ -86,7 +86,7 @@ pub(crate) async fn plan(settings: &Settings, args: PlanArgs) -> Outcome {
     let client = settings.client()?;
     let query = ApplyQuery { source: Some(body.source.clone()), ..ApplyQuery::default() };
     let asked = client.plan(&query, body.text.clone());
-    let plan = patiently(settings, "planning", asked).await.map_err(|err| match err {
+    let plan = with_progress_note(settings, "planning", asked).await.map_err(|err| match err {
         smr_client::Error::Api(err) => Error::from(body.localize(*err)),
         err => err.into(),
     })?;
@@ -114,13 +114,13 @@ fn resource(replica: &PlannedReplica) -> String {
     format!("{}/{}/{}", Kind::Containers, replica.key.group, replica.name)
 }
 
-fn word(action: PlanAction) -> (&'static str, Paint) {
+fn word(action: PlanAction) -> (&'static str, CellColour) {
     match action {
-        PlanAction::Create => ("create", Paint::Good),
-        PlanAction::Keep => ("keep", Paint::Plain),
-        PlanAction::Change => ("change", Paint::Busy),
-        PlanAction::Move => ("move", Paint::Busy),
-        PlanAction::Remove => ("remove", Paint::Bad),
+        PlanAction::Create => ("create", CellColour::Good),
+        PlanAction::Keep => ("keep", CellColour::Plain),
+        PlanAction::Change => ("change", CellColour::Busy),
+        PlanAction::Move => ("move", CellColour::Busy),
+        PlanAction::Remove => ("remove", CellColour::Bad),
     }
 }
 
@@ -129,16 +129,16 @@ fn plan_table(replicas: &[PlannedReplica]) -> Table {
     for replica in replicas {
         let (action, paint) = word(replica.action);
         let node = match replica.node_id {
-            Some(id) => (format!("{} ({id})", replica.node), Paint::Plain),
-            None if replica.action == PlanAction::Remove => ("-".to_owned(), Paint::Plain),
-            None => ("no node".to_owned(), Paint::Bad),
+            Some(id) => (format!("{} ({id})", replica.node), CellColour::Plain),
+            None if replica.action == PlanAction::Remove => ("-".to_owned(), CellColour::Plain),
+            None => ("no node".to_owned(), CellColour::Bad),
         };
         let from = if replica.from.is_empty() { "-" } else { &replica.from };
         table.row([
             (action.to_owned(), paint),
-            (resource(replica), Paint::Plain),
+            (resource(replica), CellColour::Plain),
             node,
-            (from.to_owned(), Paint::Plain),
+            (from.to_owned(), CellColour::Plain),
         ]);
     }
     table

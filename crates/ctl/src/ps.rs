@@ -6,10 +6,10 @@ use futures_util::StreamExt as _;
 use jiff::Timestamp;
 use serde_json::Value;
 use smr_cli_runtime::{
-    args::{Output, ReplicaView},
+    args::{Output, ReplicaViewArgs},
     error::Error,
     output::{
-        image_table, older_replica_table, reason_lines, replica_table, silent_nodes, sort_replicas,
+        image_table, legacy_replica_table, reason_lines, replica_table, unavailable_node_notes, sort_replicas,
     },
     settings::{Persona, Settings, stderr_is_terminal},
 };
@@ -26,7 +26,7 @@ const SETTLE: Duration = Duration::from_millis(100);
 const CLEAR_SCREEN: &str = "\x1b[2J\x1b[H";
 
 /// Shows replicas, once or whenever something changes.
-pub(crate) async fn replicas(settings: &Settings, view: &ReplicaView) -> Outcome {
+pub(crate) async fn replicas(settings: &Settings, view: &ReplicaViewArgs) -> Outcome {
     let client = settings.client()?;
     let output = view.output.output;
     if !view.watch {
@@ -97,10 +97,10 @@ fn print(settings: &Settings, found: &ReplicaList, output: Output) -> Result<(),
             let wide = output == Output::Wide;
             let now = Timestamp::now();
             printer.table(&match settings.persona {
-                Persona::Smr if !wide => older_replica_table(list, now),
+                Persona::Smr if !wide => legacy_replica_table(list, now),
                 _ => replica_table(list, &found.service_addresses, wide, now),
             })?;
-            for line in silent_nodes(list) {
+            for line in unavailable_node_notes(list) {
                 printer.note(line);
             }
             // Reasons are shown only on a terminal; scripts get just the table.

@@ -16,7 +16,7 @@ use smr_wire::{ApplyQuery, ObjectQuery};
 use super::{
     DONE, Outcome,
     pack::{self, failed, password, refused, wrong},
-    patiently,
+    with_progress_note,
 };
 
 /// Runs a `registry` subcommand.
@@ -49,7 +49,7 @@ async fn login(settings: &Settings, args: RegistryLoginArgs) -> Outcome {
     if !args.no_check {
         let options = pack::options(&registry, args.ca.as_deref(), args.plain_http)?;
         let client = Client::new(&registry, Some(credential.clone()), &options).map_err(failed)?;
-        let asked = patiently(settings, "contacting the registry", client.ping()).await;
+        let asked = with_progress_note(settings, "contacting the registry", client.ping()).await;
         asked.map_err(failed).inspect_err(|_| {
             settings
                 .printer

@@ -14,7 +14,7 @@ use smr_model::{Kind, ObjectKey, ObjectRef, ReplicaState, RolloutState};
 use smr_wire::{RolloutAction, RolloutView};
 use tokio::time::Instant;
 
-use super::{DONE, Outcome, object_key, patiently, waiting};
+use super::{DONE, Outcome, object_key, with_progress_note, waiting};
 
 /// Poll interval for rollouts, which watches do not report.
 const PAUSE: Duration = Duration::from_millis(500);
@@ -214,7 +214,7 @@ async fn change(
     let key = containers(settings, resource)?;
     let client = settings.client()?;
     let asked = client.change_rollout(&key.group, &key.name, action, undo.and_then(|it| it.to));
-    let done = patiently(settings, "updating the rollout", asked).await?;
+    let done = with_progress_note(settings, "updating the rollout", asked).await?;
     settings.printer.line(match action {
         RolloutAction::Pause => format!("{key}: rollout paused"),
         RolloutAction::Resume => format!("{key}: rollout goes on"),

@@ -113,7 +113,7 @@ pub(crate) fn together(names: &[String]) -> Vec<Vec<&str>> {
                 continue;
             }
             if smr_pack::is_compose_file(earlier[0]) && smr_pack::is_compose_file(path) {
-                smr_cli_runtime::output::tell(&format!(
+                smr_cli_runtime::output::write_stderr(&format!(
                     "note: `{name}` and `{}` are treated as separate projects; to merge them, list both in \
                      `COMPOSE_FILE` and specify the directory\n",
                     group[0]
@@ -153,7 +153,7 @@ fn pieces(found: Found) -> Source {
 fn tell(found: &Found) {
     found.warnings.iter().for_each(warn);
     for note in &found.notes {
-        smr_cli_runtime::output::tell(&format!("note: {note}\n"));
+        smr_cli_runtime::output::write_stderr(&format!("note: {note}\n"));
     }
 }
 
@@ -302,7 +302,7 @@ pub(crate) fn check_set(names: &[String], set: &[String]) {
 
 /// Prints a warning to standard error.
 fn warn(text: impl Display) {
-    smr_cli_runtime::output::tell(&format!("warning: {text}\n"));
+    smr_cli_runtime::output::write_stderr(&format!("warning: {text}\n"));
 }
 
 #[cfg(test)]

@@ -8,7 +8,7 @@ use smr_cli_runtime::{
 };
 use smr_wire::TokenCreate;
 
-use super::{DONE, Outcome, patiently};
+use super::{DONE, Outcome, with_progress_note};
 
 /// Runs a `token` subcommand.
 pub(crate) async fn run(settings: &Settings, command: TokenCommand) -> Outcome {
@@ -33,7 +33,7 @@ async fn create(settings: &Settings, args: TokenCreateArgs) -> Outcome {
         endpoints: args.endpoints.iter().map(|url| endpoint(url)).collect(),
     };
     let client = settings.client()?;
-    let created = patiently(settings, "creating the token", client.create_token(&wanted)).await;
+    let created = with_progress_note(settings, "creating the token", client.create_token(&wanted)).await;
     let flags = [
         ("ttlSeconds", "--ttl", Some(format!("{}s", wanted.ttl_seconds))),
         ("uses", "--uses", None),

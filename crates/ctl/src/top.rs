@@ -9,14 +9,14 @@ use smr_cli_runtime::{
 };
 use smr_wire::{NodeUsage, ReplicaUsage, UsageQuery, UsageSample};
 
-use super::{DONE, Outcome, patiently};
+use super::{DONE, Outcome, with_progress_note};
 
 /// Runs `top`.
 pub(crate) async fn run(settings: &Settings, args: TopArgs) -> Outcome {
     let client = settings.client()?;
     let query = UsageQuery::default();
     let mut used =
-        patiently(settings, "collecting usage from the nodes", client.usage(&query)).await?;
+        with_progress_note(settings, "collecting usage from the nodes", client.usage(&query)).await?;
     let by = |samples: &[UsageSample]| Reverse(order(samples, args.sort));
     used.nodes.sort_by_key(|node| by(&node.samples));
     used.replicas.sort_by_key(|replica| by(&replica.samples));

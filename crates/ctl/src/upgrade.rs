@@ -11,7 +11,7 @@ use serde::Serialize;
 use smr_cli_runtime::{
     args::{ClusterUpgradeArgs, Output},
     error::{Error, count},
-    output::{Paint, Table},
+    output::{CellColour, Table},
     settings::Settings,
 };
 use smr_client::Client;
@@ -23,7 +23,7 @@ use smr_wire::{
 use tokio::time::{Instant, sleep};
 
 use self::gate::{Before, Now, Verdict};
-use crate::{DONE, Outcome, patiently};
+use crate::{DONE, Outcome, with_progress_note};
 
 /// Upload chunk size in bytes.
 const PIECE: usize = 256 * 1024;
@@ -292,7 +292,7 @@ async fn upgrade(
         confirm: Some((timeout.as_secs() + GRACE).clamp(10, 3600)),
     };
     let sending = client.put_program(node, &query, stream::iter(pieces).boxed());
-    let sent = patiently(settings, "waiting for the node to install the binary", sending).await;
+    let sent = with_progress_note(settings, "waiting for the node to install the binary", sending).await;
     let version = sent.map_err(|err| Trouble { state: left_as(&err), ..err.into() })?.version;
     settings.printer.note(format_args!("{place}: restarting with v{version}"));
     match wait(client, node, &before, &file.sha256, timeout).await {
@@ -425,9 +425,9 @@ fn table(steps: &[Step]) -> Table {
     let mut table = Table::new(["NODE", "VERSION", "ACTION", "MESSAGE"]);
     for step in steps {
         let paint = match step.action {
-            Action::Refused => Paint::Bad,
-            Action::Upgraded => Paint::Good,
-            Action::Upgrade | Action::Unchanged => Paint::Plain,
+            Action::Refused => CellColour::Bad,
+            Action::Upgraded => CellColour::Good,
+            Action::Upgrade | Action::Unchanged => CellColour::Plain,
         };
         let action = match step.action {
             Action::Upgrade if step.leader => "upgrade, transfer leadership",
@@ -438,10 +438,10 @@ fn table(steps: &[Step]) -> Table {
         };
         let version = step.version.as_ref().unwrap_or(&step.before);
         table.row([
-            (step.node.clone(), Paint::Plain),
-            (format!("v{version}"), Paint::Plain),
+            (step.node.clone(), CellColour::Plain),
+            (format!("v{version}"), CellColour::Plain),
             (action.to_owned(), paint),
-            (step.message.clone(), Paint::Plain),
+            (step.message.clone(), CellColour::Plain),
         ]);
     }
     table

@@ -4,7 +4,7 @@ use serde::Serialize;
 use smr_cli_runtime::{
     args::{Output, VersionArgs},
     error::Error,
-    output::{Paint, Table},
+    output::{CellColour, Table},
     settings::Settings,
 };
 use smr_wire::{Health, Version};
@@ -74,13 +74,13 @@ fn table(health: &Health) -> Table {
     let mut table = Table::new(["PART", "STATE", "MESSAGE"]);
     for check in &health.checks {
         let state = match check.ok {
-            true => ("ok".to_owned(), Paint::Good),
-            false => ("not ok".to_owned(), Paint::Bad),
+            true => ("ok".to_owned(), CellColour::Good),
+            false => ("not ok".to_owned(), CellColour::Bad),
         };
         table.row([
-            (check.name.clone(), Paint::Plain),
+            (check.name.clone(), CellColour::Plain),
             state,
-            (check.message.clone(), Paint::Plain),
+            (check.message.clone(), CellColour::Plain),
         ]);
     }
     table

@@ -270,12 +270,12 @@ pub struct PsArgs {
           add = ArgValueCompleter::new(complete::kinds))]
     pub kind: Kind,
     #[command(flatten)]
-    pub view: ReplicaView,
+    pub view: ReplicaViewArgs,
 }
 
 /// Display options for replicas.
 #[derive(Debug, Args)]
-pub struct ReplicaView {
+pub struct ReplicaViewArgs {
     #[command(flatten)]
     pub output: OutputArg,
     /// Refresh the output whenever something changes
@@ -290,7 +290,7 @@ pub struct ContainersArgs {
     #[command(subcommand)]
     pub command: Option<ContainersCommand>,
     #[command(flatten)]
-    pub view: ReplicaView,
+    pub view: ReplicaViewArgs,
 }
 
 /// Commands of `containers`.
@@ -328,7 +328,7 @@ pub struct GetArgs {
     pub reveal: bool,
     /// Output format
     #[arg(short, long, alias = "o", value_enum, default_value = "json", value_name = "FORMAT")]
-    pub output: Data,
+    pub output: ObjectFormat,
 }
 
 /// Arguments of `inspect`.
@@ -343,12 +343,12 @@ pub struct InspectArgs {
     pub reveal: bool,
     /// Output format
     #[arg(short, long, alias = "o", value_enum, default_value = "json", value_name = "FORMAT")]
-    pub output: Data,
+    pub output: ObjectFormat,
 }
 
 /// Output format for a single object.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-pub enum Data {
+pub enum ObjectFormat {
     /// JSON
     Json,
     /// YAML
@@ -366,7 +366,7 @@ pub struct EditArgs {
 
 /// Selector for one of a replica's containers.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, ValueEnum)]
-pub enum Part {
+pub enum ContainerPart {
     /// The main container
     #[default]
     Main,
@@ -414,7 +414,7 @@ pub struct LogsArgs {
     pub timestamps: bool,
     /// Container to show
     #[arg(long, value_enum, default_value_t, value_name = "CONTAINER")]
-    pub container: Part,
+    pub container: ContainerPart,
 }
 
 /// Arguments of `trace`.
@@ -430,7 +430,7 @@ pub struct TraceArgs {
     pub tail: Option<u64>,
     /// Container to show
     #[arg(long, value_enum, default_value_t, value_name = "CONTAINER")]
-    pub container: Part,
+    pub container: ContainerPart,
 }
 
 /// Arguments of `exec`.

@@ -4,7 +4,7 @@ use clap::{Args, Subcommand, ValueEnum};
 use clap_complete::ArgValueCompleter;
 use smr_model::NodeRole;
 
-use super::{Data, OutputArg};
+use super::{ObjectFormat, OutputArg};
 use crate::{complete, settings::Seconds};
 
 /// Arguments of `node`. Without a subcommand, it lists the nodes.
@@ -65,7 +65,7 @@ pub struct NodeInspectArgs {
     pub node: NodeArg,
     /// Output format
     #[arg(short, long, alias = "o", value_enum, default_value = "json", value_name = "FORMAT")]
-    pub output: Data,
+    pub output: ObjectFormat,
 }
 
 /// Arguments of `node drain`.

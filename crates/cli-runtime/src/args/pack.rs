@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use clap::{Args, Subcommand};
 use smr_registry::DEFAULT_REGISTRY;
 
-use super::{Data, OutputArg};
+use super::{ObjectFormat, OutputArg};
 
 /// Arguments of `pack`.
 #[derive(Debug, Args)]
@@ -146,7 +146,7 @@ pub struct InspectArgs {
     pub registry: RegistryArgs,
     /// Output format
     #[arg(short, long, alias = "o", value_enum, default_value = "json", value_name = "FORMAT")]
-    pub output: Data,
+    pub output: ObjectFormat,
 }
 
 /// Arguments of `pack ls`.

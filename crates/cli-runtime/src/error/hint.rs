@@ -17,7 +17,7 @@ impl Error {
             Self::Pki(err) => return err.hint(),
             Self::Start { source } => return start_hint(&**source),
             Self::ResourceNotFound { hint, .. } => return hint.clone(),
-            Self::Edited { source, path } => {
+            Self::EditRejected { source, path } => {
                 return Some(source.hint().unwrap_or_else(|| {
                     format!("fix it and run `smrctl apply {}`", path.display())
                 }));
@@ -69,7 +69,7 @@ impl Error {
             Self::WaitTimeout { missing, .. } if !missing.is_empty() => {
                 "`smrctl trace REPLICA` shows what the node did; use `--timeout 10m` to wait longer"
             }
-            Self::AuthorityWaits { .. } => {
+            Self::CaRotationTimeout { .. } => {
                 "start the nodes that are down, or remove lost ones with `smrctl node rm NODE`; `smrctl cert \
                  rotate-ca --force` continues without them, and they get the new CA when they return"
             }
@@ -84,7 +84,7 @@ impl Error {
             Self::GitopsStopped { key, .. } => {
                 return Some(format!("`smrctl gitops definitions {key}` lists all errors"));
             }
-            Self::OldUsers { .. } => {
+            Self::UsersOnOldCa { .. } => {
                 "issue them new certificates (`smr user create NAME`), then run `smrctl cert rotate-ca finish`; \
                  `--force` locks them out"
             }
@@ -100,7 +100,7 @@ impl Error {
             Self::NotDrained { .. } => {
                 "use `--now` to stop it without draining; its containers keep running"
             }
-            Self::NoWayIn => {
+            Self::NoJoinCredentials => {
                 "import a context with `smr agent import CONTEXT KEY` (printed by `smrctl context export --api \
                  HOST:PORT` on a node), or use `--token-file` (create a token with `smrctl token create` on a node)"
             }
@@ -111,7 +111,7 @@ impl Error {
                 "the request is saved: the node stops them when it is back, and no other node will start them"
             }
             Self::ReplicasFailed { .. } => "`smrctl logs REPLICA` shows its output",
-            Self::StartedAndEnded { log, .. } => {
+            Self::ExitedBeforeReady { log, .. } => {
                 return Some(format!("the full log is in `{}`", log.display()));
             }
             Self::Stale { .. } => "regenerate it with `smr generate docs`",

@@ -15,7 +15,7 @@ pub(super) fn after_colon(message: &str) -> String {
 }
 
 /// Lists the upgraded and the untouched nodes.
-pub(super) fn left(done: &[String], rest: &[String]) -> String {
+pub(super) fn upgrade_progress(done: &[String], rest: &[String]) -> String {
     let part = |names: &[String], what: &str| match names {
         [] => String::new(),
         names => format!("; {what}: {}", listed(names)),
@@ -41,7 +41,7 @@ pub(super) fn config_message(errors: &smr_config::ConfigErrors) -> String {
 }
 
 /// Returns the definition errors among the details of an API error.
-pub(super) fn mistakes(err: &ApiError) -> Vec<&ErrorDetail> {
+pub(super) fn definition_errors(err: &ApiError) -> Vec<&ErrorDetail> {
     let invalid = err.code == Code::Invalid;
     err.details.iter().filter(|detail| invalid && detail.is_error()).collect()
 }

@@ -8,9 +8,9 @@ use smr_wire::{
 };
 
 use super::pairs;
-use super::{Paint, Table, age, tables::or_dash};
+use super::{CellColour, Table, age, tables::or_dash};
 
-type Cell = (String, Paint);
+type Cell = (String, CellColour);
 
 /// Builds the table of `node ls`.
 pub fn node_table(nodes: &[NodeView], wide: bool, now: Timestamp) -> Table {
@@ -38,16 +38,16 @@ pub fn node_table(nodes: &[NodeView], wide: bool, now: Timestamp) -> Table {
             false => age(node.started_at, now),
         };
         let mut cells = vec![
-            (node.name.clone(), Paint::Plain),
-            (node.id.to_string(), Paint::Plain),
-            (role(view.raft, view.leader), Paint::Plain),
+            (node.name.clone(), CellColour::Plain),
+            (node.id.to_string(), CellColour::Plain),
+            (role(view.raft, view.leader), CellColour::Plain),
             health(view, wide, now),
             availability(view.availability),
-            ((view.replicas + view.staying).to_string(), Paint::Plain),
-            (or_dash(node.version.clone()), Paint::Plain),
-            (or_dash(node.engine.clone()), Paint::Plain),
-            (or_dash(address(view)), Paint::Plain),
-            (up, Paint::Plain),
+            ((view.replicas + view.staying).to_string(), CellColour::Plain),
+            (or_dash(node.version.clone()), CellColour::Plain),
+            (or_dash(node.engine.clone()), CellColour::Plain),
+            (or_dash(address(view)), CellColour::Plain),
+            (up, CellColour::Plain),
         ];
         if wide {
             let plain = [
@@ -59,7 +59,7 @@ pub fn node_table(nodes: &[NodeView], wide: bool, now: Timestamp) -> Table {
                 or_dash(node.arch.clone()),
                 or_dash(pairs(&view.effective_labels)),
             ];
-            cells.extend(plain.map(|text| (text, Paint::Plain)));
+            cells.extend(plain.map(|text| (text, CellColour::Plain)));
         }
         table.row(cells);
     }
@@ -73,20 +73,20 @@ pub fn member_table(members: &[MemberInfo], now: Timestamp) -> Table {
     for info in members {
         let member = &info.member;
         let health = match info.health {
-            None => ("-".to_owned(), Paint::Plain),
-            Some(Health::Ready) => ("ready".to_owned(), Paint::Good),
-            Some(Health::Down) => ("down".to_owned(), Paint::Bad),
+            None => ("-".to_owned(), CellColour::Plain),
+            Some(Health::Ready) => ("ready".to_owned(), CellColour::Good),
+            Some(Health::Down) => ("down".to_owned(), CellColour::Bad),
         };
         table.row([
-            (member.name.clone(), Paint::Plain),
-            (member.id.to_string(), Paint::Plain),
-            (role(info.raft, info.leader), Paint::Plain),
-            (yes(member.role == smr_model::NodeRole::Voter), Paint::Plain),
+            (member.name.clone(), CellColour::Plain),
+            (member.id.to_string(), CellColour::Plain),
+            (role(info.raft, info.leader), CellColour::Plain),
+            (yes(member.role == smr_model::NodeRole::Voter), CellColour::Plain),
             health,
-            (lag(info.lag), Paint::Plain),
-            (or_dash(member.peer.clone()), Paint::Plain),
-            (or_dash(member.api.clone()), Paint::Plain),
-            (age(member.joined, now), Paint::Plain),
+            (lag(info.lag), CellColour::Plain),
+            (or_dash(member.peer.clone()), CellColour::Plain),
+            (or_dash(member.api.clone()), CellColour::Plain),
+            (age(member.joined, now), CellColour::Plain),
         ]);
     }
     table
@@ -97,15 +97,15 @@ pub fn token_table(tokens: &[TokenInfo], now: Timestamp) -> Table {
     let mut table =
         Table::new(["ID", "STATE", "ROLE", "USED", "ENDS IN", "CREATED BY", "DESCRIPTION"]);
     for token in tokens {
-        let paint = if token.state == TokenState::Valid { Paint::Good } else { Paint::Plain };
+        let paint = if token.state == TokenState::Valid { CellColour::Good } else { CellColour::Plain };
         table.row([
-            (token.id.clone(), Paint::Plain),
+            (token.id.clone(), CellColour::Plain),
             (token.state.as_str().to_owned(), paint),
-            (token.role.as_str().to_owned(), Paint::Plain),
-            (format!("{}/{}", token.joined.len(), token.uses), Paint::Plain),
-            (until(token.expires, now), Paint::Plain),
-            (or_dash(token.created_by.clone()), Paint::Plain),
-            (or_dash(token.description.clone()), Paint::Plain),
+            (token.role.as_str().to_owned(), CellColour::Plain),
+            (format!("{}/{}", token.joined.len(), token.uses), CellColour::Plain),
+            (until(token.expires, now), CellColour::Plain),
+            (or_dash(token.created_by.clone()), CellColour::Plain),
+            (or_dash(token.description.clone()), CellColour::Plain),
         ]);
     }
     table
@@ -133,19 +133,19 @@ pub fn certificate_table(certificates: &[CertificateInfo], now: Timestamp) -> Ta
     let mut table = Table::new(["SERIAL", "NAME", "ROLE", "NODE", "STATE", "ENDS IN", "REASON"]);
     for certificate in certificates {
         let state = match certificate.revoked {
-            Some(_) => ("revoked", Paint::Bad),
-            None if certificate.not_after <= now => ("ended", Paint::Plain),
-            None if certificate.authority_ended => ("authority ended", Paint::Plain),
-            None => ("valid", Paint::Good),
+            Some(_) => ("revoked", CellColour::Bad),
+            None if certificate.not_after <= now => ("ended", CellColour::Plain),
+            None if certificate.authority_ended => ("authority ended", CellColour::Plain),
+            None => ("valid", CellColour::Good),
         };
         table.row([
-            (certificate.serial.clone(), Paint::Plain),
-            (certificate.name.clone(), Paint::Plain),
-            (certificate.role.clone(), Paint::Plain),
-            (of_node(certificate), Paint::Plain),
+            (certificate.serial.clone(), CellColour::Plain),
+            (certificate.name.clone(), CellColour::Plain),
+            (certificate.role.clone(), CellColour::Plain),
+            (of_node(certificate), CellColour::Plain),
             (state.0.to_owned(), state.1),
-            (until(certificate.not_after, now), Paint::Plain),
-            (or_dash(certificate.reason.clone()), Paint::Plain),
+            (until(certificate.not_after, now), CellColour::Plain),
+            (or_dash(certificate.reason.clone()), CellColour::Plain),
         ]);
     }
     table
@@ -169,12 +169,12 @@ pub fn rollout_table(view: &RolloutView) -> Table {
             (0, wanted) => format!("-> {wanted}"),
             (is, wanted) => format!("{is} -> {wanted}"),
         };
-        let ready = if replica.ready { Paint::Good } else { Paint::Busy };
+        let ready = if replica.ready { CellColour::Good } else { CellColour::Busy };
         table.row([
-            (replica.name.clone(), Paint::Plain),
-            (or_dash(replica.node.clone()), Paint::Plain),
-            (generation, Paint::Plain),
-            (replica.state.to_string(), Paint::Plain),
+            (replica.name.clone(), CellColour::Plain),
+            (or_dash(replica.node.clone()), CellColour::Plain),
+            (generation, CellColour::Plain),
+            (replica.state.to_string(), CellColour::Plain),
             (yes(replica.ready), ready),
         ]);
     }
@@ -207,21 +207,21 @@ fn health(view: &NodeView, wide: bool, now: Timestamp) -> Cell {
     let node = &view.status;
     match &view.health {
         Some(health) if health.state == Health::Down => {
-            (format!("down ({})", age(health.since, now)), Paint::Bad)
+            (format!("down ({})", age(health.since, now)), CellColour::Bad)
         }
-        _ if node.version.is_empty() => ("not started".to_owned(), Paint::Busy),
+        _ if node.version.is_empty() => ("not started".to_owned(), CellColour::Busy),
         _ if !node.engine_ready && (node.engine_message.is_empty() || !wide) => {
-            ("engine not ready".to_owned(), Paint::Bad)
+            ("engine not ready".to_owned(), CellColour::Bad)
         }
         _ if !node.engine_ready => {
-            (format!("engine not ready: {}", node.engine_message), Paint::Bad)
+            (format!("engine not ready: {}", node.engine_message), CellColour::Bad)
         }
-        _ => ("ready".to_owned(), Paint::Good),
+        _ => ("ready".to_owned(), CellColour::Good),
     }
 }
 
 fn availability(availability: Availability) -> Cell {
-    let paint = if availability == Availability::Active { Paint::Plain } else { Paint::Busy };
+    let paint = if availability == Availability::Active { CellColour::Plain } else { CellColour::Busy };
     (availability.as_str().to_owned(), paint)
 }
 

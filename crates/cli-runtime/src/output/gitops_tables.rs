@@ -3,13 +3,13 @@
 use jiff::Timestamp;
 use smr_wire::{GitCommit, GitopsObjectState, GitopsState, GitopsSync, GitopsView};
 
-use super::{Paint, Table, age, tables::or_dash};
+use super::{CellColour, Table, age, tables::or_dash};
 
-pub(super) fn state(state: GitopsState) -> Paint {
+pub(super) fn state(state: GitopsState) -> CellColour {
     match state {
-        GitopsState::InSync => Paint::Good,
-        GitopsState::GitInvalid | GitopsState::DefinitionsInvalid => Paint::Bad,
-        _ => Paint::Busy,
+        GitopsState::InSync => CellColour::Good,
+        GitopsState::GitInvalid | GitopsState::DefinitionsInvalid => CellColour::Bad,
+        _ => CellColour::Busy,
     }
 }
 
@@ -33,10 +33,10 @@ pub fn gitops_table(list: &[GitopsView], wide: bool, now: Timestamp) -> Table {
     for view in list {
         let synced = view.status.synced.as_ref().map(|synced| &synced.commit);
         let mut cells = vec![
-            (view.key.to_string(), Paint::Plain),
-            (revision(view), Paint::Plain),
-            (short(synced, "Never synced"), Paint::Plain),
-            (view.automatic_sync.to_string(), Paint::Plain),
+            (view.key.to_string(), CellColour::Plain),
+            (revision(view), CellColour::Plain),
+            (short(synced, "Never synced"), CellColour::Plain),
+            (view.automatic_sync.to_string(), CellColour::Plain),
             (view.status.state.as_str().to_owned(), state(view.status.state)),
         ];
         if wide {
@@ -47,7 +47,7 @@ pub fn gitops_table(list: &[GitopsView], wide: bool, now: Timestamp) -> Table {
                 short(view.status.commit.as_ref(), "Not pulled"),
                 or_dash(reason.unwrap_or_default()),
             ];
-            cells.extend(plain.into_iter().map(|cell| (cell, Paint::Plain)));
+            cells.extend(plain.into_iter().map(|cell| (cell, CellColour::Plain)));
         }
         table.row(cells);
     }
@@ -59,10 +59,10 @@ pub fn repositories_table(list: &[GitopsView]) -> Table {
     let mut table = Table::new(["RESOURCE", "REPOSITORY", "COMMIT", "REVISION"]);
     for view in list {
         table.row([
-            (view.key.to_string(), Paint::Plain),
-            (view.repository.clone(), Paint::Plain),
-            (short(view.status.commit.as_ref(), "Not pulled"), Paint::Plain),
-            (revision(view), Paint::Plain),
+            (view.key.to_string(), CellColour::Plain),
+            (view.repository.clone(), CellColour::Plain),
+            (short(view.status.commit.as_ref(), "Not pulled"), CellColour::Plain),
+            (revision(view), CellColour::Plain),
         ]);
     }
     table
@@ -81,19 +81,19 @@ pub fn definitions_table(view: &GitopsView, wide: bool, now: Timestamp) -> Table
         let is_same = matches!(object.state, GitopsObjectState::Synced | GitopsObjectState::Kept);
         let is_same = is_same && synced.is_some();
         let (word, paint) = match object.state {
-            GitopsObjectState::NotOwner => ("NotOwner", Paint::Bad),
-            _ if is_same => ("InSync", Paint::Good),
-            _ => ("Drifted", Paint::Busy),
+            GitopsObjectState::NotOwner => ("NotOwner", CellColour::Bad),
+            _ if is_same => ("InSync", CellColour::Good),
+            _ => ("Drifted", CellColour::Busy),
         };
         let mut cells = vec![
-            (view.key.to_string(), Paint::Plain),
-            (object.key.to_string(), Paint::Plain),
+            (view.key.to_string(), CellColour::Plain),
+            (object.key.to_string(), CellColour::Plain),
             (word.to_owned(), paint),
-            (last.clone(), Paint::Plain),
+            (last.clone(), CellColour::Plain),
         ];
         if wide {
-            cells.push((or_dash(object.file.clone()), Paint::Plain));
-            cells.push((or_dash(object.message.clone()), Paint::Plain));
+            cells.push((or_dash(object.file.clone()), CellColour::Plain));
+            cells.push((or_dash(object.message.clone()), CellColour::Plain));
         }
         table.row(cells);
     }

@@ -5,21 +5,21 @@ use smr_model::ReplicaStatus;
 use smr_wire::{GitopsObjectState, GitopsView};
 
 use super::{
-    Paint, Table,
+    CellColour, Table,
     gitops_tables::{revision, short, state},
     tables::{engine_state, or_dash, paint, ports, smr_state},
 };
 
 /// Builds the table of `smr ps`, with one row per replica.
-pub fn older_replica_table(replicas: &[ReplicaStatus], now: Timestamp) -> Table {
+pub fn legacy_replica_table(replicas: &[ReplicaStatus], now: Timestamp) -> Table {
     let mut table = Table::new(["NODE", "RESOURCE", "PORTS", "DEPS", "ENGINE STATE", "SMR STATE"]);
     for replica in replicas {
         table.row([
-            (replica.node.clone(), Paint::Plain),
-            (replica.key.to_string(), Paint::Plain),
-            (ports(replica), Paint::Plain),
-            (or_dash(replica.dependencies.join(" ")), Paint::Plain),
-            (engine_state(replica), Paint::Plain),
+            (replica.node.clone(), CellColour::Plain),
+            (replica.key.to_string(), CellColour::Plain),
+            (ports(replica), CellColour::Plain),
+            (or_dash(replica.dependencies.join(" ")), CellColour::Plain),
+            (engine_state(replica), CellColour::Plain),
             (smr_state(replica, now), paint(replica)),
         ]);
     }
@@ -27,7 +27,7 @@ pub fn older_replica_table(replicas: &[ReplicaStatus], now: Timestamp) -> Table 
 }
 
 /// Builds the table of `smr ps gitops`.
-pub fn older_gitops_table(list: &[GitopsView]) -> Table {
+pub fn legacy_gitops_table(list: &[GitopsView]) -> Table {
     let header = ["RESOURCE", "REPOSITORY", "REVISION", "SYNCED", "AUTO", "STATE", "STATUS"];
     let mut table = Table::new(header);
     for view in list {
@@ -45,7 +45,7 @@ pub fn older_gitops_table(list: &[GitopsView]) -> Table {
             view.automatic_sync.to_string(),
             if is_synced { "InSync" } else { "Drifted" }.to_owned(),
         ];
-        let cells = plain.into_iter().map(|cell| (cell, Paint::Plain));
+        let cells = plain.into_iter().map(|cell| (cell, CellColour::Plain));
         table.row(cells.chain([(status.state.as_str().to_owned(), state(status.state))]));
     }
     table

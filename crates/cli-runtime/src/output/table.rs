@@ -7,7 +7,7 @@ const MAX_CELL: usize = 60;
 
 /// Colour of a cell.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Paint {
+pub enum CellColour {
     /// The terminal's default colour.
     Plain,
     /// Healthy (green).
@@ -22,7 +22,7 @@ pub enum Paint {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Table {
     header: Vec<&'static str>,
-    rows: Vec<Vec<(String, Paint)>>,
+    rows: Vec<Vec<(String, CellColour)>>,
 }
 
 impl Table {
@@ -32,13 +32,13 @@ impl Table {
     }
 
     /// Adds a row.
-    pub fn row(&mut self, cells: impl IntoIterator<Item = (String, Paint)>) {
+    pub fn row(&mut self, cells: impl IntoIterator<Item = (String, CellColour)>) {
         self.rows.push(cells.into_iter().map(|(text, paint)| (cut(text), paint)).collect());
     }
 
     /// Adds a row without colours.
     pub fn plain_row(&mut self, cells: impl IntoIterator<Item = String>) {
-        self.row(cells.into_iter().map(|text| (text, Paint::Plain)));
+        self.row(cells.into_iter().map(|text| (text, CellColour::Plain)));
     }
 
     /// Renders the table, with a newline after each line.
@@ -53,10 +53,10 @@ impl Table {
         table.set_header(self.header.iter().map(Cell::new));
         for row in &self.rows {
             table.add_row(row.iter().map(|(text, paint)| match paint {
-                Paint::Plain => Cell::new(text),
-                Paint::Good => Cell::new(text).fg(Color::Green),
-                Paint::Busy => Cell::new(text).fg(Color::Yellow),
-                Paint::Bad => Cell::new(text).fg(Color::Red),
+                CellColour::Plain => Cell::new(text),
+                CellColour::Good => Cell::new(text).fg(Color::Green),
+                CellColour::Busy => Cell::new(text).fg(Color::Yellow),
+                CellColour::Bad => Cell::new(text).fg(Color::Red),
             }));
         }
         for column in table.column_iter_mut() {

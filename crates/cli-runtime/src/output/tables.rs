@@ -6,7 +6,7 @@ use jiff::Timestamp;
 use smr_model::{ObjectKey, ReplicaState, ReplicaStatus, natural_cmp};
 use smr_wire::Image;
 
-use super::{Paint, Table, age};
+use super::{CellColour, Table, age};
 
 /// Sorts in natural order by group, name and numeric index.
 pub fn sort_replicas(replicas: &mut [ReplicaStatus]) {
@@ -36,28 +36,28 @@ pub fn replica_table(
     let mut table = Table::new(header);
     for replica in replicas {
         let mut cells = vec![
-            (replica.node.clone(), Paint::Plain),
-            (replica.key.to_string(), Paint::Plain),
-            (ports(replica), Paint::Plain),
-            (replica.image_state.as_str().to_owned(), Paint::Plain),
-            (engine_state(replica), Paint::Plain),
+            (replica.node.clone(), CellColour::Plain),
+            (replica.key.to_string(), CellColour::Plain),
+            (ports(replica), CellColour::Plain),
+            (replica.image_state.as_str().to_owned(), CellColour::Plain),
+            (engine_state(replica), CellColour::Plain),
             (smr_state(replica, now), paint(replica)),
         ];
         if wide {
             cells.extend([
-                (or_dash(replica.dependencies.join(" ")), Paint::Plain),
-                (replica.restarts.to_string(), Paint::Plain),
-                (or_dash(addresses(replica)), Paint::Plain),
-                (or_dash(replica.image.clone()), Paint::Plain),
-                (or_dash(short_digest(&replica.image_digest)), Paint::Plain),
-                (or_dash(reason(replica)), Paint::Plain),
+                (or_dash(replica.dependencies.join(" ")), CellColour::Plain),
+                (replica.restarts.to_string(), CellColour::Plain),
+                (or_dash(addresses(replica)), CellColour::Plain),
+                (or_dash(replica.image.clone()), CellColour::Plain),
+                (or_dash(short_digest(&replica.image_digest)), CellColour::Plain),
+                (or_dash(reason(replica)), CellColour::Plain),
             ]);
         }
         if has_services {
             let object = format!("{}/{}", replica.key.group, replica.key.name);
             let addresses = services.get(&object).into_iter().flat_map(BTreeMap::values);
             let addresses: Vec<&str> = addresses.map(String::as_str).collect();
-            cells.push((or_dash(addresses.join(" ")), Paint::Plain));
+            cells.push((or_dash(addresses.join(" ")), CellColour::Plain));
         }
         table.row(cells);
     }
@@ -85,7 +85,7 @@ pub fn reason_lines(replicas: &[ReplicaStatus]) -> Vec<String> {
 
 /// Returns a note for each node that is down or whose engine is unreachable, so that stale states
 /// are not mistaken for current ones.
-pub fn silent_nodes(replicas: &[ReplicaStatus]) -> Vec<String> {
+pub fn unavailable_node_notes(replicas: &[ReplicaStatus]) -> Vec<String> {
     let silent = |r: &ReplicaStatus| match r.reason.as_ref()?.code.as_str() {
         "EngineUnavailable" => Some(format!("the engine on node {} is not responding", r.node)),
         "NodeUnavailable" if is_lost(r) => Some(format!("node {} is down", r.node)),
@@ -139,13 +139,13 @@ pub(super) fn engine_state(replica: &ReplicaStatus) -> String {
 }
 
 /// Returns the colour for a replica's state.
-pub(super) fn paint(replica: &ReplicaStatus) -> Paint {
+pub(super) fn paint(replica: &ReplicaStatus) -> CellColour {
     match replica.state {
-        _ if is_lost(replica) || replica.is_crash_looping() => Paint::Bad,
-        state if state.is_done() => Paint::Good,
-        state if state.needs_attention() => Paint::Bad,
-        ReplicaState::Dead => Paint::Bad,
-        _ => Paint::Busy,
+        _ if is_lost(replica) || replica.is_crash_looping() => CellColour::Bad,
+        state if state.is_done() => CellColour::Good,
+        state if state.needs_attention() => CellColour::Bad,
+        ReplicaState::Dead => CellColour::Bad,
+        _ => CellColour::Busy,
     }
 }
 
@@ -231,13 +231,13 @@ mod tests {
     #[test]
     fn a_node_or_engine_that_does_not_answer_is_told_once() {
         let mut list = [1, 2, 3].map(|index| replica("web", index, ReplicaState::Running, 3));
-        assert_eq!(silent_nodes(&list), [""; 0]);
+        assert_eq!(unavailable_node_notes(&list), [""; 0]);
         list[2].reason = Some(Reason::new("Other", "x"));
         for silent in &mut list[..2] {
             silent.reason = Some(Reason::new("EngineUnavailable", "no answer"));
         }
         assert_eq!(
-            silent_nodes(&list),
+            unavailable_node_notes(&list),
             [
                 "note: the engine on node smr-agent-1 is not responding; showing the last known states"
             ]
@@ -246,7 +246,7 @@ mod tests {
             lost.reason = Some(Reason::new("NodeUnavailable", "no answer"));
         }
         let line = "note: node smr-agent-1 is down; showing the last known states";
-        assert_eq!(silent_nodes(&list), [line]);
+        assert_eq!(unavailable_node_notes(&list), [line]);
     }
 
     #[test]

@@ -15,7 +15,7 @@ use smr_config::Config;
 
 use self::ask::Answer;
 pub(super) use self::ask::{Asked, everybody};
-use super::super::{DONE, Outcome, block, node};
+use super::super::{DONE, Outcome, block_on, node};
 use crate::{
     hooks::{Failure, Hooks, Survey},
     running::Held,
@@ -32,7 +32,7 @@ pub(crate) fn run(settings: &Settings, args: &RecoverArgs, hooks: Hooks) -> Outc
         false => None,
     };
     let survey = (hooks.survey)(&config).map_err(failed)?;
-    let asked = block(everybody(settings, &config, &survey, &args.ask))?;
+    let asked = block_on(everybody(settings, &config, &survey, &args.ask))?;
     let printer = settings.printer;
     printer.table(&table(&survey, &asked))?;
     printer.line("")?;

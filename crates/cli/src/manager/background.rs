@@ -75,7 +75,7 @@ pub(crate) async fn launch(
     };
     let result = tokio::select! {
         ready = ready => ready,
-        status = child.wait() => Err(Error::StartedAndEnded {
+        status = child.wait() => Err(Error::ExitedBeforeReady {
             status: status.map_or_else(|err| err.to_string(), |status| status.to_string()),
             log: log.to_owned(),
             lines: last_lines(log, log_start),

@@ -144,7 +144,7 @@ fn join(
     }
     match ContextStore::open(&base.contexts.dir).current() {
         Ok(context) => Ok(Some(context.api_url().to_owned())),
-        Err(smr_pki::ContextError::NoActive) => Err(Error::NoWayIn),
+        Err(smr_pki::ContextError::NoActive) => Err(Error::NoJoinCredentials),
         Err(err) => Err(err.into()),
     }
 }

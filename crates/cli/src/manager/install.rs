@@ -18,7 +18,7 @@ use smr_wire::NodeView;
 
 use super::{background, container, is_running, service};
 use crate::{
-    DONE, Outcome, block,
+    DONE, Outcome, block_on,
     hooks::{Hooks, UninstallWish},
     local::Local,
     node,
@@ -90,18 +90,18 @@ pub(super) fn uninstall(settings: &Settings, args: &UninstallArgs, hooks: Hooks)
     let config = &local.config;
     if is_running(config)? {
         if !args.force {
-            block(refuse_member(&local))?;
+            block_on(refuse_member(&local))?;
         }
         node::stop(settings, &args.stop)?;
     }
     // Docker may be about to restart a container that just exited.
-    block(stop_container(config))?;
+    block_on(stop_container(config))?;
     service::stop(Path::new(UNITS))?;
     let wish = UninstallWish { volumes: args.volumes, force: args.force };
     let volumes =
         (hooks.uninstall)(config, wish).map_err(|source| Error::NotUninstalled { source })?;
     let has_unit = service::remove(Path::new(UNITS))?;
-    block(remove_container(config))?;
+    block_on(remove_container(config))?;
     forget_contexts(config, &local.name)?;
     let etc = ETC_FILES.map(|name| Path::new(ETC).join(name));
     let programs = programs(&args.dir);

@@ -5,14 +5,14 @@ use std::time::Duration;
 use smr_cli_runtime::{
     args::{Output, RotateArgs, RotateStep},
     error::Error,
-    output::{Paint, Table},
+    output::{CellColour, Table},
     settings::Settings,
 };
 use smr_client::Client;
 use smr_wire::{AuthoritiesInfo, RotateAction, RotateRequest, RotationState, TrustInfo};
 use tokio::time::Instant;
 
-use crate::{DONE, Outcome, patiently};
+use crate::{DONE, Outcome, with_progress_note};
 
 /// Poll interval for the nodes' progress, which cannot be watched.
 const PAUSE: Duration = Duration::from_millis(500);
@@ -45,7 +45,7 @@ async fn step(
     force: bool,
 ) -> Result<AuthoritiesInfo, Error> {
     let request = RotateRequest { action, force };
-    Ok(patiently(settings, "rotating the CA", client.rotate(&request)).await?)
+    Ok(with_progress_note(settings, "rotating the CA", client.rotate(&request)).await?)
 }
 
 /// Runs all remaining steps, waiting for the nodes between them.
@@ -71,7 +71,7 @@ async fn all(
     info = wait(settings, client, args, renewed, "in use by every node").await?;
     if !info.old_users.is_empty() && !args.force {
         // The caller is one of these users, and finishing would lock them out.
-        return Err(Error::OldUsers { users: info.old_users });
+        return Err(Error::UsersOnOldCa { users: info.old_users });
     }
     note("removing trust in the old CA");
     step(settings, client, RotateAction::Finish, args.force).await
@@ -94,7 +94,7 @@ async fn wait(
             return Ok(info);
         }
         if Instant::now() + PAUSE >= deadline {
-            return Err(Error::AuthorityWaits {
+            return Err(Error::CaRotationTimeout {
                 what: what.to_owned(),
                 seconds: args.timeout.0.as_secs(),
                 nodes: left,
@@ -155,13 +155,13 @@ fn summary(info: &AuthoritiesInfo) -> Vec<String> {
 fn table(info: &AuthoritiesInfo) -> Table {
     let mut table = Table::new(["NODE", "ID", "ANSWERS", "TRUSTS", "CERTIFICATE"]);
     let cell = |good: bool, yes: &str, no: &str| match good {
-        true => (yes.to_owned(), Paint::Good),
-        false => (no.to_owned(), Paint::Busy),
+        true => (yes.to_owned(), CellColour::Good),
+        false => (no.to_owned(), CellColour::Busy),
     };
     for node in &info.nodes {
         table.row([
-            (node.name.clone(), Paint::Plain),
-            (node.node.to_string(), Paint::Plain),
+            (node.name.clone(), CellColour::Plain),
+            (node.node.to_string(), CellColour::Plain),
             cell(node.ready, "yes", "no"),
             cell(node.current, "all", "not yet"),
             cell(node.renewed, "renewed", "old"),

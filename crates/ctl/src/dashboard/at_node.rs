@@ -4,7 +4,7 @@ use smr_cli_runtime::{args::DashboardArgs, output::qr_code, settings::Settings};
 use smr_pki::Role;
 use smr_wire::DashboardLinkCreate;
 
-use crate::{DONE, Outcome, object_key, patiently};
+use crate::{DONE, Outcome, object_key, with_progress_note};
 
 /// Prints a single-use sign-in link and, on a terminal, its QR code.
 pub(super) async fn link(settings: &Settings, at: &str, args: &DashboardArgs) -> Outcome {
@@ -17,7 +17,7 @@ pub(super) async fn link(settings: &Settings, at: &str, args: &DashboardArgs) ->
     };
     let client = settings.client()?;
     let made =
-        patiently(settings, "creating the link", client.create_dashboard_link(&wanted)).await;
+        with_progress_note(settings, "creating the link", client.create_dashboard_link(&wanted)).await;
     let flags = [
         ("at", "--at", None),
         ("role", "--role", None),

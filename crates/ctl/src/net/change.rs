@@ -16,7 +16,7 @@ use smr_wire::{
     KeyRotation, KeyRotationRequest, NetworkChange, NetworkChanged, NetworkRange, NetworkStatus,
 };
 
-use super::super::{DONE, Outcome, patiently};
+use super::super::{DONE, Outcome, with_progress_note};
 
 /// Maximum time to wait for the nodes to move to a new range.
 const MOVE: Duration = Duration::from_secs(30);
@@ -28,7 +28,7 @@ pub(super) async fn rotate_key(settings: &Settings, args: NetRotateKeyArgs) -> O
     let client = settings.client()?;
     let request = KeyRotationRequest { nodes: args.nodes, all: args.all };
     let asked = client.rotate_keys(&request);
-    let asked = patiently(settings, "requesting key rotation", asked).await?;
+    let asked = with_progress_note(settings, "requesting key rotation", asked).await?;
     settings.printer.lines(told(&asked))?;
     if !asked.nodes.is_empty() {
         settings.printer.note("note: `smrctl net status` shows a node's progress");
@@ -51,10 +51,10 @@ pub(super) async fn set(settings: &Settings, args: NetSetArgs) -> Outcome {
     let mut change = NetworkChange { to, dry_run: true };
     let printer = settings.printer;
     let found = client.change_network(&change);
-    let found = patiently(settings, "checking the nodes for conflicts", found).await?;
+    let found = with_progress_note(settings, "checking the nodes for conflicts", found).await?;
     if !found.refusals.is_empty() {
         let network = found.from.cidr;
-        return Err(Error::NetworkStays { network, reasons: found.refusals });
+        return Err(Error::NetworkRangeInUse { network, reasons: found.refusals });
     }
     printer.lines(summary(&found))?;
     for warning in &found.warnings {
@@ -69,7 +69,7 @@ pub(super) async fn set(settings: &Settings, args: NetSetArgs) -> Outcome {
     }
     change.dry_run = false;
     let changed = client.change_network(&change);
-    let changed = patiently(settings, "changing the network", changed).await?;
+    let changed = with_progress_note(settings, "changing the network", changed).await?;
     printer.line(format_args!("the network is {} now", range(&changed.to)))?;
     follow(settings, &client, &changed).await
 }

@@ -11,7 +11,7 @@ use smr_client::Client;
 use smr_model::{Assignment, Availability, ReplicaState, ReplicaStatus};
 use smr_wire::{Code, NodePatch, NodeView, ReplicaQuery, WatchEvent, WatchKind};
 
-use crate::{patiently, wait::line, waiting};
+use crate::{with_progress_note, wait::line, waiting};
 
 /// Drains a node and, if `wait` is set, waits until it is empty. With `stop`, replicas that cannot
 /// run elsewhere are also stopped, in preparation for a power-off.
@@ -28,11 +28,11 @@ pub async fn drain(
     let before = client.replicas(&query).await?.items;
     let change = NodePatch { availability: Some(Availability::Drain), ..NodePatch::default() };
     let changing = client.patch_node(node, &change);
-    let mut view = patiently(settings, "updating the node", changing).await?;
+    let mut view = with_progress_note(settings, "updating the node", changing).await?;
     if stop {
         let change = NodePatch { stop, ..change };
         let stopping = client.patch_node(node, &change);
-        match patiently(settings, "updating the node", stopping).await {
+        match with_progress_note(settings, "updating the node", stopping).await {
             Ok(changed) => view = changed,
             // Older nodes do not know `stop`, but their drain stops everything anyway.
             Err(err) if is_unknown(&err) => {}
