@@ -14,13 +14,13 @@ use smr_wire::{ApplyAction, ApplyQuery, ApplyResponse, FieldChange, PackApply, R
 
 use super::{DONE, Outcome, inventory, pack, waiting};
 use crate::{
-    source::{self, Body, Reading, Source},
-    wait::Ready,
+    source::{self, Body, ReadOptions, Source},
+    wait::ReadinessWait,
 };
 
 /// Runs `apply`.
 pub(crate) async fn run(settings: &Settings, args: ApplyArgs) -> Outcome {
-    let given = Given::read(settings, &args.source).await?;
+    let given = ApplyInput::read(settings, &args.source).await?;
     let client = settings.client()?;
     let query = ApplyQuery {
         dry_run: args.dry_run,
@@ -71,12 +71,12 @@ pub(crate) async fn run(settings: &Settings, args: ApplyArgs) -> Outcome {
         let changed = changed.map(|r| (r.key.clone(), r.generation)).collect::<Vec<_>>();
         let started = Instant::now();
         let applied = response.results.iter().map(|result| &result.key);
-        inventory::made(settings, &client, applied, args.waiting.timeout.0).await?;
+        inventory::wait_until_created(settings, &client, applied, args.waiting.timeout.0).await?;
         let timeout = args.waiting.timeout.0.saturating_sub(started.elapsed());
         let written = all().filter(|r| r.action != ApplyAction::Unchanged).map(|r| &r.key);
-        let wanted = Ready::new(wanted).monitoring(written, args.waiting.monitor.map(|it| it.0));
+        let wanted = ReadinessWait::new(wanted).monitoring(written, args.waiting.monitor.map(|it| it.0));
         let ready = waiting::ready(settings, &client, wanted, &changed, timeout).await;
-        ready.map_err(|err| waiting::after_all(err, args.waiting.timeout.0))?;
+        ready.map_err(|err| waiting::with_total_timeout(err, args.waiting.timeout.0))?;
         if given.body.is_project {
             let applied = response.results.iter().map(|result| &result.key).collect::<Vec<_>>();
             for line in published(&client, &applied).await? {
@@ -92,7 +92,7 @@ pub(crate) async fn run(settings: &Settings, args: ApplyArgs) -> Outcome {
 async fn remove_orphans(
     settings: &Settings,
     client: &Client,
-    given: &Given,
+    given: &ApplyInput,
     response: &ApplyResponse,
     args: &ApplyArgs,
 ) -> Result<(), Error> {
@@ -161,7 +161,7 @@ fn addresses(name: &str, node: &str, ports: &[PortMapping]) -> Vec<String> {
 
 /// Runs `diff`, which shows field by field what an apply would change.
 pub(crate) async fn diff(settings: &Settings, args: DiffArgs) -> Outcome {
-    let given = Given::read(settings, &args.source).await?;
+    let given = ApplyInput::read(settings, &args.source).await?;
     let query = ApplyQuery { dry_run: true, ..ApplyQuery::default() };
     let response = send(settings, &settings.client()?, &given, query).await?;
     let text = diff_text(&response);
@@ -170,7 +170,7 @@ pub(crate) async fn diff(settings: &Settings, args: DiffArgs) -> Outcome {
 }
 
 /// The input of an apply.
-struct Given {
+struct ApplyInput {
     /// Definitions rendered by the client.
     body: Body,
     /// Packs from registries. The node verifies their signatures, so it also renders them.
@@ -180,9 +180,9 @@ struct Given {
     is_local: bool,
 }
 
-impl Given {
+impl ApplyInput {
     async fn read(settings: &Settings, args: &SourceArgs) -> Result<Self, Error> {
-        let reading = Reading::new(settings, &args.variables)?;
+        let reading = ReadOptions::new(settings, &args.variables)?;
         let is_local = reading.compose.local;
         let (in_registries, others): (Vec<String>, Vec<String>) =
             args.sources.iter().cloned().partition(|name| name.starts_with("oci://"));
@@ -194,7 +194,7 @@ impl Given {
         for name in &in_registries {
             packs.push(pack::bundle(settings, name).await?);
         }
-        for group in source::together(&others) {
+        for group in source::group_by_project(&others) {
             match source::read(&group, &reading).await? {
                 Source::Pieces(more) => pieces.extend(more.pieces),
                 Source::NotAPath => {
@@ -209,10 +209,10 @@ impl Given {
 async fn send(
     settings: &Settings,
     client: &Client,
-    given: &Given,
+    given: &ApplyInput,
     query: ApplyQuery,
 ) -> Result<ApplyResponse, Error> {
-    let Given { body, packs, set, is_local } = given;
+    let ApplyInput { body, packs, set, is_local } = given;
     let mounts_here = body.is_project && *is_local;
     let (source, project) = (Some(body.source.clone()), body.project.is_some());
     let compose_services = if project { String::new() } else { body.compose_services() };

@@ -13,14 +13,14 @@ use smr_model::Spec;
 use smr_pack::{Found, Piece};
 
 use super::{DONE, Outcome};
-use crate::source::{self, Reading};
+use crate::source::{self, ReadOptions};
 
 /// Prints the definitions, or writes them to files in a directory.
 pub(crate) async fn run(settings: &Settings, args: ConvertArgs) -> Outcome {
-    let mut reading = Reading::new(settings, &args.source.variables)?;
+    let mut reading = ReadOptions::new(settings, &args.source.variables)?;
     reading.compose.comments = true;
     let mut found = Found::default();
-    for group in source::together(&args.source.sources) {
+    for group in source::group_by_project(&args.source.sources) {
         let more = source::project(&group, &reading).await?;
         found.pieces.extend(more.pieces);
         found.objects.extend(more.objects);

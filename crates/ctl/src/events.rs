@@ -12,7 +12,7 @@ use smr_cli_runtime::{
 use smr_model::{Event, Kind, ObjectRef, ReplicaKey};
 use smr_wire::EventQuery;
 
-use self::follow::Follow;
+use self::follow::EventFollower;
 use super::{DONE, Outcome, object_key};
 
 /// Runs `events`.
@@ -23,7 +23,7 @@ pub async fn run(settings: &Settings, args: EventsArgs) -> Outcome {
     };
     match &args.wait {
         Some(kind) => {
-            let node = of_nodes::What::of(kind).filter(|_| resource.is_none());
+            let node = of_nodes::NodeCondition::from_event_type(kind).filter(|_| resource.is_none());
             let wait = async {
                 match node {
                     Some(what) => of_nodes::wait(settings, what, kind, args.node.as_deref()).await,
@@ -45,7 +45,7 @@ pub async fn run(settings: &Settings, args: EventsArgs) -> Outcome {
 
 /// Returns whether this event type signals that a node has started.
 pub fn is_start(kind: Option<&str>) -> bool {
-    kind.and_then(of_nodes::What::of) == Some(of_nodes::What::Started)
+    kind.and_then(of_nodes::NodeCondition::from_event_type) == Some(of_nodes::NodeCondition::Started)
 }
 
 /// The type of deletion events.
@@ -121,7 +121,7 @@ async fn wait(
         resource: target.map(Target::short),
         ..EventQuery::default()
     };
-    let mut events = Follow::new(client, settings.printer, query);
+    let mut events = EventFollower::new(client, settings.printer, query);
     loop {
         let event = events.next().await?;
         if event.kind == kind && target.is_none_or(|target| target.is(&event, kind)) {
@@ -151,7 +151,7 @@ async fn show(settings: &Settings, args: &EventsArgs, target: Option<&Target>) -
             .printer
             .note("note: following new events; use `--no-follow` to show past events and exit");
     }
-    let mut events = Follow::new(client, settings.printer, query);
+    let mut events = EventFollower::new(client, settings.printer, query);
     loop {
         let event = events.next().await?;
         print(settings, args.output, &event)?;

@@ -18,7 +18,7 @@ use tokio::{
 
 use super::{
     Outcome,
-    replica::{Named, with_replica, with_replicas},
+    replica::{ResolvedReplicas, with_replica, with_replicas},
 };
 
 /// Runs a command in a replica's container and returns its exit code.
@@ -27,7 +27,7 @@ pub(crate) async fn exec(settings: &Settings, args: &ExecArgs) -> Outcome {
     let exec = with_replica(settings, &args.replica.replica, async |client, group, replica| {
         client.exec(group, replica, &query).await
     });
-    converse(settings, exec.await?, &query).await
+    forward_io(settings, exec.await?, &query).await
 }
 
 /// Runs a command in a one-off container next to a replica. For an object, uses the first replica
@@ -38,8 +38,8 @@ pub(crate) async fn run(settings: &Settings, args: RunArgs) -> Outcome {
         client.run(group, replica, &query).await
     };
     let exec = match with_replicas(settings, &args.exec.replica.replica, &start).await? {
-        Named::One(exec) => exec,
-        Named::Object(replicas) => {
+        ResolvedReplicas::One(exec) => exec,
+        ResolvedReplicas::Object(replicas) => {
             let (client, first) = (settings.client()?, &replicas[0]);
             let of_object =
                 ReplicaQuery { group: Some(first.group.clone()), name: Some(first.name.clone()) };
@@ -49,7 +49,7 @@ pub(crate) async fn run(settings: &Settings, args: RunArgs) -> Outcome {
             start(&client, &key.group, &key.generated_name()).await?
         }
     };
-    converse(settings, exec, &query).await
+    forward_io(settings, exec, &query).await
 }
 
 fn query(args: &ExecArgs) -> Result<ExecQuery, Error> {
@@ -69,7 +69,7 @@ fn query(args: &ExecArgs) -> Result<ExecQuery, Error> {
 }
 
 /// Forwards input and output until the command exits.
-async fn converse(settings: &Settings, exec: Exec, query: &ExecQuery) -> Outcome {
+async fn forward_io(settings: &Settings, exec: Exec, query: &ExecQuery) -> Outcome {
     let ExecQuery { tty, stdin: with_input, .. } = *query;
     // Without input, stay out of raw mode so that Ctrl-C ends this process.
     let raw = if tty && with_input { Some(RawMode::enter()?) } else { None };

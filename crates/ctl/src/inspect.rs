@@ -63,9 +63,9 @@ async fn show(settings: &Settings, client: &Client, args: InspectArgs) -> Outcom
             Err(err) => return Err(err),
         }
     }
-    if inventory::is_made(key.kind) {
+    if inventory::is_engine_resource(key.kind) {
         let object = fetch(client, &key, args.reveal).await?;
-        let nodes = inventory::ask(client).await?.unwrap_or_default();
+        let nodes = inventory::fetch_nodes(client).await?.unwrap_or_default();
         let nodes = inventory::on_nodes(&key, object.revision, &nodes);
         return print(settings, args.output, &key, &WithNodes { object: &object, nodes });
     }

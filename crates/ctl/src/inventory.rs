@@ -23,13 +23,13 @@ const POLL: Duration = Duration::from_millis(100);
 const PATIENCE: Duration = Duration::from_secs(2);
 
 /// Returns whether nodes create objects of this kind in their engines.
-pub(super) fn is_made(kind: Kind) -> bool {
+pub(super) fn is_engine_resource(kind: Kind) -> bool {
     matches!(kind, Kind::Network | Kind::Volume)
 }
 
 /// Returns whether `ps` should show per-node states rather than a plain list.
 pub(super) fn shows(args: &PsArgs) -> bool {
-    is_made(args.kind) && matches!(args.view.output.output, Output::Table | Output::Wide)
+    is_engine_resource(args.kind) && matches!(args.view.output.output, Output::Table | Output::Wide)
 }
 
 /// The state of an object on one node.
@@ -91,7 +91,7 @@ pub(crate) async fn list(settings: &Settings, kind: Kind) -> Outcome {
     objects.items.sort_by(|a, b| {
         natural_cmp(&a.key.group, &b.key.group).then_with(|| natural_cmp(&a.key.name, &b.key.name))
     });
-    let nodes = ask(&client).await?.unwrap_or_default();
+    let nodes = fetch_nodes(&client).await?.unwrap_or_default();
     settings.printer.table(&table(&objects.items, &nodes))?;
     settings.note_stale(&client, Some(objects.revision));
     Ok(DONE)
@@ -118,7 +118,7 @@ fn table(objects: &[Object], nodes: &[NodeView]) -> Table {
 }
 
 /// Fetches all nodes. Returns `None` while the contacted node is unreachable.
-pub(super) async fn ask(client: &Client) -> Result<Option<Vec<NodeView>>, Error> {
+pub(super) async fn fetch_nodes(client: &Client) -> Result<Option<Vec<NodeView>>, Error> {
     match client.nodes().await {
         Ok(nodes) => Ok(Some(nodes.items)),
         Err(error) if error.is_unreachable() => Ok(None),
@@ -160,13 +160,13 @@ fn progress(objects: &[(ObjectKey, u64)], nodes: &[NodeView]) -> Progress {
 }
 
 /// Waits until the nodes have created the networks and volumes, or one of them fails.
-pub(super) async fn made(
+pub(super) async fn wait_until_created(
     settings: &Settings,
     client: &Client,
     applied: impl Iterator<Item = &ObjectKey>,
     timeout: Duration,
 ) -> Result<(), Error> {
-    let applied: Vec<&ObjectKey> = applied.filter(|key| is_made(key.kind)).collect();
+    let applied: Vec<&ObjectKey> = applied.filter(|key| is_engine_resource(key.kind)).collect();
     if applied.is_empty() {
         return Ok(());
     }
@@ -181,7 +181,7 @@ pub(super) async fn made(
     let started = Instant::now();
     let (mut failing, mut now) = (None, Progress::default());
     loop {
-        let answer = ask(client).await?;
+        let answer = fetch_nodes(client).await?;
         let is_heard = answer.is_some();
         if let Some(nodes) = answer {
             now = progress(&objects, &nodes);
@@ -213,17 +213,17 @@ pub(super) async fn made(
 }
 
 /// Waits until the networks and volumes deleted at `revision` are gone from the nodes.
-pub(super) async fn gone(
+pub(super) async fn wait_until_removed(
     client: &Client,
     removed: &[ObjectKey],
     revision: u64,
     timeout: Duration,
 ) -> Result<(), Error> {
-    let removed: Vec<&ObjectKey> = removed.iter().filter(|key| is_made(key.kind)).collect();
+    let removed: Vec<&ObjectKey> = removed.iter().filter(|key| is_engine_resource(key.kind)).collect();
     let started = Instant::now();
     let mut missing = Vec::new();
     while !removed.is_empty() {
-        if let Some(nodes) = ask(client).await? {
+        if let Some(nodes) = fetch_nodes(client).await? {
             missing = left(&removed, revision, &nodes);
             if missing.is_empty() {
                 break;

@@ -14,7 +14,7 @@ use smr_wire::{ReplicaQuery, RestartQuery, StopResponse};
 
 use super::{DONE, Outcome, replica::with_replica, rollout, waiting};
 use crate::{
-    wait::{Ready, is_hopeless, is_ready},
+    wait::{ReadinessWait, has_failed_permanently, is_ready},
     waiting::Check,
 };
 
@@ -157,7 +157,7 @@ async fn until_ready(
 ) -> Outcome {
     let check = |status: &ReplicaStatus| match status {
         _ if !is_new(status) || status.state == ReplicaState::Stopped => Check::Waiting,
-        _ if is_hopeless(status) => Check::Failed,
+        _ if has_failed_permanently(status) => Check::Failed,
         _ if is_ready(status) => Check::Done,
         _ => Check::Waiting,
     };
@@ -166,10 +166,10 @@ async fn until_ready(
     let Some(first) = replicas.first() else { return Ok(DONE) };
     let object = first.object();
     let ready =
-        Ready::new([(object.clone(), 0)]).monitoring([&object], args.monitor.map(|it| it.0));
+        ReadinessWait::new([(object.clone(), 0)]).monitoring([&object], args.monitor.map(|it| it.0));
     let left = args.timeout.0.saturating_sub(started.elapsed());
     let waited = waiting::ready(settings, client, ready.only(replicas), &[], left).await;
-    waited.map_err(|err| waiting::after_all(err, args.timeout.0))?;
+    waited.map_err(|err| waiting::with_total_timeout(err, args.timeout.0))?;
     Ok(DONE)
 }
 

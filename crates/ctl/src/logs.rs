@@ -13,7 +13,7 @@ use smr_wire::LogQuery;
 
 use super::{
     DONE, Outcome,
-    replica::{Named, with_replica, with_replicas},
+    replica::{ResolvedReplicas, with_replica, with_replicas},
 };
 
 /// Maximum number of log chunks per write.
@@ -36,8 +36,8 @@ pub(crate) async fn logs(settings: &Settings, args: LogsArgs) -> Outcome {
         log.map_err(|err| err.in_flags(&[("find", "--grep", None)]))
     };
     let log = match with_replicas(settings, &args.replica.replica, &open).await? {
-        Named::One(log) => log,
-        Named::Object(replicas) => return merged::print(settings, &replicas, &query).await,
+        ResolvedReplicas::One(log) => log,
+        ResolvedReplicas::Object(replicas) => return merged::print(settings, &replicas, &query).await,
     };
     // Batch the chunks that are already available into one write.
     let mut log = log.ready_chunks(AT_ONCE);

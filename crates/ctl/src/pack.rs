@@ -24,7 +24,7 @@ use smr_registry::{
     versions_of,
 };
 
-pub(super) use self::error::{failed, refused, wrong};
+pub(super) use self::error::{registry_error, refused, reference_error};
 use super::{DONE, Outcome, with_progress_note};
 
 /// Runs a `pack` subcommand.
@@ -50,7 +50,7 @@ pub(crate) async fn run(settings: &Settings, args: PackArgs) -> Outcome {
 }
 
 async fn login(settings: &Settings, args: LoginArgs) -> Outcome {
-    let registry = registry_name(&args.host).map_err(wrong)?;
+    let registry = registry_name(&args.host).map_err(reference_error)?;
     let credential = Credential {
         username: match args.username {
             Some(username) => username,
@@ -62,17 +62,17 @@ async fn login(settings: &Settings, args: LoginArgs) -> Outcome {
         },
     };
     let options = options(&registry, args.ca.as_deref(), args.plain_http)?;
-    let client = Client::new(&registry, Some(credential.clone()), &options).map_err(failed)?;
-    with_progress_note(settings, "contacting the registry", client.ping()).await.map_err(failed)?;
-    store(&credentials_path(&settings.home), &registry, &credential).map_err(failed)?;
+    let client = Client::new(&registry, Some(credential.clone()), &options).map_err(registry_error)?;
+    with_progress_note(settings, "contacting the registry", client.ping()).await.map_err(registry_error)?;
+    store(&credentials_path(&settings.home), &registry, &credential).map_err(registry_error)?;
     settings.printer.line("login successfully")?;
     Ok(DONE)
 }
 
 fn logout(settings: &Settings, args: &HostArgs) -> Outcome {
-    let registry = registry_name(&args.host).map_err(wrong)?;
+    let registry = registry_name(&args.host).map_err(reference_error)?;
     let path = credentials_path(&settings.home);
-    if !forget(&path, &registry).map_err(failed)? {
+    if !forget(&path, &registry).map_err(registry_error)? {
         let hint =
             format!("`{}` contains the credentials saved by `smrctl pack login`", path.display());
         return Err(refused(format!("registry not found: `{registry}`"), hint));
@@ -88,7 +88,7 @@ async fn push(settings: &Settings, args: PushArgs) -> Outcome {
     let key = args.sign.as_deref().map(private_key).transpose()?;
     let dir = local::source(&reference.repository)?;
     let pushed = with_progress_note(settings, "pushing the pack", client.push(&reference, &dir)).await;
-    let pushed = pushed.map_err(failed)?;
+    let pushed = pushed.map_err(registry_error)?;
     if let Some(key) = key {
         let signer = (args.author.is_some() || args.email.is_some()).then(|| Signer {
             name: args.author.unwrap_or_default(),
@@ -97,7 +97,7 @@ async fn push(settings: &Settings, args: PushArgs) -> Outcome {
         // Sign by digest, because the tag may have moved since the push.
         let version = smr_registry::Version::Digest(pushed.digest.clone());
         let reference = pushed.reference.at(version);
-        client.sign(&reference, &key, signer, Timestamp::now()).await.map_err(failed)?;
+        client.sign(&reference, &key, signer, Timestamp::now()).await.map_err(registry_error)?;
     }
     settings.printer.note(format_args!("{} is {}", pushed.reference, pushed.digest));
     settings.printer.line("pack pushed successfully")?;
@@ -109,7 +109,7 @@ async fn pull(settings: &Settings, args: PullArgs) -> Outcome {
     let target = Path::new(&reference.repository);
     let pulled = client.pull(&reference, target, Access::Usual);
     let pulled = with_progress_note(settings, "pulling the pack", pulled).await;
-    let smr_registry::Description { name, version } = pulled.map_err(failed)?.description;
+    let smr_registry::Description { name, version } = pulled.map_err(registry_error)?.description;
     let [name, version] = [name, version].map(|text| text.replace(char::is_control, " "));
     settings.printer.line(format_args!("pack pulled successfully:  {name} {version}"))?;
     Ok(DONE)
@@ -119,13 +119,13 @@ async fn verify(settings: &Settings, args: VerifyArgs) -> Outcome {
     let trusted = args.keys.iter().map(|path| trusted_key(path)).collect::<Result<Vec<_>, _>>()?;
     let (client, reference) = client(settings, &args.reference, &args.registry).await?;
     let checked = with_progress_note(settings, "verifying the pack", client.verify(&reference, &trusted));
-    let found = checked.await.map_err(failed)?;
+    let found = checked.await.map_err(registry_error)?;
     let printer = settings.printer;
     match args.output.output {
         Output::Json => printer.json(&found)?,
         Output::Yaml => printer.yaml(&found)?,
         Output::Name | Output::Table | Output::Wide => {
-            printer.line(said(&found)?)?;
+            printer.line(verification_message(&found)?)?;
             return Ok(DONE);
         }
     }
@@ -134,7 +134,7 @@ async fn verify(settings: &Settings, args: VerifyArgs) -> Outcome {
 
 /// Returns the success message for a pack with a valid trusted signature, and an error for any
 /// other.
-fn said(found: &Verification) -> Result<String, Error> {
+fn verification_message(found: &Verification) -> Result<String, Error> {
     let Verification { reference, verdict, .. } = found;
     let (why, hint) = match verdict {
         Verdict::Signed { by, .. } => return Ok(format!("signed with `{by}`: {reference}")),
@@ -157,7 +157,7 @@ fn said(found: &Verification) -> Result<String, Error> {
 async fn inspect(settings: &Settings, args: InspectArgs) -> Outcome {
     let (client, reference) = client(settings, &args.reference, &args.registry).await?;
     let found = with_progress_note(settings, "reading the pack", client.inspect(&reference)).await;
-    let found: Inspection = found.map_err(failed)?;
+    let found: Inspection = found.map_err(registry_error)?;
     let printer = settings.printer;
     match args.output {
         ObjectFormat::Json => printer.json(&found)?,
@@ -172,7 +172,7 @@ async fn inspect(settings: &Settings, args: InspectArgs) -> Outcome {
 
 async fn list(settings: &Settings, args: ListArgs) -> Outcome {
     let (client, reference) = client(settings, &args.repository, &args.registry).await?;
-    let versions = versions_of(client.tags(&reference.repository).await.map_err(failed)?);
+    let versions = versions_of(client.tags(&reference.repository).await.map_err(registry_error)?);
     let printer = settings.printer;
     let items = json!({"repository": reference.repository, "versions": versions});
     match args.output.output {
@@ -199,7 +199,7 @@ pub(crate) async fn bundle(settings: &Settings, name: &str) -> Result<serde_json
     };
     let (client, reference) = client(settings, name, &args).await?;
     let bundle = with_progress_note(settings, "pulling the pack", client.bundle(&reference)).await;
-    Ok(serde_json::to_value(bundle.map_err(failed)?).expect("a pack is plain data"))
+    Ok(serde_json::to_value(bundle.map_err(registry_error)?).expect("a pack is plain data"))
 }
 
 /// Downloads an `oci://...` pack into an empty directory, with owner-only permissions.
@@ -210,13 +210,13 @@ pub(crate) async fn download(home: &Path, name: &str, target: &Path) -> Result<(
         plain_http: false,
     };
     let (client, reference) = client_in(home, name, &args).await?;
-    client.pull(&reference, target, Access::Owner).await.map_err(failed)?;
+    client.pull(&reference, target, Access::Owner).await.map_err(registry_error)?;
     Ok(())
 }
 
 /// Unpacks a pack archive into an empty directory, with owner-only permissions.
 pub(crate) fn unpack(archive: &[u8], target: &Path) -> Result<(), Error> {
-    smr_registry::unpack(archive, target).map_err(failed)
+    smr_registry::unpack(archive, target).map_err(registry_error)
 }
 
 async fn client(
@@ -233,13 +233,13 @@ async fn client_in(
     text: &str,
     args: &RegistryArgs,
 ) -> Result<(Client, Reference), Error> {
-    let default = registry_name(&args.registry).map_err(wrong)?;
-    let reference = Reference::parse(text, &default).map_err(wrong)?;
+    let default = registry_name(&args.registry).map_err(reference_error)?;
+    let reference = Reference::parse(text, &default).map_err(reference_error)?;
     let files =
         CredentialFiles { own: Some(credentials_path(home)), docker: Some(docker_config(home)) };
-    let credential = files.find(&reference.registry).await.map_err(failed)?;
+    let credential = files.find(&reference.registry).await.map_err(registry_error)?;
     let options = options(&reference.registry, args.ca.as_deref(), args.plain_http)?;
-    let client = Client::new(&reference.registry, credential, &options).map_err(failed)?;
+    let client = Client::new(&reference.registry, credential, &options).map_err(registry_error)?;
     Ok((client, reference))
 }
 
@@ -297,7 +297,7 @@ mod tests {
     fn only_a_pack_with_a_trusted_signature_is_good() {
         let found = |verdict| {
             let digest = Digest::of(b"");
-            said(&Verification { reference: "a/b@c".to_owned(), digest, verdict })
+            verification_message(&Verification { reference: "a/b@c".to_owned(), digest, verdict })
         };
         let signed = Verdict::Signed { by: "team.pub".into(), fingerprint: "f".into() };
         assert_eq!(found(signed).unwrap(), "signed with `team.pub`: a/b@c");

@@ -14,7 +14,7 @@ use smr_wire::{
 };
 
 use super::{DONE, Outcome, with_progress_note, replica_name};
-use crate::source::{self, Reading};
+use crate::source::{self, ReadOptions};
 
 /// Explains the placement of one replica or of all replicas of an object.
 pub(crate) async fn explain(settings: &Settings, path: &str, output: Output) -> Outcome {
@@ -81,7 +81,7 @@ fn verdict(node: &NodeVerdict) -> String {
 
 /// Runs `plan`.
 pub(crate) async fn plan(settings: &Settings, args: PlanArgs) -> Outcome {
-    let reading = Reading::new(settings, &args.source.variables)?;
+    let reading = ReadOptions::new(settings, &args.source.variables)?;
     let body = source::read_all(&args.source.sources, &reading).await?;
     let client = settings.client()?;
     let query = ApplyQuery { source: Some(body.source.clone()), ..ApplyQuery::default() };

@@ -15,7 +15,7 @@ use smr_wire::{ApplyQuery, ObjectQuery};
 
 use super::{
     DONE, Outcome,
-    pack::{self, failed, password, refused, wrong},
+    pack::{self, registry_error, password, refused, reference_error},
     with_progress_note,
 };
 
@@ -29,8 +29,8 @@ pub(crate) async fn run(settings: &Settings, command: RegistryCommand) -> Outcom
 }
 
 /// Returns the normalised registry name and the key of the object that holds its credentials.
-fn place(host: &RegistryHost) -> Result<(String, ObjectKey), Error> {
-    let registry = registry_name(&host.host).map_err(wrong)?;
+fn credentials_key(host: &RegistryHost) -> Result<(String, ObjectKey), Error> {
+    let registry = registry_name(&host.host).map_err(reference_error)?;
     match registry_login(&registry) {
         Some(key) => Ok((registry, key)),
         None => {
@@ -44,13 +44,13 @@ fn place(host: &RegistryHost) -> Result<(String, ObjectKey), Error> {
 }
 
 async fn login(settings: &Settings, args: RegistryLoginArgs) -> Outcome {
-    let (registry, key) = place(&args.registry)?;
+    let (registry, key) = credentials_key(&args.registry)?;
     let credential = credential(settings, &registry, &args).await?;
     if !args.no_check {
         let options = pack::options(&registry, args.ca.as_deref(), args.plain_http)?;
-        let client = Client::new(&registry, Some(credential.clone()), &options).map_err(failed)?;
+        let client = Client::new(&registry, Some(credential.clone()), &options).map_err(registry_error)?;
         let asked = with_progress_note(settings, "contacting the registry", client.ping()).await;
-        asked.map_err(failed).inspect_err(|_| {
+        asked.map_err(registry_error).inspect_err(|_| {
             settings
                 .printer
                 .note("if the registry is only reachable from the nodes, use `--no-check`");
@@ -84,7 +84,7 @@ async fn credential(
         None => {
             let docker = Some(pack::docker_config(&settings.home));
             let files = CredentialFiles { own: None, docker };
-            if let Some(found) = files.find(registry).await.map_err(failed)? {
+            if let Some(found) = files.find(registry).await.map_err(registry_error)? {
                 settings.printer.note(format_args!("using Docker's credentials for {registry}"));
                 return Ok(found);
             }
@@ -96,7 +96,7 @@ async fn credential(
 }
 
 async fn logout(settings: &Settings, host: &RegistryHost) -> Outcome {
-    let (registry, key) = place(host)?;
+    let (registry, key) = credentials_key(host)?;
     let done = settings.client()?.delete(&key).await?;
     if done.deleted.is_empty() {
         let message = format!("no credentials found for `{registry}`");

@@ -15,17 +15,17 @@ use smr_wire::{DeleteQuery, DeleteResponse};
 
 use super::{DONE, Outcome, inventory, object_key, waiting};
 use crate::{
-    source::{self, Body, Reading, Source},
-    wait::Gone,
+    source::{self, Body, ReadOptions, Source},
+    wait::RemovalWait,
 };
 
 /// Runs `remove`. Each source is a resource or anything that `apply` accepts.
 pub(crate) async fn run(settings: &Settings, args: RemoveArgs) -> Outcome {
     let mut pieces = Vec::new();
     let mut keys = Vec::new();
-    let reading = Reading::new(settings, &args.variables)?;
+    let reading = ReadOptions::new(settings, &args.variables)?;
     source::check_set(&args.sources, &reading.set);
-    for group in source::together(&args.sources) {
+    for group in source::group_by_project(&args.sources) {
         let name = group[0];
         match source::read(&group, &reading).await? {
             Source::Pieces(more) => pieces.extend(more.pieces),
@@ -110,10 +110,10 @@ pub(crate) async fn run(settings: &Settings, args: RemoveArgs) -> Outcome {
     }
     if args.wait {
         let started = Instant::now();
-        waiting::gone(settings, &client, Gone::new(deleted.clone()), args.timeout.0).await?;
+        waiting::gone(settings, &client, RemovalWait::new(deleted.clone()), args.timeout.0).await?;
         let timeout = args.timeout.0.saturating_sub(started.elapsed());
-        let gone = inventory::gone(&client, &deleted, revision, timeout).await;
-        gone.map_err(|err| waiting::after_all(err, args.timeout.0))?;
+        let gone = inventory::wait_until_removed(&client, &deleted, revision, timeout).await;
+        gone.map_err(|err| waiting::with_total_timeout(err, args.timeout.0))?;
     }
     Ok(DONE)
 }

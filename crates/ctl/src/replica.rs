@@ -8,7 +8,7 @@ use smr_wire::{Code, ReplicaQuery};
 use super::replica_name;
 
 /// The result of resolving a replica argument.
-pub(crate) enum Named<T> {
+pub(crate) enum ResolvedReplicas<T> {
     /// A single replica, with the response to the request.
     One(T),
     /// Several replicas of one object. No request was made for them yet.
@@ -23,8 +23,8 @@ pub(crate) async fn with_replica<T>(
     ask: impl AsyncFn(&Client, &str, &str) -> Result<T, smr_client::Error>,
 ) -> Result<T, Error> {
     match with_replicas(settings, resource, &ask).await? {
-        Named::One(answer) => Ok(answer),
-        Named::Object(replicas) => Err(ambiguous(settings, resource, &replicas)?),
+        ResolvedReplicas::One(answer) => Ok(answer),
+        ResolvedReplicas::Object(replicas) => Err(ambiguous(settings, resource, &replicas)?),
     }
 }
 
@@ -33,24 +33,24 @@ pub(crate) async fn with_replicas<T>(
     settings: &Settings,
     resource: &ObjectRef,
     ask: &impl AsyncFn(&Client, &str, &str) -> Result<T, smr_client::Error>,
-) -> Result<Named<T>, Error> {
+) -> Result<ResolvedReplicas<T>, Error> {
     let (group, name) = replica_name(settings, resource)?;
     let client = settings.client()?;
     let err = match ask(&client, &group, &name).await {
         Err(err) if err.code() == Some(Code::NotFound) => err,
-        answer => return Ok(Named::One(answer?)),
+        answer => return Ok(ResolvedReplicas::One(answer?)),
     };
     let named = resource.group.is_some() || settings.only_group.is_some();
     let query = ReplicaQuery { group: named.then(|| group.clone()), name: None };
     let replicas = client.replicas(&query).await?.items;
     let keys: Vec<ReplicaKey> = replicas.into_iter().map(|replica| replica.key).collect();
-    match meant(&keys, &group, &name).as_slice() {
+    match matching_replicas(&keys, &group, &name).as_slice() {
         [] => Err(err.into()),
-        [only] => Ok(Named::One(ask(&client, &only.group, &only.generated_name()).await?)),
+        [only] => Ok(ResolvedReplicas::One(ask(&client, &only.group, &only.generated_name()).await?)),
         several @ [first, ..] => {
             let replicas: Vec<ReplicaKey> = several.iter().copied().cloned().collect();
             match replicas.iter().all(|key| key.object() == first.object()) {
-                true => Ok(Named::Object(replicas)),
+                true => Ok(ResolvedReplicas::Object(replicas)),
                 false => Err(ambiguous(settings, resource, &replicas)?),
             }
         }
@@ -71,7 +71,7 @@ fn ambiguous(
 
 /// Returns the replicas in `group` that match `NAME` or `NAME-INDEX`, or else those in any group
 /// with that generated name.
-fn meant<'a>(replicas: &'a [ReplicaKey], group: &str, name: &str) -> Vec<&'a ReplicaKey> {
+fn matching_replicas<'a>(replicas: &'a [ReplicaKey], group: &str, name: &str) -> Vec<&'a ReplicaKey> {
     let typed = |key: &&ReplicaKey| {
         key.group == group && (key.name == name || format!("{}-{}", key.name, key.index) == name)
     };
@@ -97,7 +97,7 @@ mod tests {
             ReplicaKey::new("shop", "db-x", 1),
         ];
         let meant = |group, name| {
-            let found = meant(&replicas, group, name);
+            let found = matching_replicas(&replicas, group, name);
             found.iter().map(ToString::to_string).collect::<Vec<_>>()
         };
         assert_eq!(meant("shop", "db"), ["containers/shop/shop-db-1"]);

@@ -12,7 +12,7 @@ use std::{
 };
 
 pub(crate) use body::Body;
-pub(crate) use reading::Reading;
+pub(crate) use reading::ReadOptions;
 use smr_cli_runtime::{error::Error, settings::home};
 use smr_client::Download;
 use smr_pack::{Found, Piece};
@@ -34,7 +34,7 @@ pub(crate) enum Source {
 
 /// Reads one source, or the Compose files of one project. Packs are rendered with their variables
 /// and Compose files are converted to definitions. Anything else is passed through unchanged.
-pub(crate) async fn read(names: &[&str], reading: &Reading) -> Result<Source, Error> {
+pub(crate) async fn read(names: &[&str], reading: &ReadOptions) -> Result<Source, Error> {
     let (name, set, now) = (names[0], reading.set.as_slice(), reading.now);
     if name == "-" {
         return text(smr_pack::read_stdin()?, reading);
@@ -73,7 +73,7 @@ pub(crate) async fn read(names: &[&str], reading: &Reading) -> Result<Source, Er
 }
 
 /// Reads sources that must form a Compose project.
-pub(crate) async fn project(names: &[&str], reading: &Reading) -> Result<Found, Error> {
+pub(crate) async fn project(names: &[&str], reading: &ReadOptions) -> Result<Found, Error> {
     let path = Path::new(names[0]);
     let as_it_is = |piece| Ok(piece);
     let found = if smr_pack::is_compose_file(path) {
@@ -102,7 +102,7 @@ pub(crate) async fn project(names: &[&str], reading: &Reading) -> Result<Found, 
 /// Groups the sources that are read together: the Compose files of one project, where later files
 /// override earlier ones. Prints a note if a Compose file follows another but starts a separate
 /// project.
-pub(crate) fn together(names: &[String]) -> Vec<Vec<&str>> {
+pub(crate) fn group_by_project(names: &[String]) -> Vec<Vec<&str>> {
     let mut groups: Vec<Vec<&str>> = Vec::new();
     for name in names {
         let path = Path::new(name);
@@ -126,7 +126,7 @@ pub(crate) fn together(names: &[String]) -> Vec<Vec<&str>> {
 }
 
 /// Reads a standalone text that has no directory.
-fn text(piece: Piece, reading: &Reading) -> Result<Source, Error> {
+fn text(piece: Piece, reading: &ReadOptions) -> Result<Source, Error> {
     if !smr_pack::is_compose(&piece.text) {
         return Ok(Source::Pieces(Found { pieces: vec![piece], ..Found::default() }));
     }
@@ -135,7 +135,7 @@ fn text(piece: Piece, reading: &Reading) -> Result<Source, Error> {
 
 /// Reads a standalone Compose file. For standard input, the current directory provides the project
 /// name.
-fn project_text(piece: Piece, reading: &Reading) -> Result<Found, Error> {
+fn project_text(piece: Piece, reading: &ReadOptions) -> Result<Found, Error> {
     let mut compose = reading.compose.clone();
     if !piece.file.contains("://") {
         let here = std::env::current_dir().unwrap_or_default();
@@ -158,7 +158,7 @@ fn tell(found: &Found) {
 }
 
 /// Downloads a text or an archive. Archives are detected by content, not by name.
-async fn from_address(url: &str, reading: &Reading) -> Result<Source, Error> {
+async fn from_address(url: &str, reading: &ReadOptions) -> Result<Source, Error> {
     let limit = usize::try_from(smr_registry::PACK_LIMIT).unwrap_or(usize::MAX);
     let is_archive = &smr_registry::is_archive;
     match smr_client::fetch_text_or_archive(url, DOWNLOAD, is_archive, limit).await? {
@@ -172,21 +172,21 @@ async fn from_address(url: &str, reading: &Reading) -> Result<Source, Error> {
 }
 
 /// Reads an archive that holds a pack, a project or definitions. Messages call it `name`.
-fn from_archive(archive: &[u8], name: &str, reading: &Reading) -> Result<Source, Error> {
-    let dir = Scratch::new(reading.now)?;
+fn from_archive(archive: &[u8], name: &str, reading: &ReadOptions) -> Result<Source, Error> {
+    let dir = TempDir::new(reading.now)?;
     pack::unpack(archive, &dir.0)?;
     from_scratch(&dir, name, reading)
 }
 
 /// Reads a pack from a registry, through a temporary directory.
-async fn from_registry(name: &str, reading: &Reading) -> Result<Source, Error> {
-    let dir = Scratch::new(reading.now)?;
+async fn from_registry(name: &str, reading: &ReadOptions) -> Result<Source, Error> {
+    let dir = TempDir::new(reading.now)?;
     pack::download(&home(), name, &dir.0).await?;
     from_scratch(&dir, name, reading)
 }
 
 /// Reads sources unpacked into a temporary directory. Messages call it `name`.
-fn from_scratch(dir: &Scratch, name: &str, reading: &Reading) -> Result<Source, Error> {
+fn from_scratch(dir: &TempDir, name: &str, reading: &ReadOptions) -> Result<Source, Error> {
     // Most archives wrap their contents in one top-level directory.
     let mut inside = fs::read_dir(&dir.0).into_iter().flatten().flatten();
     let top = match (inside.next(), inside.next()) {
@@ -228,9 +228,9 @@ fn is_archive(name: &str) -> bool {
 }
 
 /// A private temporary directory that is removed on drop.
-struct Scratch(PathBuf);
+struct TempDir(PathBuf);
 
-impl Scratch {
+impl TempDir {
     fn new(now: jiff::Timestamp) -> Result<Self, Error> {
         let name = format!("smr-pack-{}-{}", std::process::id(), now.as_nanosecond());
         let path = std::env::temp_dir().join(name);
@@ -243,17 +243,17 @@ impl Scratch {
     }
 }
 
-impl Drop for Scratch {
+impl Drop for TempDir {
     fn drop(&mut self) {
         let _ = fs::remove_dir_all(&self.0);
     }
 }
 
 /// Reads sources, none of which may be a resource, and combines them into one request body.
-pub(crate) async fn read_all(names: &[String], reading: &Reading) -> Result<Body, Error> {
+pub(crate) async fn read_all(names: &[String], reading: &ReadOptions) -> Result<Body, Error> {
     check_set(names, &reading.set);
     let (mut pieces, mut project) = (Vec::new(), None);
-    let groups = together(names);
+    let groups = group_by_project(names);
     for group in &groups {
         match read(group, reading).await? {
             Source::Pieces(found) => {
@@ -314,10 +314,10 @@ mod tests {
     #[test]
     fn what_is_unpacked_for_a_moment_is_in_a_directory_of_this_user_alone() {
         let now = jiff::Timestamp::now();
-        let scratch = Scratch::new(now).unwrap();
+        let scratch = TempDir::new(now).unwrap();
         let path = scratch.0.clone();
         assert_eq!(path.metadata().unwrap().permissions().mode() & 0o777, 0o700);
-        assert!(Scratch::new(now).is_err(), "one that is there is not taken");
+        assert!(TempDir::new(now).is_err(), "one that is there is not taken");
         drop(scratch);
         assert!(!path.exists());
     }

@@ -4,16 +4,16 @@ use smr_cli_runtime::{args::TemplateArgs, error::Error, settings::Settings};
 use smr_model::to_yaml;
 
 use super::{DONE, Outcome};
-use crate::source::{self, Reading, Source};
+use crate::source::{self, ReadOptions, Source};
 
 /// Prints each definition as YAML with sorted keys, followed by `---`.
 pub(crate) async fn run(settings: &Settings, args: TemplateArgs) -> Outcome {
     let mut text = String::new();
     let mut issues = Vec::new();
     let mut found = false;
-    let reading = Reading::new(settings, &args.source.variables)?;
+    let reading = ReadOptions::new(settings, &args.source.variables)?;
     source::check_set(&args.source.sources, &reading.set);
-    for group in source::together(&args.source.sources) {
+    for group in source::group_by_project(&args.source.sources) {
         let pieces = match source::read(&group, &reading).await? {
             Source::Pieces(found) => found.pieces,
             Source::NotAPath => {

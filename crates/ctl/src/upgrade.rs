@@ -22,7 +22,7 @@ use smr_wire::{
 };
 use tokio::time::{Instant, sleep};
 
-use self::gate::{Before, Now, Verdict};
+use self::gate::{Baseline, CurrentState, Verdict};
 use crate::{DONE, Outcome, with_progress_note};
 
 /// Upload chunk size in bytes.
@@ -35,12 +35,12 @@ const GRACE: u64 = 30;
 const TRANSFER: Duration = Duration::from_secs(15);
 
 /// The binary to roll out.
-struct File {
+struct Binary {
     bytes: Bytes,
     sha256: String,
 }
 
-impl File {
+impl Binary {
     fn read(path: &Path) -> Result<Self, Error> {
         let bytes = fs::read(path).map_err(|source| Error::Read { path: path.into(), source })?;
         let not_a_program =
@@ -95,7 +95,7 @@ pub async fn run(settings: &Settings, args: &ClusterUpgradeArgs) -> Outcome {
     let Some(path) = args.file.as_deref().filter(|_| args.image.is_none()) else {
         return Err(image(args.image.as_deref().unwrap_or_default()));
     };
-    let file = File::read(path)?;
+    let file = Binary::read(path)?;
     let client = settings.client()?;
     let mut steps = plan(&client, &file, &args.nodes).await?;
     if !args.dry_run {
@@ -117,7 +117,7 @@ fn image(image: &str) -> Error {
 }
 
 /// Plans the upgrade in order, with the leader last.
-async fn plan(client: &Client, file: &File, only: &[String]) -> Result<Vec<Step>, Error> {
+async fn plan(client: &Client, file: &Binary, only: &[String]) -> Result<Vec<Step>, Error> {
     let mut nodes = client.nodes().await?.items;
     for wanted in only {
         // For an unknown node, this error lists the existing ones.
@@ -159,7 +159,7 @@ fn too_old(node: &NodeView) -> String {
     format!("v{version} does not support remote upgrades: run `smr upgrade FILE` on the machine")
 }
 
-fn decide(program: &ProgramInfo, file: &File) -> (Action, String) {
+fn decide(program: &ProgramInfo, file: &Binary) -> (Action, String) {
     if let Some(former) = &program.former {
         return (
             Action::Refused,
@@ -197,7 +197,7 @@ async fn check(client: &Client, steps: &[Step], all: bool) -> Result<(), Error> 
 async fn roll(
     settings: &Settings,
     client: &Client,
-    file: &File,
+    file: &Binary,
     steps: &mut [Step],
     timeout: Duration,
 ) -> Result<(), Error> {
@@ -247,13 +247,13 @@ async fn roll(
 }
 
 /// The reason a node was not upgraded, and the state it was left in.
-struct Trouble {
+struct UpgradeFailure {
     state: &'static str,
     missing: Vec<String>,
     source: Option<Error>,
 }
 
-impl<E: Into<Error>> From<E> for Trouble {
+impl<E: Into<Error>> From<E> for UpgradeFailure {
     /// Converts an error that occurred before the node was changed.
     fn from(err: E) -> Self {
         let state = "the node was not changed";
@@ -265,20 +265,20 @@ impl<E: Into<Error>> From<E> for Trouble {
 async fn upgrade(
     settings: &Settings,
     client: &Client,
-    file: &File,
+    file: &Binary,
     node: &str,
     place: &str,
     timeout: Duration,
-) -> Result<(String, usize), Trouble> {
-    let mut before = look(client, node).await?;
+) -> Result<(String, usize), UpgradeFailure> {
+    let mut before = capture_baseline(client, node).await?;
     if before.cluster.leader == Some(before.node.status.id) && before.cluster.voters.len() > 1 {
         settings.printer.note(format_args!("{place}: transferring leadership"));
-        hand_over(client, &before).await?;
-        before = look(client, node).await?;
+        transfer_leadership(client, &before).await?;
+        before = capture_baseline(client, node).await?;
     }
     let refused = before.refused();
     if !refused.is_empty() {
-        return Err(Trouble { missing: refused, ..Error::Unhealthy.into() });
+        return Err(UpgradeFailure { missing: refused, ..Error::Unhealthy.into() });
     }
     let size = file.bytes.len();
     let shown = format!("{:.1} MiB", size as f64 / 1_048_576.0);
@@ -293,13 +293,13 @@ async fn upgrade(
     };
     let sending = client.put_program(node, &query, stream::iter(pieces).boxed());
     let sent = with_progress_note(settings, "waiting for the node to install the binary", sending).await;
-    let version = sent.map_err(|err| Trouble { state: left_as(&err), ..err.into() })?.version;
+    let version = sent.map_err(|err| UpgradeFailure { state: left_as(&err), ..err.into() })?.version;
     settings.printer.note(format_args!("{place}: restarting with v{version}"));
     match wait(client, node, &before, &file.sha256, timeout).await {
         Ok(kept) => Ok((version, kept)),
         Err(missing) => {
-            let state = back(settings, client, node, place, &before, timeout).await;
-            Err(Trouble { state, missing, source: None })
+            let state = roll_back(settings, client, node, place, &before, timeout).await;
+            Err(UpgradeFailure { state, missing, source: None })
         }
     }
 }
@@ -316,17 +316,17 @@ fn left_as(err: &smr_client::Error) -> &'static str {
 }
 
 /// Records the state of a node and its cluster before the upgrade.
-async fn look(client: &Client, node: &str) -> Result<Before, Error> {
+async fn capture_baseline(client: &Client, node: &str) -> Result<Baseline, Error> {
     let query = ReplicaQuery::default();
     let replicas = client.replicas(&query).await?.items;
     let (node, program) = (client.node(node).await?, client.program(node).await?);
     let id = node.status.id;
     let replicas = replicas.into_iter().filter(|replica| replica.node_id == id).collect();
-    Ok(Before { replicas, cluster: client.cluster().await?, program, node })
+    Ok(Baseline { replicas, cluster: client.cluster().await?, program, node })
 }
 
 /// Transfers leadership and waits until another node is the leader.
-async fn hand_over(client: &Client, before: &Before) -> Result<ClusterStatus, Error> {
+async fn transfer_leadership(client: &Client, before: &Baseline) -> Result<ClusterStatus, Error> {
     let deadline = Instant::now() + TRANSFER;
     client.transfer(&TransferRequest::default()).await?;
     loop {
@@ -349,7 +349,7 @@ async fn hand_over(client: &Client, before: &Before) -> Result<ClusterStatus, Er
 async fn wait(
     client: &Client,
     node: &str,
-    before: &Before,
+    before: &Baseline,
     sha256: &str,
     timeout: Duration,
 ) -> Result<usize, Vec<String>> {
@@ -359,7 +359,7 @@ async fn wait(
             Err(err) => vec![err.to_string()],
             Ok(now) => match before.verdict(&now, sha256) {
                 Verdict::Waiting(missing) => missing,
-                Verdict::GoneBack(why) => return Err(vec![why]),
+                Verdict::RolledBack(why) => return Err(vec![why]),
                 Verdict::Works { kept } => match client.end_trial(node, TrialEnd::Confirm).await {
                     Ok(_) => return Ok(kept),
                     // The trial is over, so an earlier confirmation succeeded and only its response
@@ -376,20 +376,20 @@ async fn wait(
     }
 }
 
-async fn now(client: &Client, node: &str) -> Result<Now, smr_client::Error> {
+async fn now(client: &Client, node: &str) -> Result<CurrentState, smr_client::Error> {
     let program = client.program(node).await?;
     let (nodes, cluster) = (client.nodes().await?.items, client.cluster().await?);
     let replicas = client.replicas(&ReplicaQuery::default()).await?.items;
-    Ok(Now { program, nodes, cluster, replicas })
+    Ok(CurrentState { program, nodes, cluster, replicas })
 }
 
 /// Rolls a node back to its previous binary and waits until it works again.
-async fn back(
+async fn roll_back(
     settings: &Settings,
     client: &Client,
     node: &str,
     place: &str,
-    before: &Before,
+    before: &Baseline,
     timeout: Duration,
 ) -> &'static str {
     settings.printer.note(format_args!("{place}: unhealthy with the new binary; rolling back"));
@@ -410,7 +410,7 @@ async fn back(
     }
 }
 
-fn print(settings: &Settings, file: &File, steps: &[Step], output: Output) -> Result<(), Error> {
+fn print(settings: &Settings, file: &Binary, steps: &[Step], output: Output) -> Result<(), Error> {
     let printer = settings.printer;
     let report = Report { sha256: &file.sha256, nodes: steps };
     match output {

@@ -11,10 +11,10 @@ use smr_wire::{WatchEvent, WatchKind};
 
 /// The state of a wait for readiness: its targets and the statuses seen so far.
 #[derive(Debug, Default)]
-pub(crate) struct Ready {
-    wanted: BTreeMap<ObjectKey, Wanted>,
+pub(crate) struct ReadinessWait {
+    wanted: BTreeMap<ObjectKey, ObjectTarget>,
     seen: BTreeMap<(String, String), ReplicaStatus>,
-    told: BTreeMap<(String, String), Told>,
+    told: BTreeMap<(String, String), ReportedStates>,
     /// Local time at which each replica was first seen ready with its current container.
     ready_since: BTreeMap<(String, String), Instant>,
     /// If set, all other replicas are ignored.
@@ -26,14 +26,14 @@ pub(crate) struct Ready {
 
 /// The progress already reported for a replica.
 #[derive(Debug, Default)]
-struct Told {
+struct ReportedStates {
     generation: u64,
     /// The reported states, each with its reason code.
     states: BTreeSet<(&'static str, String)>,
 }
 
 #[derive(Debug, Default)]
-struct Wanted {
+struct ObjectTarget {
     generation: u64,
     replicas: Option<u32>,
     /// Whether placement is global. The expected count is then the number of replicas seen.
@@ -55,13 +55,13 @@ pub(crate) enum Progress {
     Failed(Vec<String>),
 }
 
-impl Ready {
+impl ReadinessWait {
     /// Creates a wait for the replicas of these objects, at the given generation or later.
     pub(crate) fn new(objects: impl IntoIterator<Item = (ObjectKey, u64)>) -> Self {
         let wanted = objects
             .into_iter()
             .filter(|(key, _)| key.kind == Kind::Containers)
-            .map(|(key, generation)| (key, Wanted { generation, ..Wanted::default() }));
+            .map(|(key, generation)| (key, ObjectTarget { generation, ..ObjectTarget::default() }));
         Self { wanted: wanted.collect(), ..Self::default() }
     }
 
@@ -150,13 +150,13 @@ impl Ready {
         }
         let told = self.told.entry(place).or_default();
         if told.generation != replica.generation {
-            *told = Told { generation: replica.generation, ..Told::default() };
+            *told = ReportedStates { generation: replica.generation, ..ReportedStates::default() };
         }
         let code = replica.reason.as_ref().map(|reason| reason.code.clone()).unwrap_or_default();
         told.states.insert((replica.state.as_str(), code)).then_some(replica)
     }
 
-    fn wanted(&self, replica: &ReplicaStatus) -> Option<&Wanted> {
+    fn wanted(&self, replica: &ReplicaStatus) -> Option<&ObjectTarget> {
         let mut wanted = self.wanted.iter();
         wanted
             .find(|(key, _)| key.group == replica.key.group && key.name == replica.key.name)
@@ -166,7 +166,7 @@ impl Ready {
     /// Returns the progress of the wait.
     pub(crate) fn progress(&self) -> Progress {
         let failed: Vec<String> =
-            self.current().filter(|replica| is_hopeless(replica)).map(line).collect();
+            self.current().filter(|replica| has_failed_permanently(replica)).map(line).collect();
         if !failed.is_empty() {
             return Progress::Failed(failed);
         }
@@ -177,7 +177,7 @@ impl Ready {
         for (key, wanted) in &self.wanted {
             let Some(mut replicas) = wanted.replicas else { return Progress::Waiting };
             if wanted.everywhere {
-                replicas = self.of(key).max(1);
+                replicas = self.replica_count(key).max(1);
             }
             let done = self.current().filter(|replica| {
                 replica.key.group == key.group && replica.key.name == key.name && is_ready(replica)
@@ -191,7 +191,7 @@ impl Ready {
     }
 
     /// Counts the observed replicas of an object.
-    fn of(&self, key: &ObjectKey) -> u32 {
+    fn replica_count(&self, key: &ObjectKey) -> u32 {
         let of = |r: &&ReplicaStatus| r.key.group == key.group && r.key.name == key.name;
         self.seen.values().filter(of).count() as u32
     }
@@ -230,8 +230,8 @@ impl Ready {
     /// Returns the number of ready replicas and the number wanted.
     pub(crate) fn counts(&self) -> (usize, usize) {
         let ready = self.current().filter(|replica| is_ready(replica)).count();
-        let number = |(key, wanted): (&ObjectKey, &Wanted)| match wanted.everywhere {
-            true => self.of(key).max(1) as usize,
+        let number = |(key, wanted): (&ObjectKey, &ObjectTarget)| match wanted.everywhere {
+            true => self.replica_count(key).max(1) as usize,
             false => wanted.replicas.unwrap_or(1) as usize,
         };
         let wanted = self.wanted.iter().map(number).sum();
@@ -241,13 +241,13 @@ impl Ready {
 
 /// The state of a wait for replicas to be removed.
 #[derive(Debug, Default)]
-pub(crate) struct Gone {
+pub(crate) struct RemovalWait {
     objects: Vec<ObjectKey>,
     seen: BTreeMap<(String, String), ReplicaStatus>,
     synced: bool,
 }
 
-impl Gone {
+impl RemovalWait {
     /// Creates a wait for the removal of these objects' replicas.
     pub(crate) fn new(objects: impl IntoIterator<Item = ObjectKey>) -> Self {
         let objects = objects.into_iter().filter(|key| key.kind == Kind::Containers).collect();
@@ -314,7 +314,7 @@ pub(crate) fn is_ready(replica: &ReplicaStatus) -> bool {
 /// Returns whether further waiting is pointless: the replica failed permanently or is in a crash
 /// loop, or the engine rejects its definition. The node may keep retrying, but the user needs to
 /// intervene.
-pub(crate) fn is_hopeless(replica: &ReplicaStatus) -> bool {
+pub(crate) fn has_failed_permanently(replica: &ReplicaStatus) -> bool {
     match replica.state {
         ReplicaState::Failed | ReplicaState::Backoff => true,
         ReplicaState::DaemonFailure => {

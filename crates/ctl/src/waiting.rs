@@ -22,11 +22,11 @@ use smr_wire::{StreamItem, WatchEvent, WatchKind, WatchQuery};
 use tokio::time::Instant;
 
 use super::{nodes::Evacuation, rollout};
-use crate::wait::{Gone, Progress, Ready, line};
+use crate::wait::{RemovalWait, Progress, ReadinessWait, line};
 
 /// Rewrites a timeout error to report the user's total timeout instead of the remainder that
 /// expired.
-pub(crate) fn after_all(err: Error, all: Duration) -> Error {
+pub(crate) fn with_total_timeout(err: Error, all: Duration) -> Error {
     match err {
         Error::WaitTimeout { what, missing, .. } => {
             Error::WaitTimeout { what, seconds: all.as_secs(), missing }
@@ -48,7 +48,7 @@ const MAX_LINES: usize = 20;
 pub(super) async fn ready(
     settings: &Settings,
     client: &Client,
-    mut ready: Ready,
+    mut ready: ReadinessWait,
     changed: &[(ObjectKey, u64)],
     timeout: Duration,
 ) -> Result<(), Error> {
@@ -69,19 +69,19 @@ pub(super) async fn ready(
         loop {
             let seen = match monitored_until {
                 Some(at) => {
-                    tokio::time::timeout_at(at, watch.next()).await.unwrap_or(Ok(Seen::Nothing))
+                    tokio::time::timeout_at(at, watch.next()).await.unwrap_or(Ok(WatchUpdate::Nothing))
                 }
                 None => watch.next().await,
             };
             match seen? {
-                Seen::Again => ready.restart(),
-                Seen::Change(event) => {
+                WatchUpdate::Again => ready.restart(),
+                WatchUpdate::Change(event) => {
                     let change = ready.see(*event);
                     if let Some(replica) = change.filter(|_| !screen.redraws) {
                         screen.note(&line(&replica));
                     }
                 }
-                Seen::Nothing => {}
+                WatchUpdate::Nothing => {}
             }
             if screen.redraws {
                 let (done, wanted) = ready.counts();
@@ -135,7 +135,7 @@ pub(super) async fn rolled_out(
     args: &WaitArgs,
 ) -> Result<(), Error> {
     let changed = [(key.clone(), generation)];
-    let wanted = Ready::new(changed.clone()).monitoring([key], args.monitor.map(|it| it.0));
+    let wanted = ReadinessWait::new(changed.clone()).monitoring([key], args.monitor.map(|it| it.0));
     ready(settings, client, wanted, &changed, args.timeout.0).await
 }
 
@@ -165,8 +165,8 @@ pub(super) async fn each(
         let mut is_synced = false;
         while !is_synced || !lines(&seen, Check::Waiting).is_empty() {
             match watch.next().await? {
-                Seen::Again => (seen, is_synced) = (BTreeMap::new(), false),
-                Seen::Change(event) => match (event.kind, event.key, event.replica) {
+                WatchUpdate::Again => (seen, is_synced) = (BTreeMap::new(), false),
+                WatchUpdate::Change(event) => match (event.kind, event.key, event.replica) {
                     (WatchKind::Synced, ..) => is_synced = true,
                     (WatchKind::Delete, Some(key), _) => drop(seen.remove(&key.to_string())),
                     (_, Some(key), Some(status)) if replicas.contains(&status.key) => {
@@ -174,7 +174,7 @@ pub(super) async fn each(
                     }
                     _ => {}
                 },
-                Seen::Nothing => {}
+                WatchUpdate::Nothing => {}
             }
         }
         let failed = lines(&seen, Check::Failed);
@@ -223,7 +223,7 @@ async fn rollouts(client: &Client, changed: &[(ObjectKey, u64)]) -> Stopped {
 pub(super) async fn gone(
     settings: &Settings,
     client: &Client,
-    mut gone: Gone,
+    mut gone: RemovalWait,
     timeout: Duration,
 ) -> Result<(), Error> {
     if gone.is_empty() {
@@ -234,9 +234,9 @@ pub(super) async fn gone(
         let mut watch = Watch::new(client, settings.printer);
         while !gone.is_done() {
             match watch.next().await? {
-                Seen::Again => gone.restart(),
-                Seen::Change(event) => gone.see(*event),
-                Seen::Nothing => {}
+                WatchUpdate::Again => gone.restart(),
+                WatchUpdate::Change(event) => gone.see(*event),
+                WatchUpdate::Nothing => {}
             }
             if screen.redraws {
                 screen.draw(&gone.missing());
@@ -276,7 +276,7 @@ pub(super) async fn evacuated(
         let mut watch = Watch::new(client, settings.printer);
         let mut told = (0, 0);
         loop {
-            if let Seen::Change(event) = watch.next().await? {
+            if let WatchUpdate::Change(event) = watch.next().await? {
                 evacuation.see(*event);
             }
             let (gone, all) = evacuation.counts();
@@ -306,7 +306,7 @@ pub(super) async fn evacuated(
     })?
 }
 
-enum Seen {
+enum WatchUpdate {
     /// The watch restarted and will replay the current state.
     Again,
     Change(Box<WatchEvent>),
@@ -326,7 +326,7 @@ impl<'a> Watch<'a> {
         Self { client, printer, stream: None, before: false }
     }
 
-    async fn next(&mut self) -> Result<Seen, Error> {
+    async fn next(&mut self) -> Result<WatchUpdate, Error> {
         let Some(stream) = &mut self.stream else {
             match self.client.watch(&WatchQuery::default()).await {
                 Ok(stream) => self.stream = Some(stream),
@@ -334,21 +334,21 @@ impl<'a> Watch<'a> {
                 // serve reads.
                 Err(err) if err.is_transient() && (self.before || !err.is_unreachable()) => {
                     tokio::time::sleep_until(Instant::now() + RECONNECT).await;
-                    return Ok(Seen::Nothing);
+                    return Ok(WatchUpdate::Nothing);
                 }
                 Err(err) => return Err(err.into()),
             }
             self.before = true;
-            return Ok(Seen::Again);
+            return Ok(WatchUpdate::Again);
         };
         match stream.next().await {
-            Some(Ok(StreamItem::Watch(event))) => Ok(Seen::Change(event)),
-            Some(Ok(_)) => Ok(Seen::Nothing),
+            Some(Ok(StreamItem::Watch(event))) => Ok(WatchUpdate::Change(event)),
+            Some(Ok(_)) => Ok(WatchUpdate::Nothing),
             Some(Err(err)) if !err.is_transient() => Err(err.into()),
             Some(Err(_)) | None => {
                 self.printer.note("note: connection lost, reconnecting");
                 self.stream = None;
-                Ok(Seen::Nothing)
+                Ok(WatchUpdate::Nothing)
             }
         }
     }

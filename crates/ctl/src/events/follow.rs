@@ -12,24 +12,24 @@ const FIRST_PAUSE: Duration = Duration::from_millis(200);
 const LAST_PAUSE: Duration = Duration::from_secs(10);
 
 /// A reconnecting event stream.
-pub(super) struct Follow {
+pub(super) struct EventFollower {
     client: Client,
     printer: Printer,
     query: EventQuery,
     stream: Option<BoxStream<'static, Result<StreamItem, smr_client::Error>>>,
-    place: Place,
+    place: StreamPosition,
     pause: Option<Duration>,
 }
 
 /// The stream position: all events before `revision` were delivered, and `seen` events at it.
 #[derive(Debug, Default, PartialEq, Eq)]
-struct Place {
+struct StreamPosition {
     revision: Option<u64>,
     seen: u64,
     skip: u64,
 }
 
-impl Place {
+impl StreamPosition {
     /// Records an event and returns whether it is new.
     fn take(&mut self, revision: u64) -> bool {
         if self.revision == Some(revision) && self.skip > 0 {
@@ -60,9 +60,9 @@ impl Place {
     }
 }
 
-impl Follow {
+impl EventFollower {
     pub(super) fn new(client: Client, printer: Printer, query: EventQuery) -> Self {
-        Self { client, printer, query, stream: None, place: Place::default(), pause: None }
+        Self { client, printer, query, stream: None, place: StreamPosition::default(), pause: None }
     }
 
     /// Returns the next event. Fails if the first connection fails or the cluster rejects the
@@ -121,7 +121,7 @@ mod tests {
 
     #[test]
     fn nothing_is_shown_twice_and_nothing_is_left_out() {
-        let mut place = Place::default();
+        let mut place = StreamPosition::default();
         assert!(place.take(4) && place.take(7) && place.take(7));
         assert_eq!(place.resume(), Some(7));
         // The first two events of revision 7 are duplicates; the third is new.
@@ -134,7 +134,7 @@ mod tests {
 
     #[test]
     fn what_is_repeated_ends_with_the_next_revision() {
-        let mut place = Place::default();
+        let mut place = StreamPosition::default();
         assert!(place.take(7) && place.take(7));
         place.resume();
         assert!(!place.take(7));

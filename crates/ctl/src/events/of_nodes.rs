@@ -6,7 +6,7 @@ use smr_cli_runtime::{error::Error, settings::Settings};
 use smr_model::Availability;
 use smr_wire::{Code, EventQuery, NodeView};
 
-use super::follow::Follow;
+use super::follow::EventFollower;
 use crate::{DONE, Outcome};
 
 /// Retry interval for a node that does not respond, for example because it is starting.
@@ -14,16 +14,16 @@ const PAUSE: Duration = Duration::from_millis(100);
 
 /// A state of a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum What {
+pub(super) enum NodeCondition {
     /// The node is up.
     Started,
     /// Only replicas that cannot run elsewhere remain, and no new ones are scheduled.
     Drained,
 }
 
-impl What {
+impl NodeCondition {
     /// Returns the node state that an event type signals, if any.
-    pub(super) fn of(kind: &str) -> Option<Self> {
+    pub(super) fn from_event_type(kind: &str) -> Option<Self> {
         match kind {
             "cluster_started" | "cluster_ready" => Some(Self::Started),
             "drain_success" => Some(Self::Drained),
@@ -36,7 +36,7 @@ impl What {
 /// follows events, so that short-lived states are not missed.
 pub(super) async fn wait(
     settings: &Settings,
-    what: What,
+    what: NodeCondition,
     kind: &str,
     node: Option<&str>,
 ) -> Outcome {
@@ -46,7 +46,7 @@ pub(super) async fn wait(
             Ok(()) => return Ok(DONE),
             Err(err) => err,
         };
-        if !may_come(&err) {
+        if !is_retryable(&err) {
             return Err(err);
         }
         if is_compacted(&err) {
@@ -64,7 +64,7 @@ pub(super) async fn wait(
 /// because the awaited event may be a restart of the contacted node.
 async fn once(
     settings: &Settings,
-    what: What,
+    what: NodeCondition,
     kind: &str,
     node: Option<&str>,
     since: &mut Option<u64>,
@@ -85,23 +85,23 @@ async fn once(
         None => None,
     };
     let query = EventQuery { from: Some(from), ..EventQuery::default() };
-    let mut events = Follow::new(client, settings.printer, query);
+    let mut events = EventFollower::new(client, settings.printer, query);
     loop {
         let event = events.next().await?;
         let is_of_it = name.as_ref().is_none_or(|name| *name == event.object.name);
-        if is_of_it && (event.kind == kind || What::of(&event.kind) == Some(what)) {
+        if is_of_it && (event.kind == kind || NodeCondition::from_event_type(&event.kind) == Some(what)) {
             return Ok(());
         }
     }
 }
 
-async fn holds(settings: &Settings, what: What, node: Option<&str>) -> Result<bool, Error> {
+async fn holds(settings: &Settings, what: NodeCondition, node: Option<&str>) -> Result<bool, Error> {
     let client = settings.client()?;
     match (what, node) {
-        (What::Started, None) => Ok(client.health().await?.ok),
-        (What::Started, Some(name)) => Ok(is_started(&client.node(name).await?)),
-        (What::Drained, None) => Ok(client.nodes().await?.items.iter().any(is_drained)),
-        (What::Drained, Some(name)) => Ok(is_drained(&client.node(name).await?)),
+        (NodeCondition::Started, None) => Ok(client.health().await?.ok),
+        (NodeCondition::Started, Some(name)) => Ok(is_started(&client.node(name).await?)),
+        (NodeCondition::Drained, None) => Ok(client.nodes().await?.items.iter().any(is_drained)),
+        (NodeCondition::Drained, Some(name)) => Ok(is_drained(&client.node(name).await?)),
     }
 }
 
@@ -120,7 +120,7 @@ fn is_compacted(err: &Error) -> bool {
 }
 
 /// Returns whether the error is expected while a node starts, and is worth retrying.
-fn may_come(err: &Error) -> bool {
+fn is_retryable(err: &Error) -> bool {
     match err {
         Error::Client(err) => {
             let code = err.code();

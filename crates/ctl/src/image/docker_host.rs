@@ -11,7 +11,7 @@ const DEFAULT: &str = "unix:///var/run/docker.sock";
 
 /// A reference to an engine.
 #[derive(Debug, PartialEq, Eq)]
-enum Named {
+enum EngineRef {
     /// An engine address.
     Address(String),
     /// The name of a Docker context.
@@ -25,8 +25,8 @@ pub(super) fn find(home: &Path) -> Result<String, Error> {
     let dir = set("DOCKER_CONFIG").map_or_else(|| home.join(".docker"), Into::into);
     let config = std::fs::read_to_string(dir.join("config.json")).ok();
     let address = match named(set("DOCKER_HOST"), set("DOCKER_CONTEXT"), config.as_deref()) {
-        Named::Address(address) => address,
-        Named::Context(name) => {
+        EngineRef::Address(address) => address,
+        EngineRef::Context(name) => {
             let id = hex::encode(digest(&SHA256, name.as_bytes()));
             let path = dir.join("contexts/meta").join(id).join("meta.json");
             let text = std::fs::read_to_string(&path)
@@ -40,19 +40,19 @@ pub(super) fn find(home: &Path) -> Result<String, Error> {
     plain(address)
 }
 
-fn named(host: Option<String>, context: Option<String>, config: Option<&str>) -> Named {
+fn named(host: Option<String>, context: Option<String>, config: Option<&str>) -> EngineRef {
     #[derive(Deserialize)]
     #[serde(rename_all = "camelCase")]
     struct Config {
         current_context: Option<String>,
     }
     if let Some(host) = host {
-        return Named::Address(host);
+        return EngineRef::Address(host);
     }
     let configured = || serde_json::from_str::<Config>(config?).ok()?.current_context;
     match context.or_else(configured) {
-        Some(name) if !name.is_empty() && name != "default" => Named::Context(name),
-        _ => Named::Address(DEFAULT.to_owned()),
+        Some(name) if !name.is_empty() && name != "default" => EngineRef::Context(name),
+        _ => EngineRef::Address(DEFAULT.to_owned()),
     }
 }
 
@@ -87,10 +87,10 @@ mod tests {
         let text = |text: &str| Some(text.to_owned());
         let config = Some(r#"{"currentContext": "rootless", "auths": {}}"#);
         let named_so = named(text("tcp://h:1"), text("other"), config);
-        assert_eq!(named_so, Named::Address("tcp://h:1".into()));
-        assert_eq!(named(None, text("other"), config), Named::Context("other".into()));
-        assert_eq!(named(None, None, config), Named::Context("rootless".into()));
-        let usual = Named::Address(DEFAULT.into());
+        assert_eq!(named_so, EngineRef::Address("tcp://h:1".into()));
+        assert_eq!(named(None, text("other"), config), EngineRef::Context("other".into()));
+        assert_eq!(named(None, None, config), EngineRef::Context("rootless".into()));
+        let usual = EngineRef::Address(DEFAULT.into());
         assert_eq!(named(None, text("default"), config), usual);
         assert_eq!(named(None, None, Some("{}")), usual);
         let meta =

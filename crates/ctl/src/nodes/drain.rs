@@ -48,7 +48,7 @@ pub async fn drain(
     for line in evacuation.staying() {
         settings.printer.note(format_args!("note: not moved: {line}"));
     }
-    for line in evacuation.homeless() {
+    for line in evacuation.unscheduled() {
         settings.printer.note(format_args!("warning: {line}"));
     }
     Ok((view, Some(evacuation)))
@@ -133,7 +133,7 @@ impl Evacuation {
     }
 
     /// Returns a line for each replica that is now unscheduled.
-    fn homeless(&self) -> Vec<String> {
+    fn unscheduled(&self) -> Vec<String> {
         let pending = |replica: &&ReplicaStatus| {
             replica.node_id == 0 && replica.state == ReplicaState::Pending
         };
@@ -150,7 +150,7 @@ impl Evacuation {
 /// Formats as ` (3 replicas moved, 1 stays, 1 without a place)`.
 impl fmt::Display for Evacuation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (staying, homeless) = (self.staying().len(), self.homeless().len());
+        let (staying, homeless) = (self.staying().len(), self.unscheduled().len());
         let is_elsewhere = |it: &&ReplicaStatus| it.node_id != 0 && it.node_id != self.node;
         let moved = self.replicas.values().filter(is_elsewhere).count();
         if moved + staying + homeless == 0 {
@@ -216,7 +216,7 @@ mod tests {
         assert!(evacuation.missing().is_empty());
         assert_eq!(evacuation.to_string(), " (1 replica moved, 1 unschedulable)");
         assert_eq!(
-            evacuation.homeless(),
+            evacuation.unscheduled(),
             ["containers/shop/shop-web-2: pending: no node fits: 1 drained"]
         );
     }

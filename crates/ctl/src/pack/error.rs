@@ -12,11 +12,11 @@ pub(crate) fn refused(message: impl Into<String>, hint: impl Into<String>) -> Er
 }
 
 /// Converts a registry or pack error.
-pub(crate) fn failed(err: Registry) -> Error {
+pub(crate) fn registry_error(err: Registry) -> Error {
     let hint = err.hint();
     let mut message = err.to_string();
     match err {
-        Registry::Reference(err) => return wrong(err),
+        Registry::Reference(err) => return reference_error(err),
         Registry::Read { path, source } => return Error::Read { path, source },
         Registry::Write { path, source } => return Error::Write { path, source },
         err => {
@@ -34,6 +34,6 @@ pub(crate) fn failed(err: Registry) -> Error {
 }
 
 /// Converts an invalid reference to a usage error.
-pub(crate) fn wrong(err: ReferenceError) -> Error {
+pub(crate) fn reference_error(err: ReferenceError) -> Error {
     Error::usage(err.to_string(), err.hint())
 }

@@ -8,7 +8,7 @@ use smr_pack::Compose;
 
 /// Options for reading sources.
 #[derive(Debug)]
-pub(crate) struct Reading {
+pub(crate) struct ReadOptions {
     /// Variable assignments, each `KEY=VALUE`.
     pub set: Vec<String>,
     /// Options for Compose files.
@@ -17,7 +17,7 @@ pub(crate) struct Reading {
     pub now: Timestamp,
 }
 
-impl Reading {
+impl ReadOptions {
     /// Builds the options from the command line, the environment and the context.
     pub(crate) fn new(settings: &Settings, variables: &VariableArgs) -> Result<Self, Error> {
         let text = |(key, value): (std::ffi::OsString, std::ffi::OsString)| {

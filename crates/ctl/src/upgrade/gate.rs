@@ -4,7 +4,7 @@ use smr_model::{Health, ReplicaStatus};
 use smr_wire::{ClusterStatus, NodeView, ProgramInfo};
 
 /// The state of a node and its cluster before the upgrade.
-pub(super) struct Before {
+pub(super) struct Baseline {
     pub(super) node: NodeView,
     pub(super) program: ProgramInfo,
     pub(super) cluster: ClusterStatus,
@@ -13,7 +13,7 @@ pub(super) struct Before {
 }
 
 /// The current state of the node and its cluster.
-pub(super) struct Now {
+pub(super) struct CurrentState {
     pub(super) program: ProgramInfo,
     pub(super) nodes: Vec<NodeView>,
     pub(super) cluster: ClusterStatus,
@@ -29,7 +29,7 @@ pub(super) enum Verdict {
         kept: usize,
     },
     /// The node rolled back on its own, for this reason.
-    GoneBack(String),
+    RolledBack(String),
     /// These conditions are not met yet.
     Waiting(Vec<String>),
 }
@@ -38,7 +38,7 @@ fn is_ready(node: &NodeView) -> bool {
     node.health.as_ref().is_none_or(|health| health.state == Health::Ready)
 }
 
-impl Before {
+impl Baseline {
     /// Returns the reasons why the node must not be restarted now.
     pub(super) fn refused(&self) -> Vec<String> {
         let voters = &self.cluster.voters;
@@ -62,7 +62,7 @@ impl Before {
     }
 
     /// Returns whether the node has restarted with its previous binary and is ready.
-    pub(super) fn is_back(&self, now: &Now) -> bool {
+    pub(super) fn is_back(&self, now: &CurrentState) -> bool {
         now.program.sha256 == self.program.sha256
             && now.nodes.iter().any(|node| {
                 node.status.id == self.node.status.id
@@ -73,13 +73,13 @@ impl Before {
     }
 
     /// Evaluates the node after it was sent the binary with digest `sha256`.
-    pub(super) fn verdict(&self, now: &Now, sha256: &str) -> Verdict {
+    pub(super) fn verdict(&self, now: &CurrentState, sha256: &str) -> Verdict {
         let id = self.node.status.id;
         let found = now.nodes.iter().find(|node| node.status.id == id);
         let again = found.is_some_and(|node| node.status.started_at > self.node.status.started_at);
         if now.program.sha256 == self.program.sha256 && sha256 != self.program.sha256 && again {
             let why = now.program.undone.clone();
-            return Verdict::GoneBack(
+            return Verdict::RolledBack(
                 why.unwrap_or_else(|| "the node is running the previous binary".to_owned()),
             );
         }
@@ -182,10 +182,10 @@ mod tests {
         }
     }
 
-    fn before() -> Before {
+    fn before() -> Baseline {
         let members = (1..=3).map(|id| member(id, Health::Ready)).collect();
         let voters = vec![1, 2, 3];
-        Before {
+        Baseline {
             node: node(2, "0.1.0", 10),
             program: program("old", "0.1.0"),
             cluster: ClusterStatus {
@@ -199,9 +199,9 @@ mod tests {
         }
     }
 
-    fn now() -> Now {
+    fn now() -> CurrentState {
         let before = before();
-        Now {
+        CurrentState {
             program: program("new", "0.2.0"),
             nodes: vec![node(1, "0.1.0", 1), node(2, "0.2.0", 20), node(3, "0.1.0", 1)],
             cluster: before.cluster,
@@ -209,7 +209,7 @@ mod tests {
         }
     }
 
-    fn waits(change: impl FnOnce(&mut Now)) -> String {
+    fn waits(change: impl FnOnce(&mut CurrentState)) -> String {
         let mut later = now();
         change(&mut later);
         match before().verdict(&later, "new") {
@@ -222,7 +222,7 @@ mod tests {
     fn all_has_to_be_as_good_as_before() {
         assert_eq!(before().verdict(&now(), "new"), Verdict::Works { kept: 1 });
         let down = |id: usize| {
-            move |now: &mut Now| {
+            move |now: &mut CurrentState| {
                 let time = Timestamp::UNIX_EPOCH;
                 let message = String::new();
                 now.nodes[id].health =
@@ -247,7 +247,7 @@ mod tests {
         let mut later = now();
         later.program = ProgramInfo { undone: Some("why".to_owned()), ..program("old", "0.1.0") };
         later.nodes[1].status.version = "0.1.0".to_owned();
-        assert_eq!(before().verdict(&later, "new"), Verdict::GoneBack("why".to_owned()));
+        assert_eq!(before().verdict(&later, "new"), Verdict::RolledBack("why".to_owned()));
         assert!(before().is_back(&later));
         assert!(!before().is_back(&now()));
         // Not restarted at all yet.

@@ -51,9 +51,9 @@ fn gone(index: u32) -> WatchEvent {
     WatchEvent { key: Some(key), ..event(WatchKind::Delete) }
 }
 
-/// Returns a `Ready` that has seen these events.
-fn after(events: impl IntoIterator<Item = WatchEvent>) -> Ready {
-    let mut ready = Ready::new([(web(), 2)]);
+/// Returns a `ReadinessWait` that has seen these events.
+fn after(events: impl IntoIterator<Item = WatchEvent>) -> ReadinessWait {
+    let mut ready = ReadinessWait::new([(web(), 2)]);
     for event in events {
         ready.see(event);
     }
@@ -173,7 +173,7 @@ fn only_changes_are_told_and_only_of_what_is_waited_for() {
     let mut other = status(1, 2, ReplicaState::Start);
     other.key = ReplicaKey::new("shop", "db", 1);
     assert!(ready.see(replica(other)).is_none());
-    let secrets = Ready::new([(ObjectKey::new(Kind::Secret, "shop", "web"), 1)]);
+    let secrets = ReadinessWait::new([(ObjectKey::new(Kind::Secret, "shop", "web"), 1)]);
     assert!(secrets.is_empty());
 }
 
@@ -208,7 +208,7 @@ fn what_is_tried_again_is_told_once() {
 
 #[test]
 fn gone_is_when_nothing_is_left() {
-    let mut waits = Gone::new([web(), ObjectKey::new(Kind::Secret, "shop", "s")]);
+    let mut waits = RemovalWait::new([web(), ObjectKey::new(Kind::Secret, "shop", "s")]);
     waits.see(replica(status(1, 2, ReplicaState::Running)));
     waits.see(replica(status(2, 2, ReplicaState::Delete)));
     waits.see(event(WatchKind::Synced));
@@ -224,7 +224,7 @@ fn gone_is_when_nothing_is_left() {
 #[test]
 fn changed_replicas_without_a_readiness_check_are_monitored() {
     let monitored = |spec, changed: &[ObjectKey], given| {
-        let mut ready = Ready::new([(web(), 2)]).monitoring(changed, given);
+        let mut ready = ReadinessWait::new([(web(), 2)]).monitoring(changed, given);
         ready.see(object(2, spec));
         ready.see(replica(status(1, 2, ReplicaState::Running)));
         let since = *ready.ready_since.values().next().unwrap();
