@@ -13,7 +13,7 @@ use smr_cli_runtime::{
 use smr_ctl::{context, events, nodes};
 use smr_pki::ContextStore;
 
-use super::{DONE, Outcome, block_on, local::Local, manager::container, node, relaunch, upgrade};
+use super::{DONE, Outcome, block_on, local::LocalNode, manager::container, node, relaunch, upgrade};
 use crate::running;
 
 /// The message that the original simplecontainer printed after accepting a command.
@@ -43,7 +43,7 @@ pub(crate) fn run(settings: &Settings, command: AgentCommand) -> Outcome {
 }
 
 fn export(settings: &Settings, args: &AgentExportArgs) -> Outcome {
-    let local = Local::find(settings, &args.local)?;
+    let local = LocalNode::find(settings, &args.local)?;
     let contexts = ContextStore::open(&local.config.contexts.dir);
     if contexts.contains(&local.name) {
         let settings = settings.with_contexts(&local.config.contexts.dir);
@@ -67,7 +67,7 @@ fn peer(settings: &Settings, args: &LocalNodeArgs) -> Outcome {
 async fn follow(settings: &Settings, args: AgentEventsArgs) -> Outcome {
     let AgentEventsArgs { mut events, config, data_dir } = args;
     let local = LocalNodeArgs { node: events.node.clone(), config, data_dir };
-    let found = Local::find(settings, &local)?;
+    let found = LocalNode::find(settings, &local)?;
     let mut settings = settings.with_contexts(&found.config.contexts.dir);
     if events::is_start(events.wait.as_deref()) && events.resource.is_none() {
         let timeout = events.timeout.map_or(Duration::MAX, |timeout| timeout.0);
@@ -88,7 +88,7 @@ async fn follow(settings: &Settings, args: AgentEventsArgs) -> Outcome {
 /// because both may change when it joins.
 async fn started(settings: &Settings, args: &LocalNodeArgs) -> Outcome {
     loop {
-        let local = Local::find(settings, args)?;
+        let local = LocalNode::find(settings, args)?;
         if let Some(client) = local.own_client()
             && client.health().await.is_ok_and(|health| health.ok)
         {
@@ -99,7 +99,7 @@ async fn started(settings: &Settings, args: &LocalNodeArgs) -> Outcome {
 }
 
 async fn drain(settings: &Settings, args: &AgentDrainArgs) -> Outcome {
-    let local = Local::find(settings, &args.local)?;
+    let local = LocalNode::find(settings, &args.local)?;
     let client = local.client(settings)?;
     let wait = args.wait.then_some(args.timeout.0);
     let (_, moved) = nodes::drain(settings, &client, &local.name, false, wait).await?;
@@ -111,11 +111,11 @@ async fn drain(settings: &Settings, args: &AgentDrainArgs) -> Outcome {
 }
 
 fn restart(settings: &Settings, args: &AgentDrainArgs) -> Outcome {
-    let local = Local::find(settings, &args.local)?;
+    let local = LocalNode::find(settings, &args.local)?;
     let dir = local.config.data.dir.clone();
     let Some(process) = running::running(&dir)? else { return Err(Error::NotRunning { dir }) };
-    let launched = relaunch::Launched::of(process.pid, &local.config)?;
-    let before = block_on(async { Ok(local.broken(settings).await) })?;
+    let launched = relaunch::LaunchParameters::from_pid(process.pid, &local.config)?;
+    let before = block_on(async { Ok(local.failing_checks(settings).await) })?;
     let drained = block_on(local.drain(settings, false, args.timeout.0))?;
     let restarted = relaunch::restart(settings, &launched, &process, &local.config, READY);
     let works = restarted.and_then(|()| block_on(local.wait(settings, &before, READY)));
@@ -129,7 +129,7 @@ fn restart(settings: &Settings, args: &AgentDrainArgs) -> Outcome {
 }
 
 fn upgrade_to(settings: &Settings, args: &AgentUpgradeArgs) -> Outcome {
-    let local = Local::find(settings, &args.local)?;
+    let local = LocalNode::find(settings, &args.local)?;
     if !args.file.is_file() {
         // Support the original simplecontainer syntax, `smr agent upgrade IMAGE TAG`.
         let image = [Some(args.file.display().to_string()), args.tag.clone()];

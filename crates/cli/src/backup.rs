@@ -23,8 +23,8 @@ use smr_wire::BackupInfo;
 
 use super::{DONE, Outcome, block_on, node};
 use crate::{
-    hooks::{BackupKeys, Failure, Hooks, RestoreWish},
-    running::Held,
+    hooks::{BackupKeys, Failure, Hooks, RestoreOptions},
+    running::DataDirLock,
 };
 
 /// Runs a `backup` subcommand.
@@ -129,7 +129,7 @@ fn new_private(path: &Path) -> io::Result<File> {
 fn verify(settings: &Settings, args: &BackupVerifyArgs, hooks: Hooks) -> Outcome {
     let config = node::load_with_data(settings, &args.config, args.data_dir.as_deref())?;
     let data = &config.data.dir;
-    let passphrase = wanted(&args.passphrase, &args.file, data, hooks)?;
+    let passphrase = resolve_passphrase(&args.passphrase, &args.file, data, hooks)?;
     let keys = BackupKeys { data: Some(data), passphrase: passphrase.as_ref() };
     let info = (hooks.verify)(&args.file, keys)
         .map_err(|source| Error::Backup { path: args.file.clone(), source })?;
@@ -142,14 +142,14 @@ fn restore(settings: &Settings, args: BackupRestoreArgs, hooks: Hooks) -> Outcom
     let config = node::load_with_data(settings, &args.config, args.data_dir.as_deref())?;
     let data = &config.data.dir;
     let failed = |source| Error::Backup { path: args.file.clone(), source };
-    let passphrase = wanted(&args.passphrase, &args.file, data, hooks)?;
+    let passphrase = resolve_passphrase(&args.passphrase, &args.file, data, hooks)?;
     // Locking creates the directory, which must not be left behind if the backup file is missing.
     let _held = match data.exists() {
-        true => Some(Held::hold(data)?),
+        true => Some(DataDirLock::acquire(data)?),
         false => None,
     };
     refuse_beside_a_working_cluster(settings, &config, hooks)?;
-    let wish = RestoreWish {
+    let wish = RestoreOptions {
         passphrase: passphrase.as_ref(),
         name: args.name.as_deref(),
         replace: args.force,
@@ -182,7 +182,7 @@ fn refuse_beside_a_working_cluster(
     if others == 0 {
         return Ok(());
     }
-    let asked = block_on(recover::everybody(settings, config, &known, &[]))?;
+    let asked = block_on(recover::query_members(settings, config, &known, &[]))?;
     if let Some(why) = recover::works_without(&known, &asked) {
         let text = format!(
             "{why}; the cluster is more up to date than a backup. To repair this node, run `smrctl node rm {}` on \
@@ -193,7 +193,7 @@ fn refuse_beside_a_working_cluster(
         );
         return Err(failed(text.into()));
     }
-    let names: Vec<String> = asked.iter().map(recover::Asked::name).collect();
+    let names: Vec<String> = asked.iter().map(recover::MemberQuery::name).collect();
     settings.printer.note(format_args!(
         "{} must not run or restart with their current data: that would create two clusters with the same identity",
         names.join(", ")
@@ -202,7 +202,7 @@ fn refuse_beside_a_working_cluster(
 }
 
 /// Returns the given passphrase, or prompts for one if the backup needs it.
-fn wanted(
+fn resolve_passphrase(
     arg: &PassphraseArg,
     file: &Path,
     data: &Path,

@@ -23,24 +23,24 @@ pub struct Hooks {
     /// Reads a backup in full and verifies it.
     pub verify: fn(&Path, BackupKeys<'_>) -> Result<BackupInfo, Failure>,
     /// Restores the stopped node from a backup.
-    pub restore: fn(&Path, &Config, RestoreWish<'_>) -> Result<BackupInfo, Failure>,
+    pub restore: fn(&Path, &Config, RestoreOptions<'_>) -> Result<BackupInfo, Failure>,
     /// Reads the stopped node's state from disk.
-    pub survey: fn(&Config) -> Result<Survey, Failure>,
+    pub survey: fn(&Config) -> Result<StoredNodeState, Failure>,
     /// Works like `survey`, but reads what it can from damaged data. Returns `None` if there was no
     /// node.
-    pub last_known_cluster: fn(&Config) -> Result<Option<Survey>, Failure>,
+    pub last_known_cluster: fn(&Config) -> Result<Option<StoredNodeState>, Failure>,
     /// Makes the stopped node the only member of its cluster. Returns the path where its previous
     /// log is kept.
     pub recover: fn(&Config) -> Result<PathBuf, Failure>,
     /// Removes the stopped node's network setup from this machine.
     pub purge: fn(&Config) -> Result<(), Failure>,
     /// Removes the stopped node from this machine.
-    pub uninstall: fn(&Config, UninstallWish) -> Result<VolumesAfter, Failure>,
+    pub uninstall: fn(&Config, UninstallOptions) -> Result<UninstalledVolumes, Failure>,
 }
 
 /// Options for uninstalling a node.
 #[derive(Debug, Clone, Copy, Default)]
-pub struct UninstallWish {
+pub struct UninstallOptions {
     /// Whether to also delete the volumes of its containers.
     pub volumes: bool,
     /// Whether to uninstall a node that is still a member of a multi-node cluster.
@@ -49,7 +49,7 @@ pub struct UninstallWish {
 
 /// The volumes of an uninstalled node.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct VolumesAfter {
+pub struct UninstalledVolumes {
     /// Volumes that were kept, with their data.
     pub left: Vec<String>,
     /// Volumes that were deleted.
@@ -67,7 +67,7 @@ pub struct BackupKeys<'a> {
 
 /// Options for restoring a backup.
 #[derive(Debug, Clone, Copy, Default)]
-pub struct RestoreWish<'a> {
+pub struct RestoreOptions<'a> {
     /// The passphrase the backup was made with.
     pub passphrase: Option<&'a SecretString>,
     /// The new name of the node.
@@ -80,7 +80,7 @@ pub struct RestoreWish<'a> {
 
 /// The on-disk state of a stopped node.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Survey {
+pub struct StoredNodeState {
     /// Id of the node.
     pub id: u64,
     /// Name of the node.

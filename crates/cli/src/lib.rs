@@ -40,8 +40,8 @@ use smr_cli_runtime::{
 pub use self::{
     generate::pages,
     hooks::{
-        BackupKeys, Failure, Hooks, RestoreWish, Survey, SurveyedMember, UninstallWish,
-        VolumesAfter,
+        BackupKeys, Failure, Hooks, RestoreOptions, StoredNodeState, SurveyedMember, UninstallOptions,
+        UninstalledVolumes,
     },
 };
 

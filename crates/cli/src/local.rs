@@ -24,14 +24,14 @@ const READY_PAUSE: Duration = Duration::from_millis(100);
 const RECORD: &str = "node.json";
 
 /// The local node.
-pub(crate) struct Local {
+pub(crate) struct LocalNode {
     /// The configuration from the file, without the flags that the node was started with.
     pub config: Config,
     /// The node's name in the cluster.
     pub name: String,
 }
 
-impl Local {
+impl LocalNode {
     /// Identifies the node by the arguments, its identity file or its configuration, in that order.
     pub(crate) fn find(settings: &Settings, args: &LocalNodeArgs) -> Result<Self, Error> {
         let config = node::load_with_data(settings, &args.config, args.data_dir.as_deref())?;
@@ -40,7 +40,7 @@ impl Local {
     }
 
     /// Identifies the node that uses `config`.
-    pub(crate) fn of(config: Config) -> Self {
+    pub(crate) fn from_config(config: Config) -> Self {
         let name = recorded_name(&config);
         Self { config, name }
     }
@@ -138,7 +138,7 @@ impl Local {
     }
 
     /// Returns the node's failing health checks, or none if it does not respond.
-    pub(crate) async fn broken(&self, settings: &Settings) -> BTreeSet<String> {
+    pub(crate) async fn failing_checks(&self, settings: &Settings) -> BTreeSet<String> {
         match async { Ok::<_, Error>(self.client(settings)?.health().await?) }.await {
             Ok(health) => broken(&health),
             Err(_) => BTreeSet::new(),

@@ -26,7 +26,7 @@ use smr_ctl::context;
 use smr_pki::ContextStore;
 use tokio::time::Instant;
 
-use super::{DONE, Outcome, agent, block_on, local::Local, node, upgrade};
+use super::{DONE, Outcome, agent, block_on, local::LocalNode, node, upgrade};
 use crate::{hooks::Hooks, running};
 
 const PAUSE: Duration = Duration::from_millis(200);
@@ -103,7 +103,7 @@ fn start(settings: &Settings, args: &ManagerStartArgs) -> Outcome {
     };
     let listen = loaded.api.listen.clone();
     let dir = loaded.data.dir.clone();
-    let local = Local::of(loaded);
+    let local = LocalNode::from_config(loaded);
     block_on(async {
         local.wait_until_ready(settings, ACTIVATE.min(args.timeout.0)).await;
         Ok(())
@@ -114,7 +114,7 @@ fn start(settings: &Settings, args: &ManagerStartArgs) -> Outcome {
         settings.printer.line(format_args!("control API: https://{address}"))?;
     }
     settings.printer.line(format_args!("log: {log}"))?;
-    work_again(settings, &local, &mark(settings, &dir))?;
+    reactivate(settings, &local, &mark(settings, &dir))?;
     Ok(DONE)
 }
 
@@ -169,7 +169,7 @@ fn check_join(settings: &Settings, config: &Config) -> Result<(), Error> {
 }
 
 /// Reactivates a node that was drained before stopping.
-fn work_again(settings: &Settings, local: &Local, mark: &Path) -> Result<(), Error> {
+fn reactivate(settings: &Settings, local: &LocalNode, mark: &Path) -> Result<(), Error> {
     if !mark.exists() {
         return Ok(());
     }
@@ -182,7 +182,7 @@ fn stop(settings: &Settings, args: &ManagerStopArgs) -> Outcome {
     let config = node::load_with_data(settings, config, args.stop.data_dir.as_deref())?;
     let mark = mark(settings, &config.data.dir);
     if !args.now && is_running(&config)? {
-        let drained = block_on(Local::of(config).drain(settings, true, args.drain_timeout.0));
+        let drained = block_on(LocalNode::from_config(config).drain(settings, true, args.drain_timeout.0));
         if drained.map_err(|err| Error::NotDrained { source: Box::new(err) })? {
             fs::write(&mark, "").map_err(|source| Error::Write { path: mark, source })?;
         }
@@ -210,7 +210,7 @@ fn upgrade_to(settings: &Settings, args: &ManagerUpgradeArgs) -> Outcome {
     let container = block_on(async { Ok(container::running(&config).await) })?;
     match (&args.version, container) {
         (Some(file), _) if Path::new(file).is_file() => {
-            upgrade::upgrade(settings, &Local::of(config), Path::new(file), args.timeout.0)?;
+            upgrade::upgrade(settings, &LocalNode::from_config(config), Path::new(file), args.timeout.0)?;
         }
         (Some(image), Some(_)) => {
             block_on(container::upgrade(settings, &config, image, args.timeout.0))?;

@@ -21,7 +21,7 @@ use smr_pki::ContextStore;
 use super::{DONE, Outcome, block_on, manager::container, relaunch};
 use crate::{
     hooks::Hooks,
-    running::{self, Held},
+    running::{self, DataDirLock},
 };
 
 /// Timeout for a node to exit.
@@ -37,7 +37,7 @@ pub(crate) fn start(settings: &Settings, args: &StartArgs, hooks: Hooks) -> Outc
     join_token::announce(&mut overrides, args);
     let config = load(settings, &args.config)?.override_with(&overrides)?;
     let config = join_token::take(config, args)?;
-    let _held = Held::hold(&config.data.dir)?;
+    let _held = DataDirLock::acquire(&config.data.dir)?;
     (hooks.start)(config).map_err(|source| Error::Start { source })?;
     Ok(DONE)
 }
@@ -169,7 +169,7 @@ pub(crate) fn stop(settings: &Settings, args: &StopArgs) -> Outcome {
         }
         running => running?.ok_or(Error::NotRunning { dir })?,
     };
-    if let Some(container) = block_on(async { Ok(container::made_for(&config, node.pid).await) })? {
+    if let Some(container) = block_on(async { Ok(container::container_of_node(&config, node.pid).await) })? {
         return stop_container(settings, &container, args);
     }
     settings.printer.note(format_args!("stopping process {}", node.pid));

@@ -18,7 +18,7 @@ use super::{
     block_on,
     manager::{background, container},
 };
-use crate::running::Running;
+use crate::running::NodeProcess;
 
 /// Environment variables that are specific to one process or must not be passed on.
 const NOT_KEPT: [&str; 5] =
@@ -26,7 +26,7 @@ const NOT_KEPT: [&str; 5] =
 
 /// The launch parameters of a running process.
 #[derive(Debug)]
-pub(crate) struct Launched {
+pub(crate) struct LaunchParameters {
     /// The path of its binary.
     pub program: PathBuf,
     arguments: Vec<OsString>,
@@ -44,9 +44,9 @@ struct Unit {
     of_user: bool,
 }
 
-impl Launched {
+impl LaunchParameters {
     /// Reads the launch parameters of process `pid`.
-    pub(crate) fn of(pid: i32, config: &Config) -> Result<Self, Error> {
+    pub(crate) fn from_pid(pid: i32, config: &Config) -> Result<Self, Error> {
         let proc = PathBuf::from(format!("/proc/{pid}"));
         let read = |name: &str| {
             let path = proc.join(name);
@@ -62,7 +62,7 @@ impl Launched {
             environment: environment(&read("environ")?),
             directory: link("cwd")?,
             unit: Unit::of(pid),
-            container: block_on(async { Ok(container::made_for(config, pid).await) })?,
+            container: block_on(async { Ok(container::container_of_node(config, pid).await) })?,
         })
     }
 }
@@ -71,8 +71,8 @@ impl Launched {
 /// running.
 pub(crate) fn restart(
     settings: &Settings,
-    launched: &Launched,
-    process: &Running,
+    launched: &LaunchParameters,
+    process: &NodeProcess,
     config: &Config,
     timeout: Duration,
 ) -> Result<(), Error> {
@@ -98,7 +98,7 @@ pub(crate) fn restart(
 
 /// Stops a process, through its unit if it has one, because systemd would otherwise restart it.
 /// Returns whether it exited in time.
-pub(crate) fn stop(process: &Running, timeout: Duration) -> Result<bool, Error> {
+pub(crate) fn stop(process: &NodeProcess, timeout: Duration) -> Result<bool, Error> {
     let Some(unit) = Unit::of(process.pid) else { return process.stop(timeout) };
     unit.systemctl("stop", &["--no-block"])?;
     process.wait(timeout)
@@ -107,7 +107,7 @@ pub(crate) fn stop(process: &Running, timeout: Duration) -> Result<bool, Error> 
 /// Starts a node that is not running, with its previous launch parameters.
 pub(crate) fn start(
     settings: &Settings,
-    launched: &Launched,
+    launched: &LaunchParameters,
     data: &Path,
     timeout: Duration,
 ) -> Result<(), Error> {
@@ -249,7 +249,7 @@ mod tests {
         let host = smr_config::Host { hostname: "h".to_owned(), home: "/root".into() };
         let mut config = Config::defaults(&host);
         config.docker.host = "/nonexistent".to_owned();
-        let launched = Launched::of(pid, &config).unwrap();
+        let launched = LaunchParameters::from_pid(pid, &config).unwrap();
         assert_eq!(launched.program, std::env::current_exe().unwrap());
         assert_eq!(launched.unit, None);
         assert_eq!(launched.directory, std::env::current_dir().unwrap());

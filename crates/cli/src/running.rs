@@ -24,13 +24,13 @@ const NAME: &str = "smr.lock";
 
 /// The lock that a running node holds.
 #[derive(Debug)]
-pub(crate) struct Held {
+pub(crate) struct DataDirLock {
     _locked: File,
 }
 
-impl Held {
+impl DataDirLock {
     /// Locks the file and writes this process's id. Fails if another node holds the lock.
-    pub(crate) fn hold(data: &Path) -> Result<Self, Error> {
+    pub(crate) fn acquire(data: &Path) -> Result<Self, Error> {
         let path = data.join(NAME);
         let failed = |source| Error::Write { path: path.clone(), source };
         fs::DirBuilder::new().recursive(true).mode(0o700).create(data).map_err(failed)?;
@@ -56,14 +56,14 @@ impl Held {
 
 /// The process of the node that runs in a data directory.
 #[derive(Debug)]
-pub(crate) struct Running {
+pub(crate) struct NodeProcess {
     /// The process id.
     pub pid: i32,
     pidfd: rustix::fd::OwnedFd,
 }
 
 /// Returns the node process that uses this data directory, if any.
-pub(crate) fn running(data: &Path) -> Result<Option<Running>, Error> {
+pub(crate) fn running(data: &Path) -> Result<Option<NodeProcess>, Error> {
     let path = data.join(NAME);
     let mut file = match File::open(&path) {
         Err(err) if err.kind() == io::ErrorKind::NotFound => return Ok(None),
@@ -84,7 +84,7 @@ pub(crate) fn running(data: &Path) -> Result<Option<Running>, Error> {
     };
     // If the file is still locked, the pid was not reused before the pidfd was opened.
     let locked = is_locked(&file, &path)?;
-    Ok(locked.then(|| Running { pid: pid.as_raw_pid(), pidfd }))
+    Ok(locked.then(|| NodeProcess { pid: pid.as_raw_pid(), pidfd }))
 }
 
 /// Returns whether a read failed because the data belongs to another user.
@@ -103,7 +103,7 @@ fn is_locked(file: &File, path: &Path) -> Result<bool, Error> {
     }
 }
 
-impl Running {
+impl NodeProcess {
     /// Sends `SIGTERM` and waits for the process to exit. Returns whether it exited in time.
     pub(crate) fn stop(&self, timeout: Duration) -> Result<bool, Error> {
         match pidfd_send_signal(&self.pidfd, Signal::TERM) {
@@ -140,10 +140,10 @@ mod tests {
         assert!(running(dir.path()).unwrap().is_none());
         fs::write(dir.path().join(NAME), "1\n").unwrap();
         assert!(running(dir.path()).unwrap().is_none(), "nobody holds it");
-        let held = Held::hold(dir.path()).unwrap();
+        let held = DataDirLock::acquire(dir.path()).unwrap();
         let found = running(dir.path()).unwrap().unwrap();
         assert_eq!(found.pid, std::process::id().cast_signed());
-        let err = Held::hold(dir.path()).unwrap_err();
+        let err = DataDirLock::acquire(dir.path()).unwrap_err();
         assert!(err.to_string().starts_with("a node is already running in `"), "{err}");
         drop(held);
         assert!(running(dir.path()).unwrap().is_none());

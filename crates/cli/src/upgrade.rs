@@ -11,13 +11,13 @@ use std::{
 
 use smr_cli_runtime::{args::UpgradeArgs, error::Error, settings::Settings};
 
-use super::{DONE, Outcome, block_on, local::Local, node, relaunch};
+use super::{DONE, Outcome, block_on, local::LocalNode, node, relaunch};
 use crate::running;
 
 /// Runs `upgrade`.
 pub(crate) fn run(settings: &Settings, args: &UpgradeArgs) -> Outcome {
     let config = node::load_with_data(settings, &args.config, args.data_dir.as_deref())?;
-    upgrade(settings, &Local::of(config), &args.file, args.timeout.0)?;
+    upgrade(settings, &LocalNode::from_config(config), &args.file, args.timeout.0)?;
     Ok(DONE)
 }
 
@@ -25,13 +25,13 @@ pub(crate) fn run(settings: &Settings, args: &UpgradeArgs) -> Outcome {
 /// the previous binary on failure.
 pub(crate) fn upgrade(
     settings: &Settings,
-    local: &Local,
+    local: &LocalNode,
     file: &Path,
     timeout: Duration,
 ) -> Result<(), Error> {
     let dir = local.config.data.dir.clone();
     let Some(process) = running::running(&dir)? else { return Err(Error::NotRunning { dir }) };
-    let launched = relaunch::Launched::of(process.pid, &local.config)?;
+    let launched = relaunch::LaunchParameters::from_pid(process.pid, &local.config)?;
     if launched.container.is_some() {
         return Err(Error::usage(
             "the node runs in a container, so its binary is not a file on this machine",
@@ -41,8 +41,8 @@ pub(crate) fn upgrade(
     }
     let printer = settings.printer;
     let version = version(file)?;
-    let before = block_on(async { Ok(local.broken(settings).await) })?;
-    let swapped = Swapped::put(file, &launched.program)?;
+    let before = block_on(async { Ok(local.failing_checks(settings).await) })?;
+    let swapped = ReplacedBinary::put(file, &launched.program)?;
     printer.note(format_args!("{} is now {version}", launched.program.display()));
     let restarted = relaunch::restart(settings, &launched, &process, &local.config, timeout);
     let works = restarted.and_then(|()| block_on(local.wait(settings, &before, timeout)));
@@ -53,7 +53,7 @@ pub(crate) fn upgrade(
         return Ok(());
     };
     printer.note("the node failed with the new binary; restoring the previous one");
-    swapped.take_back()?;
+    swapped.roll_back()?;
     let back = match running::running(&dir)? {
         Some(process) => relaunch::restart(settings, &launched, &process, &local.config, timeout),
         None => relaunch::start(settings, &launched, &dir, timeout),
@@ -86,12 +86,12 @@ fn version(file: &Path) -> Result<String, Error> {
 
 /// A replaced binary and its backup.
 #[derive(Debug)]
-struct Swapped {
+struct ReplacedBinary {
     place: PathBuf,
     before: PathBuf,
 }
 
-impl Swapped {
+impl ReplacedBinary {
     /// Atomically replaces the binary at `place` with `file`, keeping the previous one next to it.
     fn put(file: &Path, place: &Path) -> Result<Self, Error> {
         let failed = |source| Error::Write { path: place.to_owned(), source };
@@ -113,7 +113,7 @@ impl Swapped {
         Ok(Self { place: place.to_owned(), before })
     }
 
-    fn take_back(&self) -> Result<(), Error> {
+    fn roll_back(&self) -> Result<(), Error> {
         fs::rename(&self.before, &self.place)
             .map_err(|source| Error::Write { path: self.place.clone(), source })
     }
@@ -142,14 +142,14 @@ mod tests {
         let (old, new) = (dir.path().join("smr"), dir.path().join("download"));
         script(&old, "echo v0.1.0");
         fs::write(&new, "new").unwrap();
-        let swapped = Swapped::put(&new, &old).unwrap();
+        let swapped = ReplacedBinary::put(&new, &old).unwrap();
         assert_eq!(fs::read(&old).unwrap(), b"new");
         assert_eq!(fs::metadata(&old).unwrap().permissions().mode() & 0o777, 0o755);
         assert_eq!(version(&swapped.before).unwrap(), "v0.1.0");
-        swapped.take_back().unwrap();
+        swapped.roll_back().unwrap();
         assert_eq!(version(&old).unwrap(), "v0.1.0");
         assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 2, "nothing is left behind");
-        assert!(Swapped::put(&dir.path().join("missing"), &old).is_err());
+        assert!(ReplacedBinary::put(&dir.path().join("missing"), &old).is_err());
         assert_eq!(version(&old).unwrap(), "v0.1.0");
     }
 

@@ -4,7 +4,7 @@ mod malloc_trim;
 
 use std::{io::Write as _, process::ExitCode};
 
-use smr_cli::{Hooks, Survey, SurveyedMember, VolumesAfter};
+use smr_cli::{Hooks, StoredNodeState, SurveyedMember, UninstalledVolumes};
 
 /// Runs the program with the process's arguments, reporting itself as `version`.
 pub fn run(version: &'static str) -> ExitCode {
@@ -42,7 +42,7 @@ pub fn run(version: &'static str) -> ExitCode {
         purge: |config| Ok(smr_node::purge_network(config)?),
         uninstall: |config, wish| {
             let volumes = smr_node::uninstall(config, wish.volumes, wish.force)?;
-            Ok(VolumesAfter { left: volumes.left, removed: volumes.removed })
+            Ok(UninstalledVolumes { left: volumes.left, removed: volumes.removed })
         },
     };
     let code = smr_cli::main(std::env::args_os(), hooks);
@@ -52,9 +52,9 @@ pub fn run(version: &'static str) -> ExitCode {
     code
 }
 
-fn told(copy: smr_node::LocalCopy) -> Survey {
+fn told(copy: smr_node::LocalCopy) -> StoredNodeState {
     let member = |it: smr_node::MemberAddress| SurveyedMember { id: it.id, address: it.address };
-    Survey {
+    StoredNodeState {
         id: copy.id,
         name: copy.name,
         cluster: copy.cluster,

@@ -14,11 +14,11 @@ use smr_cli_runtime::{
 use smr_config::Config;
 
 use self::ask::Answer;
-pub(super) use self::ask::{Asked, everybody};
+pub(super) use self::ask::{MemberQuery, query_members};
 use super::super::{DONE, Outcome, block_on, node};
 use crate::{
-    hooks::{Failure, Hooks, Survey},
-    running::Held,
+    hooks::{Failure, Hooks, StoredNodeState},
+    running::DataDirLock,
 };
 
 /// Runs `recover --survivor`.
@@ -28,11 +28,11 @@ pub(crate) fn run(settings: &Settings, args: &RecoverArgs, hooks: Hooks) -> Outc
     let failed = |source: Failure| Error::NotRecovered { dir: dir.clone(), source };
     // Hold the lock so that the node cannot start while its data is read and changed.
     let _held = match dir.exists() {
-        true => Some(Held::hold(dir)?),
+        true => Some(DataDirLock::acquire(dir)?),
         false => None,
     };
     let survey = (hooks.survey)(&config).map_err(failed)?;
-    let asked = block_on(everybody(settings, &config, &survey, &args.ask))?;
+    let asked = block_on(query_members(settings, &config, &survey, &args.ask))?;
     let printer = settings.printer;
     printer.table(&table(&survey, &asked))?;
     printer.line("")?;
@@ -55,7 +55,7 @@ pub(crate) fn run(settings: &Settings, args: &RecoverArgs, hooks: Hooks) -> Outc
     Ok(DONE)
 }
 
-fn confirm(settings: &Settings, config: &Config, survey: &Survey) -> Result<(), Error> {
+fn confirm(settings: &Settings, config: &Config, survey: &StoredNodeState) -> Result<(), Error> {
     if !io::stdin().is_terminal() {
         return Err(Error::usage(
             format!("nothing was changed in `{}`", config.data.dir.display()),
@@ -68,7 +68,7 @@ fn confirm(settings: &Settings, config: &Config, survey: &Survey) -> Result<(), 
 }
 
 /// Builds a table of each member's known state.
-fn table(survey: &Survey, asked: &[Asked]) -> Table {
+fn table(survey: &StoredNodeState, asked: &[MemberQuery]) -> Table {
     let mut table =
         Table::new(["ID", "NAME", "VOTE", "ADDRESS", "STATE", "TERM", "LOG", "REVISION"]);
     let vote = |id| if survey.voters.contains(&id) { "yes" } else { "no" }.to_owned();
@@ -116,7 +116,7 @@ fn table(survey: &Survey, asked: &[Asked]) -> Table {
 
 /// Returns evidence from the members' responses that the cluster still works without the stopped
 /// node.
-pub(super) fn works_without(survey: &Survey, asked: &[Asked]) -> Option<String> {
+pub(super) fn works_without(survey: &StoredNodeState, asked: &[MemberQuery]) -> Option<String> {
     let of_cluster = || asked.iter().filter(|it| it.is_of(&survey.cluster));
     let voters =
         of_cluster().filter(|it| it.id.is_some_and(|id| survey.voters.contains(&id))).count();
@@ -138,9 +138,9 @@ struct Verdict {
     refusal: Option<String>,
 }
 
-fn verdict(survey: &Survey, asked: &[Asked]) -> Verdict {
+fn verdict(survey: &StoredNodeState, asked: &[MemberQuery]) -> Verdict {
     let votes = |id: u64| survey.voters.contains(&id);
-    let answering: Vec<&Asked> =
+    let answering: Vec<&MemberQuery> =
         asked.iter().filter(|it| it.is_of(&survey.cluster) && it.id.is_some_and(votes)).collect();
     let silent: Vec<String> = survey
         .voters

@@ -53,7 +53,7 @@ pub(crate) async fn launch(
     let log_start = out.metadata().map_err(failed)?.len();
     // Keep the socket out of the data directory: a new node rejects one that contains unknown
     // files.
-    let private = Private::new()?;
+    let private = PrivateDir::new()?;
     let socket_path = private.0.join("ready");
     let socket = UnixDatagram::bind(&socket_path)
         .map_err(|source| Error::Write { path: socket_path.clone(), source })?;
@@ -107,15 +107,15 @@ fn last_lines(log: &Path, start: u64) -> Vec<String> {
 }
 
 /// A new private temporary directory that is removed on drop.
-struct Private(PathBuf);
+struct PrivateDir(PathBuf);
 
-impl Drop for Private {
+impl Drop for PrivateDir {
     fn drop(&mut self) {
         let _ = fs::remove_dir_all(&self.0);
     }
 }
 
-impl Private {
+impl PrivateDir {
     fn new() -> Result<Self, Error> {
         let base = std::env::temp_dir();
         let mut number = 0;

@@ -142,7 +142,7 @@ pub(super) async fn run(
 ) -> Result<(), Error> {
     let engine = NodeContainer::at(&config.docker.host);
     if let Some(there) = engine.find().await? {
-        refuse_another_hand(&there)?;
+        reject_foreign_container(&there)?;
         engine.remove().await?;
     }
     engine.run(request).await?;
@@ -175,7 +175,7 @@ pub(super) async fn run(
 
 /// Refuses to replace a container that `smrmgr` did not create, because its mounts and settings are
 /// unknown.
-fn refuse_another_hand(there: &NodeContainerState) -> Result<(), Error> {
+fn reject_foreign_container(there: &NodeContainerState) -> Result<(), Error> {
     if there.is_made_here {
         return Ok(());
     }
@@ -228,7 +228,7 @@ pub(crate) async fn running(config: &Config) -> Option<NodeContainer> {
 
 /// Returns the container that was created to run this node process. A node may also be started by
 /// hand in a general-purpose container, which must not be stopped with it.
-pub(crate) async fn made_for(config: &Config, process: i32) -> Option<NodeContainer> {
+pub(crate) async fn container_of_node(config: &Config, process: i32) -> Option<NodeContainer> {
     let container = NodeContainer::named(&config.docker.host, &container_of(process)?);
     container.find().await.ok()?.map(|_| container)
 }
@@ -251,7 +251,7 @@ pub(crate) async fn upgrade(
     let Some(state) = engine.find().await? else {
         return Err(Error::NotRunning { dir: config.data.dir.clone() });
     };
-    refuse_another_hand(&state)?;
+    reject_foreign_container(&state)?;
     let request = |image: &str| NodeContainerRequest {
         image: image.to_owned(),
         arguments: state.arguments.clone(),

@@ -21,7 +21,7 @@ pub(super) fn overrides(
     base: &Config,
     host: &Host,
 ) -> Result<Vec<Override>, Error> {
-    with_way(args, base, host, own_address)
+    overrides_with_source_address(args, base, host, own_address)
 }
 
 /// Returns the local source address for reaching `target`. No packet is sent to it.
@@ -37,7 +37,7 @@ fn own_address(target: &str) -> Option<IpAddr> {
     targets.into_iter().find_map(way)
 }
 
-fn with_way(
+fn overrides_with_source_address(
     args: &ManagerStartArgs,
     base: &Config,
     host: &Host,
@@ -230,7 +230,7 @@ mod tests {
         let words = shell_words::split(line).unwrap();
         let parsed = Smrmgr::try_parse_from(words).map_err(|err| err.to_string())?;
         match parsed.command {
-            ManagerCommand::Start(args) => with_way(&args, &Config::defaults(&host), &host, way)
+            ManagerCommand::Start(args) => overrides_with_source_address(&args, &Config::defaults(&host), &host, way)
                 .map(|keys| keys.into_iter().map(|o| format!("{}={}", o.key, o.value)).collect())
                 .map_err(|err| err.to_string()),
             _ => unreachable!(),

@@ -19,8 +19,8 @@ use smr_wire::NodeView;
 use super::{background, container, is_running, service};
 use crate::{
     DONE, Outcome, block_on,
-    hooks::{Hooks, UninstallWish},
-    local::Local,
+    hooks::{Hooks, UninstallOptions},
+    local::LocalNode,
     node,
 };
 
@@ -86,7 +86,7 @@ pub(super) fn uninstall(settings: &Settings, args: &UninstallArgs, hooks: Hooks)
         return Err(Error::NeedsRoot { what: "uninstalling a node" });
     }
     let config = node::load_with_data(settings, &args.stop.config, args.stop.data_dir.as_deref())?;
-    let local = Local::of(config);
+    let local = LocalNode::from_config(config);
     let config = &local.config;
     if is_running(config)? {
         if !args.force {
@@ -97,7 +97,7 @@ pub(super) fn uninstall(settings: &Settings, args: &UninstallArgs, hooks: Hooks)
     // Docker may be about to restart a container that just exited.
     block_on(stop_container(config))?;
     service::stop(Path::new(UNITS))?;
-    let wish = UninstallWish { volumes: args.volumes, force: args.force };
+    let wish = UninstallOptions { volumes: args.volumes, force: args.force };
     let volumes =
         (hooks.uninstall)(config, wish).map_err(|source| Error::NotUninstalled { source })?;
     let has_unit = service::remove(Path::new(UNITS))?;
@@ -127,7 +127,7 @@ pub(super) fn uninstall(settings: &Settings, args: &UninstallArgs, hooks: Hooks)
 
 /// Fails if the node is a member of a multi-node cluster, whose other members would keep waiting
 /// for it.
-async fn refuse_member(local: &Local) -> Result<(), Error> {
+async fn refuse_member(local: &LocalNode) -> Result<(), Error> {
     let Some(client) = local.own_client() else { return Ok(()) };
     let Ok(nodes) = client.nodes().await else { return Ok(()) };
     let is_other = |node: &&NodeView| node.member.is_some() && node.status.name != local.name;

@@ -1,10 +1,10 @@
 //! Help output and usage errors.
 
-use crate::run::Place;
+use crate::run::Sandbox;
 
 #[test]
 fn help_of_the_three_names() {
-    let place = Place::new();
+    let place = Sandbox::new();
     insta::assert_snapshot!(place.transcript(&[
         &["smrctl", "--help"],
         &["smr", "--help"],
@@ -23,7 +23,7 @@ fn help_of_the_three_names() {
 
 #[test]
 fn wrong_usage_says_what_is_wrong_and_ends_with_2() {
-    let place = Place::new();
+    let place = Sandbox::new();
     let lines: &[&[&str]] = &[
         &["smrctl", "aply"],
         &["smrctl", "apply"],
@@ -88,7 +88,7 @@ fn wrong_usage_says_what_is_wrong_and_ends_with_2() {
 
 #[test]
 fn requests_that_cannot_be_met_end_with_1() {
-    let place = Place::new();
+    let place = Sandbox::new();
     place.file("empty.yaml", "# nothing\n---\n");
     let lines: &[&[&str]] = &[
         &["smrctl", "context"],
@@ -128,7 +128,7 @@ fn requests_that_cannot_be_met_end_with_1() {
 
 #[test]
 fn what_needs_nobody_works_without_anybody() {
-    let place = Place::new();
+    let place = Sandbox::new();
     let version = place.run(&["smrctl", "version"]);
     assert_eq!((version.code, version.stdout.as_str()), (0, "v0.1.0\n"));
     assert_eq!(version.stderr, "note: cannot get the node's version: no active context found\n");
@@ -145,7 +145,7 @@ fn what_needs_nobody_works_without_anybody() {
 
 #[test]
 fn candidates_for_completion_come_without_a_cluster_too() {
-    let place = Place::new();
+    let place = Sandbox::new();
     let output = place
         .command(&["smrctl", "--", "smrctl", "list", "con"])
         .env("COMPLETE", "bash")
@@ -160,7 +160,7 @@ fn candidates_for_completion_come_without_a_cluster_too() {
 
 #[test]
 fn nobody_reading_is_no_failure() {
-    let place = Place::new();
+    let place = Sandbox::new();
     let mut child = place
         .command(&["smrctl", "schema"])
         .stdout(std::process::Stdio::piped())

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use crate::{
     fake::{Fake, error, ok, stream},
-    run::Place,
+    run::Sandbox,
 };
 
 const TIME: &str = "2026-01-31T10:00:00Z";
@@ -50,7 +50,7 @@ fn replica(index: u32, node: u64, generation: u64, state: &str) -> Value {
 
 #[test]
 fn nodes_are_listed_as_a_table_and_as_data() {
-    let place = Place::new();
+    let place = Sandbox::new();
     let nodes = json!({ "items": [node(1, true, 3, "active"), node(2, false, 0, "pause")] });
     let answer = ok(&nodes);
     let fake = Fake::start(&place, move |_| answer.clone());
@@ -73,7 +73,7 @@ fn nodes_are_listed_as_a_table_and_as_data() {
 
 #[test]
 fn the_leader_comes_first_in_its_line() {
-    let place = Place::new();
+    let place = Sandbox::new();
     let leads = AtomicUsize::new(2);
     let _fake = Fake::start(&place, move |request| {
         if request.is("POST /api/v1/cluster/transfer") {
@@ -96,7 +96,7 @@ fn the_leader_comes_first_in_its_line() {
 
 #[test]
 fn without_a_leader_the_reason_and_what_to_do_are_told() {
-    let place = Place::new();
+    let place = Sandbox::new();
     let _fake = Fake::start(&place, |request| match request.line.as_str() {
         "GET /api/v1/cluster" => ok(&cluster(None)),
         _ => error(503, "no_quorum", "1 of 3 voters answers"),
@@ -115,7 +115,7 @@ fn without_a_leader_the_reason_and_what_to_do_are_told() {
 
 #[test]
 fn a_token_is_printed_alone_or_with_its_use_beside_it() {
-    let place = Place::new();
+    let place = Sandbox::new();
     let _fake = Fake::start(&place, |request| {
         assert!(request.is("POST /api/v1/tokens"), "{request:?}");
         let wanted: Value = serde_json::from_str(&request.body).unwrap();
@@ -140,7 +140,7 @@ fn a_token_is_printed_alone_or_with_its_use_beside_it() {
 
 #[test]
 fn a_drain_waits_until_nothing_is_left() {
-    let place = Place::new();
+    let place = Sandbox::new();
     let asked = AtomicUsize::new(0);
     let fake = Fake::start(&place, move |request| match request.line.split('?').next().unwrap() {
         "GET /api/v1/nodes/node-2" => ok(&node(2, false, 1, "active")),
@@ -186,7 +186,7 @@ fn rollout(state: &str, ready: bool) -> Value {
 
 #[test]
 fn an_apply_that_waits_ends_with_what_stopped_its_rollout() {
-    let place = Place::new();
+    let place = Sandbox::new();
     place.file("web.yaml", "kind: containers\n");
     let key = rollout("paused", false)["key"].clone();
     let _fake = Fake::start(&place, move |request| match request.line.split('?').next().unwrap() {
@@ -206,7 +206,7 @@ fn an_apply_that_waits_ends_with_what_stopped_its_rollout() {
 
 #[test]
 fn rollouts_are_shown_and_waited_for() {
-    let place = Place::new();
+    let place = Sandbox::new();
     let asked = AtomicUsize::new(0);
     let _fake = Fake::start(&place, move |request| match request.line.as_str() {
         "GET /api/v1/rollouts/shop/web" => ok(&match asked.fetch_add(1, Ordering::Relaxed) {
@@ -232,7 +232,7 @@ fn rollouts_are_shown_and_waited_for() {
 
 #[test]
 fn what_scripts_wait_for_is_a_state_of_a_node() {
-    let place = Place::new();
+    let place = Sandbox::new();
     let _fake = Fake::start(&place, |request| match request.line.as_str() {
         "GET /api/v1/health" => ok(&json!({ "ok": true, "checks": [], "store": {
                 "revision": 1, "compacted": 0, "leader": 1, "term": 1, "applied": 1 } })),
@@ -257,7 +257,7 @@ fn what_scripts_wait_for_is_a_state_of_a_node() {
 
 #[test]
 fn what_happens_while_the_node_restarts_is_not_missed() {
-    let place = Place::new();
+    let place = Sandbox::new();
     let asked = AtomicUsize::new(0);
     let drained = json!({ "event": { "revision": 20, "type": "drain_success", "time": TIME,
         "object": { "prefix": "simplecontainer.io/v1", "kind": "custom", "group": "node", "name": "node-2" } } });
@@ -287,7 +287,7 @@ fn what_happens_while_the_node_restarts_is_not_missed() {
 
 #[test]
 fn rotating_stops_before_users_are_locked_out() {
-    let place = Place::new();
+    let place = Sandbox::new();
     let step = AtomicUsize::new(0);
     let fake = Fake::start(&place, move |request| {
         if request.line.starts_with("POST") {
@@ -309,7 +309,7 @@ fn rotating_stops_before_users_are_locked_out() {
 
 #[test]
 fn the_node_of_this_machine_is_the_one_it_wrote_down() {
-    let place = Place::new();
+    let place = Sandbox::new();
     place.file("data/node.json", r#"{ "id": 1, "name": "node-1" }"#);
     let data = place.work().join("data").display().to_string();
     let fake = Fake::start(&place, |request| match request.line.as_str() {
@@ -324,7 +324,7 @@ fn the_node_of_this_machine_is_the_one_it_wrote_down() {
 
 #[test]
 fn alerts_say_who_was_told_and_a_failed_test_fails() {
-    let place = Place::new();
+    let place = Sandbox::new();
     let alert = json!({
         "object": "containers/shop/shop-web-7", "node": "node-1", "state": "backoff",
         "reason": "exit code 137", "help": "smrctl logs containers/shop/shop-web-7",
@@ -350,7 +350,7 @@ fn alerts_say_who_was_told_and_a_failed_test_fails() {
 
 #[test]
 fn top_shows_the_busiest_first_beside_what_is_promised() {
-    let place = Place::new();
+    let place = Sandbox::new();
     let samples =
         |cpu: u64, memory: u64| json!([{ "time": TIME, "cpuMillis": cpu, "memory": memory }]);
     let used = json!({

@@ -5,12 +5,12 @@ use std::{fs, time::Duration};
 use jiff::Timestamp;
 use smr_pki::{Authority, Context, ContextStore, Role, Subject};
 
-use crate::run::Place;
+use crate::run::Sandbox;
 
 const DAY: Duration = Duration::from_hours(24);
 
-fn with_context(name: &str) -> Place {
-    let place = Place::new();
+fn with_context(name: &str) -> Sandbox {
+    let place = Sandbox::new();
     let authority = Authority::create(DAY, Timestamp::now()).unwrap();
     let subject = Subject::user("me", Role::Viewer).unwrap();
     let bundle = authority.issue(&subject, DAY, Timestamp::now()).unwrap().bundle();
@@ -39,7 +39,7 @@ fn an_exported_context_can_be_imported_in_every_spelling() {
         (&[text, key, "-y", "--offline"], ""),
     ];
     for (arguments, input) in spellings {
-        let fresh = Place::new();
+        let fresh = Sandbox::new();
         let ran = fresh.run_with(&[&import[..], arguments].concat(), input);
         assert_eq!((ran.code, ran.stdout.as_str(), ran.stderr.as_str()), (0, success, ""));
         assert_eq!(fresh.run(&["smrctl", "context"]).stdout, "node.example.com\n");
@@ -85,7 +85,7 @@ fn an_existing_context_is_replaced_only_on_demand() {
 
 #[test]
 fn a_user_is_made_from_the_authority_and_can_be_imported() {
-    let place = Place::new();
+    let place = Sandbox::new();
     let data = place.home().join("data");
     let create = |more: &[&str]| {
         let data = data.to_string_lossy().into_owned();
@@ -102,7 +102,7 @@ fn a_user_is_made_from_the_authority_and_can_be_imported() {
     assert_eq!(made.code, 0, "{}", made.stderr);
     assert_eq!(made.stdout.lines().count(), 1, "nothing else on standard output");
     assert!(made.stderr.contains("`bob` has the role viewer at https://n.example.com:9 until"));
-    let fresh = Place::new();
+    let fresh = Sandbox::new();
     let import = ["smrctl", "context", "import", "--offline", "--name", "there"];
     assert_eq!(fresh.run_with(&import, &made.stdout).code, 0);
     let store = ContextStore::open(fresh.home().join(".smrctl/contexts"));

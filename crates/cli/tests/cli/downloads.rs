@@ -6,7 +6,7 @@ use std::{
     process::Command,
 };
 
-use crate::run::Place;
+use crate::run::Sandbox;
 
 const FILES: [(&str, &str); 3] = [
     ("shop/Pack.yaml", "name: shop\nversion: 1.0.0\n"),
@@ -42,7 +42,7 @@ fn serve(files: Vec<(&'static str, Vec<u8>)>) -> String {
 }
 
 /// Packs the files into a `.tar`, optionally compressed.
-fn tar(place: &Place, options: &str) -> Vec<u8> {
+fn tar(place: &Sandbox, options: &str) -> Vec<u8> {
     for (name, text) in FILES {
         place.file(name, text);
     }
@@ -89,7 +89,7 @@ fn checksum(bytes: &[u8]) -> u32 {
 
 #[test]
 fn an_archive_behind_an_address_is_unpacked_as_a_local_one() {
-    let place = Place::new();
+    let place = Sandbox::new();
     let (plain, compressed) = (tar(&place, "-cf"), tar(&place, "-czf"));
     std::fs::write(place.work().join("shop.tar"), &plain).unwrap();
     std::fs::write(place.work().join("shop.zip"), zip()).unwrap();
@@ -125,7 +125,7 @@ fn an_archive_behind_an_address_is_unpacked_as_a_local_one() {
 
 #[test]
 fn a_project_in_an_archive_reads_no_files_of_this_machine() {
-    let place = Place::new();
+    let place = Sandbox::new();
     let home = place.home();
     std::fs::write(home.join("empty.yaml"), "").unwrap();
     std::fs::write(home.join("key.txt"), "only for this machine").unwrap();

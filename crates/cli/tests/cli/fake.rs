@@ -11,7 +11,7 @@ use jiff::Timestamp;
 use rustls::{ServerConnection, StreamOwned};
 use smr_pki::{Authority, Context, ContextStore, Role, Subject};
 
-use crate::run::Place;
+use crate::run::Sandbox;
 
 const DAY: Duration = Duration::from_hours(24);
 
@@ -57,7 +57,7 @@ pub(crate) struct Fake {
 impl Fake {
     /// Starts the server and makes it the active context. It runs until the test ends.
     pub(crate) fn start(
-        place: &Place,
+        place: &Sandbox,
         respond: impl Fn(&Request) -> Answer + Send + Sync + 'static,
     ) -> Self {
         let now = Timestamp::now();

@@ -2,7 +2,7 @@
 
 use std::{fs, process::Command};
 
-use crate::run::{Place, Ran};
+use crate::run::{Sandbox, Ran};
 
 /// Returns a `configuration` object with one value.
 fn object(name: &str, value: &str) -> String {
@@ -11,7 +11,7 @@ fn object(name: &str, value: &str) -> String {
     )
 }
 
-fn template(place: &Place, arguments: &[&str]) -> Ran {
+fn template(place: &Sandbox, arguments: &[&str]) -> Ran {
     place.run(&[&["smrctl", "template"], arguments].concat())
 }
 
@@ -27,7 +27,7 @@ fn values(ran: &Ran) -> Vec<String> {
 
 #[test]
 fn a_file_is_the_same_in_every_encoding_that_says_which_it_is() {
-    let place = Place::new();
+    let place = Sandbox::new();
     let text = object("a", "Käse");
     place.file("plain.yaml", &text);
     let clean = template(&place, &["plain.yaml"]).stdout;
@@ -48,7 +48,7 @@ fn a_file_is_the_same_in_every_encoding_that_says_which_it_is() {
 
 #[test]
 fn what_is_no_text_says_why() {
-    let place = Place::new();
+    let place = Sandbox::new();
     let latin: Vec<u8> = object("a", "Käse").chars().map(|c| c as u8).collect();
     fs::write(place.work().join("latin.yaml"), latin).unwrap();
     fs::write(place.work().join("shop.zip"), b"PK\x03\x04\x14\0\0\0\x08\0\xff\xfe").unwrap();
@@ -63,7 +63,7 @@ fn what_is_no_text_says_why() {
 
 #[test]
 fn files_that_may_be_meant_are_taken_or_told() {
-    let place = Place::new();
+    let place = Sandbox::new();
     place
         .file("plain/a.yaml", &object("a", "1"))
         .file("plain/b.YML", &object("b", "1"))
@@ -88,7 +88,7 @@ fn files_that_may_be_meant_are_taken_or_told() {
 
 #[test]
 fn what_has_no_effect_is_told() {
-    let place = Place::new();
+    let place = Sandbox::new();
     place
         .file("pack/Pack.yaml", "name: shop\n")
         .file(
@@ -108,7 +108,7 @@ fn what_has_no_effect_is_told() {
 
 #[test]
 fn mistakes_of_packs_have_the_place_in_the_file_and_no_values() {
-    let place = Place::new();
+    let place = Sandbox::new();
     let lines = "spec:\n  data:\n{{ range .items }}\n    x{{ . }}: 1\n{{ end }}\n    bad: [1]\n";
     place
         .file("lines/Pack.yaml", "")
@@ -133,7 +133,7 @@ fn mistakes_of_packs_have_the_place_in_the_file_and_no_values() {
 
 #[test]
 fn the_flag_of_other_tools_before_a_file_is_taken() {
-    let place = Place::new();
+    let place = Sandbox::new();
     place.file("a.yaml", &object("a", "1"));
     assert_eq!(values(&template(&place, &["-f", "a.yaml"])), ["a", "\"1\""]);
     assert_eq!(values(&template(&place, &["--filename", "a.yaml"])), ["a", "\"1\""]);
@@ -141,7 +141,7 @@ fn the_flag_of_other_tools_before_a_file_is_taken() {
 
 #[test]
 fn the_shell_quotes_names_that_are_completed() {
-    let place = Place::new();
+    let place = Sandbox::new();
     place.file("my file.yaml", "").file("pay$(touch run).yaml", "").file("plain.yaml", "");
     let script = place.run(&["smrctl", "completion", "bash"]).stdout;
     place.file("complete.sh", &script);

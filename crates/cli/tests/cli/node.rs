@@ -2,11 +2,11 @@
 
 use std::{fs, os::unix::fs::PermissionsExt as _};
 
-use crate::run::Place;
+use crate::run::Sandbox;
 
 #[test]
 fn a_configuration_is_written_once_and_is_valid() {
-    let place = Place::new();
+    let place = Sandbox::new();
     insta::assert_snapshot!(place.transcript(&[
         &["smr", "config", "init", "etc/smr.toml"],
         &["smr", "config", "check", "etc/smr.toml"],
@@ -18,7 +18,7 @@ fn a_configuration_is_written_once_and_is_valid() {
 
 #[test]
 fn every_mistake_of_a_configuration_is_told_at_once() {
-    let place = Place::new();
+    let place = Sandbox::new();
     place.file("smr.toml", "[api]\nlisten = [\"localhost\"]\n[nodes]\nname = 1\n[data]\ndir = 5\n");
     insta::assert_snapshot!(place.transcript(&[
         &["smr", "config", "check", "smr.toml"],
@@ -30,7 +30,7 @@ fn every_mistake_of_a_configuration_is_told_at_once() {
 
 #[test]
 fn the_node_gets_the_configuration_with_flags_on_top() {
-    let place = Place::new();
+    let place = Sandbox::new();
     let data = place.work().join("data").display().to_string();
     let ran = place.run(&["smr", "start", "--name", "n-7", "--data-dir", &data]);
     assert_eq!(ran.stderr, "error: the node did not start\n  caused by: no node for `n-7`\n");
@@ -39,7 +39,7 @@ fn the_node_gets_the_configuration_with_flags_on_top() {
 
 #[test]
 fn a_join_token_comes_by_a_file_and_goes_from_the_environment() {
-    let place = Place::new();
+    let place = Sandbox::new();
     let data = place.work().join("data");
     let file = data.join(".node.json.join-token");
     let start = ["smr", "start", "--role", "worker", "--data-dir", data.to_str().unwrap()];
@@ -63,7 +63,7 @@ fn a_join_token_comes_by_a_file_and_goes_from_the_environment() {
 
 #[test]
 fn what_does_not_run_cannot_be_stopped() {
-    let place = Place::new();
+    let place = Sandbox::new();
     let data = place.work().join("data").display().to_string();
     let not_running = "error: no node is running in `PLACE/work/data`\n\
         hint: start it with `smr start`; if its data is elsewhere, specify `--data-dir` or \
@@ -81,7 +81,7 @@ fn what_does_not_run_cannot_be_stopped() {
 
 #[test]
 fn backups_are_never_written_over_each_other() {
-    let place = Place::new();
+    let place = Sandbox::new();
     place.file("a.backup", "");
     let ran = place.run(&["smr", "backup", "create", "a.backup"]);
     assert_eq!(
@@ -93,7 +93,7 @@ fn backups_are_never_written_over_each_other() {
 
 #[test]
 fn empty_variables_count_as_unset() {
-    let place = Place::new();
+    let place = Sandbox::new();
     let mut command = place.command(&["smr", "config", "show"]);
     let output = command.env("SMR_CONFIG", "").env("SMR_CONTEXT", "").output().unwrap();
     assert_eq!(String::from_utf8_lossy(&output.stderr), "");

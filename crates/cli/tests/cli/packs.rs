@@ -1,11 +1,11 @@
 //! Packs and files, rendered without a cluster.
 
-use crate::run::Place;
+use crate::run::Sandbox;
 
 const WEB: &str = "kind: containers\nmeta: {group: shop, name: web}\nspec:\n  image: nginx\n  tag: {{ .web.tag }}\n  envs: [\"A=(( .x ))\"]\n";
 
-fn pack() -> Place {
-    let place = Place::new();
+fn pack() -> Sandbox {
+    let place = Sandbox::new();
     place
         .file("pack/Pack.yaml", "name: shop\nversion: 0.0.1\n")
         .file("pack/definitions/variables.yaml", "Web:\n  Tag: \"1.27\"\n")
@@ -65,7 +65,7 @@ fn what_is_wrong_with_packs_and_files_is_said_with_its_place() {
 
 #[test]
 fn files_and_plain_directories_are_taken_as_they_are() {
-    let place = Place::new();
+    let place = Sandbox::new();
     place
         .file("plain/b.yml", "kind: custom\nmeta: {group: a, name: b}\nspec: {x: \"{{ .y }}\"}\n")
         .file(

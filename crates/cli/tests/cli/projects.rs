@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 
 use crate::{
     fake::{Fake, Request, error, ok},
-    run::Place,
+    run::Sandbox,
 };
 
 const PROJECT: &str = "name: shop
@@ -30,7 +30,7 @@ fn answer(request: &Request) -> (u16, String) {
 
 #[test]
 fn services_that_left_a_project_are_named_and_removed_on_request() {
-    let place = Place::new();
+    let place = Sandbox::new();
     place.file("compose.yaml", PROJECT);
     let fake = Fake::start(&place, answer);
     let deleted = || {

@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 
 use crate::{
     fake::{Fake, Request, error, ok},
-    run::{Place, Ran},
+    run::{Sandbox, Ran},
 };
 
 const TIME: &str = "2026-01-31T10:00:00Z";
@@ -39,7 +39,7 @@ fn answer(request: &Request) -> (u16, String) {
 }
 
 /// Runs the command on a terminal and answers its prompt.
-fn on_terminal(place: &Place, typed: &str) -> Ran {
+fn on_terminal(place: &Sandbox, typed: &str) -> Ran {
     let program = place.work().with_file_name("smrctl");
     let line = format!("{} remove gitops/shop/main", program.display());
     place.run_with(&["/usr/bin/script", "-qec", &line, "/dev/null"], typed)
@@ -47,7 +47,7 @@ fn on_terminal(place: &Place, typed: &str) -> Ran {
 
 #[test]
 fn an_application_is_removed_after_a_question_and_kept_when_that_is_said() {
-    let place = Place::new();
+    let place = Sandbox::new();
     let fake = Fake::start(&place, answer);
     let is_removed = || fake.lines().iter().any(|line| line.starts_with("DELETE"));
     let refused = on_terminal(&place, "n\n");

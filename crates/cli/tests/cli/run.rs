@@ -9,11 +9,11 @@ use std::{
 };
 
 /// A sandbox with the binary under its three names and a home directory.
-pub(crate) struct Place {
+pub(crate) struct Sandbox {
     dir: tempfile::TempDir,
 }
 
-impl Place {
+impl Sandbox {
     pub(crate) fn new() -> Self {
         let dir = tempfile::tempdir().unwrap();
         let program = program();

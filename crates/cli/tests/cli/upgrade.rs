@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 
 use crate::{
     fake::{Fake, Request, ok},
-    run::Place,
+    run::Sandbox,
 };
 
 const TIME: &str = "2026-01-31T10:00:00Z";
@@ -40,7 +40,7 @@ fn answer(request: &Request, down: &str, change: impl Fn(&str) -> Value) -> crat
 }
 
 /// Writes a file that looks like an ELF binary.
-fn program(place: &Place) -> String {
+fn program(place: &Sandbox) -> String {
     let path = place.home().join("smr-next");
     std::fs::write(&path, b"\x7fELF and more").unwrap();
     path.to_string_lossy().into_owned()
@@ -48,7 +48,7 @@ fn program(place: &Place) -> String {
 
 #[test]
 fn who_leads_comes_last_and_a_dry_run_only_looks() {
-    let place = Place::new();
+    let place = Sandbox::new();
     let file = program(&place);
     let fake = Fake::start(&place, |request| answer(request, "", |_| json!({})));
     let ran = place.run(&["smrctl", "upgrade", &file, "--dry-run", "--output", "name"]);
@@ -66,7 +66,7 @@ fn who_leads_comes_last_and_a_dry_run_only_looks() {
 
 #[test]
 fn nothing_is_begun_that_cannot_be_ended() {
-    let place = Place::new();
+    let place = Sandbox::new();
     let file = program(&place);
     let fake = Fake::start(&place, |request| {
         answer(request, "node-3", |name| match name {
@@ -87,7 +87,7 @@ fn nothing_is_begun_that_cannot_be_ended() {
 
 #[test]
 fn a_program_that_runs_already_is_not_sent_again() {
-    let place = Place::new();
+    let place = Sandbox::new();
     let file = program(&place);
     let sha256 = std::process::Command::new("sha256sum").arg(&file).output().unwrap().stdout;
     let sha256 = String::from_utf8(sha256).unwrap()[..64].to_owned();
@@ -100,7 +100,7 @@ fn a_program_that_runs_already_is_not_sent_again() {
 
 #[test]
 fn what_is_no_program_is_not_sent_and_images_are_explained() {
-    let place = Place::new();
+    let place = Sandbox::new();
     let _fake = Fake::start(&place, |request| panic!("{request:?}"));
     let text = place.home().join("text");
     std::fs::write(&text, "hello").unwrap();

@@ -8,7 +8,7 @@ use smr_client::{Client, Options};
 use smr_config::Config;
 use smr_pki::{Context, ContextStore};
 
-use crate::hooks::Survey;
+use crate::hooks::StoredNodeState;
 
 /// Short timeouts, so that an unresponsive member does not delay the command.
 const CONNECT: Duration = Duration::from_secs(3);
@@ -16,7 +16,7 @@ const ANSWER: Duration = Duration::from_secs(5);
 
 /// The result of querying a member or a user-supplied address.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(in crate::backup) struct Asked {
+pub(in crate::backup) struct MemberQuery {
     /// The node id, if known.
     pub(super) id: Option<u64>,
     /// The queried address.
@@ -38,7 +38,7 @@ pub(super) enum Answer {
     Silent(String),
 }
 
-impl Asked {
+impl MemberQuery {
     /// Returns whether the node responded as a member of cluster `wanted`. If that id was lost (is
     /// empty), a valid certificate is enough.
     pub(super) fn is_of(&self, wanted: &str) -> bool {
@@ -72,12 +72,12 @@ impl Asked {
 }
 
 /// Queries all other members and the addresses in `more` concurrently.
-pub(in crate::backup) async fn everybody(
+pub(in crate::backup) async fn query_members(
     settings: &Settings,
     config: &Config,
-    survey: &Survey,
+    survey: &StoredNodeState,
     more: &[String],
-) -> Result<Vec<Asked>, Error> {
+) -> Result<Vec<MemberQuery>, Error> {
     let context = context(settings, config, survey);
     let port = config.api.listen.first().map_or(1443, std::net::SocketAddr::port);
     let members = survey.members.iter().filter(|member| member.id != survey.id);
@@ -94,8 +94,8 @@ pub(in crate::backup) async fn everybody(
                 Err(why) => Err(why.clone()),
             };
             match answer {
-                Ok((node, answer)) => Asked { id: Some(node), address: url, answer },
-                Err(why) => Asked { id, address: url, answer: Answer::Silent(why) },
+                Ok((node, answer)) => MemberQuery { id: Some(node), address: url, answer },
+                Err(why) => MemberQuery { id, address: url, answer: Answer::Silent(why) },
             }
         }
     });
@@ -123,7 +123,7 @@ fn api(peer: &str, port: u16) -> String {
 }
 
 /// Returns the context that the node created for this machine, or else the user's.
-fn context(settings: &Settings, config: &Config, survey: &Survey) -> Result<Context, String> {
+fn context(settings: &Settings, config: &Config, survey: &StoredNodeState) -> Result<Context, String> {
     if settings.context.is_none() {
         let contexts = ContextStore::open(&config.contexts.dir);
         if let Ok(context) = contexts.get(&survey.name) {
@@ -136,9 +136,9 @@ fn context(settings: &Settings, config: &Config, survey: &Survey) -> Result<Cont
 async fn ask(context: &Context, url: &str) -> Result<(u64, Answer), String> {
     let context = context.clone().with_api(url).map_err(|error| error.to_string())?;
     let options = Options { connect: CONNECT, answer: ANSWER, ..Options::default() };
-    let client = Client::new(&context, options).map_err(|error| told(&error))?.reading(true);
-    let status = client.cluster().await.map_err(|error| told(&error))?;
-    let health = client.health().await.map_err(|error| told(&error))?;
+    let client = Client::new(&context, options).map_err(|error| root_cause(&error))?.reading(true);
+    let status = client.cluster().await.map_err(|error| root_cause(&error))?;
+    let health = client.health().await.map_err(|error| root_cause(&error))?;
     let name = status.members.iter().find(|it| it.member.id == status.node);
     let name = name.map_or_else(|| format!("node {}", status.node), |it| it.member.name.clone());
     let answer = Answer::Has {
@@ -153,7 +153,7 @@ async fn ask(context: &Context, url: &str) -> Result<(u64, Answer), String> {
 }
 
 /// Returns the innermost cause, which is the most useful text for a narrow table.
-fn told(error: &smr_client::Error) -> String {
+fn root_cause(error: &smr_client::Error) -> String {
     let mut cause = error.source();
     let mut last = None;
     while let Some(inner) = cause {

@@ -3,9 +3,9 @@
 use super::*;
 use crate::hooks::SurveyedMember;
 
-fn survey(voters: &[u64], last: u64) -> Survey {
+fn survey(voters: &[u64], last: u64) -> StoredNodeState {
     let member = |id: &u64| SurveyedMember { id: *id, address: format!("10.0.0.{id}:9212") };
-    Survey {
+    StoredNodeState {
         id: 1,
         name: "n1".into(),
         cluster: "c".into(),
@@ -19,12 +19,12 @@ fn survey(voters: &[u64], last: u64) -> Survey {
     }
 }
 
-fn silent(id: u64) -> Asked {
+fn silent(id: u64) -> MemberQuery {
     let address = format!("https://10.0.0.{id}:1443");
-    Asked { id: Some(id), address, answer: Answer::Silent("connection refused".into()) }
+    MemberQuery { id: Some(id), address, answer: Answer::Silent("connection refused".into()) }
 }
 
-fn runs(id: u64, cluster: &str, applied: u64) -> Asked {
+fn runs(id: u64, cluster: &str, applied: u64) -> MemberQuery {
     let answer = Answer::Has {
         cluster: cluster.into(),
         name: format!("n{id}"),
@@ -33,12 +33,12 @@ fn runs(id: u64, cluster: &str, applied: u64) -> Asked {
         applied,
         revision: 40,
     };
-    Asked { answer, ..silent(id) }
+    MemberQuery { answer, ..silent(id) }
 }
 
 #[test]
 fn a_cluster_that_could_go_on_is_left_to_itself() {
-    let refusal = |voters: &[u64], asked: &[Asked]| verdict(&survey(voters, 90), asked).refusal;
+    let refusal = |voters: &[u64], asked: &[MemberQuery]| verdict(&survey(voters, 90), asked).refusal;
     assert!(refusal(&[1, 2, 3], &[silent(2), silent(3)]).is_none());
     let majority = refusal(&[1, 2, 3], &[runs(2, "c", 80), runs(3, "c", 80)]).unwrap();
     assert!(
