@@ -93,7 +93,7 @@ impl Settings {
 
     /// Creates a client for the context's cluster.
     pub fn client(&self) -> Result<Client, Error> {
-        Ok(Client::new(&self.context()?, Options::default())?.reading(self.stale))
+        Ok(Client::new(&self.context()?, Options::default())?.with_stale_reads(self.stale))
     }
 
     /// With `--stale`, notes that the output may be out of date.

@@ -59,7 +59,7 @@ fn create(settings: &Settings, args: &UserCreateArgs) -> Outcome {
         let days = args.days.map(|days| days.to_string());
         let flags = [("ttlSeconds", "--days", days), ("role", "--role", None)];
         let made = block_on(async {
-            Ok(client.create_user(&request).await.map_err(|err| err.in_flags(&flags))?)
+            Ok(client.create_user(&request).await.map_err(|err| err.with_flag_names(&flags))?)
         })?;
         SecretString::from(made.bundle.expose().to_owned())
     } else {

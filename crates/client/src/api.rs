@@ -165,7 +165,7 @@ impl Client {
 
     /// Returns the health of the node and its components. An unhealthy node is not an error.
     pub async fn health(&self) -> Result<Health, Error> {
-        let request = self.request(Method::GET, routes::HEALTH).timeout(self.options().answer);
+        let request = self.request(Method::GET, routes::HEALTH).timeout(self.options().response);
         let response = self.execute(request).await?;
         let status = response.status().as_u16();
         let body = response.bytes().await.map_err(|err| self.failure(err))?;
@@ -196,7 +196,7 @@ impl Client {
 
     /// Checks that the cluster accepts the credentials.
     pub async fn connect(&self) -> Result<(), Error> {
-        let request = self.request(Method::GET, routes::CONNECT).timeout(self.options().answer);
+        let request = self.request(Method::GET, routes::CONNECT).timeout(self.options().response);
         self.send(request).await.map(drop)
     }
 
@@ -224,7 +224,7 @@ impl Client {
         talks: bool,
     ) -> Result<BoxStream<'static, Result<Bytes, Error>>, Error> {
         let response = self.send(request).await?;
-        let silence = talks.then_some(self.options().silence);
+        let silence = talks.then_some(self.options().stream_idle);
         Ok(chunks(self.url().to_owned(), response, silence).boxed())
     }
 }

@@ -119,7 +119,7 @@ impl Client {
     {
         let request = self.request(Method::PUT, &program_path(node)).query(query);
         let request = request.header(header::CONTENT_TYPE, "application/octet-stream");
-        let patient = self.answering_within(UPLOAD);
+        let patient = self.with_response_timeout(UPLOAD);
         patient.json(request.body(reqwest::Body::wrap_stream(body))).await
     }
 

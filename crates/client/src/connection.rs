@@ -19,17 +19,17 @@ pub struct Options {
     /// Timeout for connecting, including the TLS handshake.
     pub connect: Duration,
     /// Timeout for the complete response to a non-streaming request.
-    pub answer: Duration,
+    pub response: Duration,
     /// Idle timeout for streams. The cluster sends something at least this often.
-    pub silence: Duration,
+    pub stream_idle: Duration,
 }
 
 impl Default for Options {
     fn default() -> Self {
         Self {
             connect: Duration::from_secs(5),
-            answer: Duration::from_mins(1),
-            silence: Duration::from_secs(90),
+            response: Duration::from_mins(1),
+            stream_idle: Duration::from_secs(90),
         }
     }
 }
@@ -38,7 +38,7 @@ impl Default for Options {
 #[derive(Debug, Clone)]
 pub struct Client {
     http: reqwest::Client,
-    way: Way,
+    way: Transport,
     url: Arc<str>,
     options: Options,
     /// Whether reads are served from the node's local copy.
@@ -47,14 +47,14 @@ pub struct Client {
 
 /// The transport for requests.
 #[derive(Clone)]
-pub(crate) enum Way {
+pub(crate) enum Transport {
     /// Over the network, with this TLS configuration and its credentials.
     Network(Arc<ClientConfig>),
     /// In-process.
-    Within(Connect),
+    InProcess(Connect),
 }
 
-impl fmt::Debug for Way {
+impl fmt::Debug for Transport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(if matches!(self, Self::Network(_)) { "Network" } else { "Within" })
     }
@@ -92,7 +92,7 @@ impl Client {
             .build()
             .map_err(|err| transport(url, err.into(), true))?;
         let url = url.trim_end_matches('/').into();
-        Ok(Self { http, way: Way::Network(Arc::new(tls)), url, options, stale: false })
+        Ok(Self { http, way: Transport::Network(Arc::new(tls)), url, options, stale: false })
     }
 
     /// Creates a client for a control API in this process. `connect` opens a plain HTTP connection
@@ -100,7 +100,7 @@ impl Client {
     ///
     /// # Errors
     /// When the HTTP client cannot be initialised.
-    pub fn within(url: &str, connect: Connect, options: Options) -> Result<Self, Error> {
+    pub fn in_process(url: &str, connect: Connect, options: Options) -> Result<Self, Error> {
         // This HTTP client only builds requests. With no trusted roots, it could not send any.
         let provider = Arc::new(rustls::crypto::ring::default_provider());
         let tls = ClientConfig::builder_with_provider(provider)
@@ -111,19 +111,19 @@ impl Client {
         let http = reqwest::Client::builder().tls_backend_preconfigured(tls).no_proxy().build();
         let http = http.map_err(|err| transport(url, err.into(), true))?;
         let url = url.trim_end_matches('/').into();
-        Ok(Self { http, way: Way::Within(connect), url, options, stale: false })
+        Ok(Self { http, way: Transport::InProcess(connect), url, options, stale: false })
     }
 
     /// Returns a copy that, if `stale` is set, reads from the local copy of the node at
     /// [`Client::url`] ([`ReadQuery`]). Such reads may be out of date, but work without a quorum.
     #[must_use]
-    pub fn reading(&self, stale: bool) -> Self {
+    pub fn with_stale_reads(&self, stale: bool) -> Self {
         Self { stale, ..self.clone() }
     }
 
     /// Returns a copy with a different response timeout.
-    pub(crate) fn answering_within(&self, answer: Duration) -> Self {
-        Self { options: Options { answer, ..self.options }, ..self.clone() }
+    pub(crate) fn with_response_timeout(&self, answer: Duration) -> Self {
+        Self { options: Options { response: answer, ..self.options }, ..self.clone() }
     }
 
     /// Returns the address of the control API, `https://host:port`.
@@ -135,7 +135,7 @@ impl Client {
         self.options
     }
 
-    pub(crate) fn way(&self) -> &Way {
+    pub(crate) fn way(&self) -> &Transport {
         &self.way
     }
 
@@ -149,8 +149,8 @@ impl Client {
         request: reqwest::RequestBuilder,
     ) -> Result<reqwest::Response, Error> {
         match &self.way {
-            Way::Network(_) => request.send().await.map_err(|err| self.failure(err)),
-            Way::Within(connect) => {
+            Transport::Network(_) => request.send().await.map_err(|err| self.failure(err)),
+            Transport::InProcess(connect) => {
                 let request = request.build().map_err(|err| self.failure(err))?;
                 let answer = within::send(connect(), request).await;
                 answer.map_err(|err| transport(&self.url, err, false))
@@ -164,10 +164,10 @@ impl Client {
         &self,
         request: reqwest::RequestBuilder,
     ) -> Result<reqwest::Response, Error> {
-        let sent = tokio::time::timeout(self.options.answer, self.execute(request)).await;
+        let sent = tokio::time::timeout(self.options.response, self.execute(request)).await;
         let response = sent.map_err(|_| Error::Timeout {
             url: self.url.to_string(),
-            after: self.options.answer,
+            after: self.options.response,
         })??;
         if response.status().is_success() {
             return Ok(response);
@@ -180,7 +180,7 @@ impl Client {
         &self,
         request: reqwest::RequestBuilder,
     ) -> Result<T, Error> {
-        let response = self.send(request.timeout(self.options.answer)).await?;
+        let response = self.send(request.timeout(self.options.response)).await?;
         let url = response.url().path().to_owned();
         let body = response.bytes().await.map_err(|err| self.failure(err))?;
         serde_json::from_slice(&body)
@@ -222,7 +222,7 @@ impl Client {
 
     pub(crate) fn failure(&self, err: reqwest::Error) -> Error {
         if err.is_timeout() && !err.is_connect() {
-            return Error::Timeout { url: self.url.to_string(), after: self.options.answer };
+            return Error::Timeout { url: self.url.to_string(), after: self.options.response };
         }
         let connecting = err.is_connect();
         transport(&self.url, err.without_url().into(), connecting)

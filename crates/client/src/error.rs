@@ -94,7 +94,7 @@ impl Error {
     /// about the field `ttlSeconds` with value `1` becomes one about `--ttl` with value `1s`.
     /// Without a typed value, the server's value is kept.
     #[must_use]
-    pub fn in_flags(self, flags: &[(&str, &str, Option<String>)]) -> Self {
+    pub fn with_flag_names(self, flags: &[(&str, &str, Option<String>)]) -> Self {
         let Self::Api(mut error) = self else { return self };
         for (field, flag, typed) in flags {
             let parameter = error.parameter.as_ref().filter(|parameter| parameter.name == *field);
@@ -203,7 +203,7 @@ fn is_tls(err: &(dyn StdError + 'static)) -> bool {
 
 /// Returns the innermost cause of `err`.
 pub(crate) fn root(err: &(dyn StdError + 'static)) -> Cause {
-    Box::new(Root::of(err))
+    Box::new(Root::from_error(err))
 }
 
 /// The innermost cause of an error. The outer layers only repeat that a request failed.
@@ -211,7 +211,7 @@ pub(crate) fn root(err: &(dyn StdError + 'static)) -> Cause {
 struct Root(String);
 
 impl Root {
-    fn of(err: &(dyn StdError + 'static)) -> Self {
+    fn from_error(err: &(dyn StdError + 'static)) -> Self {
         Self(chain(err).last().map(|err| err.to_string()).unwrap_or_default())
     }
 }

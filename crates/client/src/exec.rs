@@ -21,7 +21,7 @@ use tokio_tungstenite::{
 use crate::{
     Client, Error, LogSource,
     api::replica_path,
-    connection::{Way, refusal},
+    connection::{Transport, refusal},
     error::{Cause, transport},
 };
 
@@ -77,7 +77,7 @@ impl Client {
         path: &str,
         query: &ExecQuery,
     ) -> Result<Exec, Error> {
-        let after = self.options().answer;
+        let after = self.options().response;
         tokio::time::timeout(after, self.connect_session(route, path, query))
             .await
             .map_err(|_| Error::Timeout { url: self.url().to_owned(), after })?
@@ -94,8 +94,8 @@ impl Client {
         let url = url.map_err(|err| self.failure(err))?.url().clone();
         let unreachable = |err: Cause| transport(self.url(), err, true);
         let stream: Box<dyn Io> = match self.way() {
-            Way::Within(connect) => Box::new(connect()),
-            Way::Network(tls) => {
+            Transport::InProcess(connect) => Box::new(connect()),
+            Transport::Network(tls) => {
                 let host = url.host_str().unwrap_or_default().trim_matches(['[', ']']).to_owned();
                 let port = url.port_or_known_default().unwrap_or(443);
                 let tcp = TcpStream::connect((&*host, port));

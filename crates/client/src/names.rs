@@ -8,13 +8,13 @@ use tokio_rustls::{
     rustls::{CertificateError, Error as TlsError, pki_types::ServerName},
 };
 
-use crate::{Client, connection::Way};
+use crate::{Client, connection::Transport};
 
 impl Client {
     /// Returns whether the node's certificate is valid for `host`, or `None` if the handshake fails
     /// for another reason.
-    pub async fn is_known_as(&self, host: &str) -> Option<bool> {
-        let Way::Network(tls) = self.way() else { return None };
+    pub async fn certificate_covers(&self, host: &str) -> Option<bool> {
+        let Transport::Network(tls) = self.way() else { return None };
         let address = self.url().trim_start_matches("https://").to_owned();
         let connected = tokio::time::timeout(self.options().connect, TcpStream::connect(address));
         let tcp = connected.await.ok()?.ok()?;

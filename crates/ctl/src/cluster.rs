@@ -134,7 +134,7 @@ fn as_typed(err: smr_client::Error, patch: &ClusterSettingsPatch) -> smr_client:
     let is_of =
         |it: &ApiError| it.parameter.as_ref().is_some_and(|it| it.name == "downAfterMillis");
     let is_down_after = matches!(&err, smr_client::Error::Api(it) if is_of(it));
-    let err = err.in_flags(&[
+    let err = err.with_flag_names(&[
         ("voters", "voters", None),
         ("movesPerMinute", "moves_per_minute", None),
         ("downAfterMillis", "down_after", down_after),

@@ -209,7 +209,7 @@ fn keep_key(settings: &Settings, name: &str, exported: &ExportedContext) {
 async fn check_name(settings: &Settings, own: &Context, told: &Context) -> Result<(), Error> {
     let client = Client::new(own, Options::default())?;
     let host = told.host();
-    if client.is_known_as(host).await != Some(false) {
+    if client.certificate_covers(host).await != Some(false) {
         return Ok(());
     }
     // The host may belong to another node.

@@ -33,7 +33,7 @@ pub(crate) async fn logs(settings: &Settings, args: LogsArgs) -> Outcome {
     };
     let open = async |client: &Client, group: &str, replica: &str| {
         let log = client.logs(group, replica, &query).await;
-        log.map_err(|err| err.in_flags(&[("find", "--grep", None)]))
+        log.map_err(|err| err.with_flag_names(&[("find", "--grep", None)]))
     };
     let log = match with_replicas(settings, &args.replica.replica, &open).await? {
         ResolvedReplicas::One(log) => log,

@@ -40,7 +40,7 @@ async fn create(settings: &Settings, args: TokenCreateArgs) -> Outcome {
         ("description", "--description", None),
         ("endpoints", "--endpoint", None),
     ];
-    let created = created.map_err(|err| err.in_flags(&flags))?;
+    let created = created.map_err(|err| err.with_flag_names(&flags))?;
     let printer = settings.printer;
     match args.output.output {
         Output::Json => printer.json(&created)?,

@@ -35,12 +35,12 @@ impl Cluster for Reached {
     }
 
     async fn watch(&self, query: WatchQuery, stale: bool) -> Result<Stream<StreamItem>, ApiError> {
-        let items = self.0.reading(stale).watch(&query).await.map_err(answered)?;
+        let items = self.0.with_stale_reads(stale).watch(&query).await.map_err(answered)?;
         Ok(items.map(|item| item.map_err(answered)).boxed())
     }
 
     async fn events(&self, query: EventQuery, stale: bool) -> Result<Stream<StreamItem>, ApiError> {
-        let items = self.0.reading(stale).follow_events(&query).await.map_err(answered)?;
+        let items = self.0.with_stale_reads(stale).follow_events(&query).await.map_err(answered)?;
         Ok(items.map(|item| item.map_err(answered)).boxed())
     }
 

@@ -219,7 +219,7 @@ impl ServingNode for DashboardBackend {
     fn open(&self, pass: &Pass) -> Result<Opened, ApiError> {
         let (api, identity) = (self.api.clone(), pass.identity());
         let connect = Arc::new(move || api.connect(identity.clone()));
-        let client = Client::within(&self.url, connect, smr_client::Options::default());
+        let client = Client::in_process(&self.url, connect, smr_client::Options::default());
         Ok(Opened {
             cluster: Arc::new(Reached(client.map_err(answered)?)),
             api: self.url.clone(),

@@ -161,7 +161,7 @@ async fn request_join(
                 ("peer", "cluster.address", None),
                 ("api", "api.listen", None),
             ];
-            match client.join(request).await.map_err(|error| error.in_flags(&settings)) {
+            match client.join(request).await.map_err(|error| error.with_flag_names(&settings)) {
                 Ok(answer) => return Ok(answer),
                 Err(error) if worth_another_try(&error) => {
                     tracing::warn!(

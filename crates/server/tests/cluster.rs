@@ -212,7 +212,7 @@ async fn placement_is_explained_and_planned_and_rollouts_are_told() {
     let plan = operator.plan(&query, WEB.to_owned()).await.unwrap();
     assert_eq!(plan.replicas[0].name, "g-web-1");
     assert!(!plan.stale);
-    assert!(operator.reading(true).plan(&query, WEB.to_owned()).await.unwrap().stale);
+    assert!(operator.with_stale_reads(true).plan(&query, WEB.to_owned()).await.unwrap().stale);
     assert!(operator.objects(&ObjectQuery::default()).await.unwrap().items.is_empty());
 
     operator.apply(&query, WEB.to_owned()).await.unwrap();
@@ -258,7 +258,7 @@ async fn without_a_leader_only_the_own_copy_can_be_read() {
     let (code, _) = refusal(admin.create_token(&wanted(&lab)).await);
     assert!(matches!(code, Code::NoQuorum | Code::NoLeader), "{code:?}");
 
-    let stale = admin.reading(true);
+    let stale = admin.with_stale_reads(true);
     assert!(stale.replicas(&ReplicaQuery::default()).await.unwrap().stale);
     assert!(stale.objects(&ObjectQuery::default()).await.unwrap().stale);
     assert!(stale.images().await.unwrap().stale);

@@ -78,7 +78,7 @@ fn within(lab: &Lab, role: Role) -> (Client, String) {
     let serial = identity.serial.clone();
     let connect = Arc::new(move || api.connect(identity.clone()));
     let options = smr_client::Options::default();
-    (Client::within("https://node-1", connect, options).unwrap(), serial)
+    (Client::in_process("https://node-1", connect, options).unwrap(), serial)
 }
 
 #[tokio::test]

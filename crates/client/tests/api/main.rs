@@ -101,7 +101,7 @@ async fn certificates_of_another_cluster_are_a_matter_of_tls_in_both_directions(
 async fn silence_is_a_timeout() {
     let world = World::new();
     let fake = Fake::start(&world, |_| fake::never()).await;
-    let options = Options { answer: Duration::from_millis(100), ..Options::default() };
+    let options = Options { response: Duration::from_millis(100), ..Options::default() };
     let err = world.client_with(fake.port, options).nodes().await.unwrap_err();
     assert!(matches!(err, Error::Timeout { .. }), "{err:?}");
 }

@@ -23,7 +23,7 @@ pub(super) async fn link(settings: &Settings, at: &str, args: &DashboardArgs) ->
         ("role", "--role", None),
         ("ttlSeconds", "--for", Some(format!("{}s", wanted.ttl_seconds))),
     ];
-    let link = made.map_err(|error| error.in_flags(&flags))?;
+    let link = made.map_err(|error| error.with_flag_names(&flags))?;
 
     let printer = settings.printer;
     let url = format!("{}{page}#in={}", link.url, link.code.expose());

@@ -57,7 +57,7 @@ pub(super) async fn print(
                 let splitter = Splitter::new(format!("{name:width$} | "), query.timestamps);
                 logs.push(lines(chunks, splitter));
             }
-            Err(err) => errors.push((name, err.in_flags(&[("find", "--grep", None)]))),
+            Err(err) => errors.push((name, err.with_flag_names(&[("find", "--grep", None)]))),
         }
     }
     if logs.is_empty()

@@ -135,8 +135,8 @@ fn context(settings: &Settings, config: &Config, survey: &StoredNodeState) -> Re
 
 async fn ask(context: &Context, url: &str) -> Result<(u64, Answer), String> {
     let context = context.clone().with_api(url).map_err(|error| error.to_string())?;
-    let options = Options { connect: CONNECT, answer: ANSWER, ..Options::default() };
-    let client = Client::new(&context, options).map_err(|error| root_cause(&error))?.reading(true);
+    let options = Options { connect: CONNECT, response: ANSWER, ..Options::default() };
+    let client = Client::new(&context, options).map_err(|error| root_cause(&error))?.with_stale_reads(true);
     let status = client.cluster().await.map_err(|error| root_cause(&error))?;
     let health = client.health().await.map_err(|error| root_cause(&error))?;
     let name = status.members.iter().find(|it| it.member.id == status.node);
