@@ -162,10 +162,10 @@ impl Tables {
 }
 
 impl Alerts {
-    pub(crate) fn of(s: &Settings) -> Self {
+    pub(crate) fn from_settings(s: &Settings) -> Self {
         let receivers = match s.get("alerts.receivers") {
             Some(Setting { value: Value::Tables(tables), .. }) => {
-                tables.0.iter().filter_map(|(name, table)| Receiver::of(name, table)).collect()
+                tables.0.iter().filter_map(|(name, table)| Receiver::from_table(name, table)).collect()
             }
             _ => Vec::new(),
         };
@@ -180,7 +180,7 @@ impl Alerts {
 
 impl Receiver {
     /// Builds a receiver. Returns `None` for a table that did not pass [`receivers`].
-    fn of(name: &str, table: &BTreeMap<String, String>) -> Option<Self> {
+    fn from_table(name: &str, table: &BTreeMap<String, String>) -> Option<Self> {
         let text = |key: &str| table.get(key).cloned();
         let source = |key: &str| {
             let file = || text(&format!("{key}_file")).map(|path| Source::File(path.into()));
@@ -222,13 +222,13 @@ pub(crate) fn receivers(tables: &DeTable<'_>) -> Result<Tables, Vec<Fault>> {
     let mut faults = Vec::new();
     for (name, table) in tables {
         let (at, name) = (name.span(), name.get_ref().to_string());
-        let mut receiver = Checked { name: &name, at, texts: BTreeMap::new(), faults: Vec::new() };
+        let mut receiver = ReceiverValidator { name: &name, at, texts: BTreeMap::new(), faults: Vec::new() };
         match table.get_ref() {
             _ if !is_label(&name) => receiver.fault("", "is not a valid name; use lower-case letters, digits and -"),
             DeValue::Table(table) => receiver.table(table),
             _ => receiver.fault("", "is not a table; write e.g. { type = \"slack\", url_file = \"/etc/smr/slack-url\" }"),
         }
-        let Checked { texts, faults: found, .. } = receiver;
+        let ReceiverValidator { texts, faults: found, .. } = receiver;
         faults.extend(found);
         good.insert(name, texts);
     }
@@ -236,7 +236,7 @@ pub(crate) fn receivers(tables: &DeTable<'_>) -> Result<Tables, Vec<Fault>> {
 }
 
 /// The validation state of one receiver.
-struct Checked<'a> {
+struct ReceiverValidator<'a> {
     name: &'a str,
     /// The span of its name.
     at: Range<usize>,
@@ -244,7 +244,7 @@ struct Checked<'a> {
     faults: Vec<Fault>,
 }
 
-impl Checked<'_> {
+impl ReceiverValidator<'_> {
     fn fault(&mut self, key: &str, message: impl Into<String>) {
         self.fault_at(key, self.at.clone(), message);
     }
@@ -275,7 +275,7 @@ impl Checked<'_> {
             }
             match text_of(key, value.get_ref()) {
                 Some(text) => {
-                    if let Some(message) = complaint(kind, key, &text) {
+                    if let Some(message) = value_error(kind, key, &text) {
                         self.fault_at(key, at, message);
                     }
                     self.texts.insert(key.to_owned(), text);
@@ -327,7 +327,7 @@ fn text_of(key: &str, value: &DeValue<'_>) -> Option<String> {
 }
 
 /// Returns the error message for an invalid value, if any.
-fn complaint(kind: ReceiverType, key: &str, text: &str) -> Option<String> {
+fn value_error(kind: ReceiverType, key: &str, text: &str) -> Option<String> {
     let is_mailbox =
         |text: &str| text.split_once('@').is_some_and(|(a, b)| !a.is_empty() && !b.is_empty());
     match key {

@@ -5,7 +5,7 @@ use crate::{Config, Host, Override, field::FIELDS};
 impl Config {
     /// Returns `text` with the keys of `overrides` set to their values in this configuration.
     /// Returns `None` if that would change the meaning of the rest of the file.
-    pub fn written_into(&self, text: &str, overrides: &[Override], host: &Host) -> Option<String> {
+    pub fn amend_text(&self, text: &str, overrides: &[Override], host: &Host) -> Option<String> {
         let mut lines: Vec<String> = text.lines().map(str::to_owned).collect();
         for Override { key, .. } in overrides {
             let field = FIELDS.iter().find(|field| field.key == *key)?;
@@ -61,7 +61,7 @@ mod tests {
         });
         let keys: Vec<Override> = keys.collect();
         let config = Config::parse(text, "smr.toml", &host()).unwrap();
-        config.override_with(&keys).unwrap().written_into(text, &keys, &host())
+        config.override_with(&keys).unwrap().amend_text(text, &keys, &host())
     }
 
     #[test]

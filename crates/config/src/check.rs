@@ -37,7 +37,7 @@ pub(crate) fn value(
     raw: &str,
     example: &str,
 ) -> Result<Value, Faults> {
-    let written = Written { found, raw, example };
+    let written = RawValue { found, raw, example };
     match kind {
         Kind::Bool => {
             found.as_bool().map(Value::Bool).ok_or_else(|| written.wrong("true or false"))
@@ -142,13 +142,13 @@ fn whole(message: String) -> Faults {
 
 /// A value as written in the document.
 #[derive(Clone, Copy)]
-struct Written<'a> {
+struct RawValue<'a> {
     found: &'a DeValue<'a>,
     raw: &'a str,
     example: &'a str,
 }
 
-impl<'a> Written<'a> {
+impl<'a> RawValue<'a> {
     fn wrong(self, what: &str) -> Faults {
         whole(wrong_type(self.found, self.raw, what, self.example))
     }
@@ -158,7 +158,7 @@ impl<'a> Written<'a> {
     }
 }
 
-fn integer(written: Written<'_>, min: i64, max: i64) -> Result<Value, Faults> {
+fn integer(written: RawValue<'_>, min: i64, max: i64) -> Result<Value, Faults> {
     let found = written.found.as_integer().ok_or_else(|| written.wrong("an integer"))?;
     match i64::from_str_radix(found.as_str(), found.radix()) {
         Ok(number) if (min..=max).contains(&number) => Ok(Value::Integer(number)),
@@ -169,7 +169,7 @@ fn integer(written: Written<'_>, min: i64, max: i64) -> Result<Value, Faults> {
     }
 }
 
-fn number(written: Written<'_>, min: f64, max: f64) -> Result<Value, Faults> {
+fn number(written: RawValue<'_>, min: f64, max: f64) -> Result<Value, Faults> {
     let number = match written.found {
         DeValue::Integer(n) => i64::from_str_radix(n.as_str(), n.radix()).ok().map(|n| n as f64),
         DeValue::Float(n) => n.as_str().parse().ok(),
@@ -181,7 +181,7 @@ fn number(written: Written<'_>, min: f64, max: f64) -> Result<Value, Faults> {
     }
 }
 
-fn choice(written: Written<'_>, words: &[&str]) -> Result<Value, Faults> {
+fn choice(written: RawValue<'_>, words: &[&str]) -> Result<Value, Faults> {
     let allowed = words.iter().map(|w| quote(w)).collect::<Vec<_>>().join(", ");
     let what = format!("one of {allowed}");
     let Some(text) = written.found.as_str() else {
@@ -193,7 +193,7 @@ fn choice(written: Written<'_>, words: &[&str]) -> Result<Value, Faults> {
     Err(whole(format!("{} is not a valid value; expected {what}", quote(text))))
 }
 
-fn duration(written: Written<'_>, min: Duration, max: Duration) -> Result<Value, Faults> {
+fn duration(written: RawValue<'_>, min: Duration, max: Duration) -> Result<Value, Faults> {
     let text = written.text("a duration with its unit")?;
     match parse_duration(text) {
         Some(duration) if (min..=max).contains(&duration) => Ok(Value::Duration(duration)),
@@ -208,7 +208,7 @@ fn duration(written: Written<'_>, min: Duration, max: Duration) -> Result<Value,
 
 /// Validates a duration or [`OFF`]. Errors mention the latter, because users try `never`, `0` or
 /// `false`.
-fn age(written: Written<'_>, min: Duration, max: Duration) -> Result<Value, Faults> {
+fn age(written: RawValue<'_>, min: Duration, max: Duration) -> Result<Value, Faults> {
     duration(written, min, max).map_err(|mut faults| {
         for fault in &mut faults {
             fault.message.push_str(&format!("; use {} to disable it", quote(OFF)));
@@ -217,7 +217,7 @@ fn age(written: Written<'_>, min: Duration, max: Duration) -> Result<Value, Faul
     })
 }
 
-fn size(written: Written<'_>, min: u64, max: u64) -> Result<Value, Faults> {
+fn size(written: RawValue<'_>, min: u64, max: u64) -> Result<Value, Faults> {
     let text = written.text("a size with its unit")?;
     match parse_size(text) {
         Some(size) if (min..=max).contains(&size) => Ok(Value::Size(size)),
@@ -230,7 +230,7 @@ fn size(written: Written<'_>, min: u64, max: u64) -> Result<Value, Faults> {
     }
 }
 
-fn label(written: Written<'_>) -> Result<Value, Faults> {
+fn label(written: RawValue<'_>) -> Result<Value, Faults> {
     let text = written.text("a name")?;
     if is_label(text) {
         return Ok(Value::Text(text.to_owned()));
@@ -242,7 +242,7 @@ fn label(written: Written<'_>) -> Result<Value, Faults> {
     )))
 }
 
-fn socket(written: Written<'_>) -> Result<Value, Faults> {
+fn socket(written: RawValue<'_>) -> Result<Value, Faults> {
     let text = written.text("the address of a socket")?;
     let Some(socket) = text.strip_prefix("unix://") else {
         return Err(whole(format!(
@@ -254,7 +254,7 @@ fn socket(written: Written<'_>) -> Result<Value, Faults> {
     path(socket, text, written.example).map(|()| Value::Text(text.to_owned()))
 }
 
-fn addresses(written: Written<'_>, empty: bool) -> Result<Value, Faults> {
+fn addresses(written: RawValue<'_>, empty: bool) -> Result<Value, Faults> {
     let what = "a list of addresses";
     let addresses = list(written, what, |text| {
         text.parse::<SocketAddr>().map_err(|_| {
@@ -403,7 +403,7 @@ fn interface(text: &str, example: &str) -> Result<String, String> {
 }
 
 fn list<T>(
-    written: Written<'_>,
+    written: RawValue<'_>,
     what: &str,
     check: impl Fn(&str) -> Result<T, String>,
 ) -> Result<Vec<T>, Faults> {

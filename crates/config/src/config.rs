@@ -380,9 +380,9 @@ impl Config {
                 election_timeout: s.duration("cluster.election_timeout"),
                 down_after: s.duration("cluster.down_after"),
             },
-            overlay: Overlay::of(s),
-            dns: Dns::of(s),
-            etcd: Etcd::of(s),
+            overlay: Overlay::from_settings(s),
+            dns: Dns::from_settings(s),
+            etcd: Etcd::from_settings(s),
             telemetry: Telemetry {
                 listen: s.addresses("telemetry.listen").to_vec(),
                 allow_remote: s.bool("telemetry.allow_remote"),
@@ -398,7 +398,7 @@ impl Config {
                     _ => LogFormat::Text,
                 },
             },
-            dashboard: Dashboard::of(s),
+            dashboard: Dashboard::from_settings(s),
             data: Data { dir: s.text("data.dir").into() },
             docker: Docker {
                 host: s.text("docker.host").to_owned(),
@@ -408,9 +408,9 @@ impl Config {
             bootstrap: Bootstrap {
                 manifests: s.optional_text("bootstrap.manifests").map(PathBuf::from),
             },
-            gitops: Gitops::of(s),
-            packs: Packs::of(s),
-            alerts: Alerts::of(s),
+            gitops: Gitops::from_settings(s),
+            packs: Packs::from_settings(s),
+            alerts: Alerts::from_settings(s),
             certificates: Certificates {
                 authority: s.duration("certificates.authority"),
                 node: s.duration("certificates.node"),

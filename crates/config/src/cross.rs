@@ -21,14 +21,14 @@ pub(crate) fn check(settings: &Settings, problems: &mut Vec<Problem>) {
     open_etcd(settings, problems);
     repository(settings, problems);
     signatures(settings, problems);
-    pages(settings, problems);
+    dashboard_certificate(settings, problems);
 }
 
 /// Checks that the dashboard's certificate and key are set together.
-fn pages(settings: &Settings, problems: &mut Vec<Problem>) {
+fn dashboard_certificate(settings: &Settings, problems: &mut Vec<Problem>) {
     let (certificate, key) = ("dashboard.certificate", "dashboard.key");
     for (there, other) in [(certificate, key), (key, certificate)] {
-        if settings.is_written(there) && !settings.is_written(other) {
+        if settings.is_explicit(there) && !settings.is_explicit(other) {
             let message = format!("also requires {other}");
             problems.push(origin(settings, there).problem(there.to_owned(), message));
         }
@@ -58,7 +58,7 @@ fn signatures(settings: &Settings, problems: &mut Vec<Problem>) {
         (true, true) => {
             (asks, format!("also requires {keys}: no pack can be applied without a trusted key"))
         }
-        (false, false) if !settings.is_written(asks) => {
+        (false, false) if !settings.is_explicit(asks) => {
             (keys, format!("has no effect without {asks} = true"))
         }
         _ => return,

@@ -25,7 +25,7 @@ pub struct DashboardFiles {
 }
 
 impl Dashboard {
-    pub(crate) fn of(s: &Settings) -> Self {
+    pub(crate) fn from_settings(s: &Settings) -> Self {
         let path = |key| s.optional_text(key).map(PathBuf::from);
         let files = path("dashboard.certificate").zip(path("dashboard.key"));
         Self {

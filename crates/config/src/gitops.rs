@@ -32,7 +32,7 @@ pub struct Gitops {
 }
 
 impl Gitops {
-    pub(crate) fn of(s: &Settings) -> Self {
+    pub(crate) fn from_settings(s: &Settings) -> Self {
         let text = |key| s.optional_text(key).map(str::to_owned);
         let path = |key| s.optional_text(key).map(PathBuf::from);
         Self {
@@ -59,7 +59,7 @@ pub struct Packs {
 }
 
 impl Packs {
-    pub(crate) fn of(s: &Settings) -> Self {
+    pub(crate) fn from_settings(s: &Settings) -> Self {
         let keys = s.texts("packs.trusted_keys").iter().map(PathBuf::from);
         let is_required = s.bool("packs.require_signature");
         Self { signed_by: keys.filter(|_| is_required).collect() }

@@ -75,7 +75,7 @@ impl Backend {
 
     /// Returns the name used in control API responses, which keep the legacy name for
     /// compatibility.
-    pub fn released(self) -> &'static str {
+    pub fn api_name(self) -> &'static str {
         if self == Self::HostGw { "none" } else { self.as_str() }
     }
 
@@ -119,19 +119,19 @@ pub struct Etcd {
 }
 
 impl Overlay {
-    pub(crate) fn of(settings: &Settings) -> Self {
+    pub(crate) fn from_settings(settings: &Settings) -> Self {
         let small = |key| settings.integer(key).unwrap_or_default().unsigned_abs();
         Self {
             enabled: settings.bool("overlay.enabled"),
             offload: settings.bool("overlay.offload"),
             cidr: settings.net("overlay.cidr"),
-            is_cidr_set: settings.is_written("overlay.cidr"),
+            is_cidr_set: settings.is_explicit("overlay.cidr"),
             subnet_len: small("overlay.subnet_len") as u8,
-            is_subnet_len_set: settings.is_written("overlay.subnet_len"),
+            is_subnet_len_set: settings.is_explicit("overlay.subnet_len"),
             backend: Backend::parse(settings.text("overlay.backend"))
                 .expect("every word that the field takes is one of a backend"),
             port: small("overlay.port") as u16,
-            is_port_set: settings.is_written("overlay.port"),
+            is_port_set: settings.is_explicit("overlay.port"),
             interface: settings.text("overlay.interface").to_owned(),
             mtu: settings.integer("overlay.mtu").map(|mtu| mtu.unsigned_abs() as u16),
             public_address: settings
@@ -143,12 +143,12 @@ impl Overlay {
 }
 
 impl Dns {
-    pub(crate) fn of(settings: &Settings) -> Self {
+    pub(crate) fn from_settings(settings: &Settings) -> Self {
         let number = |key| settings.integer(key).unwrap_or_default().unsigned_abs();
         Self {
             enabled: settings.bool("dns.enabled"),
             port: number("dns.port") as u16,
-            is_port_set: settings.is_written("dns.port"),
+            is_port_set: settings.is_explicit("dns.port"),
             upstreams: settings.addresses("dns.upstreams").to_vec(),
             cache_size: settings.size("dns.cache_size"),
             domain: settings.text("dns.domain").to_owned(),
@@ -157,7 +157,7 @@ impl Dns {
 }
 
 impl Etcd {
-    pub(crate) fn of(settings: &Settings) -> Self {
+    pub(crate) fn from_settings(settings: &Settings) -> Self {
         Self {
             enabled: settings.bool("etcd.enabled"),
             listen: settings.addresses("etcd.listen").to_vec(),
@@ -177,7 +177,7 @@ mod tests {
         let Kind::Choice(words) = field.kind else { panic!("it is a choice of words") };
         for word in words {
             let backend = Backend::parse(word).unwrap();
-            assert!([backend.as_str(), backend.released()].contains(word), "{word}");
+            assert!([backend.as_str(), backend.api_name()].contains(word), "{word}");
         }
     }
 }

@@ -102,7 +102,7 @@ impl Document<'_> {
             (span.start, format!("`{}` is set twice; remove one of them", check::shorten(key)))
         } else {
             let (start, line) = self.line(span.start);
-            match syntax::slip(line) {
+            match syntax::common_syntax_error(line) {
                 Some((offset, message)) => (start + offset, message),
                 None => {
                     (span.start, format!("invalid TOML: {}", err.message().replace('\n', "; ")))

@@ -145,7 +145,7 @@ impl Settings {
     }
 
     /// Returns whether the key was set explicitly.
-    pub(crate) fn is_written(&self, key: &str) -> bool {
+    pub(crate) fn is_explicit(&self, key: &str) -> bool {
         self.get(key).is_some_and(|setting| setting.origin != Origin::Default)
     }
 }

@@ -5,7 +5,7 @@ use toml::de::DeValue;
 use crate::value::quote;
 
 /// Detects a common error in a line, and returns its offset and a suggested fix.
-pub(crate) fn slip(line: &str) -> Option<(usize, String)> {
+pub(crate) fn common_syntax_error(line: &str) -> Option<(usize, String)> {
     if let Some((at, c)) = line.char_indices().find(|(_, c)| is_unseen(*c))
         && !line[..at].contains(['"', '\'', '#'])
     {
@@ -61,9 +61,9 @@ mod tests {
 
     #[test]
     fn the_line_is_written_as_it_has_to_be() {
-        let told = |line: &str| slip(line).map(|(at, message)| format!("{at}: {message}"));
+        let told = |line: &str| common_syntax_error(line).map(|(at, message)| format!("{at}: {message}"));
         let write = |text: &str| Some(format!("strings must be quoted; write {text}"));
-        let said = |line: &str| slip(line).map(|(_, message)| message);
+        let said = |line: &str| common_syntax_error(line).map(|(_, message)| message);
         assert_eq!(said("name = node-1"), write("name = \"node-1\""));
         assert_eq!(said("timeout=30s # short"), write("timeout = \"30s\""));
         assert_eq!(said("name = “node-1”"), write("name = \"node-1\""));

@@ -304,7 +304,7 @@ impl NetworkShared {
         NetworkStatus {
             node: control.node_name().to_owned(),
             enabled: overlay.enabled,
-            backend: overlay.backend.released().to_owned(),
+            backend: overlay.backend.api_name().to_owned(),
             cidr: place.map_or_else(
                 || overlay.cidr.to_string(),
                 |place| place.network.network.to_string(),

@@ -35,7 +35,7 @@ pub(super) fn write(
         Err(source) => return Err(Error::Read { path: read_from, source }),
     };
     let host = settings.host();
-    let written = text.as_ref().and_then(|text| config.written_into(text, &overrides, &host));
+    let written = text.as_ref().and_then(|text| config.amend_text(text, &overrides, &host));
     let Some(written) = written else {
         settings.printer.note(format_args!(
             "note: `{}` has conflicting settings that must be edited manually; the flags apply to this start only",
