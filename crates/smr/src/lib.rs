@@ -36,8 +36,8 @@ pub fn run(version: &'static str) -> ExitCode {
             };
             Ok(smr_node::restore_backup(file, config, &how)?)
         },
-        survey: |config| Ok(told(smr_node::survey(config)?)),
-        last_known_cluster: |config| Ok(smr_node::last_known_cluster(config)?.map(told)),
+        survey: |config| Ok(to_survey(smr_node::survey(config)?)),
+        last_known_cluster: |config| Ok(smr_node::last_known_cluster(config)?.map(to_survey)),
         recover: |config| Ok(smr_node::recover(config)?),
         purge: |config| Ok(smr_node::purge_network(config)?),
         uninstall: |config, wish| {
@@ -52,7 +52,7 @@ pub fn run(version: &'static str) -> ExitCode {
     code
 }
 
-fn told(copy: smr_node::LocalCopy) -> StoredNodeState {
+fn to_survey(copy: smr_node::LocalCopy) -> StoredNodeState {
     let member = |it: smr_node::MemberAddress| SurveyedMember { id: it.id, address: it.address };
     StoredNodeState {
         id: copy.id,
