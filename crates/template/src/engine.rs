@@ -42,7 +42,7 @@ pub(crate) struct Parsed {
 
 /// Parses and validates a scanned text.
 pub(crate) fn parse(text: &str, scanned: &Scanned, lookup_allowed: bool) -> Result<Parsed, Error> {
-    if scanned.of_pack() && pack::has_marks(text) {
+    if scanned.is_pack() && pack::has_marks(text) {
         let offset = text.find(pack::is_mark).unwrap_or_default();
         let message = "this character is not allowed; remove it".to_owned();
         return Err(at(text, (offset, ErrorKind::Syntax { message }.into())));
@@ -58,7 +58,7 @@ pub(crate) fn parse(text: &str, scanned: &Scanned, lookup_allowed: bool) -> Resu
         &mut tree,
         &mut defines,
         &|name| known(name, lookup_allowed),
-        scanned.of_pack(),
+        scanned.is_pack(),
     )
     .map_err(|problem| at(text, problem))?;
     let checked = Checked {
@@ -137,7 +137,7 @@ pub(crate) fn render(
         Variables::Flat(flat) => (Pack::default(), value::root(flat)),
         Variables::Pack(variables) => Pack::new(variables),
     };
-    let pack = scanned.of_pack().then_some(pack);
+    let pack = scanned.is_pack().then_some(pack);
     let run = Arc::new(Run {
         environment: Environment { now: context.now },
         pack,
@@ -166,7 +166,7 @@ pub(crate) fn render(
             (Ok(()), ..) => {
                 let lookups = std::mem::take(&mut state.used);
                 let (text, lines) = match &output.origin {
-                    Some(origin) => pack::place(&output.text, &origin.lines),
+                    Some(origin) => pack::quote_marked_values(&output.text, &origin.lines),
                     None => (output.text, Vec::new()),
                 };
                 let work = FUEL - state.fuel + text.len() as u64;
@@ -288,7 +288,7 @@ impl Run {
         if call.guard {
             let argument = arguments.first().unwrap_or(&Value::Nil);
             return Ok(match &self.pack {
-                Some(pack) => pack.of_engine(&call.function, argument),
+                Some(pack) => pack.builtin_argument(&call.function, argument),
                 None => argument.clone(),
             });
         }
@@ -335,7 +335,7 @@ impl Run {
             return Err(self.bad_argument("lookup", "takes exactly one string".to_owned()));
         };
         let reference: Reference =
-            text.parse().map_err(|error: LookupError| self.fail(anonymous(error).into()))?;
+            text.parse().map_err(|error: LookupError| self.fail(redact_reference(error).into()))?;
         if let Reference::Runtime { key } = &reference {
             return self.root.field(key).cloned().ok_or_else(|| {
                 self.fail(LookupError::MissingKey { reference: reference.clone() }.into())
@@ -364,7 +364,7 @@ impl Run {
 
 /// Redacts the text of an invalid reference. Literal references were checked earlier, so this text
 /// was computed and may contain a secret value.
-fn anonymous(error: LookupError) -> LookupError {
+fn redact_reference(error: LookupError) -> LookupError {
     let computed = || "(computed)".to_owned();
     match error {
         LookupError::Invalid { reason, .. } => LookupError::Invalid { text: computed(), reason },

@@ -2,7 +2,7 @@
 //!
 //! A definition is YAML, so plain text substitution can change a value: `1.10` would become a
 //! number, and `pass #1` would lose its end to a comment. Values of variables are therefore wrapped
-//! in marker characters. After rendering, [`place`] finds the markers and quotes the values where
+//! in marker characters. After rendering, [`quote_marked_values`] finds the markers and quotes the values where
 //! needed. The template's own text has no markers and stays YAML.
 //!
 //! Markers are removed in arithmetic, comparisons and conditions. There, a variable is the number
@@ -17,7 +17,7 @@ use gotmpl::Value;
 use serde_json::Value as Json;
 use smr_model::{Variable, Variables};
 
-pub(crate) use self::place::{Lines, place};
+pub(crate) use self::place::{Lines, quote_marked_values};
 use crate::error::ErrorKind;
 use crate::functions::encode;
 use crate::value::from_json;
@@ -46,16 +46,16 @@ pub(crate) mod own {
 }
 
 /// Functions that pass their arguments through or combine them, keeping the markers.
-const PASSING: [&str; 21] = [
+const PASS_THROUGH_FUNCTIONS: [&str; 21] = [
     "append", "coalesce", "compact", "default", "dict", "first", "get", "hasKey", "initial",
     "join", "keys", "last", "list", "prepend", "rest", "reverse", "set", "ternary", "uniq",
     "unset", "values",
 ];
 /// Functions that take the typed values of their arguments, mostly numbers.
-const CALCULATING: [&str; 11] =
+const NUMERIC_FUNCTIONS: [&str; 11] =
     ["add", "div", "empty", "max", "min", "mod", "mul", "sub", "toFloat64", "toInt", "toInt64"];
 /// Functions that only take strings. Numbers are passed as written.
-const OF_TEXTS: [&str; 20] = [
+const STRING_FUNCTIONS: [&str; 20] = [
     "b64enc",
     "base",
     "base64encode",
@@ -79,7 +79,7 @@ const OF_TEXTS: [&str; 20] = [
 ];
 /// Functions whose result is marked as a variable's value again. The others, such as `quote`,
 /// `toJson` and `indent`, produce YAML or text that is safe anywhere.
-const CHANGING: [&str; 22] = [
+const TRANSFORMING_FUNCTIONS: [&str; 22] = [
     "b64dec",
     "base",
     "base64decode",
@@ -164,7 +164,7 @@ impl Pack {
     }
 
     /// Returns the number, boolean or string that a possibly marked value stands for.
-    fn meaning(&self, value: &Value) -> Value {
+    fn typed_value(&self, value: &Value) -> Value {
         let Value::String(text) = value else { return value.clone() };
         let plain = text.strip_prefix(PLAIN).and_then(|text| text.strip_suffix(END));
         match plain.and_then(|text| self.meanings.get(text)) {
@@ -185,7 +185,7 @@ impl Pack {
                 keys.iter().try_fold(value.clone(), |value, key| self.item(&value, key))
             }
             (own::TRUTH, [value]) => {
-                let meaning = self.meaning(value);
+                let meaning = self.typed_value(value);
                 Ok(if meaning.is_truthy() { value.clone() } else { meaning })
             }
             (own::PRINTED, [value]) => Ok(match value {
@@ -205,7 +205,7 @@ impl Pack {
 
     fn item(&self, value: &Value, key: &Value) -> Result<Value, ErrorKind> {
         let evaluation = |message: &str| ErrorKind::Evaluation { message: message.to_owned() };
-        match (value, self.meaning(key)) {
+        match (value, self.typed_value(key)) {
             (Value::Map(_), _) => {
                 let name = scalar(key).to_string();
                 Ok(entry(value, &name).cloned().unwrap_or(Value::Nil))
@@ -221,13 +221,13 @@ impl Pack {
     }
 
     /// Converts an argument for a built-in function of the Go engine.
-    pub(crate) fn of_engine(&self, function: &str, value: &Value) -> Value {
+    pub(crate) fn builtin_argument(&self, function: &str, value: &Value) -> Value {
         match function {
             "print" | "println" if matches!(value, Value::Nil) => Value::from(""),
             "print" | "println" | "call" => value.clone(),
             "html" | "js" | "len" | "slice" => bare(value),
-            "not" => Value::Bool(self.meaning(value).is_truthy()),
-            _ => self.meaning(value),
+            "not" => Value::Bool(self.typed_value(value).is_truthy()),
+            _ => self.typed_value(value),
         }
     }
 
@@ -240,7 +240,7 @@ impl Pack {
             "printf" => self.formatted(given),
             "toJson" | "toPrettyJson" => each(&|_, value| self.data(value)),
             "ternary" => each(&|index, value| match index {
-                0 => self.meaning(value),
+                0 => self.typed_value(value),
                 _ => value.clone(),
             }),
             "dict" => each(&|index, value| match index % 2 {
@@ -251,9 +251,9 @@ impl Pack {
                 1 => spelled(&given[0], scalar(value)),
                 _ => value.clone(),
             }),
-            _ if PASSING.contains(&function) => given.to_vec(),
-            _ if CALCULATING.contains(&function) => each(&|_, value| self.meaning(value)),
-            _ if OF_TEXTS.contains(&function) => each(&|_, value| scalar(value)),
+            _ if PASS_THROUGH_FUNCTIONS.contains(&function) => given.to_vec(),
+            _ if NUMERIC_FUNCTIONS.contains(&function) => each(&|_, value| self.typed_value(value)),
+            _ if STRING_FUNCTIONS.contains(&function) => each(&|_, value| scalar(value)),
             _ => each(&|_, value| bare(value)),
         }
     }
@@ -268,7 +268,7 @@ impl Pack {
         arguments.extend(values.iter().enumerate().map(|(index, value)| match verbs.get(index) {
             Some(('s' | 'v', true)) if matches!(value, Value::String(_)) => value.clone(),
             Some(('s' | 'q', _) | ('v', true)) => scalar(value),
-            _ => self.meaning(value),
+            _ => self.typed_value(value),
         }));
         arguments
     }
@@ -301,7 +301,7 @@ pub(crate) fn result(function: &str, given: &[Value], result: Value) -> Value {
         _ => false,
     };
     let is_text =
-        CHANGING.contains(&function) && given.iter().any(is_marked) && !given.iter().any(lays_out);
+        TRANSFORMING_FUNCTIONS.contains(&function) && given.iter().any(is_marked) && !given.iter().any(lays_out);
     if is_text { mark_all(result) } else { result }
 }
 

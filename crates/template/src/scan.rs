@@ -29,7 +29,7 @@ pub(crate) struct Scanned {
 
 impl Scanned {
     /// Returns whether the text uses pack delimiters.
-    pub(crate) fn of_pack(&self) -> bool {
+    pub(crate) fn is_pack(&self) -> bool {
         self.written.0 == "{{"
     }
 }

@@ -12,34 +12,34 @@ use super::{
 type Dict = BTreeMap<Arc<str>, Value>;
 
 pub(super) const FUNCTIONS: &[Function] = &[
-    at_least("list", 0, |_, a| Ok(made(a.to_vec()))),
+    at_least("list", 0, |_, a| Ok(list_value(a.to_vec()))),
     exactly("append", 2, |_, a| {
         let mut items = list(a, 0)?.to_vec();
         items.push(a[1].clone());
-        Ok(made(items))
+        Ok(list_value(items))
     }),
     exactly("prepend", 2, |_, a| {
         let mut items = vec![a[1].clone()];
         items.extend_from_slice(list(a, 0)?);
-        Ok(made(items))
+        Ok(list_value(items))
     }),
     exactly("first", 1, |_, a| Ok(list(a, 0)?.first().cloned().unwrap_or(Value::Nil))),
     exactly("last", 1, |_, a| Ok(list(a, 0)?.last().cloned().unwrap_or(Value::Nil))),
     exactly("rest", 1, |_, a| {
-        Ok(made(list(a, 0)?.split_first().map(|(_, rest)| rest.to_vec()).unwrap_or_default()))
+        Ok(list_value(list(a, 0)?.split_first().map(|(_, rest)| rest.to_vec()).unwrap_or_default()))
     }),
     exactly("initial", 1, |_, a| {
-        Ok(made(list(a, 0)?.split_last().map(|(_, rest)| rest.to_vec()).unwrap_or_default()))
+        Ok(list_value(list(a, 0)?.split_last().map(|(_, rest)| rest.to_vec()).unwrap_or_default()))
     }),
-    exactly("reverse", 1, |_, a| Ok(made(list(a, 0)?.iter().rev().cloned().collect()))),
+    exactly("reverse", 1, |_, a| Ok(list_value(list(a, 0)?.iter().rev().cloned().collect()))),
     exactly("uniq", 1, |_, a| {
         let mut seen = BTreeSet::new();
         let items = list(a, 0)?.iter();
         // The debug format distinguishes types, as equality does.
-        Ok(made(items.filter(|item| seen.insert(format!("{item:?}"))).cloned().collect()))
+        Ok(list_value(items.filter(|item| seen.insert(format!("{item:?}"))).cloned().collect()))
     }),
     exactly("compact", 1, |_, a| {
-        Ok(made(list(a, 0)?.iter().filter(|item| !super::logic::blank(item)).cloned().collect()))
+        Ok(list_value(list(a, 0)?.iter().filter(|item| !super::logic::blank(item)).cloned().collect()))
     }),
     at_least("dict", 0, new_dict),
     exactly("get", 2, |_, a| Ok(dict(a)?.get(text(a, 1)?).cloned().unwrap_or(Value::Nil))),
@@ -54,11 +54,11 @@ pub(super) const FUNCTIONS: &[Function] = &[
         Ok(Value::from(entries))
     }),
     exactly("hasKey", 2, |_, a| Ok(Value::Bool(dict(a)?.contains_key(text(a, 1)?)))),
-    exactly("keys", 1, |_, a| Ok(made(dict(a)?.keys().cloned().map(Value::from).collect()))),
-    exactly("values", 1, |_, a| Ok(made(dict(a)?.values().cloned().collect()))),
+    exactly("keys", 1, |_, a| Ok(list_value(dict(a)?.keys().cloned().map(Value::from).collect()))),
+    exactly("values", 1, |_, a| Ok(list_value(dict(a)?.values().cloned().collect()))),
 ];
 
-fn made(items: Vec<Value>) -> Value {
+fn list_value(items: Vec<Value>) -> Value {
     Value::from(items)
 }
 

@@ -25,7 +25,7 @@ impl Lines {
 }
 
 /// Returns the definition without markers, and the template line of each of its lines.
-pub(crate) fn place(raw: &str, lines: &Lines) -> (String, Vec<u32>) {
+pub(crate) fn quote_marked_values(raw: &str, lines: &Lines) -> (String, Vec<u32>) {
     let mut placer = Placer {
         raw,
         lines,
@@ -58,7 +58,7 @@ struct Placer<'a> {
 }
 
 /// A part of a scalar: literal template text, or a variable's value with its marker.
-type Part<'a> = (Option<char>, &'a str);
+type ScalarPart<'a> = (Option<char>, &'a str);
 
 impl<'a> Placer<'a> {
     fn run(&mut self) {
@@ -144,7 +144,7 @@ impl<'a> Placer<'a> {
     }
 
     /// Splits the range between two offsets into parts.
-    fn parts(&self, mut from: usize, to: usize) -> Vec<Part<'a>> {
+    fn parts(&self, mut from: usize, to: usize) -> Vec<ScalarPart<'a>> {
         let mut parts = Vec::new();
         while from < to {
             if let Some((mark, text, end)) = self.marked(from) {
@@ -196,7 +196,7 @@ impl<'a> Placer<'a> {
             _ => {
                 let text: String = parts.iter().map(|(_, text)| *text).collect();
                 let is_text = matches!(parts.as_slice(), [(Some(TEXT), _)]);
-                let breaks = |(mark, text): &Part<'_>| mark.is_some() && text.contains('\n');
+                let breaks = |(mark, text): &ScalarPart<'_>| mark.is_some() && text.contains('\n');
                 if !parts.iter().any(breaks) && is_plain(&text, self.flow > 0, is_text) {
                     self.push(&text, None);
                 } else {
@@ -243,7 +243,7 @@ impl<'a> Placer<'a> {
         if parts.iter().all(|(mark, _)| mark.is_none()) {
             return self.copy(closed - self.at);
         }
-        let fits = |(mark, text): &Part<'_>| mark.is_none() || !text.contains(char::is_control);
+        let fits = |(mark, text): &ScalarPart<'_>| mark.is_none() || !text.contains(char::is_control);
         if quote == '"' {
             self.write_quoted(&parts, str::to_owned);
         } else if parts.iter().all(fits) {
@@ -260,7 +260,7 @@ impl<'a> Placer<'a> {
     }
 
     /// Writes the parts in double quotes, which can represent any string.
-    fn write_quoted(&mut self, parts: &[Part<'_>], own: impl Fn(&str) -> String) {
+    fn write_quoted(&mut self, parts: &[ScalarPart<'_>], own: impl Fn(&str) -> String) {
         let text = parts.iter().map(|(mark, text)| match mark {
             Some(_) => escaped(text, false),
             None => own(text),
