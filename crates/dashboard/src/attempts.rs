@@ -47,7 +47,7 @@ impl Attempts {
     }
 
     /// Uncounts an attempt whose code was valid or could not be checked.
-    pub(crate) fn forgive(&self, from: IpAddr) {
+    pub(crate) fn uncount(&self, from: IpAddr) {
         let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some((_, count)) = known.get_mut(&smr_listener::limit_key(from)) {
             *count = count.saturating_sub(1);
@@ -65,7 +65,7 @@ mod tests {
         let (here, elsewhere) = ("192.0.2.1".parse().unwrap(), "192.0.2.2".parse().unwrap());
         for _ in 0..100 {
             attempts.count(here, now).unwrap();
-            attempts.forgive(here);
+            attempts.uncount(here);
         }
         for _ in 0..MOST {
             attempts.count(here, now).unwrap();

@@ -23,7 +23,7 @@ const HINT: &str =
     "press Enter in the terminal running `smrctl dashboard`, or restart it, and open the new link";
 
 /// The one-time codes and the token of one process.
-pub(crate) struct Gate {
+pub(crate) struct LoopbackAuth {
     token: String,
     codes: Mutex<VecDeque<OneTimeCode>>,
 }
@@ -35,7 +35,7 @@ struct OneTimeCode {
     used_by: Option<String>,
 }
 
-impl Gate {
+impl LoopbackAuth {
     pub(crate) fn new() -> Self {
         Self { token: random(), codes: Mutex::default() }
     }
@@ -108,7 +108,7 @@ mod tests {
 
     #[test]
     fn a_code_is_good_once_and_for_five_minutes() {
-        let (gate, now) = (Gate::new(), Instant::now());
+        let (gate, now) = (LoopbackAuth::new(), Instant::now());
         let code = gate.code(now);
         assert_eq!(code.len(), 64);
         assert!(gate.exchange("", "", now).is_err());
@@ -126,13 +126,13 @@ mod tests {
 
     #[test]
     fn only_the_token_of_this_process_counts() {
-        let gate = Gate::new();
+        let gate = LoopbackAuth::new();
         let code = gate.code(Instant::now());
         let token = gate.exchange(&code, "", Instant::now()).unwrap();
         assert!(gate.check(Some(&format!("Bearer {token}"))).is_ok());
         for wrong in [None, Some(""), Some(token), Some("Bearer "), Some("Basic eA==")] {
             assert!(gate.check(wrong).is_err(), "{wrong:?}");
         }
-        assert!(Gate::new().check(Some(&format!("Bearer {token}"))).is_err(), "of another process");
+        assert!(LoopbackAuth::new().check(Some(&format!("Bearer {token}"))).is_err(), "of another process");
     }
 }

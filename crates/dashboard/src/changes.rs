@@ -10,19 +10,19 @@ use crate::{
     cluster::Stream,
     relay::{Relay, Source, State},
     table::List,
-    upstream::{QUESTIONS, RETRY, ask, escape},
+    upstream::{POLL_INTERVAL, RETRY, ask, escape},
 };
 
 /// The revisions from which the watches resume.
 #[derive(Default)]
-pub(crate) struct Places {
+pub(crate) struct WatchRevisions {
     all: Option<u64>,
     objects: Option<u64>,
     replicas: Option<u64>,
 }
 
 /// Follows all changes. Never returns.
-pub(crate) async fn follow(relay: &Relay, places: &mut Places) {
+pub(crate) async fn follow(relay: &Relay, places: &mut WatchRevisions) {
     loop {
         watch(relay, &Watched::ALL, &mut places.all).await;
         // The node is too old for the combined watch. When a fallback stream ends, try again: a
@@ -31,7 +31,7 @@ pub(crate) async fn follow(relay: &Relay, places: &mut Places) {
         tokio::select! {
             () = watch(relay, &[Watched::Objects], &mut places.objects) => {}
             () = watch(relay, &[Watched::Replicas], &mut places.replicas) => {}
-            () = questions(relay) => {}
+            () = poll_legacy_node(relay) => {}
         }
     }
 }
@@ -50,7 +50,7 @@ async fn watch(relay: &Relay, what: &[Watched], from: &mut Option<u64>) {
             ..WatchQuery::default()
         };
         let error = match relay.cluster().watch(query, stale).await {
-            Ok(stream) => take_in(relay, what, stream, from).await,
+            Ok(stream) => consume_stream(relay, what, stream, from).await,
             Err(error) if error.code == Code::BadRequest && what.len() > 1 => return,
             Err(error) => error,
         };
@@ -72,7 +72,7 @@ async fn watch(relay: &Relay, what: &[Watched], from: &mut Option<u64>) {
 }
 
 /// Consumes a stream until it fails, and returns the error.
-async fn take_in(
+async fn consume_stream(
     relay: &Relay,
     what: &[Watched],
     mut stream: Stream<StreamItem>,
@@ -127,8 +127,8 @@ async fn take_in(
 }
 
 /// Polls an older node for the data that it cannot watch.
-async fn questions(relay: &Relay) {
-    let mut rounds = tokio::time::interval(QUESTIONS);
+async fn poll_legacy_node(relay: &Relay) {
+    let mut rounds = tokio::time::interval(POLL_INTERVAL);
     rounds.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     let mut before = BTreeSet::new();
     loop {

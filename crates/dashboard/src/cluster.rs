@@ -92,7 +92,7 @@ pub trait Cluster: Send + Sync + 'static {
 
 /// A cluster with the identity of its user.
 #[derive(Clone)]
-pub struct Opened {
+pub struct ClusterSession {
     /// The cluster.
     pub cluster: Arc<dyn Cluster>,
     /// The address of the control API.
@@ -111,5 +111,5 @@ pub trait Contexts: Send + Sync + 'static {
     fn names(&self) -> Result<Vec<String>, ApiError>;
 
     /// Opens the cluster of a context.
-    fn open(&self, name: &str) -> Result<Opened, ApiError>;
+    fn open(&self, name: &str) -> Result<ClusterSession, ApiError>;
 }

@@ -14,8 +14,8 @@ use tokio::time::MissedTickBehavior;
 
 use crate::{
     attempts::Attempts,
-    auth::Gate,
-    cluster::{Contexts, Opened},
+    auth::LoopbackAuth,
+    cluster::{Contexts, ClusterSession},
     guard::Site,
     names::Names,
 };
@@ -42,26 +42,26 @@ pub trait ServingNode: Send + Sync + 'static {
     fn pass(&self, token: &str) -> Result<Pass, ApiError>;
 
     /// Opens the cluster with the permissions of `pass`.
-    fn open(&self, pass: &Pass) -> Result<Opened, ApiError>;
+    fn open(&self, pass: &Pass) -> Result<ClusterSession, ApiError>;
 }
 
 /// The serving mode, which determines how users sign in.
-pub(crate) enum Door {
+pub(crate) enum AccessMode {
     /// On loopback, with the clusters of the user who started the dashboard.
-    Own { gate: Arc<Gate>, contexts: Box<dyn Contexts>, read_only: bool },
+    Own { gate: Arc<LoopbackAuth>, contexts: Box<dyn Contexts>, read_only: bool },
     /// At a node, with that node's cluster.
     Node { node: Box<dyn ServingNode>, attempts: Attempts },
 }
 
 /// The authenticated sender of a request.
-pub(crate) enum Guest {
+pub(crate) enum Principal {
     /// The user who started the dashboard.
     Owner,
     /// A user whose link signed this browser in.
     User(Pass),
 }
 
-impl Door {
+impl AccessMode {
     /// Returns the accepted host names for a connection to address `at`.
     pub(crate) fn site(&self, at: IpAddr) -> Site {
         match self {
@@ -84,7 +84,7 @@ impl Door {
                 let token = node.sign_in(code, page).await;
                 let is_wrong = |error: &ApiError| error.code == Code::Unauthenticated;
                 if !token.as_ref().is_err_and(is_wrong) {
-                    attempts.forgive(from);
+                    attempts.uncount(from);
                 }
                 token
             }
@@ -92,20 +92,20 @@ impl Door {
     }
 
     /// Authenticates an `Authorization` header.
-    pub(crate) fn guest(&self, authorization: Option<&str>) -> Result<Guest, ApiError> {
+    pub(crate) fn guest(&self, authorization: Option<&str>) -> Result<Principal, ApiError> {
         match self {
-            Self::Own { gate, .. } => gate.check(authorization).map(|()| Guest::Owner),
+            Self::Own { gate, .. } => gate.check(authorization).map(|()| Principal::Owner),
             Self::Node { node, .. } => {
                 let token = authorization.and_then(|value| value.strip_prefix("Bearer "));
                 let token = token.filter(|token| !token.is_empty());
-                node.pass(token.ok_or_else(unsigned)?).map(Guest::User)
+                node.pass(token.ok_or_else(unsigned)?).map(Principal::User)
             }
         }
     }
 
     /// Waits until the guest's token is no longer valid.
-    pub(crate) async fn ended(&self, guest: &Guest, authorization: &str) -> ApiError {
-        if matches!(guest, Guest::Owner) {
+    pub(crate) async fn ended(&self, guest: &Principal, authorization: &str) -> ApiError {
+        if matches!(guest, Principal::Owner) {
             return std::future::pending().await;
         }
         let mut clock = tokio::time::interval(CHECK);
@@ -134,24 +134,24 @@ impl Door {
     }
 
     /// Opens a cluster with the guest's permissions.
-    pub(crate) fn open(&self, guest: &Guest, context: &str) -> Result<Opened, ApiError> {
+    pub(crate) fn open(&self, guest: &Principal, context: &str) -> Result<ClusterSession, ApiError> {
         match (self, guest) {
             (Self::Own { contexts, .. }, _) => contexts.open(context),
-            (Self::Node { node, .. }, Guest::User(pass)) => {
+            (Self::Node { node, .. }, Principal::User(pass)) => {
                 node.context(context)?;
                 node.open(pass)
             }
-            (Self::Node { .. }, Guest::Owner) => Err(unsigned()),
+            (Self::Node { .. }, Principal::Owner) => Err(unsigned()),
         }
     }
 
     /// Returns the reason why the guest may not make changes, if any.
-    pub(crate) fn read_only(&self, guest: &Guest) -> Option<&'static str> {
+    pub(crate) fn read_only(&self, guest: &Principal) -> Option<&'static str> {
         match (self, guest) {
             (Self::Own { read_only, .. }, _) => {
                 read_only.then_some("this dashboard was started with `--read-only`")
             }
-            (_, Guest::User(pass)) => (!pass.role.covers(Role::Operator)).then_some(
+            (_, Principal::User(pass)) => (!pass.role.covers(Role::Operator)).then_some(
                 "this browser is signed in as `viewer`, which is read-only; to make changes, use a link created with \
                  `--role operator`",
             ),
@@ -164,7 +164,7 @@ fn unsigned() -> ApiError {
     ApiError::new(Code::Unauthenticated, "this page is not signed in").hint(HINT)
 }
 
-impl Guest {
+impl Principal {
     /// Returns the key of the relay that is shared by all pages with the same permissions.
     pub(crate) fn view(&self, context: &str) -> String {
         match self {

@@ -14,7 +14,7 @@ use tower::ServiceExt as _;
 
 use crate::{
     door::ServingNode,
-    server::{Dashboard, Visitor},
+    server::{Dashboard, ConnectionInfo},
 };
 
 /// Connection limits. Anyone can connect, and a browser needs one connection for its stream and a
@@ -33,9 +33,9 @@ const PATIENCE: Duration = Duration::from_secs(10);
 const GRACE: Duration = Duration::from_secs(2);
 
 /// The running dashboard server of a node.
-pub struct Front(Listener);
+pub struct DashboardListener(Listener);
 
-impl Front {
+impl DashboardListener {
     /// Starts serving. `tls` is consulted for each connection, so a renewed certificate takes
     /// effect with the next one.
     ///
@@ -70,7 +70,7 @@ impl Front {
 async fn answer(connection: Connection, http: Arc<Http>, router: Router) {
     let from = connection.address.ip();
     let Ok(at) = connection.socket().local_addr() else { return };
-    let visitor = Visitor { user: None, from, at: at.ip() };
+    let visitor = ConnectionInfo { user: None, from, at: at.ip() };
     let service = hyper::service::service_fn(move |request: Request<Incoming>| {
         let mut request = request.map(Body::new);
         request.extensions_mut().insert(ConnectInfo(visitor));

@@ -5,7 +5,7 @@
 //! changes to a page, `logs` merges the logs of replicas, and `assets` holds the static files.
 //!
 //! `smrctl dashboard` serves the pages on loopback and supplies the user's [`Contexts`]. A node
-//! serves them to remote browsers ([`Front`]) and implements [`ServingNode`]. Both provide a
+//! serves them to remote browsers ([`DashboardListener`]) and implements [`ServingNode`]. Both provide a
 //! [`Cluster`].
 //!
 //! Invariants: no cluster data is sent without the token; a page can reach only the control API
@@ -33,10 +33,10 @@ mod socket;
 mod table;
 mod upstream;
 
-pub use cluster::{Answer, Cluster, Contexts, LogChunk, Opened, Request, RunOutput, Stream};
+pub use cluster::{Answer, Cluster, Contexts, LogChunk, ClusterSession, Request, RunOutput, Stream};
 pub use door::ServingNode;
-pub use front::Front;
+pub use front::DashboardListener;
 pub use names::Names;
-pub use reached::{Reached, answered};
+pub use reached::{ApiCluster, to_api_error};
 pub use server::{Dashboard, Options};
 pub use smr_listener::Tls;

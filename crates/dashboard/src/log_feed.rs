@@ -28,7 +28,7 @@ const RETRY: Duration = Duration::from_secs(2);
 
 /// A page's request for logs.
 #[derive(Debug, Clone, Deserialize)]
-pub(crate) struct Wanted {
+pub(crate) struct LogRequest {
     /// The id by which the page matches responses.
     pub(crate) id: u64,
     group: String,
@@ -71,7 +71,7 @@ struct Shared {
 }
 
 impl LogFeed {
-    pub(crate) fn start(relay: &Arc<Relay>, wanted: Wanted) -> Self {
+    pub(crate) fn start(relay: &Arc<Relay>, wanted: LogRequest) -> Self {
         let shared = Arc::<Shared>::default();
         let wanted = Arc::new(wanted);
         let mut tasks = JoinSet::new();
@@ -132,7 +132,7 @@ fn pattern(find: &str) -> Regex {
 /// The reader of one replica's log.
 struct Reader {
     relay: Arc<Relay>,
-    wanted: Arc<Wanted>,
+    wanted: Arc<LogRequest>,
     find: Option<Regex>,
     name: Arc<str>,
     shared: Arc<Shared>,

@@ -8,11 +8,11 @@ use smr_wire::{ApiError, Code, EventQuery, ExecQuery, LogQuery, StreamItem, Watc
 use crate::cluster::{Answer, Cluster, LogChunk, Request, RunOutput, Stream};
 
 /// A cluster reached through its control API.
-pub struct Reached(pub Client);
+pub struct ApiCluster(pub Client);
 
 /// Converts a client error to an API error. Any error not sent by the cluster becomes
 /// `Unavailable`.
-pub fn answered(error: ClientError) -> ApiError {
+pub fn to_api_error(error: ClientError) -> ApiError {
     match error {
         ClientError::Api(error) => *error,
         error => {
@@ -26,22 +26,22 @@ pub fn answered(error: ClientError) -> ApiError {
 }
 
 #[async_trait]
-impl Cluster for Reached {
+impl Cluster for ApiCluster {
     async fn request(&self, request: Request) -> Result<Answer, ApiError> {
         let Request { method, path, content_type, body } = request;
         let answer = self.0.forward(method, &path, content_type.as_deref(), body).await;
-        let answer = answer.map_err(answered)?;
+        let answer = answer.map_err(to_api_error)?;
         Ok(Answer { status: answer.status, content_type: answer.content_type, body: answer.body })
     }
 
     async fn watch(&self, query: WatchQuery, stale: bool) -> Result<Stream<StreamItem>, ApiError> {
-        let items = self.0.with_stale_reads(stale).watch(&query).await.map_err(answered)?;
-        Ok(items.map(|item| item.map_err(answered)).boxed())
+        let items = self.0.with_stale_reads(stale).watch(&query).await.map_err(to_api_error)?;
+        Ok(items.map(|item| item.map_err(to_api_error)).boxed())
     }
 
     async fn events(&self, query: EventQuery, stale: bool) -> Result<Stream<StreamItem>, ApiError> {
-        let items = self.0.with_stale_reads(stale).follow_events(&query).await.map_err(answered)?;
-        Ok(items.map(|item| item.map_err(answered)).boxed())
+        let items = self.0.with_stale_reads(stale).follow_events(&query).await.map_err(to_api_error)?;
+        Ok(items.map(|item| item.map_err(to_api_error)).boxed())
     }
 
     async fn logs(
@@ -50,12 +50,12 @@ impl Cluster for Reached {
         replica: &str,
         query: LogQuery,
     ) -> Result<Stream<LogChunk>, ApiError> {
-        let chunks = self.0.logs(group, replica, &query).await.map_err(answered)?;
+        let chunks = self.0.logs(group, replica, &query).await.map_err(to_api_error)?;
         let chunk = |chunk: smr_client::LogChunk| LogChunk {
             stderr: chunk.source == LogSource::Stderr,
             data: chunk.bytes,
         };
-        Ok(chunks.map(move |it| it.map(chunk).map_err(answered)).boxed())
+        Ok(chunks.map(move |it| it.map(chunk).map_err(to_api_error)).boxed())
     }
 
     async fn exec(
@@ -66,13 +66,13 @@ impl Cluster for Reached {
     ) -> Result<Stream<RunOutput>, ApiError> {
         let command = serde_json::to_string(&command).expect("texts are JSON");
         let query = ExecQuery { command, ..ExecQuery::default() };
-        let (input, output) = self.0.exec(group, replica, &query).await.map_err(answered)?.split();
+        let (input, output) = self.0.exec(group, replica, &query).await.map_err(to_api_error)?.split();
         let output = output.map(|said| match said {
             Ok(ExecOutput::Bytes(source, data)) => {
                 Ok(RunOutput::Chunk(LogChunk { stderr: source == LogSource::Stderr, data }))
             }
             Ok(ExecOutput::Exit(code)) => Ok(RunOutput::Exit(code)),
-            Err(error) => Err(answered(error)),
+            Err(error) => Err(to_api_error(error)),
         });
         // Keep the input alive, because dropping it ends the command.
         let held = stream::unfold((output, input), |(mut output, input)| async move {

@@ -216,7 +216,7 @@ impl Page {
     }
 
     /// Returns a message with the unsent changes, if there are any.
-    pub(crate) fn news(&mut self) -> Option<String> {
+    pub(crate) fn take_changes(&mut self) -> Option<String> {
         let state = self.relay.state.lock().unwrap_or_else(PoisonError::into_inner);
         let changes = state.table.since(self.seen);
         drop(state);

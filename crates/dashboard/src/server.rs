@@ -34,9 +34,9 @@ use tokio::net::TcpListener;
 use crate::{
     assets,
     attempts::Attempts,
-    auth::Gate,
-    cluster::{Contexts, Opened, Request, RunOutput},
-    door::{Door, Guest, ServingNode},
+    auth::LoopbackAuth,
+    cluster::{Contexts, ClusterSession, Request, RunOutput},
+    door::{AccessMode, Principal, ServingNode},
     forward, guard, idempotency, owner,
     relay::Relay,
     socket,
@@ -61,19 +61,19 @@ pub struct Options {
 
 /// A dashboard for all clusters of a user, or for the cluster of a node.
 pub struct Dashboard {
-    door: Door,
-    gate: Arc<Gate>,
+    door: AccessMode,
+    gate: Arc<LoopbackAuth>,
     version: String,
     epoch: String,
     /// Number of relays started. Each has its own version sequence.
     started: AtomicU64,
-    open: Mutex<HashMap<String, (Opened, Arc<Relay>)>>,
+    open: Mutex<HashMap<String, (ClusterSession, Arc<Relay>)>>,
     answers: idempotency::Answers,
 }
 
 /// Information about a connection.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Visitor {
+pub(crate) struct ConnectionInfo {
     /// The local uid, if the kernel reports it.
     pub(crate) user: Option<u32>,
     /// Address of the browser.
@@ -82,7 +82,7 @@ pub(crate) struct Visitor {
     pub(crate) at: IpAddr,
 }
 
-impl Connected<IncomingStream<'_, TcpListener>> for Visitor {
+impl Connected<IncomingStream<'_, TcpListener>> for ConnectionInfo {
     fn connect_info(stream: IncomingStream<'_, TcpListener>) -> Self {
         let (server, from) = (stream.io().local_addr().ok(), *stream.remote_addr());
         Self {
@@ -96,19 +96,19 @@ impl Connected<IncomingStream<'_, TcpListener>> for Visitor {
 impl Dashboard {
     /// Creates a loopback dashboard with its own token.
     pub fn new(contexts: impl Contexts, options: Options) -> Arc<Self> {
-        let (gate, contexts) = (Arc::new(Gate::new()), Box::new(contexts));
+        let (gate, contexts) = (Arc::new(LoopbackAuth::new()), Box::new(contexts));
         let read_only = options.read_only;
-        let door = Door::Own { gate: Arc::clone(&gate), contexts, read_only };
+        let door = AccessMode::Own { gate: Arc::clone(&gate), contexts, read_only };
         Self::behind(door, gate, options.version)
     }
 
     /// Creates the dashboard of a node, whose links are issued by the cluster.
     pub(crate) fn at_node(node: impl ServingNode, version: String) -> Arc<Self> {
-        let door = Door::Node { node: Box::new(node), attempts: Attempts::default() };
-        Self::behind(door, Arc::new(Gate::new()), version)
+        let door = AccessMode::Node { node: Box::new(node), attempts: Attempts::default() };
+        Self::behind(door, Arc::new(LoopbackAuth::new()), version)
     }
 
-    fn behind(door: Door, gate: Arc<Gate>, version: String) -> Arc<Self> {
+    fn behind(door: AccessMode, gate: Arc<LoopbackAuth>, version: String) -> Arc<Self> {
         let epoch = gate.code(Instant::now())[..16].to_owned();
         Arc::new(Self {
             door,
@@ -125,7 +125,7 @@ impl Dashboard {
     /// starts.
     pub fn expect_page(&self, context: &str) {
         // The page itself reports any error.
-        if let Ok(relay) = self.relay(&Guest::Owner, context) {
+        if let Ok(relay) = self.relay(&Principal::Owner, context) {
             relay.expect_page();
         }
     }
@@ -141,10 +141,10 @@ impl Dashboard {
     /// When the socket fails.
     pub async fn serve(self: Arc<Self>, listener: TcpListener) -> io::Result<()> {
         let router = self.router();
-        axum::serve(listener, router.into_make_service_with_connect_info::<Visitor>()).await
+        axum::serve(listener, router.into_make_service_with_connect_info::<ConnectionInfo>()).await
     }
 
-    /// Builds the router. Requests must carry a [`Visitor`].
+    /// Builds the router. Requests must carry a [`ConnectionInfo`].
     pub(crate) fn router(self: Arc<Self>) -> Router {
         let once = middleware::from_fn_with_state(Arc::clone(&self), idempotent);
         Router::new()
@@ -160,16 +160,16 @@ impl Dashboard {
             .with_state(self)
     }
 
-    pub(crate) fn door(&self) -> &Door {
+    pub(crate) fn door(&self) -> &AccessMode {
         &self.door
     }
 
     /// Returns the relay for a context.
-    pub(crate) fn relay(&self, guest: &Guest, context: &str) -> Result<Arc<Relay>, ApiError> {
+    pub(crate) fn relay(&self, guest: &Principal, context: &str) -> Result<Arc<Relay>, ApiError> {
         self.opened(guest, context).map(|(_, relay)| relay)
     }
 
-    fn opened(&self, guest: &Guest, context: &str) -> Result<(Opened, Arc<Relay>), ApiError> {
+    fn opened(&self, guest: &Principal, context: &str) -> Result<(ClusterSession, Arc<Relay>), ApiError> {
         let view = guest.view(context);
         let mut open = self.open.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(known) = open.get(&view) {
@@ -187,15 +187,15 @@ impl Dashboard {
 }
 
 /// An error response in the format of the control API.
-struct Refusal(ApiError);
+struct ErrorResponse(ApiError);
 
-impl From<ApiError> for Refusal {
+impl From<ApiError> for ErrorResponse {
     fn from(error: ApiError) -> Self {
         Self(error)
     }
 }
 
-impl axum::response::IntoResponse for Refusal {
+impl axum::response::IntoResponse for ErrorResponse {
     fn into_response(self) -> Response {
         let status = StatusCode::from_u16(self.0.code.status()).unwrap_or_default();
         let mut response = json_response(&json!(ErrorBody { error: self.0 }));
@@ -212,28 +212,28 @@ fn json_response(value: &Value) -> Response {
 /// Checks every request and adds the security headers; see [`guard`].
 async fn guarded(
     State(dashboard): State<Arc<Dashboard>>,
-    ConnectInfo(visitor): ConnectInfo<Visitor>,
+    ConnectInfo(visitor): ConnectInfo<ConnectionInfo>,
     request: HttpRequest,
     next: Next,
 ) -> Response {
     let site = dashboard.door.site(visitor.at);
     let checked = guard::check(&site, request.uri(), request.headers());
     let checked = checked.and_then(|()| match dashboard.door {
-        Door::Own { .. } => welcome(visitor.user),
-        Door::Node { .. } => Ok(()),
+        AccessMode::Own { .. } => check_local_user(visitor.user),
+        AccessMode::Node { .. } => Ok(()),
     });
     let host = guard::host(request.uri(), request.headers());
     let host = if checked.is_ok() { host } else { "127.0.0.1" }.to_owned();
     let mut response = match checked {
         Ok(()) => next.run(request).await,
-        Err(error) => Refusal(error).into_response(),
+        Err(error) => ErrorResponse(error).into_response(),
     };
     response.headers_mut().extend(guard::policies(&site, &host));
     response
 }
 
 /// Admits only the owner of this process and root, if the uid is known.
-fn welcome(user: Option<u32>) -> Result<(), ApiError> {
+fn check_local_user(user: Option<u32>) -> Result<(), ApiError> {
     match (user, owner::own()) {
         (Some(user), Some(own)) if user != own && user != 0 => {
             let message = format!("this dashboard belongs to user {own}, but you are user {user}");
@@ -252,9 +252,9 @@ struct SignIn {
 
 async fn sign_in(
     State(dashboard): State<Arc<Dashboard>>,
-    ConnectInfo(visitor): ConnectInfo<Visitor>,
+    ConnectInfo(visitor): ConnectInfo<ConnectionInfo>,
     body: Bytes,
-) -> Result<Response, Refusal> {
+) -> Result<Response, ErrorResponse> {
     let SignIn { code, page } = read_json(&body)?;
     let token = dashboard.door.exchange(&code, &page, visitor.from).await?;
     Ok(json_response(&json!({"token": token})))
@@ -266,15 +266,15 @@ fn read_json<T: serde::de::DeserializeOwned>(body: &[u8]) -> Result<T, ApiError>
 
 /// An extractor for the authenticated guest. It runs before the body is read, so unauthenticated
 /// clients cannot upload one.
-struct SignedIn(Guest);
+struct SignedIn(Principal);
 
 impl FromRequestParts<Arc<Dashboard>> for SignedIn {
-    type Rejection = Refusal;
+    type Rejection = ErrorResponse;
 
     async fn from_request_parts(
         parts: &mut Parts,
         dashboard: &Arc<Dashboard>,
-    ) -> Result<Self, Refusal> {
+    ) -> Result<Self, ErrorResponse> {
         let value = parts.headers.get(header::AUTHORIZATION);
         let guest = dashboard.door.guest(value.and_then(|value| value.to_str().ok()))?;
         Ok(Self(guest))
@@ -293,7 +293,7 @@ async fn idempotent(
         return next.run(request).await;
     }
     let made = idempotency::answer(&dashboard.answers, &dashboard.epoch, BODY, request, next).await;
-    made.unwrap_or_else(|error| Refusal(error).into_response())
+    made.unwrap_or_else(|error| ErrorResponse(error).into_response())
 }
 
 /// Returns the user's identity in a cluster, and the available contexts. `-` means the first
@@ -302,14 +302,14 @@ async fn session(
     State(dashboard): State<Arc<Dashboard>>,
     SignedIn(guest): SignedIn,
     Path(context): Path<String>,
-) -> Result<Response, Refusal> {
+) -> Result<Response, ErrorResponse> {
     let (context, contexts) = dashboard.door.contexts(context)?;
     let (opened, relay) = dashboard.opened(&guest, &context)?;
     relay.expect_page();
     // Pages with the same permissions share a cluster, but each session has its own expiry.
     let expires = match &guest {
-        Guest::Owner => opened.expires,
-        Guest::User(pass) => pass.until,
+        Principal::Owner => opened.expires,
+        Principal::User(pass) => pass.until,
     };
     Ok(json_response(&json!({
         "context": context,
@@ -338,7 +338,7 @@ async fn api(
     uri: Uri,
     headers: HeaderMap,
     body: Bytes,
-) -> Result<Response, Refusal> {
+) -> Result<Response, ErrorResponse> {
     // Use the raw path, so that names stay percent-encoded.
     let path = uri.path().splitn(5, '/').nth(4).unwrap_or_default();
     forward::check(&method, path, uri.query(), dashboard.door.read_only(&guest))?;
@@ -379,7 +379,7 @@ async fn exec(
     SignedIn(guest): SignedIn,
     Path((context, group, replica)): Path<(String, String, String)>,
     body: Bytes,
-) -> Result<Response, Refusal> {
+) -> Result<Response, ErrorResponse> {
     if let Some(why) = dashboard.door.read_only(&guest) {
         return Err(ApiError::new(Code::Forbidden, why).into());
     }

@@ -9,8 +9,8 @@ use smr_wire::{ApiError, Code};
 use tokio::time::Instant;
 
 use crate::{
-    door::Guest,
-    log_feed::{Batch, LogFeed, Wanted},
+    door::Principal,
+    log_feed::{Batch, LogFeed, LogRequest},
     relay::Relay,
     server::Dashboard,
 };
@@ -38,15 +38,15 @@ struct Hello {
 
 /// Any later message of a page.
 #[derive(Deserialize)]
-struct Wish {
+struct PageMessage {
     /// The logs to read, replacing the previous request.
-    logs: Option<Wanted>,
+    logs: Option<LogRequest>,
 }
 
 /// Serves a page until it disconnects.
 pub(crate) async fn serve(mut socket: WebSocket, dashboard: Arc<Dashboard>) {
-    let error = match greet(&mut socket, &dashboard).await {
-        Ok(Some(Greeted { hello, authorization, guest, relay })) => {
+    let error = match handshake(&mut socket, &dashboard).await {
+        Ok(Some(AuthenticatedPage { hello, authorization, guest, relay })) => {
             let ended = dashboard.door().ended(&guest, &authorization);
             let _ = talk(socket, &hello, &relay, ended).await;
             return;
@@ -58,14 +58,14 @@ pub(crate) async fn serve(mut socket: WebSocket, dashboard: Arc<Dashboard>) {
 }
 
 /// A page that is signed in.
-struct Greeted {
+struct AuthenticatedPage {
     hello: Hello,
     authorization: String,
-    guest: Guest,
+    guest: Principal,
     relay: Arc<Relay>,
 }
 
-async fn greet(socket: &mut WebSocket, dashboard: &Dashboard) -> Result<Option<Greeted>, ApiError> {
+async fn handshake(socket: &mut WebSocket, dashboard: &Dashboard) -> Result<Option<AuthenticatedPage>, ApiError> {
     let Ok(Some(Ok(Message::Text(text)))) = tokio::time::timeout(HELLO, socket.recv()).await else {
         return Ok(None);
     };
@@ -75,7 +75,7 @@ async fn greet(socket: &mut WebSocket, dashboard: &Dashboard) -> Result<Option<G
     let authorization = format!("Bearer {}", hello.token);
     let guest = dashboard.door().guest(Some(&authorization))?;
     let relay = dashboard.relay(&guest, &hello.context)?;
-    Ok(Some(Greeted { hello, authorization, guest, relay }))
+    Ok(Some(AuthenticatedPage { hello, authorization, guest, relay }))
 }
 
 /// Sends updates until the page disconnects or its session ends.
@@ -95,7 +95,7 @@ async fn talk(
             () = page.changed(), if !is_new => is_new = true,
             () = tokio::time::sleep_until(next), if is_new => {
                 is_new = false;
-                if let Some(news) = page.news() {
+                if let Some(news) = page.take_changes() {
                     socket.send(Message::text(news)).await?;
                 }
                 next = Instant::now() + if page.is_complete() { GATHER } else { GATHER_FIRST };
@@ -108,7 +108,7 @@ async fn talk(
                 socket.send(Message::text(log_message(id, &batch))).await?;
             }
             message = socket.recv() => match message {
-                Some(Ok(Message::Text(text))) => match serde_json::from_str::<Wish>(&text) {
+                Some(Ok(Message::Text(text))) => match serde_json::from_str::<PageMessage>(&text) {
                     Ok(wish) => logs = wish.logs.map(|it| (it.id, LogFeed::start(relay, it))),
                     Err(error) => tracing::debug!(%error, "unknown request from a page"),
                 },

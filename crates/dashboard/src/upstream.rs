@@ -8,14 +8,14 @@ use smr_wire::{ApiError, Code, ErrorBody, EventQuery, StreamItem};
 use tokio::{sync::watch, time::MissedTickBehavior};
 
 use crate::{
-    changes::{self, Places},
+    changes::{self, WatchRevisions},
     cluster::Request,
     relay::{Relay, Source},
     table::List,
 };
 
 /// Poll interval for data that cannot be watched.
-pub(crate) const QUESTIONS: Duration = Duration::from_secs(2);
+pub(crate) const POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// Delay before reopening a failed stream.
 pub(crate) const RETRY: Duration = Duration::from_secs(1);
 /// How long to keep following after the last page closes, which covers a reload.
@@ -25,11 +25,11 @@ const EVENTS: usize = 300;
 
 /// Follows the cluster whenever pages are open. Returns when the relay is dropped.
 pub(crate) async fn run(relay: Weak<Relay>, mut pages: watch::Receiver<usize>) {
-    let (mut places, mut from) = (Places::default(), None);
+    let (mut places, mut from) = (WatchRevisions::default(), None);
     while pages.wait_for(|pages| *pages > 0).await.is_ok() {
         let Some(relay) = relay.upgrade() else { return };
         tokio::select! {
-            () = deserted(&mut pages) => {}
+            () = wait_until_idle(&mut pages) => {}
             ((), (), ()) = async {
                 tokio::join!(
                     changes::follow(&relay, &mut places),
@@ -42,7 +42,7 @@ pub(crate) async fn run(relay: Weak<Relay>, mut pages: watch::Receiver<usize>) {
 }
 
 /// Returns when no page has been open for a while.
-async fn deserted(pages: &mut watch::Receiver<usize>) {
+async fn wait_until_idle(pages: &mut watch::Receiver<usize>) {
     loop {
         if pages.wait_for(|pages| *pages == 0).await.is_err() {
             return;
@@ -93,7 +93,7 @@ async fn events(relay: &Relay, from: &mut Option<u64>) {
 
 /// Polls the repositories, which cannot be watched.
 async fn repositories(relay: &Relay) {
-    let mut rounds = tokio::time::interval(QUESTIONS);
+    let mut rounds = tokio::time::interval(POLL_INTERVAL);
     rounds.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         rounds.tick().await;

@@ -20,7 +20,7 @@ use futures_util::{SinkExt as _, StreamExt as _};
 use jiff::Timestamp;
 use reqwest::{Certificate, Client, Method, Response};
 use serde_json::{Value, json};
-use smr_dashboard::{Contexts as _, Dashboard, Front, Names, Opened, Options, ServingNode};
+use smr_dashboard::{Contexts as _, Dashboard, DashboardListener, Names, ClusterSession, Options, ServingNode};
 use smr_pki::{Authority, ExposeSecret as _, Pass, Role, Subject, WebCertificate};
 use smr_wire::{ApiError, Code};
 use tokio::net::TcpListener;
@@ -366,14 +366,14 @@ impl ServingNode for Node {
         Ok(Pass { user, serial, role: self.role, not_after: Timestamp::MAX, until: Timestamp::MAX })
     }
 
-    fn open(&self, pass: &Pass) -> Result<Opened, ApiError> {
+    fn open(&self, pass: &Pass) -> Result<ClusterSession, ApiError> {
         let opened = self.cluster.open("played")?;
-        Ok(Opened { user: pass.user.clone(), role: pass.role.to_string(), ..opened })
+        Ok(ClusterSession { user: pass.user.clone(), role: pass.role.to_string(), ..opened })
     }
 }
 
 /// Starts a node's dashboard and a client that trusts its certificate.
-async fn node(role: Role) -> (Node, Front, Client) {
+async fn node(role: Role) -> (Node, DashboardListener, Client) {
     let _ = rustls::crypto::ring::default_provider().install_default();
     let (day, now) = (Duration::from_hours(24), Timestamp::now());
     let authority = Authority::create(day * 2, now).unwrap();
@@ -389,7 +389,7 @@ async fn node(role: Role) -> (Node, Front, Client) {
     };
     let listen = ["127.0.0.1:0".parse().unwrap()];
     let tls = Arc::new(move || web.server_config());
-    let front = Front::start(node.clone(), "1".to_owned(), &listen, tls).unwrap();
+    let front = DashboardListener::start(node.clone(), "1".to_owned(), &listen, tls).unwrap();
     let trusted = Certificate::from_pem(authority.certificate_pem().as_bytes()).unwrap();
     let http = Client::builder().no_proxy().timeout(Duration::from_secs(20));
     (node, front, http.tls_certs_only([trusted]).build().unwrap())

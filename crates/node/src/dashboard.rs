@@ -15,7 +15,7 @@ use jiff::Timestamp;
 use smr_client::Client;
 use smr_config::{Config, Dashboard};
 use smr_control::{Control, keyspace};
-use smr_dashboard::{Front, Names, Opened, Reached, ServingNode, answered};
+use smr_dashboard::{DashboardListener, Names, ClusterSession, ApiCluster, ServingNode, to_api_error};
 use smr_pki::{Pass, PassKey, RevocationList};
 use smr_server::InProcessApi;
 use smr_wire::{ApiError, Code};
@@ -42,7 +42,7 @@ pub(crate) fn certificate(config: &Dashboard) -> anyhow::Result<Option<Arc<Certi
 
 /// The running dashboard server.
 pub(crate) struct DashboardServer {
-    front: Front,
+    front: DashboardListener,
     /// The dashboard's URL, as published in [`smr_model::NodeStatus::dashboard`].
     pub(crate) url: String,
 }
@@ -87,7 +87,7 @@ impl DashboardServer {
             key: Mutex::default(),
         };
         let version = smr_wire::program_version().to_owned();
-        let front = Front::start(pages, version, &listen, tls)
+        let front = DashboardListener::start(pages, version, &listen, tls)
             .context("cannot serve the dashboard (`dashboard.listen`)")?;
         let port = front.addresses().first().map_or(0, SocketAddr::port);
         let url = format!("https://{host}:{port}");
@@ -216,12 +216,12 @@ impl ServingNode for DashboardBackend {
         Ok(pass)
     }
 
-    fn open(&self, pass: &Pass) -> Result<Opened, ApiError> {
+    fn open(&self, pass: &Pass) -> Result<ClusterSession, ApiError> {
         let (api, identity) = (self.api.clone(), pass.identity());
         let connect = Arc::new(move || api.connect(identity.clone()));
         let client = Client::in_process(&self.url, connect, smr_client::Options::default());
-        Ok(Opened {
-            cluster: Arc::new(Reached(client.map_err(answered)?)),
+        Ok(ClusterSession {
+            cluster: Arc::new(ApiCluster(client.map_err(to_api_error)?)),
             api: self.url.clone(),
             user: pass.user.clone(),
             role: pass.role.to_string(),

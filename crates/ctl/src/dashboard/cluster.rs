@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use smr_cli_runtime::settings::Settings;
 use smr_client::{Client, Options};
-use smr_dashboard::{Contexts, Opened, Reached, answered};
+use smr_dashboard::{Contexts, ClusterSession, ApiCluster, to_api_error};
 use smr_pki::ContextStore;
 use smr_wire::{ApiError, Code};
 
@@ -28,13 +28,13 @@ impl Contexts for UserContexts {
         Ok(names)
     }
 
-    fn open(&self, name: &str) -> Result<Opened, ApiError> {
+    fn open(&self, name: &str) -> Result<ClusterSession, ApiError> {
         let context = self.store.get(name).map_err(|err| context_error(&err))?;
         let credentials = context.credentials().map_err(|err| context_error(&err))?;
-        let client = Client::new(&context, Options::default()).map_err(answered)?;
+        let client = Client::new(&context, Options::default()).map_err(to_api_error)?;
         let user = credentials.identity();
-        Ok(Opened {
-            cluster: Arc::new(Reached(client)),
+        Ok(ClusterSession {
+            cluster: Arc::new(ApiCluster(client)),
             api: context.api_url().to_owned(),
             user: user.name.clone(),
             role: user.role.as_str().to_owned(),

@@ -8,7 +8,7 @@ use async_trait::async_trait;
 use futures_util::{StreamExt as _, stream};
 use jiff::{SignedDuration, Timestamp};
 use serde_json::{Value, json};
-use smr_dashboard::{Answer, Cluster, Contexts, LogChunk, Opened, Request, RunOutput, Stream};
+use smr_dashboard::{Answer, Cluster, Contexts, LogChunk, ClusterSession, Request, RunOutput, Stream};
 use smr_model::{
     EngineState, Event, Kind, ObjectKey, Reason, ReplicaKey, ReplicaState, ReplicaStatus,
 };
@@ -48,11 +48,11 @@ impl Played {
     /// Creates a cluster of this size. One workload crashes, one waits for memory and one displays
     /// the XSS payload.
     pub(crate) fn new(nodes: u32, replicas: u32) -> Self {
-        Self::of(false, nodes, replicas)
+        Self::with_version(false, nodes, replicas)
     }
 
     /// Creates a cluster that simulates an earlier release if `older` is set.
-    pub(crate) fn of(older: bool, nodes: u32, replicas: u32) -> Self {
+    pub(crate) fn with_version(older: bool, nodes: u32, replicas: u32) -> Self {
         let replicas = (0..replicas).map(|number| replica(number, nodes)).collect();
         let news = broadcast::Sender::new(4096);
         Self(Arc::new(Inner {
@@ -193,11 +193,11 @@ impl Contexts for Played {
         Ok(vec!["played".to_owned()])
     }
 
-    fn open(&self, name: &str) -> Result<Opened, ApiError> {
+    fn open(&self, name: &str) -> Result<ClusterSession, ApiError> {
         if name != "played" {
             return Err(ApiError::new(Code::NotFound, format!("there is no context `{name}`")));
         }
-        Ok(Opened {
+        Ok(ClusterSession {
             cluster: Arc::new(self.clone()),
             api: "https://played:1443".to_owned(),
             user: "alice".to_owned(),
