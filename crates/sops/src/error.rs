@@ -44,7 +44,7 @@ pub enum Error {
         list(recipients),
         list(ours)
     )]
-    NotForUs {
+    NoMatchingKey {
         /// The recipients of the file.
         recipients: Vec<String>,
         /// The public keys of the given identities.
@@ -76,7 +76,7 @@ pub enum Error {
     },
     /// A value is in plain text although the file's rule requires encryption.
     #[error("the value of `{path}` on line {line} is not encrypted; set it with `sops edit`")]
-    NotSealed {
+    UnencryptedValue {
         /// The path of the value.
         path: String,
         /// The one-based line number.

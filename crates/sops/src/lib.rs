@@ -32,7 +32,7 @@ use std::{borrow::Cow, sync::LazyLock};
 use flat::Flat;
 use header::Header;
 use regex::Regex;
-use seal::{DataKey, Opened};
+use seal::{DataKey, Decrypted};
 use tree::{Content, Node};
 use walk::{HEADER, Walk};
 
@@ -98,15 +98,15 @@ pub fn decrypt_file(
     let header = documents.first().and_then(|root| root.get(HEADER));
     let header = Header::read(header.ok_or(Error::NotEncrypted)?)?;
     let key = data_key(&header, keys)?;
-    let mut walk = Walk::new(&key, &header, |value| Some(value.written()));
+    let mut walk = Walk::new(&key, &header, |value| Some(value.to_yaml()));
     for document in &documents {
         walk.document(document)?;
     }
     let (changes, values) = walk.finish()?;
     if let Some(data) = envelope(name, &documents) {
         let path = "data".to_owned();
-        return match key.open(data.text().unwrap_or_default(), "data:") {
-            Ok(Opened::Value(value)) => {
+        return match key.decrypt(data.text().unwrap_or_default(), "data:") {
+            Ok(Decrypted::Value(value)) => {
                 let text = value.text().ok_or(Error::Binary { path, line: data.line })?;
                 Ok((Zeroizing::new(text.to_owned()), values))
             }
@@ -140,9 +140,9 @@ fn without_comments(text: Zeroizing<String>) -> Zeroizing<String> {
 
 /// Decrypts the file's data key, using the first recipient for which there is a key.
 fn data_key(header: &Header<'_>, keys: &Keys) -> Result<DataKey, Error> {
-    let mut opened = header.sealed_keys.iter().filter_map(|(to, text)| keys.open(to, text));
+    let mut opened = header.sealed_keys.iter().filter_map(|(to, text)| keys.decrypt(to, text));
     let Some(bytes) = opened.next() else {
-        return Err(Error::NotForUs {
+        return Err(Error::NoMatchingKey {
             recipients: header.sealed_keys.iter().map(|(to, _)| (*to).to_owned()).collect(),
             ours: keys.recipients().map(str::to_owned).collect(),
         });

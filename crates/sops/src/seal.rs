@@ -18,7 +18,7 @@ pub(crate) fn is_sealed(text: &str) -> bool {
 pub(crate) struct DataKey(AesGcm<Aes256, U32>);
 
 /// The result of decrypting a value.
-pub(crate) enum Opened {
+pub(crate) enum Decrypted {
     /// A value.
     Value(Value),
     /// A comment in a list, which SOPS stores as a list item.
@@ -41,19 +41,19 @@ impl DataKey {
     }
 
     /// Decrypts a value. `place` is its additional authenticated data.
-    pub(crate) fn open(&self, sealed: &str, place: &str) -> Result<Opened, Fault> {
+    pub(crate) fn decrypt(&self, sealed: &str, place: &str) -> Result<Decrypted, Fault> {
         let (bytes, kind) = self.bytes(sealed, place).ok_or(Fault::Damaged)?;
         let text = std::str::from_utf8(&bytes).unwrap_or_default();
-        Ok(Opened::Value(match kind {
+        Ok(Decrypted::Value(match kind {
             "str" | "bytes" | "time" => Value::Text(bytes),
-            "int" => Value::Whole(text.parse().map_err(|_| Fault::Damaged)?),
-            "float" => Value::Fraction(text.parse().map_err(|_| Fault::Damaged)?),
+            "int" => Value::Integer(text.parse().map_err(|_| Fault::Damaged)?),
+            "float" => Value::Float(text.parse().map_err(|_| Fault::Damaged)?),
             "bool" => match text {
-                "True" | "true" => Value::Truth(true),
-                "False" | "false" => Value::Truth(false),
+                "True" | "true" => Value::Bool(true),
+                "False" | "false" => Value::Bool(false),
                 _ => return Err(Fault::Damaged),
             },
-            "comment" => return Ok(Opened::Comment),
+            "comment" => return Ok(Decrypted::Comment),
             _ if kind.len() <= 16 && kind.bytes().all(|b| b.is_ascii_alphanumeric()) => {
                 return Err(Fault::Type(kind.to_owned()));
             }

@@ -9,11 +9,11 @@ pub(crate) enum Value {
     /// A string or arbitrary bytes.
     Text(Zeroizing<Vec<u8>>),
     /// An integer.
-    Whole(i64),
+    Integer(i64),
     /// A floating-point number.
-    Fraction(f64),
+    Float(f64),
     /// A boolean.
-    Truth(bool),
+    Bool(bool),
 }
 
 impl Value {
@@ -21,11 +21,11 @@ impl Value {
     pub(crate) fn of_plain(text: &str) -> Option<Self> {
         Some(match text {
             "" | "~" | "null" | "Null" | "NULL" => return None,
-            "true" | "True" | "TRUE" => Self::Truth(true),
-            "false" | "False" | "FALSE" => Self::Truth(false),
-            ".nan" | ".NaN" | ".NAN" => Self::Fraction(f64::NAN),
-            ".inf" | ".Inf" | ".INF" | "+.inf" | "+.Inf" | "+.INF" => Self::Fraction(f64::INFINITY),
-            "-.inf" | "-.Inf" | "-.INF" => Self::Fraction(f64::NEG_INFINITY),
+            "true" | "True" | "TRUE" => Self::Bool(true),
+            "false" | "False" | "FALSE" => Self::Bool(false),
+            ".nan" | ".NaN" | ".NAN" => Self::Float(f64::NAN),
+            ".inf" | ".Inf" | ".INF" | "+.inf" | "+.Inf" | "+.INF" => Self::Float(f64::INFINITY),
+            "-.inf" | "-.Inf" | "-.INF" => Self::Float(f64::NEG_INFINITY),
             _ => number(text).unwrap_or_else(|| Self::of_text(text)),
         })
     }
@@ -36,15 +36,15 @@ impl Value {
     }
 
     /// Adds the value to the digest of the file.
-    pub(crate) fn count(&self, digest: &mut Sha512) {
+    pub(crate) fn hash_into(&self, digest: &mut Sha512) {
         match self {
             Self::Text(bytes) => digest.update(bytes),
-            Self::Whole(number) => digest.update(number.to_string()),
-            Self::Fraction(f64::INFINITY) => digest.update("+Inf"),
-            Self::Fraction(f64::NEG_INFINITY) => digest.update("-Inf"),
-            Self::Fraction(number) => digest.update(number.to_string()),
-            Self::Truth(true) => digest.update("True"),
-            Self::Truth(false) => digest.update("False"),
+            Self::Integer(number) => digest.update(number.to_string()),
+            Self::Float(f64::INFINITY) => digest.update("+Inf"),
+            Self::Float(f64::NEG_INFINITY) => digest.update("-Inf"),
+            Self::Float(number) => digest.update(number.to_string()),
+            Self::Bool(true) => digest.update("True"),
+            Self::Bool(false) => digest.update("False"),
         }
     }
 
@@ -63,12 +63,12 @@ impl Value {
                 Ok(text) => Zeroizing::new(text.to_owned()),
                 Err(_) => Zeroizing::new(STANDARD.encode(bytes)),
             },
-            other => other.written(),
+            other => other.to_yaml(),
         }
     }
 
     /// Formats the value as single-line YAML. Except for non-UTF-8 bytes, this is also valid JSON.
-    pub(crate) fn written(&self) -> Zeroizing<String> {
+    pub(crate) fn to_yaml(&self) -> Zeroizing<String> {
         match self {
             Self::Text(bytes) => match std::str::from_utf8(bytes) {
                 Ok(text) => quoted(text),
@@ -77,12 +77,12 @@ impl Value {
                     Zeroizing::new(["!!binary \"", encoded.as_str(), "\""].concat())
                 }
             },
-            Self::Whole(number) => number.to_string().into(),
-            Self::Fraction(number) if number.is_nan() => ".nan".to_owned().into(),
-            Self::Fraction(f64::INFINITY) => ".inf".to_owned().into(),
-            Self::Fraction(f64::NEG_INFINITY) => "-.inf".to_owned().into(),
-            Self::Fraction(number) => number.to_string().into(),
-            Self::Truth(truth) => truth.to_string().into(),
+            Self::Integer(number) => number.to_string().into(),
+            Self::Float(number) if number.is_nan() => ".nan".to_owned().into(),
+            Self::Float(f64::INFINITY) => ".inf".to_owned().into(),
+            Self::Float(f64::NEG_INFINITY) => "-.inf".to_owned().into(),
+            Self::Float(number) => number.to_string().into(),
+            Self::Bool(truth) => truth.to_string().into(),
         }
     }
 }
@@ -105,11 +105,11 @@ fn number(text: &str) -> Option<Value> {
         _ => (10, digits),
     };
     if let Ok(number) = i64::from_str_radix(&format!("{sign}{digits}"), radix) {
-        return Some(Value::Whole(number));
+        return Some(Value::Integer(number));
     }
     let is_float = text.bytes().all(|b| b.is_ascii_digit() || b".eE+-".contains(&b));
     let number = text.parse::<f64>().ok().filter(|number| is_float && number.is_finite())?;
-    Some(Value::Fraction(number))
+    Some(Value::Float(number))
 }
 
 /// Quotes text so that YAML and JSON read it identically.

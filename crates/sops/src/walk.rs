@@ -9,7 +9,7 @@ use crate::{
     change::Change,
     error::Error,
     header::Header,
-    seal::{DataKey, Fault, Opened, is_sealed},
+    seal::{DataKey, Fault, Decrypted, is_sealed},
     tree::{Content, Node},
     value::Value,
 };
@@ -38,7 +38,7 @@ enum Step<'a> {
 
 /// The kind of a visited node.
 #[derive(PartialEq)]
-enum Found {
+enum NodeKind {
     Value,
     Comment,
 }
@@ -85,8 +85,8 @@ impl<'a> Walk<'a> {
     /// Verifies the MAC, and returns the text edits and the decrypted values.
     pub(crate) fn finish(self) -> Result<(Vec<Change>, Vec<Zeroizing<String>>), Error> {
         let found = format!("{:X}", self.digest.finalize());
-        match self.key.open(self.header.digest, self.header.written_at) {
-            Ok(Opened::Value(Value::Text(expected))) if *expected == found.as_bytes() => {
+        match self.key.decrypt(self.header.digest, self.header.written_at) {
+            Ok(Decrypted::Value(Value::Text(expected))) if *expected == found.as_bytes() => {
                 Ok((self.changes, self.values))
             }
             _ => Err(Error::Altered),
@@ -95,31 +95,31 @@ impl<'a> Walk<'a> {
 
     fn entry(&mut self, key: &'a str, value: &'a Node<'_>) -> Result<(), Error> {
         self.path.push(Step::Key(key));
-        if self.value(value)? == Found::Comment {
+        if self.value(value)? == NodeKind::Comment {
             return Err(self.fault(value, Fault::Type("comment".to_owned())));
         }
         self.path.pop();
         Ok(())
     }
 
-    fn value(&mut self, node: &'a Node<'_>) -> Result<Found, Error> {
+    fn value(&mut self, node: &'a Node<'_>) -> Result<NodeKind, Error> {
         match &node.content {
             Content::Map(entries, _) => {
                 for entry in entries {
                     self.entry(&entry.key, &entry.value)?;
                 }
-                Ok(Found::Value)
+                Ok(NodeKind::Value)
             }
             Content::List(items, flow) => {
                 for (index, item) in items.iter().enumerate() {
                     self.path.push(Step::Item(index));
-                    if self.value(item)? == Found::Comment {
+                    if self.value(item)? == NodeKind::Comment {
                         let next = items.get(index + 1).map(|next| next.span.start);
                         self.changes.push(Change::remove_item(item.span.clone(), next, *flow));
                     }
                     self.path.pop();
                 }
-                Ok(Found::Value)
+                Ok(NodeKind::Value)
             }
             Content::Text(text) | Content::Plain(text) | Content::Binary(text) => {
                 self.scalar(node, text)
@@ -127,14 +127,14 @@ impl<'a> Walk<'a> {
         }
     }
 
-    fn scalar(&mut self, node: &'a Node<'_>, text: &str) -> Result<Found, Error> {
+    fn scalar(&mut self, node: &'a Node<'_>, text: &str) -> Result<NodeKind, Error> {
         let sealed = is_sealed(text);
         if !self.header.rule.covers(self.keys(), sealed) {
             if !self.header.checks_sealed_only {
                 let value = plain(node).map_err(|fault| self.fault(node, fault))?;
-                value.inspect(|value| value.count(&mut self.digest));
+                value.inspect(|value| value.hash_into(&mut self.digest));
             }
-            return Ok(Found::Value);
+            return Ok(NodeKind::Value);
         }
         if !sealed {
             // SOPS does not encrypt null or empty strings.
@@ -143,18 +143,18 @@ impl<'a> Walk<'a> {
                 _ => text.is_empty(),
             };
             let (path, line) = (self.shown(), node.line);
-            return if is_empty { Ok(Found::Value) } else { Err(Error::NotSealed { path, line }) };
+            return if is_empty { Ok(NodeKind::Value) } else { Err(Error::UnencryptedValue { path, line }) };
         }
         let place: String = self.keys().flat_map(|key| [key, ":"]).collect();
-        match self.key.open(text, &place).map_err(|fault| self.fault(node, fault))? {
-            Opened::Comment => Ok(Found::Comment),
-            Opened::Value(value) => {
-                value.count(&mut self.digest);
+        match self.key.decrypt(text, &place).map_err(|fault| self.fault(node, fault))? {
+            Decrypted::Comment => Ok(NodeKind::Comment),
+            Decrypted::Value(value) => {
+                value.hash_into(&mut self.digest);
                 self.values.push(value.plain());
                 let (path, line) = (self.shown(), node.line);
                 let written = (self.write)(&value).ok_or(Error::Binary { path, line })?;
                 self.changes.push(Change::replace(node.span.clone(), written));
-                Ok(Found::Value)
+                Ok(NodeKind::Value)
             }
         }
     }

@@ -77,7 +77,7 @@ fn a_value_that_is_not_encrypted_is_protected_as_well() {
 fn a_value_that_was_written_in_plain_text_is_named() {
     let text = changed("some.yaml", "    port:", "    added: by hand\n    port:");
     match refused(&text) {
-        Error::NotSealed { path, line: found } => {
+        Error::UnencryptedValue { path, line: found } => {
             assert_eq!((path.as_str(), found), ("spec.added", line(&text, "added:")));
         }
         error => panic!("{error}"),
