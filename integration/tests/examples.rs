@@ -9,14 +9,14 @@ use jiff::Timestamp;
 use smr_compose::{Memory, Options, load};
 use smr_integration::images::{RECIPES, image_name};
 use smr_model::{SourceName, Spec};
-use smr_pack::Piece;
+use smr_pack::SourceText;
 
 #[test]
 fn every_definition_is_valid_and_every_image_can_be_built() {
     let images: Vec<String> = RECIPES.iter().map(|recipe| image_name(recipe.name)).collect();
     let files = definitions();
     assert!(files.len() >= 6, "{} files", files.len());
-    for Piece { file, text, .. } in files {
+    for SourceText { file, text, .. } in files {
         let parsed = smr_model::parse(&text, &SourceName::new(file.clone()));
         let (definitions, warnings) = parsed.into_result().unwrap();
         assert!(warnings.is_empty(), "{warnings:?}");
@@ -45,7 +45,7 @@ fn the_compose_file_is_valid_and_every_image_can_be_built() {
 }
 
 /// Returns the definitions of all packs, rendered with their default variables.
-fn definitions() -> Vec<Piece> {
+fn definitions() -> Vec<SourceText> {
     let packs = fs::read_dir("../examples").unwrap().flatten().map(|pack| pack.path());
     let read = |pack: PathBuf| smr_pack::read_dir(&pack, &[], Timestamp::now()).unwrap().pieces;
     packs.filter(|pack| pack.join("Pack.yaml").is_file()).flat_map(read).collect()

@@ -10,7 +10,7 @@ use std::{
 
 use smr_cli_runtime::{args::ConvertArgs, error::Error, settings::Settings};
 use smr_model::Spec;
-use smr_pack::{Found, Piece};
+use smr_pack::{LoadedSources, SourceText};
 
 use super::{DONE, Outcome};
 use crate::source::{self, ReadOptions};
@@ -19,7 +19,7 @@ use crate::source::{self, ReadOptions};
 pub(crate) async fn run(settings: &Settings, args: ConvertArgs) -> Outcome {
     let mut reading = ReadOptions::new(settings, &args.source.variables)?;
     reading.compose.comments = true;
-    let mut found = Found::default();
+    let mut found = LoadedSources::default();
     for group in source::group_by_project(&args.source.sources) {
         let more = source::project(&group, &reading).await?;
         found.pieces.extend(more.pieces);
@@ -50,7 +50,7 @@ pub(crate) async fn run(settings: &Settings, args: ConvertArgs) -> Outcome {
 
 /// Returns the text of a definition, with `endpoint: vip` added if applying the Compose file would
 /// give the service a virtual address. A plain definition has none by default.
-fn with_endpoint(piece: &Piece) -> String {
+fn with_endpoint(piece: &SourceText) -> String {
     let gets_address = piece.parse().documents.iter().any(|document| {
         matches!(&document.definition.spec, Spec::Containers(spec, _)
             if spec.endpoint.is_none() && spec.suits_virtual_address())
@@ -60,9 +60,9 @@ fn with_endpoint(piece: &Piece) -> String {
 }
 
 /// Validates the definitions as `apply` would, and returns the warnings.
-fn validate(pieces: &[Piece]) -> Result<Vec<String>, Error> {
+fn validate(pieces: &[SourceText]) -> Result<Vec<String>, Error> {
     let (mut issues, mut warnings) = (Vec::new(), Vec::new());
-    for parsed in pieces.iter().map(Piece::parse) {
+    for parsed in pieces.iter().map(SourceText::parse) {
         issues.extend(parsed.errors().map(ToString::to_string));
         warnings.extend(parsed.warnings().map(ToString::to_string));
     }
@@ -108,7 +108,7 @@ mod tests {
     #[test]
     fn invalid_definitions_are_refused_at_their_line_of_the_compose_file() {
         let text = "name: shop\nservices:\n  web:\n    image: web\n    dns: nowhere\n";
-        let piece = Piece::new("compose.yaml".to_owned(), text.to_owned());
+        let piece = SourceText::new("compose.yaml".to_owned(), text.to_owned());
         let found = smr_pack::read_project_text(piece, &[], &Default::default()).unwrap();
         let Err(Error::Definitions { issues }) = validate(&found.pieces) else {
             panic!("it is accepted")
@@ -119,11 +119,11 @@ mod tests {
     #[test]
     fn services_keep_the_virtual_address_that_an_apply_would_give_them() {
         let text = "name: shop\nservices:\n  web: {image: web}\n  probe: {image: web, network_mode: host}\n";
-        let piece = Piece::new("compose.yaml".to_owned(), text.to_owned());
+        let piece = SourceText::new("compose.yaml".to_owned(), text.to_owned());
         let found = smr_pack::read_project_text(piece, &[], &Default::default()).unwrap();
         let mut with_address = Vec::new();
         for piece in &found.pieces {
-            let parsed = Piece::new("converted.yaml".to_owned(), with_endpoint(piece)).parse();
+            let parsed = SourceText::new("converted.yaml".to_owned(), with_endpoint(piece)).parse();
             let definition = &parsed.documents[0].definition;
             if matches!(&definition.spec, Spec::Containers(spec, _) if spec.endpoint.is_some()) {
                 with_address.push(definition.meta.name.clone());

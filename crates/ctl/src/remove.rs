@@ -10,7 +10,7 @@ use smr_cli_runtime::{
     settings::{Persona, Settings},
 };
 use smr_model::{Kind, ObjectKey, ObjectRef, SourceName, parse};
-use smr_pack::Piece;
+use smr_pack::SourceText;
 use smr_wire::{DeleteQuery, DeleteResponse};
 
 use super::{DONE, Outcome, inventory, object_key, waiting};
@@ -119,14 +119,14 @@ pub(crate) async fn run(settings: &Settings, args: RemoveArgs) -> Outcome {
 }
 
 /// Returns the keys of the objects defined in a piece.
-fn keys_of(piece: &Piece) -> Vec<ObjectKey> {
+fn keys_of(piece: &SourceText) -> Vec<ObjectKey> {
     let parsed = parse(&piece.text, &SourceName::new(&piece.file));
     parsed.documents.iter().map(|document| document.definition.key()).collect()
 }
 
 /// Returns the key of a volume declared by a Compose file. Like `docker compose down`, `remove`
 /// keeps these by default.
-fn volume_of_project(piece: &Piece) -> Option<ObjectKey> {
+fn volume_of_project(piece: &SourceText) -> Option<ObjectKey> {
     if piece.columns.is_empty() || !piece.text.starts_with("kind: volume\n") {
         return None;
     }

@@ -15,7 +15,7 @@ pub(crate) use body::Body;
 pub(crate) use reading::ReadOptions;
 use smr_cli_runtime::{error::Error, settings::home};
 use smr_client::Download;
-use smr_pack::{Found, Piece};
+use smr_pack::{LoadedSources, SourceText};
 use smr_template::Delimiters;
 
 use crate::pack;
@@ -27,7 +27,7 @@ const DOWNLOAD: Duration = Duration::from_secs(30);
 #[derive(Debug)]
 pub(crate) enum Source {
     /// Texts that contain definitions.
-    Pieces(Found),
+    Pieces(LoadedSources),
     /// Not an existing path, but possibly a resource.
     NotAPath,
 }
@@ -67,13 +67,13 @@ pub(crate) async fn read(names: &[&str], reading: &ReadOptions) -> Result<Source
                  the directory that contains `Pack.yaml`"
             ));
         }
-        return Ok(Source::Pieces(Found { pieces: vec![piece], ..Found::default() }));
+        return Ok(Source::Pieces(LoadedSources { pieces: vec![piece], ..LoadedSources::default() }));
     }
     Ok(Source::NotAPath)
 }
 
 /// Reads sources that must form a Compose project.
-pub(crate) async fn project(names: &[&str], reading: &ReadOptions) -> Result<Found, Error> {
+pub(crate) async fn project(names: &[&str], reading: &ReadOptions) -> Result<LoadedSources, Error> {
     let path = Path::new(names[0]);
     let as_it_is = |piece| Ok(piece);
     let found = if smr_pack::is_compose_file(path) {
@@ -85,7 +85,7 @@ pub(crate) async fn project(names: &[&str], reading: &ReadOptions) -> Result<Fou
     } else if names[0] == "-" || names[0].contains("://") {
         let piece = match names[0] {
             "-" => smr_pack::read_stdin()?,
-            url => Piece::new(url.to_owned(), smr_client::fetch_text(url, DOWNLOAD).await?),
+            url => SourceText::new(url.to_owned(), smr_client::fetch_text(url, DOWNLOAD).await?),
         };
         project_text(piece, reading)?
     } else {
@@ -126,16 +126,16 @@ pub(crate) fn group_by_project(names: &[String]) -> Vec<Vec<&str>> {
 }
 
 /// Reads a standalone text that has no directory.
-fn text(piece: Piece, reading: &ReadOptions) -> Result<Source, Error> {
+fn text(piece: SourceText, reading: &ReadOptions) -> Result<Source, Error> {
     if !smr_pack::is_compose(&piece.text) {
-        return Ok(Source::Pieces(Found { pieces: vec![piece], ..Found::default() }));
+        return Ok(Source::Pieces(LoadedSources { pieces: vec![piece], ..LoadedSources::default() }));
     }
     Ok(pieces(project_text(piece, reading)?))
 }
 
 /// Reads a standalone Compose file. For standard input, the current directory provides the project
 /// name.
-fn project_text(piece: Piece, reading: &ReadOptions) -> Result<Found, Error> {
+fn project_text(piece: SourceText, reading: &ReadOptions) -> Result<LoadedSources, Error> {
     let mut compose = reading.compose.clone();
     if !piece.file.contains("://") {
         let here = std::env::current_dir().unwrap_or_default();
@@ -145,12 +145,12 @@ fn project_text(piece: Piece, reading: &ReadOptions) -> Result<Found, Error> {
 }
 
 /// Prints the warnings and notes, and wraps the result in a `Source`.
-fn pieces(found: Found) -> Source {
+fn pieces(found: LoadedSources) -> Source {
     tell(&found);
     Source::Pieces(found)
 }
 
-fn tell(found: &Found) {
+fn tell(found: &LoadedSources) {
     found.warnings.iter().for_each(warn);
     for note in &found.notes {
         smr_cli_runtime::output::write_stderr(&format!("note: {note}\n"));
@@ -162,7 +162,7 @@ async fn from_address(url: &str, reading: &ReadOptions) -> Result<Source, Error>
     let limit = usize::try_from(smr_registry::PACK_LIMIT).unwrap_or(usize::MAX);
     let is_archive = &smr_registry::is_archive;
     match smr_client::fetch_text_or_archive(url, DOWNLOAD, is_archive, limit).await? {
-        Download::Text(page) => text(Piece::new(url.to_owned(), page), reading),
+        Download::Text(page) => text(SourceText::new(url.to_owned(), page), reading),
         // Strip the query and fragment from the display name: they may contain a token.
         Download::Archive(archive) => {
             let name = url.split(['?', '#']).next().unwrap_or(url);
@@ -196,7 +196,7 @@ fn from_scratch(dir: &TempDir, name: &str, reading: &ReadOptions) -> Result<Sour
     let mut compose = reading.compose.clone();
     // The content is untrusted, so it may not read local files, and its own files are only
     // temporary.
-    compose.closed = true;
+    compose.is_untrusted = true;
     if top == dir.0 {
         let last = name.rsplit('/').next().unwrap_or(name);
         compose.directory_name = last.split(['.', ':', '@']).next().map(str::to_owned);
@@ -217,7 +217,7 @@ fn from_scratch(dir: &TempDir, name: &str, reading: &ReadOptions) -> Result<Sour
     found.warnings.iter_mut().chain(&mut found.notes).for_each(named);
     for piece in &mut found.pieces {
         named(&mut piece.file);
-        piece.elsewhere.values_mut().for_each(named);
+        piece.line_files.values_mut().for_each(named);
     }
     Ok(pieces(found))
 }

@@ -12,7 +12,7 @@ use std::{
 use smr_control::Error as ControlError;
 use smr_git::{Repository, Tree};
 use smr_model::{Definition, FileName, ObjectKey};
-use smr_pack::{Compose, Error as PackError, Piece};
+use smr_pack::{ComposeOptions, Error as PackError, SourceText};
 use smr_wire::{ErrorDetail, Warning};
 use tokio_util::sync::CancellationToken;
 
@@ -144,14 +144,14 @@ pub(crate) fn read_all(tree: &Tree, scratch: &Path, inputs: &Inputs) -> Result<R
     let decryptor = Decryptor::new(&inputs.age_key);
     let named = if tree.directory.is_empty() { &inputs.repository } else { &tree.directory };
     let named = named.trim_end_matches('/').rsplit(['/', ':']).next().unwrap_or_default();
-    let compose = Compose {
+    let compose = ComposeOptions {
         directory_name: Some(named.trim_end_matches(".git").to_owned()),
-        closed: true,
-        ..Compose::default()
+        is_untrusted: true,
+        ..ComposeOptions::default()
     };
     let set = &inputs.set;
     // Called for each file, so it doubles as the cancellation point.
-    let decrypt = |piece: Piece| {
+    let decrypt = |piece: SourceText| {
         if inputs.ending.is_cancelled() {
             let why = "reading was cancelled".to_owned();
             return Err(PackError::Encrypted { file: piece.file, why });
@@ -266,8 +266,8 @@ fn clear(dir: &Path) -> std::io::Result<()> {
 }
 
 /// Maps an error's location from the rendered text back to the source file.
-fn placed(detail: ErrorDetail, piece: &Piece) -> ErrorDetail {
-    let (_, line, column) = piece.place(detail.line as usize, detail.column as usize);
+fn placed(detail: ErrorDetail, piece: &SourceText) -> ErrorDetail {
+    let (_, line, column) = piece.source_position(detail.line as usize, detail.column as usize);
     let number = |it: usize| u32::try_from(it).unwrap_or_default();
     ErrorDetail { line: number(line), column: number(column), ..detail }
 }

@@ -3,7 +3,7 @@
 use std::{cell::RefCell, collections::BTreeSet};
 
 use smr_model::MASK;
-use smr_pack::{Error, Piece};
+use smr_pack::{Error, SourceText};
 use smr_sops::{Keys, Zeroizing};
 
 use crate::failure::describe;
@@ -36,7 +36,7 @@ impl<'k> Decryptor<'k> {
     }
 
     /// Decrypts a SOPS file, or returns any other file unchanged.
-    pub(crate) fn open(&self, piece: Piece) -> Result<Piece, Error> {
+    pub(crate) fn open(&self, piece: SourceText) -> Result<SourceText, Error> {
         let failed = |why: String| Error::Encrypted { file: piece.file.clone(), why };
         // Reject leftover ciphertext, which would otherwise become a container's password.
         let check = |text: &str| {
@@ -56,7 +56,7 @@ impl<'k> Decryptor<'k> {
             .map_err(|error| failed(describe(&error)))?;
         check(&text)?;
         self.opened.borrow_mut().add(&piece.file, &values);
-        Ok(Piece { text: text.to_string(), ..piece })
+        Ok(SourceText { text: text.to_string(), ..piece })
     }
 
     /// Returns whether the definitions from `file` may contain decrypted data. `definitions` lists

@@ -8,13 +8,13 @@ use std::{
 use smr_compose::{Budget, Files, Memory, Options, Target, convert, load};
 
 use crate::{
-    Error, Found, Piece, directory::Decrypt, disk::Disk, file, folder::Folder,
+    Error, LoadedSources, SourceText, directory::Decrypt, disk::Disk, file, folder::ConfinedDir,
     project_files::ProjectFiles, render::assignment,
 };
 
 /// Options for reading a Compose project.
 #[derive(Debug, Clone, Default)]
-pub struct Compose {
+pub struct ComposeOptions {
     /// The project name, which overrides all other sources.
     pub project_name: Option<String>,
     /// A directory name to use instead of the actual one, as the last fallback for the project
@@ -28,7 +28,7 @@ pub struct Compose {
     pub local: bool,
     /// Whether the files are untrusted (from a repository, archive or pack). They then cannot refer
     /// to files outside the directory being read.
-    pub closed: bool,
+    pub is_untrusted: bool,
     /// Whether comments are kept.
     pub comments: bool,
     /// Limits on the size of a project. The same files give the same result on every node.
@@ -60,7 +60,7 @@ pub fn is_compose_file(path: &Path) -> bool {
 pub fn is_project(path: &Path) -> bool {
     if path.is_dir() {
         // An invalid `COMPOSE_FILE` is reported when the project is read.
-        let found = ProjectFiles::find(path, &[], &Compose::default(), None, &Ok);
+        let found = ProjectFiles::find(path, &[], &ComposeOptions::default(), None, &Ok);
         !found.is_ok_and(|files| files.paths.is_empty())
     } else {
         is_compose_file(path)
@@ -74,10 +74,10 @@ pub fn is_project(path: &Path) -> bool {
 pub fn read_project(
     paths: &[PathBuf],
     set: &[String],
-    compose: &Compose,
+    compose: &ComposeOptions,
     decrypt: &Decrypt<'_>,
-) -> Result<Found, Error> {
-    let folder = if compose.closed { Some(Folder::new(parent(paths))?) } else { None };
+) -> Result<LoadedSources, Error> {
+    let folder = if compose.is_untrusted { Some(ConfinedDir::new(parent(paths))?) } else { None };
     read_project_in(folder.as_ref(), paths, set, compose, decrypt)
 }
 
@@ -88,12 +88,12 @@ fn parent(paths: &[PathBuf]) -> &Path {
 
 /// Works like [`read_project`], but confines an untrusted project to the directory `only`.
 pub(crate) fn read_project_in(
-    only: Option<&Folder>,
+    only: Option<&ConfinedDir>,
     paths: &[PathBuf],
     set: &[String],
-    compose: &Compose,
+    compose: &ComposeOptions,
     decrypt: &Decrypt<'_>,
-) -> Result<Found, Error> {
+) -> Result<LoadedSources, Error> {
     let dir = parent(paths);
     let disk = Disk::new(dir, only, decrypt)?;
     let absolute = |path: &PathBuf| match path.strip_prefix(dir) {
@@ -112,7 +112,7 @@ pub(crate) fn read_project_in(
 ///
 /// # Errors
 /// As [`read_project`].
-pub fn read_project_text(piece: Piece, set: &[String], compose: &Compose) -> Result<Found, Error> {
+pub fn read_project_text(piece: SourceText, set: &[String], compose: &ComposeOptions) -> Result<LoadedSources, Error> {
     let path = PathBuf::from(&piece.file);
     let memory = Memory([(path.clone(), piece.text.into_bytes())].into());
     project(&[path], set, compose, "", &memory)
@@ -121,7 +121,7 @@ pub fn read_project_text(piece: Piece, set: &[String], compose: &Compose) -> Res
 /// Builds the Compose loader's options for a project in a directory of this name.
 pub(crate) fn options(
     set: &[String],
-    compose: &Compose,
+    compose: &ComposeOptions,
     directory: &str,
 ) -> Result<Options, Error> {
     let mut given = BTreeMap::new();
@@ -141,12 +141,12 @@ pub(crate) fn options(
 fn project(
     paths: &[PathBuf],
     set: &[String],
-    compose: &Compose,
+    compose: &ComposeOptions,
     directory: &str,
     files: &dyn Files,
-) -> Result<Found, Error> {
+) -> Result<LoadedSources, Error> {
     let (project, mut report) = load(paths, &options(set, compose, directory)?, files);
-    let target = Target { local: compose.local && !compose.closed, comments: compose.comments };
+    let target = Target { local: compose.local && !compose.is_untrusted, comments: compose.comments };
     let definitions = if report.has_errors() {
         Vec::new()
     } else {
@@ -158,8 +158,8 @@ fn project(
     }
     let file = paths.first().map(|path| files.name(path)).unwrap_or_default();
     let pieces =
-        definitions.into_iter().map(|it| (it.kind, it.name, Piece::of_lines(&file, it.lines)));
-    Ok(Found {
+        definitions.into_iter().map(|it| (it.kind, it.name, SourceText::of_lines(&file, it.lines)));
+    Ok(LoadedSources {
         objects: pieces.clone().map(|(kind, name, _)| (kind.to_owned(), name)).collect(),
         pieces: pieces.map(|(_, _, piece)| piece).collect(),
         warnings: report.issues.iter().map(ToString::to_string).collect(),

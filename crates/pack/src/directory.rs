@@ -3,22 +3,22 @@
 use std::path::Path;
 
 use crate::{
-    Error, Piece,
-    compose::{Compose, read_project_in},
+    Error, SourceText,
+    compose::{ComposeOptions, read_project_in},
     file,
-    folder::Folder,
+    folder::ConfinedDir,
     project_files::ProjectFiles,
     render::render,
 };
 
 /// A function that decrypts a text if it is encrypted.
-pub type Decrypt<'d> = dyn Fn(Piece) -> Result<Piece, Error> + 'd;
+pub type Decrypt<'d> = dyn Fn(SourceText) -> Result<SourceText, Error> + 'd;
 
 /// The result of reading definitions.
 #[derive(Debug, Default)]
-pub struct Found {
+pub struct LoadedSources {
     /// The texts, in byte order of their file names.
-    pub pieces: Vec<Piece>,
+    pub pieces: Vec<SourceText>,
     /// Warnings about likely errors.
     pub warnings: Vec<String>,
     /// Informational notes.
@@ -48,8 +48,8 @@ pub fn is_in_pack(path: &Path) -> bool {
 ///
 /// # Errors
 /// An incomplete pack, unreadable files, or invalid variables or templates.
-pub fn read_dir(dir: &Path, set: &[String], now: jiff::Timestamp) -> Result<Found, Error> {
-    read_encrypted_dir(dir, set, now, &Compose::default(), &|piece| Ok(piece))
+pub fn read_dir(dir: &Path, set: &[String], now: jiff::Timestamp) -> Result<LoadedSources, Error> {
+    read_encrypted_dir(dir, set, now, &ComposeOptions::default(), &|piece| Ok(piece))
 }
 
 /// Works like [`read_dir`] for files that may be encrypted. `decrypt` receives the text of each
@@ -61,12 +61,12 @@ pub fn read_encrypted_dir(
     dir: &Path,
     set: &[String],
     now: jiff::Timestamp,
-    compose: &Compose,
+    compose: &ComposeOptions,
     decrypt: &Decrypt<'_>,
-) -> Result<Found, Error> {
-    let only = if compose.closed { Some(Folder::new(dir)?) } else { None };
+) -> Result<LoadedSources, Error> {
+    let only = if compose.is_untrusted { Some(ConfinedDir::new(dir)?) } else { None };
     let only = only.as_ref();
-    let checked = |piece: Piece| {
+    let checked = |piece: SourceText| {
         only.map_or(Ok(()), |only| only.check(&piece))?;
         decrypt(piece)
     };
@@ -82,7 +82,7 @@ pub fn read_encrypted_dir(
                 ProjectFiles::find(dir, set, compose, only, decrypt)?;
             if !project.is_empty() {
                 environment.extend(compose.environment.clone());
-                let compose = Compose { environment, ..compose.clone() };
+                let compose = ComposeOptions { environment, ..compose.clone() };
                 let mut found = read_project_in(only, &project, set, &compose, decrypt)?;
                 found.warnings.extend(warnings);
                 for path in file::Listing::of(dir, false)?.definitions {
@@ -96,10 +96,10 @@ pub fn read_encrypted_dir(
             }
             let listing = file::Listing::of(dir, false)?;
             let pieces = listing.definitions.iter().map(|path| checked(file::piece(path)?));
-            Ok(Found {
+            Ok(LoadedSources {
                 pieces: pieces.collect::<Result<_, _>>()?,
                 warnings: listing.left_out.iter().map(file::left_out).collect(),
-                ..Found::default()
+                ..LoadedSources::default()
             })
         }
     }

@@ -10,7 +10,7 @@ use std::{
 
 use smr_compose::{Entry, Files, Private};
 
-use crate::{Error, Piece, directory::Decrypt, folder::Folder};
+use crate::{Error, SourceText, directory::Decrypt, folder::ConfinedDir};
 
 /// Maximum size of a file to read. Later stages would reject anything larger.
 pub(crate) const LARGEST: u64 = 32 << 20;
@@ -23,7 +23,7 @@ pub(crate) struct Disk<'a> {
     /// The directory as an absolute path, and as the user gave it.
     named: (PathBuf, PathBuf),
     /// The directory to which reads are confined, if any.
-    only: Option<&'a Folder>,
+    only: Option<&'a ConfinedDir>,
     decrypt: &'a Decrypt<'a>,
     /// The first decryption error.
     pub(crate) failure: RefCell<Option<Error>>,
@@ -33,7 +33,7 @@ impl<'a> Disk<'a> {
     /// Creates file access relative to `dir`. `only` confines an untrusted project.
     pub(crate) fn new(
         dir: &Path,
-        only: Option<&'a Folder>,
+        only: Option<&'a ConfinedDir>,
         decrypt: &'a Decrypt<'a>,
     ) -> Result<Self, Error> {
         let failed = |source| Error::Read { path: dir.to_owned(), source };
@@ -50,7 +50,7 @@ impl<'a> Disk<'a> {
 
     /// Returns whether a path may be accessed.
     fn is_allowed(&self, path: &Path) -> bool {
-        self.only.is_none_or(|only| only.has(path))
+        self.only.is_none_or(|only| only.contains(path))
     }
 }
 
@@ -82,7 +82,7 @@ impl Files for Disk<'_> {
             Ok(text) => text,
             Err(error) => return Ok(Some(error.into_bytes())),
         };
-        match (self.decrypt)(Piece::new(self.name(path), text)) {
+        match (self.decrypt)(SourceText::new(self.name(path), text)) {
             Ok(piece) => Ok(Some(piece.text.into_bytes())),
             Err(error) => {
                 let why = error.to_string();

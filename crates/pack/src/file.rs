@@ -8,7 +8,7 @@ use std::{
 
 use smr_model::{FileName, decode_text};
 
-use crate::{Error, Piece};
+use crate::{Error, SourceText};
 
 /// Maximum input size, equal to the largest possible `api.body_limit`.
 const LARGEST: u64 = 1 << 30;
@@ -20,8 +20,8 @@ const LOOKED_AT: usize = 1000;
 ///
 /// # Errors
 /// As [`read_text`].
-pub fn piece(path: &Path) -> Result<Piece, Error> {
-    Ok(Piece::new(path.display().to_string(), read_text(path)?))
+pub fn piece(path: &Path) -> Result<SourceText, Error> {
+    Ok(SourceText::new(path.display().to_string(), read_text(path)?))
 }
 
 /// Reads a text file in the encoding that it declares.
@@ -42,8 +42,8 @@ pub fn read_text(path: &Path) -> Result<String, Error> {
 ///
 /// # Errors
 /// As [`read_text`].
-pub fn read_stdin() -> Result<Piece, Error> {
-    Ok(Piece::new("<stdin>".to_owned(), read(io::stdin().lock(), "<stdin>", Error::Stdin)?))
+pub fn read_stdin() -> Result<SourceText, Error> {
+    Ok(SourceText::new("<stdin>".to_owned(), read(io::stdin().lock(), "<stdin>", Error::Stdin)?))
 }
 
 fn read(from: impl Read, name: &str, failed: impl Fn(io::Error) -> Error) -> Result<String, Error> {

@@ -8,17 +8,17 @@ use std::{
 
 use smr_compose::resolve;
 
-use crate::{Error, Piece};
+use crate::{Error, SourceText};
 
 /// A directory of untrusted files.
-pub(crate) struct Folder {
+pub(crate) struct ConfinedDir {
     /// The absolute path as given.
     named: PathBuf,
     /// The canonical path, with symlinks resolved.
     real: PathBuf,
 }
 
-impl Folder {
+impl ConfinedDir {
     /// Opens the directory `dir`, which must be chosen by the caller and not by any file in it.
     pub(crate) fn new(dir: &Path) -> Result<Self, Error> {
         let here = if dir.as_os_str().is_empty() { Path::new(".") } else { dir };
@@ -29,7 +29,7 @@ impl Folder {
 
     /// Returns whether a path, existing or not, is inside the directory. The result for an outside
     /// path does not depend on whether it exists, so it reveals nothing about this machine's files.
-    pub(crate) fn has(&self, path: &Path) -> bool {
+    pub(crate) fn contains(&self, path: &Path) -> bool {
         let Ok(absolute) = std::path::absolute(path) else { return false };
         let written = resolve(&absolute, ".");
         if !written.starts_with(&self.named) && !written.starts_with(&self.real) {
@@ -42,9 +42,9 @@ impl Folder {
     }
 
     /// Rejects a definition that was read through a symlink leading out of the directory.
-    pub(crate) fn check(&self, piece: &Piece) -> Result<(), Error> {
+    pub(crate) fn check(&self, piece: &SourceText) -> Result<(), Error> {
         let path = PathBuf::from(&piece.file);
-        if self.has(&path) {
+        if self.contains(&path) {
             return Ok(());
         }
         let why =

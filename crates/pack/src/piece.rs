@@ -7,7 +7,7 @@ use smr_model::{Parsed, SourceName, parse};
 
 /// A text with definitions.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Piece {
+pub struct SourceText {
     /// The file name used in messages.
     pub file: String,
     /// YAML or JSON.
@@ -17,10 +17,10 @@ pub struct Piece {
     /// For generated lines, the source column at which the value begins.
     pub columns: BTreeMap<usize, u32>,
     /// The source files of lines that do not come from `file`.
-    pub elsewhere: BTreeMap<usize, String>,
+    pub line_files: BTreeMap<usize, String>,
 }
 
-impl Piece {
+impl SourceText {
     /// Creates a piece from a file's unmodified text.
     pub fn new(file: String, text: String) -> Self {
         Self { file, text, ..Self::default() }
@@ -37,7 +37,7 @@ impl Piece {
             if let Some(place) = place {
                 piece.columns.insert(number, place.column as u32);
                 if place.source.name != file {
-                    piece.elsewhere.insert(number, place.source.name.clone());
+                    piece.line_files.insert(number, place.source.name.clone());
                 }
             }
         }
@@ -48,7 +48,7 @@ impl Piece {
     pub fn parse(&self) -> Parsed {
         let mut parsed = parse(&self.text, &SourceName::new(&self.file));
         for issue in &mut parsed.issues {
-            let (file, line, column) = self.place(issue.line, issue.column);
+            let (file, line, column) = self.source_position(issue.line, issue.column);
             (issue.line, issue.column) = (line, column);
             file.clone_into(&mut issue.file);
         }
@@ -61,8 +61,8 @@ impl Piece {
     }
 
     /// Maps a position in the text to its source file, line and column.
-    pub fn place(&self, line: usize, column: usize) -> (&str, usize, usize) {
-        let file = self.elsewhere.get(&line).unwrap_or(&self.file);
+    pub fn source_position(&self, line: usize, column: usize) -> (&str, usize, usize) {
+        let file = self.line_files.get(&line).unwrap_or(&self.file);
         let column = self.columns.get(&line).map_or(column, |column| *column as usize);
         (file, self.line(line), column)
     }

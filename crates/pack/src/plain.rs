@@ -9,7 +9,7 @@ use std::{
 use smr_compose::project_files;
 use smr_model::{FileName, decode_text};
 
-use crate::{Error, Found, Piece, directory::Decrypt};
+use crate::{Error, LoadedSources, SourceText, directory::Decrypt};
 
 /// Reads the files of `dir`, given in name order, as [`read_encrypted_dir`] would. Returns `None`
 /// for anything but plain definitions: a pack, a Compose project, or file names that need a
@@ -23,7 +23,7 @@ pub fn read_plain_files<'f>(
     dir: &Path,
     files: impl Iterator<Item = (&'f str, &'f [u8])> + Clone,
     decrypt: &Decrypt<'_>,
-) -> Result<Option<Found>, Error> {
+) -> Result<Option<LoadedSources>, Error> {
     let names: Vec<String> = files.clone().map(|(name, _)| name.to_owned()).collect();
     let is_plain = |name: &String| {
         let stem = name.split('.').next().unwrap_or_default();
@@ -40,10 +40,10 @@ pub fn read_plain_files<'f>(
             path: path.clone(),
             source: IoError::new(ErrorKind::InvalidData, why),
         })?;
-        decrypt(Piece::new(path.display().to_string(), text))
+        decrypt(SourceText::new(path.display().to_string(), text))
     };
     let pieces = files.map(piece).collect::<Result<_, _>>()?;
-    Ok(Some(Found { pieces, ..Found::default() }))
+    Ok(Some(LoadedSources { pieces, ..LoadedSources::default() }))
 }
 
 #[cfg(test)]

@@ -13,7 +13,7 @@ use smr_model::{
 };
 
 use crate::{
-    Compose, Error, compose::options, directory::Decrypt, disk::Disk, file, folder::Folder,
+    ComposeOptions, Error, compose::options, directory::Decrypt, disk::Disk, file, folder::ConfinedDir,
     is_compose_file,
 };
 
@@ -34,11 +34,11 @@ impl ProjectFiles {
     pub(crate) fn find(
         dir: &Path,
         set: &[String],
-        compose: &Compose,
-        only: Option<&Folder>,
+        compose: &ComposeOptions,
+        only: Option<&ConfinedDir>,
         decrypt: &Decrypt<'_>,
     ) -> Result<Self, Error> {
-        let is_allowed = |path: &Path| only.is_none_or(|only| only.has(path));
+        let is_allowed = |path: &Path| only.is_none_or(|only| only.contains(path));
         let usual = Self::with_usual_names(dir);
         let env = dir.join(".env");
         let disk = Disk::new(dir, only, decrypt)?;

@@ -9,7 +9,7 @@ use smr_model::{Variable, Variables, parse_variables};
 use smr_template::{Context, Delimiters};
 
 use crate::{
-    Error, Found, Piece,
+    Error, LoadedSources, SourceText,
     directory::Decrypt,
     file::{self, Listing, has_definitions, named},
 };
@@ -25,7 +25,7 @@ pub(crate) fn render(
     set: &[String],
     now: jiff::Timestamp,
     decrypt: &Decrypt<'_>,
-) -> Result<Found, Error> {
+) -> Result<LoadedSources, Error> {
     render_within(WORK, definitions, set, now, decrypt)
 }
 
@@ -35,7 +35,7 @@ fn render_within(
     set: &[String],
     now: jiff::Timestamp,
     decrypt: &Decrypt<'_>,
-) -> Result<Found, Error> {
+) -> Result<LoadedSources, Error> {
     let path = named(definitions, VARIABLES);
     let written = match &path {
         Some(path) => read_variables(path, &decrypt(file::piece(path)?)?.text)?,
@@ -49,7 +49,7 @@ fn render_within(
     }
     let context = Context { variables: (&variables).into(), lookup: None, now };
     let mut used = Used(BTreeSet::new());
-    let mut found = Found::default();
+    let mut found = LoadedSources::default();
     for path in files(definitions, path.as_deref(), &mut found.warnings)? {
         let piece = decrypt(file::piece(&path)?)?;
         let failed = |err| Error::Template { file: piece.file.clone(), source: Box::new(err) };
@@ -63,10 +63,10 @@ fn render_within(
             Some(left) => left,
             None => return Err(Error::TooMuchWork { file: piece.file }),
         };
-        found.pieces.push(Piece { text: rendered.text, lines: rendered.lines, ..piece });
+        found.pieces.push(SourceText { text: rendered.text, lines: rendered.lines, ..piece });
     }
     for (key, value) in &assignments {
-        used.doubt(key, value, &written, &mut found.warnings);
+        used.warn_if_suspicious(key, value, &written, &mut found.warnings);
     }
     Ok(found)
 }
@@ -137,7 +137,7 @@ impl Used {
     }
 
     /// Warns if an assignment probably does not do what the user intended.
-    fn doubt(&self, key: &[&str], value: &str, written: &Variables, warnings: &mut Vec<String>) {
+    fn warn_if_suspicious(&self, key: &[&str], value: &str, written: &Variables, warnings: &mut Vec<String>) {
         let name = key.join(".");
         if !self.has(key) {
             let known = self.0.iter().map(|path| path.join("."));

@@ -4,7 +4,7 @@
 
 use std::{fs, os::unix::fs::symlink, path::Path};
 
-use smr_pack::{Compose, Error, Found, Piece, read_encrypted_dir};
+use smr_pack::{ComposeOptions, Error, LoadedSources, SourceText, read_encrypted_dir};
 
 fn write(dir: &Path, files: &[(&str, &str)]) {
     for (name, text) in files {
@@ -14,11 +14,11 @@ fn write(dir: &Path, files: &[(&str, &str)]) {
     }
 }
 
-fn read(dir: &Path, compose: &Compose) -> Result<Found, Error> {
+fn read(dir: &Path, compose: &ComposeOptions) -> Result<LoadedSources, Error> {
     read_encrypted_dir(dir, &[], jiff::Timestamp::UNIX_EPOCH, compose, &|piece| Ok(piece))
 }
 
-fn text(found: &Found) -> String {
+fn text(found: &LoadedSources) -> String {
     found.pieces.iter().map(|piece| piece.text.as_str()).collect()
 }
 
@@ -39,7 +39,7 @@ fn a_directory_is_a_project_with_its_override_file_and_variables() {
             ("values.yaml", "a: 1\n"),
         ],
     );
-    let found = read(&shop, &Compose::default()).unwrap();
+    let found = read(&shop, &ComposeOptions::default()).unwrap();
     let text = text(&found);
     assert!(text.contains("{group: my-shop, name: web}"), "{text}");
     assert!(text.contains("tag: \"2\"") && text.contains("user: me"), "{text}");
@@ -51,8 +51,8 @@ fn a_directory_is_a_project_with_its_override_file_and_variables() {
     let line = |wanted: &str| 1 + web.text.lines().position(|it| it.contains(wanted)).unwrap();
     let main = shop.join("docker-compose.yml").display().to_string();
     let over = shop.join("docker-compose.override.yml").display().to_string();
-    assert_eq!(web.place(line("image:"), 1), (main.as_str(), 3, 12));
-    assert_eq!(web.place(line("user:"), 1), (over.as_str(), 3, 11));
+    assert_eq!(web.source_position(line("image:"), 1), (main.as_str(), 3, 12));
+    assert_eq!(web.source_position(line("user:"), 1), (over.as_str(), 3, 11));
 }
 
 #[test]
@@ -61,14 +61,14 @@ fn a_project_of_others_gets_no_files_of_this_machine() {
     write(dir.path(), &[("secret.txt", "of this machine"), ("shop/site.conf", "own")]);
     let shop = dir.path().join("shop");
     symlink("../secret.txt", shop.join("link.conf")).unwrap();
-    let closed = Compose { closed: true, ..Compose::default() };
+    let closed = ComposeOptions { is_untrusted: true, ..ComposeOptions::default() };
     for file in
         ["../secret.txt", "./link.conf", &dir.path().join("secret.txt").display().to_string()]
     {
         write(&shop, &[("compose.yaml", &config(file))]);
         let refused = read(&shop, &closed).unwrap_err().to_string();
         assert!(refused.contains("outside the project directory"), "{file}: {refused}");
-        assert!(text(&read(&shop, &Compose::default()).unwrap()).contains("of this machine"));
+        assert!(text(&read(&shop, &ComposeOptions::default()).unwrap()).contains("of this machine"));
     }
     write(&shop, &[("compose.yaml", &config("site.conf"))]);
     assert!(text(&read(&shop, &closed).unwrap()).contains("a: own"));
@@ -90,14 +90,14 @@ fn a_project_of_others_does_not_choose_the_folder_that_it_may_read() {
         &[("empty.yaml", ""), ("secret.txt", "of this machine"), ("other/compose.yaml", WEB)],
     );
     write(&shop, &[("compose.yaml", &config(&taken)), ("inner/compose.yaml", WEB)]);
-    let closed = Compose { closed: true, ..Compose::default() };
+    let closed = ComposeOptions { is_untrusted: true, ..ComposeOptions::default() };
     // Naming a file above the project must not make the files next to it readable.
     for named in [&*outside.display().to_string(), "../empty.yaml", "inner/../../empty.yaml"] {
         write(&shop, &[(".env", &format!("A=1\nCOMPOSE_FILE={named}:compose.yaml\n"))]);
         let refused = read(&shop, &closed).unwrap_err().to_string();
         let place = format!("{}:2:1: `COMPOSE_FILE` lists", shop.join(".env").display());
         assert!(refused.starts_with(&place), "{named}: {refused}");
-        assert!(text(&read(&shop, &Compose::default()).unwrap()).contains("of this machine"));
+        assert!(text(&read(&shop, &ComposeOptions::default()).unwrap()).contains("of this machine"));
     }
     // Neither must naming only another project's file.
     write(&shop, &[(".env", "COMPOSE_FILE=../other/compose.yaml\n")]);
@@ -115,7 +115,7 @@ fn a_project_of_others_does_not_choose_the_folder_that_it_may_read() {
     write(&shop, &[("compose.yaml", WEB)]);
     for named in [outside.display().to_string(), "compose.yaml:missing.yaml".to_owned()] {
         let environment = [("COMPOSE_FILE".to_owned(), named)].into();
-        let found = read(&shop, &Compose { environment, ..closed.clone() }).unwrap();
+        let found = read(&shop, &ComposeOptions { environment, ..closed.clone() }).unwrap();
         assert!(text(&found).contains("name: web"));
     }
 }
@@ -134,7 +134,7 @@ fn no_field_of_a_project_of_others_leads_out() {
     }
     symlink(dir.path(), shop.join("up")).unwrap();
     symlink(dir.path().join("missing"), shop.join("dangling")).unwrap();
-    let closed = Compose { closed: true, ..Compose::default() };
+    let closed = ComposeOptions { is_untrusted: true, ..ComposeOptions::default() };
     let yamls = [&*yaml, "../secret.yaml", "./link.yaml", "up/secret.yaml"];
     let envs = [&*env, "../secret.env", "./link.env", "up/secret.env"];
     let mut projects = Vec::new();
@@ -174,13 +174,13 @@ fn definitions_of_others_are_no_links_to_files_of_this_machine() {
     let definition = "kind: configuration\nmeta: {group: g, name: a}\n";
     write(dir.path(), &[("secret.yaml", definition), ("pack/Pack.yaml", "name: a\n")]);
     write(dir.path(), &[("pack/definitions/own.yaml", definition), ("plain/own.yaml", definition)]);
-    let closed = Compose { closed: true, ..Compose::default() };
+    let closed = ComposeOptions { is_untrusted: true, ..ComposeOptions::default() };
     for (top, inner) in [("plain", "plain"), ("pack", "pack/definitions")] {
         let top = dir.path().join(top);
         assert_eq!(read(&top, &closed).unwrap().pieces.len(), 1);
         let link = dir.path().join(inner).join("link.yaml");
         symlink(dir.path().join("secret.yaml"), &link).unwrap();
-        assert_eq!(read(&top, &Compose::default()).unwrap().pieces.len(), 2);
+        assert_eq!(read(&top, &ComposeOptions::default()).unwrap().pieces.len(), 2);
         let refused = read(&top, &closed).unwrap_err();
         let why = std::error::Error::source(&refused).unwrap().to_string();
         assert!(why.contains("link.yaml` resolves to a path outside"), "{why}");
@@ -192,15 +192,15 @@ fn encrypted_files_are_read() {
     let dir = tempfile::tempdir().unwrap();
     let secret = format!("{WEB}    secrets: [key]\nsecrets:\n  key: {{file: key.txt}}\n");
     write(dir.path(), &[("compose.yaml", &secret), ("key.txt", "sealed")]);
-    let decrypt = |piece: Piece| match piece.text.as_str() {
-        "sealed" => Ok(Piece { text: "open".to_owned(), ..piece }),
+    let decrypt = |piece: SourceText| match piece.text.as_str() {
+        "sealed" => Ok(SourceText { text: "open".to_owned(), ..piece }),
         _ => Ok(piece),
     };
     let now = jiff::Timestamp::UNIX_EPOCH;
-    let compose = Compose { project_name: Some("a".to_owned()), ..Compose::default() };
+    let compose = ComposeOptions { project_name: Some("a".to_owned()), ..ComposeOptions::default() };
     let found = read_encrypted_dir(dir.path(), &[], now, &compose, &decrypt).unwrap();
     assert!(text(&found).contains("key: open"));
-    let failing = |piece: Piece| match piece.text.as_str() {
+    let failing = |piece: SourceText| match piece.text.as_str() {
         "sealed" => Err(Error::Encrypted { file: piece.file, why: "no key".to_owned() }),
         _ => Ok(piece),
     };
@@ -212,7 +212,7 @@ fn encrypted_files_are_read() {
 fn mistakes_have_their_places() {
     let dir = tempfile::tempdir().unwrap();
     write(dir.path(), &[("compose.yaml", "services:\n  web:\n    imag: busybox\n")]);
-    let refused = read(dir.path(), &Compose::default()).unwrap_err().to_string();
+    let refused = read(dir.path(), &ComposeOptions::default()).unwrap_err().to_string();
     let place = format!("{}:3:5: services.web.imag: ", dir.path().join("compose.yaml").display());
     assert!(refused.starts_with(&place), "{refused}");
 }

@@ -10,7 +10,7 @@ use std::{
     sync::atomic::{AtomicUsize, Ordering},
 };
 
-use smr_pack::{Budget, Compose, read_encrypted_dir};
+use smr_pack::{Budget, ComposeOptions, read_encrypted_dir};
 
 #[path = "../../compose/tests/support/generator.rs"]
 mod generator;
@@ -18,7 +18,7 @@ mod generator;
 use generator::OUTSIDE;
 
 /// Returns all observable output of reading a directory.
-fn shown(dir: &Path, compose: &Compose) -> String {
+fn shown(dir: &Path, compose: &ComposeOptions) -> String {
     let now = jiff::Timestamp::UNIX_EPOCH;
     match read_encrypted_dir(dir, &[], now, compose, &|piece| Ok(piece)) {
         Ok(found) => {
@@ -55,8 +55,8 @@ fn nothing_outside_of_the_folder_is_read_for_somebody_else() {
         }
         let environment = [("HOME".to_owned(), dir.path().display().to_string())].into();
         let budget = Budget { files: 200, text: 1 << 20, made: 8 << 20 };
-        let open = Compose { environment, budget, ..Compose::default() };
-        let closed = Compose { closed: true, ..open.clone() };
+        let open = ComposeOptions { environment, budget, ..ComposeOptions::default() };
+        let closed = ComposeOptions { is_untrusted: true, ..open.clone() };
         let text = shown(&folder, &closed);
         assert!(!text.contains(OUTSIDE), "{text}");
         // A trusted project may read them, which proves that this test can detect a leak.

@@ -4,7 +4,7 @@
 
 use std::{fs, os::unix::fs::symlink, path::Path};
 
-use smr_pack::{Compose, continues_project, read_encrypted_dir, read_project};
+use smr_pack::{ComposeOptions, continues_project, read_encrypted_dir, read_project};
 use tempfile::TempDir;
 
 const WEB: &str = "services: {web: {image: web, user: '${WHO:-nobody}'}}\n";
@@ -27,7 +27,7 @@ fn directory(files: &[(&str, &str)]) -> TempDir {
 fn assert_reads(dir: &TempDir, shell: Option<&str>, expected: &str) {
     let environment =
         shell.map(|it| ("COMPOSE_FILE".to_owned(), it.to_owned())).into_iter().collect();
-    let compose = Compose { environment, ..Compose::default() };
+    let compose = ComposeOptions { environment, ..ComposeOptions::default() };
     let text = match read_encrypted_dir(dir.path(), &[], jiff::Timestamp::UNIX_EPOCH, &compose, &Ok)
     {
         Ok(found) => found.pieces.into_iter().map(|it| it.text).chain(found.warnings).collect(),
@@ -129,7 +129,7 @@ fn an_override_in_another_directory_continues_the_project_and_another_project_do
         let paths = ["shop/compose.yaml", name].map(|it| dir.path().join(it));
         assert_eq!(continues_project(&[Path::new(&paths[0])], &paths[1]), is_one, "{name}");
         if is_one {
-            let found = read_project(&paths, &[], &Compose::default(), &Ok).unwrap();
+            let found = read_project(&paths, &[], &ComposeOptions::default(), &Ok).unwrap();
             let web = &found.pieces.last().unwrap().text;
             assert!(web.contains("group: shop") && web.contains("user: overridden"), "{web}");
         }
@@ -143,7 +143,7 @@ fn what_is_invalid_as_a_definition_has_its_line_of_the_compose_file() {
         "name: shop\nservices:\n  web:\n    image: web\n    dns: nowhere\n",
     )]);
     let found =
-        read_project(&[dir.path().join("compose.yaml")], &[], &Compose::default(), &Ok).unwrap();
+        read_project(&[dir.path().join("compose.yaml")], &[], &ComposeOptions::default(), &Ok).unwrap();
     let parsed = found.pieces.last().unwrap().parse();
     assert_eq!(parsed.errors().map(|it| it.line).collect::<Vec<_>>(), [5]);
 }

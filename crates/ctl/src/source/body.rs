@@ -2,7 +2,7 @@
 //! positions back to the original files.
 
 use smr_model::{Kind, SourceName};
-use smr_pack::Piece;
+use smr_pack::SourceText;
 use smr_wire::{ApiError, Code, ErrorDetail, Warning};
 
 /// The source name of a request that combines several texts.
@@ -32,14 +32,14 @@ struct Start {
     /// The length of the text in bytes.
     size: usize,
     /// The source map of the text, without the text itself.
-    piece: Piece,
+    piece: SourceText,
 }
 
 impl Body {
     /// Joins texts in order.
-    pub(crate) fn new(mut pieces: Vec<Piece>) -> Self {
+    pub(crate) fn new(mut pieces: Vec<SourceText>) -> Self {
         let is_as_written =
-            |piece: &Piece| (1..).zip(&piece.lines).all(|(line, from)| line == *from);
+            |piece: &SourceText| (1..).zip(&piece.lines).all(|(line, from)| line == *from);
         // Only pieces converted from a Compose file have a column map.
         let is_project = pieces.iter().any(|piece| !piece.columns.is_empty());
         if pieces.len() == 1 && !is_project && is_as_written(&pieces[0]) {
@@ -61,7 +61,7 @@ impl Body {
                 body.text.push('\n');
             }
             let text = piece.text;
-            let piece = Piece { text: String::new(), ..piece };
+            let piece = SourceText { text: String::new(), ..piece };
             body.starts.push(Start { line, size: text.len(), piece });
             line += text.lines().count() as u32;
         }
@@ -94,7 +94,7 @@ impl Body {
     fn locate(&self, line: u32, column: u32) -> Option<(&str, u32, u32)> {
         let start = self.starts.iter().rev().find(|start| start.line <= line)?;
         let line = (line - start.line) as usize + 1;
-        let (file, line, column) = start.piece.place(line, column as usize);
+        let (file, line, column) = start.piece.source_position(line, column as usize);
         let number = |it: usize| u32::try_from(it).unwrap_or(u32::MAX);
         Some((file, number(line), number(column)))
     }
@@ -151,26 +151,26 @@ mod tests {
 
     #[test]
     fn services_of_compose_files_are_told_apart_from_written_definitions() {
-        let text = |text: &str| Piece {
+        let text = |text: &str| SourceText {
             file: "compose.yaml".to_owned(),
             text: text.to_owned(),
-            ..Piece::default()
+            ..SourceText::default()
         };
         let project = text("name: shop\nservices: {app: {image: a}, web: {image: b}}\n");
-        let found = smr_pack::read_project_text(project, &[], &smr_pack::Compose::default());
+        let found = smr_pack::read_project_text(project, &[], &smr_pack::ComposeOptions::default());
         let written = text("kind: containers\nmeta: {group: shop, name: db}\nspec: {image: c}\n");
         let body = Body::new([vec![written], found.unwrap().pieces].concat());
         assert_eq!(body.compose_services(), "shop/app,shop/web");
     }
 
     fn body() -> Body {
-        let piece = |file: &str, text: &str| Piece::new(file.into(), text.into());
+        let piece = |file: &str, text: &str| SourceText::new(file.into(), text.into());
         Body::new(vec![piece("a.yaml", "kind: a\nmeta: 1"), piece("b.yaml", "---\nkind: b\n")])
     }
 
     #[test]
     fn a_single_text_stays_as_it_is() {
-        let body = Body::new(vec![Piece::new("a.yaml".into(), "kind: a".into())]);
+        let body = Body::new(vec![SourceText::new("a.yaml".into(), "kind: a".into())]);
         assert_eq!((body.source.as_str(), body.text.as_str()), ("a.yaml", "kind: a"));
         let warning = Warning { message: "definitions:1:2: x".into() };
         assert_eq!(body.localize_warning(&warning), "definitions:1:2: x");
@@ -198,7 +198,7 @@ mod tests {
 
     #[test]
     fn positions_of_what_was_rendered_are_those_of_its_template() {
-        let mut piece = Piece::new("a.yaml".into(), "kind: a\nx: 1\nx: 2\n".into());
+        let mut piece = SourceText::new("a.yaml".into(), "kind: a\nx: 1\nx: 2\n".into());
         piece.lines = vec![1, 3, 3];
         let body = Body::new(vec![piece]);
         let warning = Warning { message: "definitions:3:1: x: unknown".into() };
@@ -209,7 +209,7 @@ mod tests {
 
     #[test]
     fn comments_alone_are_nothing() {
-        let body = |text: &str| Body::new(vec![Piece::new("a".into(), text.into())]);
+        let body = |text: &str| Body::new(vec![SourceText::new("a".into(), text.into())]);
         assert!(body("# x\n---\n\n").is_empty());
         assert!(!body("kind: x").is_empty());
         assert!(Body::new(Vec::new()).is_empty());

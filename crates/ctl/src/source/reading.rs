@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, path::Path};
 
 use jiff::Timestamp;
 use smr_cli_runtime::{args::VariableArgs, error::Error, settings::Settings};
-use smr_pack::Compose;
+use smr_pack::ComposeOptions;
 
 /// Options for reading sources.
 #[derive(Debug)]
@@ -12,7 +12,7 @@ pub(crate) struct ReadOptions {
     /// Variable assignments, each `KEY=VALUE`.
     pub set: Vec<String>,
     /// Options for Compose files.
-    pub compose: Compose,
+    pub compose: ComposeOptions,
     /// The current time for templates.
     pub now: Timestamp,
 }
@@ -24,12 +24,12 @@ impl ReadOptions {
             Some((key.into_string().ok()?, value.into_string().ok()?))
         };
         let environment: BTreeMap<String, String> = std::env::vars_os().filter_map(text).collect();
-        let compose = Compose {
+        let compose = ComposeOptions {
             project_name: variables.project_name.clone(),
             profiles: variables.profile.clone(),
             environment,
             local: settings.context().is_ok_and(|context| is_this_machine(context.api_url())),
-            ..Compose::default()
+            ..ComposeOptions::default()
         };
         Ok(Self { set: assignments(variables)?, compose, now: Timestamp::now() })
     }
