@@ -11,7 +11,7 @@ use std::{
 };
 
 use serde_json::Value;
-use smr_compose::{Memory, Options, load, project_files};
+use smr_compose::{MemoryFiles, Options, load, project_files};
 use smr_integration::compose::Version;
 
 #[path = "compose/generated.rs"]
@@ -22,7 +22,7 @@ mod generator;
 mod intended;
 
 /// Reads all files under a directory, keyed by absolute path.
-fn files(dir: &Path) -> Memory {
+fn files(dir: &Path) -> MemoryFiles {
     let mut files = BTreeMap::new();
     let mut open = vec![dir.to_owned()];
     while let Some(dir) = open.pop() {
@@ -34,7 +34,7 @@ fn files(dir: &Path) -> Memory {
             }
         }
     }
-    Memory(files)
+    MemoryFiles(files)
 }
 
 /// Returns the normal form that Compose produces for the project in `dir`.

@@ -6,7 +6,7 @@
 use std::{fs, path::PathBuf};
 
 use jiff::Timestamp;
-use smr_compose::{Memory, Options, load};
+use smr_compose::{MemoryFiles, Options, load};
 use smr_integration::images::{RECIPES, image_name};
 use smr_model::{SourceName, Spec};
 use smr_pack::SourceText;
@@ -32,7 +32,7 @@ fn every_definition_is_valid_and_every_image_can_be_built() {
 #[test]
 fn the_compose_file_is_valid_and_every_image_can_be_built() {
     let path = fs::canonicalize("../examples/compose/compose.yaml").unwrap();
-    let files = Memory([(path.clone(), fs::read(&path).unwrap())].into());
+    let files = MemoryFiles([(path.clone(), fs::read(&path).unwrap())].into());
     let (project, report) = load(&[path], &Options::default(), &files);
     assert!(report.issues.is_empty(), "{:#?}", report.issues);
     let project = serde_json::to_value(project).unwrap();

@@ -6,12 +6,12 @@
 //! rejected on every machine or on none.
 
 /// Maximum nesting depth of variables, `include` and `extends`.
-pub const DEPTH: usize = 20;
+pub const MAX_DEPTH: usize = 20;
 /// Maximum number of services in a project.
-pub const SERVICES: usize = 2_000;
+pub const MAX_SERVICES: usize = 2_000;
 
 /// Bytes charged for a file lookup, which takes about as long as producing that many.
-pub(crate) const LOOK: usize = 4 << 10;
+pub(crate) const LOOKUP_COST: usize = 4 << 10;
 
 /// Size limits of a project. A file is charged each time it is read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -21,23 +21,23 @@ pub struct Budget {
     /// Total size of those files in bytes.
     pub text: usize,
     /// Bytes produced from those files and the files they reference. Approximates memory use.
-    pub made: usize,
+    pub produced_bytes: usize,
 }
 
 impl Default for Budget {
     fn default() -> Self {
-        Self { files: 1_000, text: 8 << 20, made: 256 << 20 }
+        Self { files: 1_000, text: 8 << 20, produced_bytes: 256 << 20 }
     }
 }
 
 /// An exceeded limit, with its error message and hint.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Excess {
+pub(crate) struct LimitExceeded {
     pub(crate) message: String,
     pub(crate) hint: &'static str,
 }
 
-impl Excess {
+impl LimitExceeded {
     pub(crate) fn new(message: impl Into<String>, hint: &'static str) -> Self {
         Self { message: message.into(), hint }
     }
@@ -45,19 +45,19 @@ impl Excess {
 
 /// The remaining part of a [`Budget`].
 #[derive(Debug, Clone)]
-pub(crate) struct Meter {
+pub(crate) struct BudgetMeter {
     given: Budget,
     left: Budget,
     is_over: bool,
 }
 
-impl Default for Meter {
+impl Default for BudgetMeter {
     fn default() -> Self {
         Self::new(Budget::default())
     }
 }
 
-impl Meter {
+impl BudgetMeter {
     pub(crate) fn new(given: Budget) -> Self {
         Self { given, left: given, is_over: false }
     }
@@ -68,7 +68,7 @@ impl Meter {
     }
 
     /// Charges one Compose file of `text` bytes.
-    pub(crate) fn read(&mut self, text: usize) -> Result<(), Excess> {
+    pub(crate) fn charge_file(&mut self, text: usize) -> Result<(), LimitExceeded> {
         let hint = "a file counts each time it is included or extended; split the project";
         match (self.left.files.checked_sub(1), self.left.text.checked_sub(text)) {
             _ if self.is_over => Err(self.excess()),
@@ -82,16 +82,16 @@ impl Meter {
                     None => format!("exceed the limit of {} files", self.given.files),
                     Some(_) => format!("exceed {} in total", size(self.given.text)),
                 };
-                Err(Excess::new(format!("the project's Compose files {limit}"), hint))
+                Err(LimitExceeded::new(format!("the project's Compose files {limit}"), hint))
             }
         }
     }
 
     /// Charges `bytes` of produced data.
-    pub(crate) fn make(&mut self, bytes: usize) -> Result<(), Excess> {
-        match self.left.made.checked_sub(bytes) {
+    pub(crate) fn charge(&mut self, bytes: usize) -> Result<(), LimitExceeded> {
+        match self.left.produced_bytes.checked_sub(bytes) {
             Some(left) if !self.is_over => {
-                self.left.made = left;
+                self.left.produced_bytes = left;
                 Ok(())
             }
             _ => {
@@ -103,13 +103,13 @@ impl Meter {
 
     /// Returns the number of bytes produced so far.
     pub(crate) fn produced_bytes(&self) -> usize {
-        self.given.made - self.left.made
+        self.given.produced_bytes - self.left.produced_bytes
     }
 
-    fn excess(&self) -> Excess {
-        let message = format!("the expanded project exceeds {} here", size(self.given.made));
+    fn excess(&self) -> LimitExceeded {
+        let message = format!("the expanded project exceeds {} here", size(self.given.produced_bytes));
         let hint = "variables, anchors, `extends`, port ranges and files multiply its size; split the project";
-        Excess::new(message, hint)
+        LimitExceeded::new(message, hint)
     }
 }
 
@@ -126,16 +126,16 @@ mod tests {
 
     #[test]
     fn a_limit_that_was_reached_stays_reached() {
-        let mut meter = Meter::new(Budget { files: 2, text: 10, made: 100 });
-        assert!(meter.read(4).is_ok() && meter.make(99).is_ok());
+        let mut meter = BudgetMeter::new(Budget { files: 2, text: 10, produced_bytes: 100 });
+        assert!(meter.charge_file(4).is_ok() && meter.charge(99).is_ok());
         assert_eq!(meter.produced_bytes(), 99);
-        let refused = meter.read(7).unwrap_err().message;
+        let refused = meter.charge_file(7).unwrap_err().message;
         assert_eq!(refused, "the project's Compose files exceed 10 bytes in total");
-        assert!(meter.is_over() && meter.make(0).is_err() && meter.read(0).is_err());
-        let mut meter = Meter::new(Budget { files: 0, ..Budget::default() });
-        let refused = meter.read(0).unwrap_err().message;
+        assert!(meter.is_over() && meter.charge(0).is_err() && meter.charge_file(0).is_err());
+        let mut meter = BudgetMeter::new(Budget { files: 0, ..Budget::default() });
+        let refused = meter.charge_file(0).unwrap_err().message;
         assert_eq!(refused, "the project's Compose files exceed the limit of 0 files");
-        let refused = Meter::default().make(usize::MAX).unwrap_err().message;
+        let refused = BudgetMeter::default().charge(usize::MAX).unwrap_err().message;
         assert_eq!(refused, "the expanded project exceeds 256 MiB here");
     }
 }

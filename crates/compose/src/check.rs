@@ -7,8 +7,8 @@ use smr_model::field_path;
 use crate::{
     collection::Table,
     model::Project,
-    normal::meant,
-    place::{At, Place},
+    normal::did_you_mean,
+    place::{Located, SourceLocation},
     port::range,
     report::Report,
     service::{Grants, Service},
@@ -31,7 +31,7 @@ pub(crate) fn all(project: &Project, inactive: &Table<Service>, report: &mut Rep
             return;
         }
         let path = field_path("services", name);
-        let mut one = One { project, inactive, name, service, path, report };
+        let mut one = ServiceChecker { project, inactive, name, service, path, report };
         one.image();
         one.networks();
         one.volumes();
@@ -56,17 +56,17 @@ pub(crate) fn all(project: &Project, inactive: &Table<Service>, report: &mut Rep
     }
 }
 
-struct One<'a> {
+struct ServiceChecker<'a> {
     project: &'a Project,
     inactive: &'a Table<Service>,
     name: &'a str,
-    service: &'a At<Service>,
+    service: &'a Located<Service>,
     path: String,
     report: &'a mut Report,
 }
 
-impl One<'_> {
-    fn error(&mut self, at: &Place, field: &str, message: &str, hint: &str) {
+impl ServiceChecker<'_> {
+    fn error(&mut self, at: &SourceLocation, field: &str, message: &str, hint: &str) {
         self.report.error(at, &field_path(&self.path, field), message, hint);
     }
 
@@ -98,7 +98,7 @@ impl One<'_> {
 
     fn volumes(&mut self) {
         let service = self.service;
-        let mut points: BTreeMap<&str, &Place> = BTreeMap::new();
+        let mut points: BTreeMap<&str, &SourceLocation> = BTreeMap::new();
         for mount in service.volumes.iter().flat_map(|it| &it.0) {
             points.insert(mount.target(), &mount.place);
             let Some(name) = mount.volume_name() else { continue };
@@ -121,7 +121,7 @@ impl One<'_> {
         }
     }
 
-    fn grants(&mut self, field: &str, grants: Option<&At<Grants>>) {
+    fn grants(&mut self, field: &str, grants: Option<&Located<Grants>>) {
         let declared =
             if field == "configs" { &self.project.configs } else { &self.project.secrets };
         for source in grants.iter().flat_map(|it| &it.0).filter_map(|it| it.source.as_ref()) {
@@ -148,7 +148,7 @@ impl One<'_> {
             } else {
                 let message = format!("service `{other}` is not defined");
                 let hint =
-                    meant(other, self.project.services.names().filter(|it| *it != self.name));
+                    did_you_mean(other, self.project.services.names().filter(|it| *it != self.name));
                 self.error(&at.place, "depends_on", &message, &hint);
             }
         }
@@ -182,11 +182,11 @@ impl One<'_> {
         let resources = service.deploy.as_ref().and_then(|it| it.resources.as_ref());
         let limits = resources.and_then(|it| it.limits.as_ref());
         let reserved = resources.and_then(|it| it.reservations.as_ref());
-        let mut differ = |at: &Place, field: &str, other: &str| {
+        let mut differ = |at: &SourceLocation, field: &str, other: &str| {
             let message = format!("conflicts with `deploy.resources.{other}`");
             self.error(at, field, &message, "remove one of the two");
         };
-        let memory = |it: Option<&At<crate::deploy::Resource>>| it?.memory.as_ref().map(|it| it.0);
+        let memory = |it: Option<&Located<crate::deploy::Resource>>| it?.memory.as_ref().map(|it| it.0);
         if let (Some(own), Some(limit)) = (&service.mem_limit, memory(limits))
             && own.0 != limit
         {

@@ -8,8 +8,8 @@ use serde_json::Value;
 use smr_model::tree::{Content, Node};
 
 use crate::{
-    place::At,
-    reader::{Marks, Read, Reader, is_service, what},
+    place::Located,
+    reader::{MergeTags, Read, Reader, is_service, describe_node},
 };
 
 /// A list item. A later item replaces an earlier one with the same key and takes its position.
@@ -26,7 +26,7 @@ pub(crate) trait Item: Sized {
     }
 
     /// Returns the warning for a duplicate within one list, if this type has one.
-    fn twice(&self) -> Option<String> {
+    fn duplicate_warning(&self) -> Option<String> {
         None
     }
 }
@@ -43,7 +43,7 @@ impl Item for String {
 
 /// A list of values with their source locations.
 #[derive(Clone)]
-pub struct List<T>(pub Vec<At<T>>);
+pub struct List<T>(pub Vec<Located<T>>);
 
 impl<T> Default for List<T> {
     fn default() -> Self {
@@ -52,19 +52,19 @@ impl<T> Default for List<T> {
 }
 
 /// A list builder in which an item replaces an earlier one with the same key.
-struct Adding<T> {
-    items: Vec<At<T>>,
+struct ListBuilder<T> {
+    items: Vec<Located<T>>,
     places: BTreeMap<String, usize>,
 }
 
-impl<T: Item> Adding<T> {
-    fn to(items: Vec<At<T>>) -> Self {
+impl<T: Item> ListBuilder<T> {
+    fn to(items: Vec<Located<T>>) -> Self {
         let places = (0..).zip(&items).map(|(index, item)| (item.key(), index)).collect();
         Self { items, places }
     }
 
     /// Adds an item and returns whether it replaced another.
-    fn put(&mut self, item: At<T>) -> bool {
+    fn put(&mut self, item: Located<T>) -> bool {
         match self.places.get(&item.key()) {
             Some(index) => {
                 self.items[*index] = item;
@@ -89,7 +89,7 @@ impl<T: Item> Read for List<T> {
                 return None;
             }
         };
-        let mut list = Adding::to(Vec::new());
+        let mut list = ListBuilder::to(Vec::new());
         for (index, item) in items.iter().enumerate() {
             if reader.report.is_done() {
                 break;
@@ -103,9 +103,9 @@ impl<T: Item> Read for List<T> {
                     if !reader.make::<T>(item) {
                         return;
                     }
-                    let twice = value.twice();
+                    let twice = value.duplicate_warning();
                     let place = reader.place(item.position);
-                    if list.put(At { place, value })
+                    if list.put(Located { place, value })
                         && let Some(message) = twice
                     {
                         reader.warning(item, &message, "the last one is used; remove the other");
@@ -120,7 +120,7 @@ impl<T: Item> Read for List<T> {
         if self.0.is_empty() || over.0.is_empty() {
             return if over.0.is_empty() { self } else { over };
         }
-        let mut list = Adding::to(self.0);
+        let mut list = ListBuilder::to(self.0);
         for item in over.0 {
             list.put(item);
         }
@@ -132,7 +132,7 @@ impl<T: Item> Read for List<T> {
     }
 
     fn weight(&self) -> usize {
-        self.0.iter().map(|item| size_of::<At<T>>() + item.value.size()).sum()
+        self.0.iter().map(|item| size_of::<Located<T>>() + item.value.size()).sum()
     }
 }
 
@@ -149,19 +149,19 @@ pub(crate) const LONGEST: usize = 255;
 #[derive(Clone)]
 pub struct Table<T> {
     /// The entries.
-    pub entries: IndexMap<String, At<T>>,
-    marks: Marks,
+    pub entries: IndexMap<String, Located<T>>,
+    marks: MergeTags,
 }
 
 impl<T> Default for Table<T> {
     fn default() -> Self {
-        Self { entries: IndexMap::new(), marks: Marks::default() }
+        Self { entries: IndexMap::new(), marks: MergeTags::default() }
     }
 }
 
 impl<T> Table<T> {
     /// Returns the value with this name.
-    pub fn get(&self, name: &str) -> Option<&At<T>> {
+    pub fn get(&self, name: &str) -> Option<&Located<T>> {
         self.entries.get(name)
     }
 
@@ -170,7 +170,7 @@ impl<T> Table<T> {
         self.entries.keys().map(String::as_str)
     }
 
-    pub(crate) fn add(&mut self, name: &str, value: At<T>) {
+    pub(crate) fn add(&mut self, name: &str, value: Located<T>) {
         self.entries.entry(name.to_owned()).or_insert(value);
     }
 }
@@ -178,14 +178,14 @@ impl<T> Table<T> {
 impl<T: Read> Read for Table<T> {
     fn read(node: &Node, reader: &mut Reader<'_>) -> Option<Self> {
         let mut table = Self::default();
-        if let (Content::List(items), Some(_)) = (&node.content, T::of_name()) {
+        if let (Content::List(items), Some(_)) = (&node.content, T::from_bare_name()) {
             for item in items {
                 let Some(name) = reader.text(item).map(str::to_owned) else { continue };
                 if reader.report.is_done() || !reader.make::<T>(item) {
                     break;
                 }
-                if let Some(value) = T::of_name() {
-                    table.add(&name, At { place: reader.place(item.position), value });
+                if let Some(value) = T::from_bare_name() {
+                    table.add(&name, Located { place: reader.place(item.position), value });
                 }
             }
             return Some(table);
@@ -235,7 +235,7 @@ impl<T: Read> Read for Table<T> {
                 self.entries.insert(name, value);
                 continue;
             };
-            let merged = At { place: base.place, value: base.value.merge(value.value) };
+            let merged = Located { place: base.place, value: base.value.merge(value.value) };
             let (last, _) = self.entries.insert_full(name, merged);
             self.entries.swap_indices(index, last);
         }
@@ -249,7 +249,7 @@ impl<T: Read> Read for Table<T> {
 
     fn weight(&self) -> usize {
         let entries = self.entries.iter();
-        entries.map(|(name, it)| name.len() + size_of::<At<T>>() + it.value.weight()).sum()
+        entries.map(|(name, it)| name.len() + size_of::<Located<T>>() + it.value.weight()).sum()
     }
 }
 
@@ -263,18 +263,18 @@ impl<T: Serialize> Serialize for Table<T> {
 /// the environment.
 #[derive(Clone, Default)]
 pub struct Pairs(
-    pub IndexMap<String, At<Option<String>>>,
+    pub IndexMap<String, Located<Option<String>>>,
     /** Keys that `!reset` takes away. */ BTreeSet<String>,
 );
 
 impl Pairs {
     /// Sets a value.
-    pub(crate) fn put(&mut self, key: String, value: At<Option<String>>) {
+    pub(crate) fn put(&mut self, key: String, value: Located<Option<String>>) {
         self.0.insert(key, value);
     }
 
     /// Returns the pairs that have a value.
-    pub fn given(&self) -> impl Iterator<Item = (&str, At<&str>)> {
+    pub fn given(&self) -> impl Iterator<Item = (&str, Located<&str>)> {
         self.0.iter().filter_map(|(key, value)| {
             value.value.as_deref().map(|text| (key.as_str(), value.with(text)))
         })
@@ -302,7 +302,7 @@ impl Read for Pairs {
                         Some((key, value)) => (key, Some(value.to_owned())),
                         None => (text, None),
                     };
-                    pairs.put(key.to_owned(), At { place: reader.place(item.position), value });
+                    pairs.put(key.to_owned(), Located { place: reader.place(item.position), value });
                 }
             }
             Content::Map(entries) => {
@@ -327,7 +327,7 @@ impl Read for Pairs {
                         }
                         _ => {
                             reader.within(&entry.key, |reader| {
-                                let found = what(&entry.value);
+                                let found = describe_node(&entry.value);
                                 reader.error(
                                     &entry.value,
                                     &format!("expected a string, found {found}"),
@@ -337,7 +337,7 @@ impl Read for Pairs {
                             continue;
                         }
                     };
-                    pairs.put(entry.key.clone(), At { place: reader.place(entry.position), value });
+                    pairs.put(entry.key.clone(), Located { place: reader.place(entry.position), value });
                 }
             }
             Content::Scalar { .. } => {
@@ -364,7 +364,7 @@ impl Read for Pairs {
 
     fn weight(&self) -> usize {
         let size = |it: &Option<String>| {
-            size_of::<At<(String, String)>>() + it.as_ref().map_or(0, String::len)
+            size_of::<Located<(String, String)>>() + it.as_ref().map_or(0, String::len)
         };
         self.0.iter().map(|(key, it)| key.len() + size(&it.value)).sum()
     }
@@ -414,9 +414,9 @@ impl Serialize for Labels {
 
 /// An uninterpreted value, kept as written.
 #[derive(Clone)]
-pub struct Other(pub Value);
+pub struct RawValue(pub Value);
 
-impl Read for Other {
+impl Read for RawValue {
     fn read(node: &Node, reader: &mut Reader<'_>) -> Option<Self> {
         reader.make_bytes(node, node.weight()).then(|| Self(node.to_json()))
     }
@@ -426,7 +426,7 @@ impl Read for Other {
     }
 }
 
-impl Serialize for Other {
+impl Serialize for RawValue {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         self.0.serialize(serializer)
     }

@@ -17,21 +17,21 @@ use std::collections::{BTreeMap, BTreeSet};
 use self::{
     content::{Contents, Directories},
     networks::Names,
-    placement::Neighbours,
+    placement::Colocation,
 };
 use crate::{
-    budget::Excess,
+    budget::LimitExceeded,
     document::{Line, Map, Writer, Yaml},
     files::Files,
     model::Project,
-    place::{At, Place},
+    place::{Located, SourceLocation},
     report::Report,
     service::Service,
 };
 
 /// Conversion options.
 #[derive(Debug, Clone, Copy, Default)]
-pub struct Target {
+pub struct ConvertOptions {
     /// Whether the node that receives the definitions runs on the machine that has the files.
     pub local: bool,
     /// Whether to preserve the comments of the Compose files.
@@ -52,20 +52,20 @@ pub struct Definition {
 /// Converts a project to definitions. Reports unsupported features and differences from Compose.
 pub fn convert(
     project: &Project,
-    target: Target,
+    target: ConvertOptions,
     files: &dyn Files,
     report: &mut Report,
 ) -> Vec<Definition> {
     let mut directories = Directories::default();
     directories.set_written(mounts::written(project, target.local, files, &directories));
-    let neighbours = Neighbours::from_project(project, target.local, files, &directories);
+    let neighbours = Colocation::from_project(project, target.local, files, &directories);
     if directories.are_too_many()
         && let Some((_, first)) = project.services.entries.first()
     {
         let most = Directories::MOST;
         let message = format!("the project mounts directories with more than {most} files");
-        let excess = Excess::new(message, "put them into images or volumes");
-        report.refuse(&first.place, "services", &excess);
+        let excess = LimitExceeded::new(message, "put them into images or volumes");
+        report.report_limit(&first.place, "services", &excess);
         return Vec::new();
     }
     let converter = Converter {
@@ -73,7 +73,7 @@ pub fn convert(
         group: object_name(&project.name),
         target,
         files,
-        waited: Waited::from_project(project),
+        waited: DependencyConditions::from_project(project),
         neighbours,
         report,
         names: Names::from_project(project),
@@ -86,12 +86,12 @@ pub fn convert(
 
 /// The services that others depend on, by `depends_on` condition.
 #[derive(Default)]
-struct Waited {
+struct DependencyConditions {
     healthy: BTreeSet<String>,
     completed: BTreeSet<String>,
 }
 
-impl Waited {
+impl DependencyConditions {
     fn from_project(project: &Project) -> Self {
         let mut waited = Self::default();
         let services = project.services.entries.iter();
@@ -110,10 +110,10 @@ impl Waited {
 struct Converter<'a> {
     project: &'a Project,
     group: String,
-    target: Target,
+    target: ConvertOptions,
     files: &'a dyn Files,
-    waited: Waited,
-    neighbours: Neighbours,
+    waited: DependencyConditions,
+    neighbours: Colocation,
     names: Names,
     directories: Directories,
     report: &'a mut Report,
@@ -127,7 +127,7 @@ struct Converter<'a> {
 struct Object {
     kind: &'static str,
     name: String,
-    place: Place,
+    place: SourceLocation,
     spec: Map,
 }
 
@@ -178,7 +178,7 @@ impl Converter<'_> {
         objects.into_iter().map(write).collect()
     }
 
-    fn service(&mut self, name: &str, service: &At<Service>) -> Map {
+    fn service(&mut self, name: &str, service: &Located<Service>) -> Map {
         let mut spec = Map::default();
         self.unsupported(name, service);
         self.image(name, service, &mut spec);
@@ -198,15 +198,15 @@ impl Converter<'_> {
         spec
     }
 
-    fn error(&mut self, name: &str, field: &str, at: &Place, message: &str, hint: &str) {
+    fn error(&mut self, name: &str, field: &str, at: &SourceLocation, message: &str, hint: &str) {
         self.report.error(at, &format!("services.{name}.{field}"), message, hint);
     }
 
-    fn warning(&mut self, name: &str, field: &str, at: &Place, message: &str, hint: &str) {
+    fn warning(&mut self, name: &str, field: &str, at: &SourceLocation, message: &str, hint: &str) {
         self.report.warning(at, &format!("services.{name}.{field}"), message, hint);
     }
 
-    fn note(&mut self, name: &str, field: &str, at: &Place, message: &str, hint: &str) {
+    fn note(&mut self, name: &str, field: &str, at: &SourceLocation, message: &str, hint: &str) {
         self.report.note(at, &format!("services.{name}.{field}"), message, hint);
     }
 }
@@ -229,7 +229,7 @@ pub(crate) fn service_object_name(group: &str, service: &str) -> String {
 }
 
 /// Shortens the name of a network, volume or resource if it is too long for an object.
-fn fitted(name: String) -> String {
+fn fit_object_name(name: String) -> String {
     shortened(name, LONGEST_NAME)
 }
 
@@ -254,7 +254,7 @@ pub(crate) fn loose_name(name: &str) -> String {
 }
 
 /// Escapes `((` so that the text is not rendered as a template.
-pub(crate) fn literal(text: &str) -> String {
+pub(crate) fn escape_template(text: &str) -> String {
     let mut literal = String::with_capacity(text.len());
     let mut rest = text;
     while let Some(at) = rest.find("((") {
@@ -270,7 +270,7 @@ pub(crate) fn literal(text: &str) -> String {
 }
 
 /// Converts strings to a YAML list, keeping their source locations.
-fn texts(items: &[At<String>]) -> Yaml {
+fn texts(items: &[Located<String>]) -> Yaml {
     Yaml::List(items.iter().map(|it| (it.as_str().into(), Some(it.place.clone()))).collect())
 }
 
@@ -287,8 +287,8 @@ mod tests {
 
     #[test]
     fn templates_of_others_are_texts() {
-        assert_eq!(literal("a (b) $(c)"), "a (b) $(c)");
-        assert_eq!(literal("(( .x ))"), "(( \"((\" )) .x ))");
-        assert_eq!(literal("a$$((1+(2))) ((("), "a(( \"$$((\" ))1+(2))) (( \"(((\" ))");
+        assert_eq!(escape_template("a (b) $(c)"), "a (b) $(c)");
+        assert_eq!(escape_template("(( .x ))"), "(( \"((\" )) .x ))");
+        assert_eq!(escape_template("a$$((1+(2))) ((("), "a(( \"$$((\" ))1+(2))) (( \"(((\" ))");
     }
 }

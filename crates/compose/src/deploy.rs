@@ -3,8 +3,8 @@
 use smr_model::tree::{Content, Node};
 
 use crate::{
-    collection::{Item, Labels, List, Other},
-    place::At,
+    collection::{Item, Labels, List, RawValue},
+    place::Located,
     reader::{Read, Reader, fields, plain_fields},
     scalar::{Count, Int, Number, Period, Size},
 };
@@ -46,7 +46,7 @@ fields! {
     Resource {
         cpus: Number,
         devices: Devices,
-        generic_resources: Other,
+        generic_resources: RawValue,
         memory: Size,
         pids: Int,
     }
@@ -121,7 +121,7 @@ impl Read for DeviceCount {
 
 /// Device requests; `all` requests all GPUs.
 #[derive(Clone, Default)]
-pub struct Devices(pub Vec<At<DeviceRequest>>);
+pub struct Devices(pub Vec<Located<DeviceRequest>>);
 
 impl Read for Devices {
     fn read(node: &Node, reader: &mut Reader<'_>) -> Option<Self> {
@@ -131,13 +131,13 @@ impl Read for Devices {
                 let read = |item: &Node| {
                     reader.make::<DeviceRequest>(item).then_some(())?;
                     let place = reader.place(item.position);
-                    DeviceRequest::read(item, reader).map(|value| At { place, value })
+                    DeviceRequest::read(item, reader).map(|value| Located { place, value })
                 };
                 Some(Self(items.iter().filter_map(read).collect()))
             }
             Content::Scalar { text, .. } if text == "all" => {
-                let count = Some(At { place: place.clone(), value: DeviceCount(-1) });
-                Some(Self(vec![At { place, value: DeviceRequest { count, ..Default::default() } }]))
+                let count = Some(Located { place: place.clone(), value: DeviceCount(-1) });
+                Some(Self(vec![Located { place, value: DeviceRequest { count, ..Default::default() } }]))
             }
             _ => {
                 reader.error(node, "expected a list of devices", "write `all`, or a list");
@@ -152,7 +152,7 @@ impl Read for Devices {
     }
 
     fn weight(&self) -> usize {
-        self.0.iter().map(|it| size_of::<At<DeviceRequest>>() + it.value.weight()).sum()
+        self.0.iter().map(|it| size_of::<Located<DeviceRequest>>() + it.value.weight()).sum()
     }
 
     fn is_default(&self) -> bool {

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use crate::place::Place;
+use crate::place::SourceLocation;
 
 /// Maximum width of a mapping or list written on one line.
 const WIDTH: usize = 96;
@@ -14,17 +14,17 @@ pub(crate) enum Yaml {
     Text(String),
     /// A number or boolean.
     Word(String),
-    List(Vec<(Yaml, Option<Place>)>),
+    List(Vec<(Yaml, Option<SourceLocation>)>),
     Map(Map),
 }
 
 /// A mapping in insertion order.
 #[derive(Clone, Default)]
-pub(crate) struct Map(Vec<(String, Yaml, Option<Place>)>);
+pub(crate) struct Map(Vec<(String, Yaml, Option<SourceLocation>)>);
 
 impl Map {
     /// Adds an entry with its source location.
-    pub(crate) fn put(&mut self, key: &str, value: impl Into<Yaml>, place: &Place) {
+    pub(crate) fn put(&mut self, key: &str, value: impl Into<Yaml>, place: &SourceLocation) {
         self.0.push((key.to_owned(), value.into(), Some(place.clone())));
     }
 
@@ -75,8 +75,8 @@ impl From<Map> for Yaml {
     }
 }
 
-impl From<Vec<(Yaml, Option<Place>)>> for Yaml {
-    fn from(items: Vec<(Yaml, Option<Place>)>) -> Self {
+impl From<Vec<(Yaml, Option<SourceLocation>)>> for Yaml {
+    fn from(items: Vec<(Yaml, Option<SourceLocation>)>) -> Self {
         Self::List(items)
     }
 }
@@ -93,7 +93,7 @@ pub struct Line {
     /// The text, without the line ending.
     pub text: String,
     /// The corresponding location in a Compose file.
-    pub place: Option<Place>,
+    pub place: Option<SourceLocation>,
 }
 
 /// A YAML writer that optionally copies the comments of the Compose files, each at most once.
@@ -109,13 +109,13 @@ impl Writer {
     }
 
     /// Renders a document. The first document starts with the header comment of the Compose file.
-    pub(crate) fn document(&mut self, map: &Map, place: &Place) -> Vec<Line> {
+    pub(crate) fn document(&mut self, map: &Map, place: &SourceLocation) -> Vec<Line> {
         if self.with_comments && self.seen.is_empty() {
             let file = &place.source;
             let head = file.text.lines().take_while(|line| line.starts_with('#'));
             for (number, line) in (1..).zip(head) {
                 self.seen.insert((file.name.clone(), number));
-                let place = Place { source: file.clone(), line: number, column: 1 };
+                let place = SourceLocation { source: file.clone(), line: number, column: 1 };
                 self.lines.push(Line { text: line.trim_end().to_owned(), place: Some(place) });
             }
         }
@@ -123,7 +123,7 @@ impl Writer {
         std::mem::take(&mut self.lines)
     }
 
-    fn map(&mut self, map: &Map, indent: usize, around: Option<&Place>, first: Option<String>) {
+    fn map(&mut self, map: &Map, indent: usize, around: Option<&SourceLocation>, first: Option<String>) {
         let mut first = first;
         for (key, value, place) in &map.0 {
             let place = place.as_ref().or(around);
@@ -134,7 +134,7 @@ impl Writer {
     }
 
     /// Writes the comments that belong above a line and returns the line's indentation.
-    fn begin(&mut self, indent: usize, place: Option<&Place>) -> String {
+    fn begin(&mut self, indent: usize, place: Option<&SourceLocation>) -> String {
         let spaces = " ".repeat(indent);
         if let Some(place) = place.filter(|_| self.with_comments) {
             for (line, comment) in above(place) {
@@ -148,7 +148,7 @@ impl Writer {
     }
 
     /// Writes a value after its key, or on the following lines.
-    fn value(&mut self, start: String, value: &Yaml, indent: usize, place: Option<&Place>) {
+    fn value(&mut self, start: String, value: &Yaml, indent: usize, place: Option<&SourceLocation>) {
         let at = |it: &Yaml| on_one_line(it, place).filter(|it| start.len() + it.len() < WIDTH);
         match value {
             Yaml::Text(text) if is_block(text) => {
@@ -192,7 +192,7 @@ impl Writer {
         }
     }
 
-    fn push(&mut self, mut text: String, place: Option<&Place>) {
+    fn push(&mut self, mut text: String, place: Option<&SourceLocation>) {
         if let Some(place) = place.filter(|_| self.with_comments)
             && let Some(comment) = behind(place)
             && self.seen.insert((place.source.name.clone(), place.line))
@@ -210,8 +210,8 @@ fn is_long(start: &str) -> bool {
 
 /// Renders a list or mapping in flow style if it comes from one source line, is short, and has no
 /// mapping inside a list.
-fn on_one_line(value: &Yaml, around: Option<&Place>) -> Option<String> {
-    let is_here = |place: &Option<Place>| match (place, around) {
+fn on_one_line(value: &Yaml, around: Option<&SourceLocation>) -> Option<String> {
+    let is_here = |place: &Option<SourceLocation>| match (place, around) {
         (Some(place), Some(around)) => place.line == around.line,
         _ => true,
     };
@@ -318,7 +318,7 @@ fn is_plain(text: &str, in_braces: bool) -> bool {
 }
 
 /// Returns the full-line comments directly above a location, with their line numbers.
-fn above(place: &Place) -> Vec<(usize, &str)> {
+fn above(place: &SourceLocation) -> Vec<(usize, &str)> {
     let mut comments = Vec::new();
     for number in (1..place.line).rev() {
         let line = place.source.line(number).unwrap_or_default();
@@ -334,7 +334,7 @@ fn above(place: &Place) -> Vec<(usize, &str)> {
 }
 
 /// Returns the trailing comment of a line.
-fn behind(place: &Place) -> Option<&str> {
+fn behind(place: &SourceLocation) -> Option<&str> {
     let line = place.source.line(place.line)?;
     let mut quote = None;
     let mut before = ' ';
@@ -360,11 +360,11 @@ mod tests {
     use smr_model::{SourceName, tree};
 
     use super::*;
-    use crate::place::Source;
+    use crate::place::SourceFile;
 
-    fn place(text: &str, line: usize, column: usize) -> Place {
-        let source = Source::new("a".into(), PathBuf::new(), text.into());
-        Place { source: Arc::new(source), line, column }
+    fn place(text: &str, line: usize, column: usize) -> SourceLocation {
+        let source = SourceFile::new("a".into(), PathBuf::new(), text.into());
+        SourceLocation { source: Arc::new(source), line, column }
     }
 
     #[test]

@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 
 use crate::{
-    budget::Meter,
-    variables::{Fault, Lookup, expand},
+    budget::BudgetMeter,
+    variables::{InterpolationError, Lookup, expand},
 };
 
 /// A parse error.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Mistake {
+pub(crate) struct DotenvError {
     /// The 1-based line number.
     pub(crate) line: usize,
     pub(crate) message: String,
@@ -32,12 +32,12 @@ pub(crate) fn parse(
     text: &str,
     raw: bool,
     outside: &dyn Fn(&str) -> Option<String>,
-    meter: &mut Meter,
-) -> Result<(Assignments, Vec<Unset>), Mistake> {
+    meter: &mut BudgetMeter,
+) -> Result<(Assignments, Vec<Unset>), DotenvError> {
     let (done, last) = (Vec::new(), BTreeMap::new());
     let mut parser = Parser { rest: text, line: 1, done, last, unset: Vec::new(), outside, meter };
     // Parsing takes time even without variables, and many services may reference the file.
-    if let Err(excess) = parser.meter.make(text.len()) {
+    if let Err(excess) = parser.meter.charge(text.len()) {
         return Err(parser.mistake(excess.message, excess.hint));
     }
     while parser.skip_to_key() {
@@ -54,7 +54,7 @@ struct Parser<'a> {
     last: BTreeMap<String, usize>,
     unset: Vec<Unset>,
     outside: &'a dyn Fn(&str) -> Option<String>,
-    meter: &'a mut Meter,
+    meter: &'a mut BudgetMeter,
 }
 
 impl Parser<'_> {
@@ -71,11 +71,11 @@ impl Parser<'_> {
         }
     }
 
-    fn mistake(&self, message: String, hint: &'static str) -> Mistake {
-        Mistake { line: self.line, message, hint }
+    fn mistake(&self, message: String, hint: &'static str) -> DotenvError {
+        DotenvError { line: self.line, message, hint }
     }
 
-    fn assignment(&mut self, raw: bool) -> Result<(), Mistake> {
+    fn assignment(&mut self, raw: bool) -> Result<(), DotenvError> {
         if let Some(rest) = self.rest.strip_prefix("export")
             && rest.starts_with([' ', '\t'])
         {
@@ -117,10 +117,10 @@ impl Parser<'_> {
         self.add(key, value)
     }
 
-    fn add(&mut self, key: String, value: String) -> Result<(), Mistake> {
+    fn add(&mut self, key: String, value: String) -> Result<(), DotenvError> {
         // Stored twice: in the service's environment, and in the variables for later files.
         let size = 2 * (size_of::<(String, String)>() + key.len() + value.len());
-        if let Err(excess) = self.meter.make(size) {
+        if let Err(excess) = self.meter.charge(size) {
             return Err(self.mistake(excess.message, excess.hint));
         }
         self.last.insert(key.clone(), self.done.len());
@@ -135,7 +135,7 @@ impl Parser<'_> {
     }
 
     /// Reads a quoted string, which may span lines. A backslash escapes the quote.
-    fn quoted(&mut self, quote: char) -> Result<String, Mistake> {
+    fn quoted(&mut self, quote: char) -> Result<String, DotenvError> {
         let mut text = String::new();
         let mut escaped = false;
         for (at, c) in self.rest.char_indices().skip(1) {
@@ -158,7 +158,7 @@ impl Parser<'_> {
     }
 
     /// Interpolates variables from `outside`, falling back to earlier lines.
-    fn filled(&mut self, text: &str) -> Result<String, Mistake> {
+    fn filled(&mut self, text: &str) -> Result<String, DotenvError> {
         let (outside, done, last) = (self.outside, &self.done, &self.last);
         let get = |name: &str| {
             outside(name).or_else(|| last.get(name).map(|index| done[*index].1.clone()))
@@ -170,10 +170,10 @@ impl Parser<'_> {
             self.unset.push(Unset { line: self.line, name });
         }
         filled.map_err(|fault| match fault {
-            Fault::Excess(excess) => self.mistake(excess.message, excess.hint),
+            InterpolationError::Excess(excess) => self.mistake(excess.message, excess.hint),
             fault => {
                 let hint = "put the value in single quotes if the `$` is literal";
-                self.mistake(fault.told().0, hint)
+                self.mistake(fault.message_and_hint().0, hint)
             }
         })
     }
@@ -213,7 +213,7 @@ mod tests {
 
     fn read(text: &str) -> String {
         let outside = |name: &str| (name == "HOME").then(|| "/root".to_owned());
-        match parse(text, false, &outside, &mut Meter::default()) {
+        match parse(text, false, &outside, &mut BudgetMeter::default()) {
             Ok((pairs, _)) => pairs
                 .iter()
                 .map(|(key, value)| format!("{key}={value}|"))
@@ -238,7 +238,7 @@ mod tests {
         ] {
             assert_eq!(read(text), expected, "{text}");
         }
-        let raw = parse("A=\"x\" # $B\n", true, &|_| None, &mut Meter::default()).unwrap();
+        let raw = parse("A=\"x\" # $B\n", true, &|_| None, &mut BudgetMeter::default()).unwrap();
         assert_eq!(raw.0, [("A".to_owned(), "\"x\" # $B".to_owned())]);
     }
 }

@@ -9,10 +9,10 @@ use std::{
 use smr_model::{field_path, tree::nearest};
 
 use crate::{
-    budget::{DEPTH, Excess},
+    budget::{MAX_DEPTH, LimitExceeded},
     collection::Table,
     load::{Loader, directory},
-    place::At,
+    place::Located,
     reader::Read as _,
     service::{Extends, Service},
     variables::Variables,
@@ -26,7 +26,7 @@ struct File<'m> {
 }
 
 impl File<'_> {
-    fn get(&self, name: &str) -> Option<&At<Service>> {
+    fn get(&self, name: &str) -> Option<&Located<Service>> {
         self.services.get(name).or_else(|| self.included.and_then(|it| it.get(name)))
     }
 }
@@ -35,20 +35,20 @@ impl File<'_> {
 type Id = (usize, String);
 
 /// A service merged with its ancestors, and the number of those ancestors.
-struct Whole {
+struct ResolvedService {
     service: Service,
     depth: usize,
 }
 
 /// The resolver for `extends`. Each service is resolved once, however many others extend it.
-pub(crate) struct Extending<'l, 'f, 'm> {
+pub(crate) struct ExtendsResolver<'l, 'f, 'm> {
     loader: &'l mut Loader<'f>,
     variables: &'l Variables,
     files: Vec<File<'m>>,
-    whole: BTreeMap<Id, Whole>,
+    whole: BTreeMap<Id, ResolvedService>,
 }
 
-impl<'l, 'f, 'm> Extending<'l, 'f, 'm> {
+impl<'l, 'f, 'm> ExtendsResolver<'l, 'f, 'm> {
     /// Creates a resolver for the services of the file at `path`, which may extend included
     /// services.
     pub(crate) fn new(
@@ -73,13 +73,13 @@ impl<'l, 'f, 'm> Extending<'l, 'f, 'm> {
             let Some(own) = self.files[id.0].get(&id.1) else { break };
             let size =
                 2 * size_of::<Service>() + own.weight() + below.map_or(0, |it| it.service.weight());
-            if depth > DEPTH {
+            if depth > MAX_DEPTH {
                 let at = field_path(&field_path("services", &id.1), "extends");
-                let message = format!("the `extends` chain is longer than {DEPTH} services");
-                let excess = Excess::new(message, "move the shared settings into one service");
-                self.loader.report.refuse(&own.place, &at, &excess);
+                let message = format!("the `extends` chain is longer than {MAX_DEPTH} services");
+                let excess = LimitExceeded::new(message, "move the shared settings into one service");
+                self.loader.report.report_limit(&own.place, &at, &excess);
             }
-            if self.loader.report.is_done() || !self.loader.report.make(&own.place, size) {
+            if self.loader.report.is_done() || !self.loader.report.charge(&own.place, size) {
                 break;
             }
             let mut service = own.value.clone();
@@ -87,7 +87,7 @@ impl<'l, 'f, 'm> Extending<'l, 'f, 'm> {
             if let Some(below) = below {
                 service = below.service.clone().merge(service);
             }
-            self.whole.insert(id.clone(), Whole { service, depth });
+            self.whole.insert(id.clone(), ResolvedService { service, depth });
             base = Some(id);
         }
         self.whole.get(&(0, name.to_owned())).map(|it| it.service.clone()).unwrap_or_default()
@@ -117,13 +117,13 @@ impl<'l, 'f, 'm> Extending<'l, 'f, 'm> {
             }
             chain.push(id.clone());
             // Going one past the limit is enough to detect that it is exceeded.
-            next = extends.filter(|_| chain.len() <= DEPTH + 1).and_then(|it| self.base(&id, &it));
+            next = extends.filter(|_| chain.len() <= MAX_DEPTH + 1).and_then(|it| self.base(&id, &it));
         }
         (chain, None)
     }
 
     /// Returns the service that `extends` refers to, loading its file if necessary.
-    fn base(&mut self, (file, name): &Id, extends: &At<Extends>) -> Option<Id> {
+    fn base(&mut self, (file, name): &Id, extends: &Located<Extends>) -> Option<Id> {
         let wanted = extends.service.as_ref()?;
         let at = field_path(&field_path("services", name), "extends");
         let file = match &extends.file {

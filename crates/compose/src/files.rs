@@ -35,7 +35,7 @@ pub enum Entry {
         /// Whether its owner may execute it.
         executable: bool,
         /// Owner and mode, if the file is not world-readable.
-        private: Option<Private>,
+        private: Option<PrivatePermissions>,
     },
     /// A directory, with its entry names in byte order.
     Directory(Vec<String>),
@@ -47,7 +47,7 @@ pub enum Entry {
 /// other files they are ignored: they depend on who checked the project out, so the same project
 /// would yield different containers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Private {
+pub struct PrivatePermissions {
     /// User ID.
     pub owner: u32,
     /// Group ID.
@@ -58,9 +58,9 @@ pub struct Private {
 
 /// An in-memory file set. Used for input from stdin or a URL, which has no neighboring files.
 #[derive(Debug, Clone, Default)]
-pub struct Memory(pub BTreeMap<PathBuf, Vec<u8>>);
+pub struct MemoryFiles(pub BTreeMap<PathBuf, Vec<u8>>);
 
-impl Files for Memory {
+impl Files for MemoryFiles {
     fn read(&self, path: &Path) -> Result<Option<Vec<u8>>, String> {
         Ok(self.0.get(path).cloned())
     }

@@ -13,17 +13,17 @@ use smr_model::{
 };
 
 use crate::{
-    budget::{Budget, DEPTH, Excess, LOOK, Meter, SERVICES},
+    budget::{Budget, MAX_DEPTH, LimitExceeded, LOOKUP_COST, BudgetMeter, MAX_SERVICES},
     collection::LONGEST,
     dotenv,
-    extend::Extending,
+    extend::ExtendsResolver,
     files::{Entry, Files, resolve},
     model::{Include, Model, Project},
     normal,
-    place::{At, Place, Source},
+    place::{Located, SourceLocation, SourceFile},
     reader::{Read, Reader},
     report::Report,
-    variables::{Fault, Lookup, Variables, fill},
+    variables::{InterpolationError, Lookup, Variables, interpolate_tree},
 };
 
 /// Minimum charge in bytes for invalid YAML: the tree built before the error may have been large.
@@ -80,8 +80,8 @@ pub fn load(paths: &[PathBuf], options: &Options, files: &dyn Files) -> (Project
         model = model.merge(loader.model(path, &source, documents, &variables, &mut chain));
     }
     let services = model.services.iter().flat_map(|it| &it.entries);
-    if let Some((_, first)) = services.clone().nth(SERVICES) {
-        loader.report.refuse(&first.place, "services", &too_many_services());
+    if let Some((_, first)) = services.clone().nth(MAX_SERVICES) {
+        loader.report.report_limit(&first.place, "services", &too_many_services());
     }
     if loader.report.is_done() {
         return (Project { name, ..Project::default() }, loader.report);
@@ -117,9 +117,9 @@ fn normalized_name(text: &str) -> String {
     name.trim_start_matches(['-', '_']).to_owned()
 }
 
-fn too_many_services() -> Excess {
-    let message = format!("the project has more than {SERVICES} services");
-    Excess::new(message, "split it into several projects")
+fn too_many_services() -> LimitExceeded {
+    let message = format!("the project has more than {MAX_SERVICES} services");
+    LimitExceeded::new(message, "split it into several projects")
 }
 
 /// Returns the parent directory of a file.
@@ -176,8 +176,8 @@ impl<'a> Loader<'a> {
         &mut self,
         path: &Path,
         dir: &Path,
-        named: Option<&Place>,
-    ) -> Option<(Arc<Source>, Vec<Node>)> {
+        named: Option<&SourceLocation>,
+    ) -> Option<(Arc<SourceFile>, Vec<Node>)> {
         if self.report.is_done() {
             return None;
         }
@@ -192,10 +192,10 @@ impl<'a> Loader<'a> {
                 return None;
             }
         };
-        let source = Arc::new(Source::new(name, dir.to_owned(), text));
-        let top = Place { source: Arc::clone(&source), line: 1, column: 1 };
-        if let Err(excess) = self.report.meter.read(source.text.len()) {
-            self.report.refuse(named.unwrap_or(&top), "", &excess);
+        let source = Arc::new(SourceFile::new(name, dir.to_owned(), text));
+        let top = SourceLocation { source: Arc::clone(&source), line: 1, column: 1 };
+        if let Err(excess) = self.report.meter.charge_file(source.text.len()) {
+            self.report.report_limit(named.unwrap_or(&top), "", &excess);
             return None;
         }
         let (documents, issues) = tree::read(&source.text, &SourceName::new(&source.name));
@@ -204,14 +204,14 @@ impl<'a> Loader<'a> {
         let size: usize = documents.iter().map(Node::weight).sum();
         let size = if is_broken { size.max(BROKEN) } else { size };
         self.report.extend(issues);
-        self.report.make(&top, size).then_some((source, documents))
+        self.report.charge(&top, size).then_some((source, documents))
     }
 
     /// Returns the project name from the options, the environment, a file or the directory, in that
     /// order.
     fn name(
         &mut self,
-        trees: &[(Arc<Source>, Vec<Node>)],
+        trees: &[(Arc<SourceFile>, Vec<Node>)],
         options: &Options,
         variables: &Variables,
     ) -> String {
@@ -241,13 +241,13 @@ impl<'a> Loader<'a> {
         if let Some((source, mut node)) = written {
             let get = |name: &str| variables.get(name).map(str::to_owned);
             // Errors are reported later, when the whole file is interpolated.
-            let mut meter = Meter::default();
-            fill(&mut node, &mut Lookup::new(&get, &mut meter), &mut |_, _| {});
+            let mut meter = BudgetMeter::default();
+            interpolate_tree(&mut node, &mut Lookup::new(&get, &mut meter), &mut |_, _| {});
             if let Content::Scalar { text, .. } = &node.content
                 && !text.is_empty()
             {
                 let Position { line, column } = node.position;
-                let place = Place { source: Arc::clone(source), line, column };
+                let place = SourceLocation { source: Arc::clone(source), line, column };
                 let name = normalized_name(text);
                 if !is_name(&name) {
                     self.report.error(&place, "name", &message(text), hint);
@@ -274,7 +274,7 @@ impl<'a> Loader<'a> {
     /// Interpolates, parses and merges the documents of a file.
     pub(crate) fn read(
         &mut self,
-        source: &Arc<Source>,
+        source: &Arc<SourceFile>,
         documents: Vec<Node>,
         variables: &Variables,
     ) -> Model {
@@ -283,8 +283,8 @@ impl<'a> Loader<'a> {
             // A service takes far more memory than its name in the file, so count before parsing.
             if let Some(position) = one_too_many(&document) {
                 let Position { line, column } = position;
-                let place = Place { source: Arc::clone(source), line, column };
-                self.report.refuse(&place, "services", &too_many_services());
+                let place = SourceLocation { source: Arc::clone(source), line, column };
+                self.report.report_limit(&place, "services", &too_many_services());
             }
             if self.report.is_done() {
                 break;
@@ -299,18 +299,18 @@ impl<'a> Loader<'a> {
     }
 
     /// Interpolates variables and warns about unset ones.
-    fn fill(&mut self, document: &mut Node, source: &Arc<Source>, variables: &Variables) {
+    fn fill(&mut self, document: &mut Node, source: &Arc<SourceFile>, variables: &Variables) {
         let get = |name: &str| variables.get(name).map(str::to_owned);
         let mut meter = mem::take(&mut self.report.meter);
         let mut lookup = Lookup::new(&get, &mut meter);
         let (report, missing) = (&mut self.report, &mut self.missing);
-        fill(document, &mut lookup, &mut |node, found| {
+        interpolate_tree(document, &mut lookup, &mut |node, found| {
             let Position { line, column } = node.position;
-            let place = Place { source: Arc::clone(source), line, column };
+            let place = SourceLocation { source: Arc::clone(source), line, column };
             match found {
-                Err(Fault::Excess(excess)) => report.refuse(&place, "", excess),
+                Err(InterpolationError::Excess(excess)) => report.report_limit(&place, "", excess),
                 Err(fault) => {
-                    let (message, hint) = fault.told();
+                    let (message, hint) = fault.message_and_hint();
                     report.error(&place, "", &message, &hint);
                 }
                 Ok(name) if missing.insert(name.to_owned()) => {
@@ -332,7 +332,7 @@ impl<'a> Loader<'a> {
     fn model(
         &mut self,
         path: &Path,
-        source: &Arc<Source>,
+        source: &Arc<SourceFile>,
         documents: Vec<Node>,
         variables: &Variables,
         chain: &mut Vec<PathBuf>,
@@ -353,7 +353,7 @@ impl<'a> Loader<'a> {
         let included = included.services.as_ref().map(|it| &it.value);
         let entries = services.entries.iter().filter(|(_, it)| it.extends.is_some());
         let names: Vec<String> = entries.map(|(name, _)| name.clone()).collect();
-        let mut extending = Extending::new(self, variables, path, &services.value, included);
+        let mut extending = ExtendsResolver::new(self, variables, path, &services.value, included);
         let whole: Vec<_> = names.iter().map(|name| extending.service(name)).collect();
         for (name, whole) in names.iter().zip(whole) {
             if let Some(service) = services.value.entries.get_mut(name) {
@@ -364,8 +364,8 @@ impl<'a> Loader<'a> {
 
     fn include(
         &mut self,
-        include: &At<Include>,
-        source: &Arc<Source>,
+        include: &Located<Include>,
+        source: &Arc<SourceFile>,
         variables: &Variables,
         chain: &mut Vec<PathBuf>,
     ) -> Model {
@@ -385,10 +385,10 @@ impl<'a> Loader<'a> {
             self.report.error(&include.place, "include", &message, "");
             return Model::default();
         }
-        if chain.len() > DEPTH {
-            let message = format!("includes are nested more than {DEPTH} levels deep");
-            let excess = Excess::new(message, "include the files from the top-level file");
-            self.report.refuse(&include.place, "include", &excess);
+        if chain.len() > MAX_DEPTH {
+            let message = format!("includes are nested more than {MAX_DEPTH} levels deep");
+            let excess = LimitExceeded::new(message, "include the files from the top-level file");
+            self.report.report_limit(&include.place, "include", &excess);
         }
         if self.report.is_done() {
             return Model::default();
@@ -426,7 +426,7 @@ impl<'a> Loader<'a> {
         &mut self,
         paths: &[PathBuf],
         variables: &Variables,
-        needed: Option<&Place>,
+        needed: Option<&SourceLocation>,
     ) -> BTreeMap<String, String> {
         let mut all = BTreeMap::new();
         for path in paths {
@@ -443,7 +443,7 @@ impl<'a> Loader<'a> {
         raw: bool,
         variables: &Variables,
         before: &BTreeMap<String, String>,
-        needed: Option<&Place>,
+        needed: Option<&SourceLocation>,
     ) -> Vec<(String, String)> {
         if self.report.is_done() {
             return Vec::new();
@@ -483,10 +483,10 @@ impl<'a> Loader<'a> {
         };
         match dotenv::parse(&text, raw, &outside, &mut self.report.meter) {
             Ok((pairs, unset)) => {
-                let source = Arc::new(Source::new(name, directory(path), text));
+                let source = Arc::new(SourceFile::new(name, directory(path), text));
                 for dotenv::Unset { line, name } in unset {
-                    let place = Place { source: Arc::clone(&source), line, column: 1 };
-                    if !self.report.make(&place, LOOK) {
+                    let place = SourceLocation { source: Arc::clone(&source), line, column: 1 };
+                    if !self.report.charge(&place, LOOKUP_COST) {
                         break;
                     }
                     let variable =
@@ -512,7 +512,7 @@ impl<'a> Loader<'a> {
 /// Returns the position of the first service that exceeds the limit.
 fn one_too_many(document: &Node) -> Option<Position> {
     let entries = |node: &Node| match &node.content {
-        Content::Map(entries) => entries.get(SERVICES).map(|it| it.position),
+        Content::Map(entries) => entries.get(MAX_SERVICES).map(|it| it.position),
         _ => None,
     };
     let Content::Map(top) = &document.content else { return None };

@@ -4,8 +4,8 @@ use serde::{Serialize, Serializer, ser::SerializeMap};
 use smr_model::tree::{Content, Node};
 
 use crate::{
-    collection::{Labels, List, Other, Table},
-    place::At,
+    collection::{Labels, List, RawValue, Table},
+    place::Located,
     reader::{Read, Reader, fields, plain_fields},
     scalar::FilePath,
     service::Service,
@@ -18,7 +18,7 @@ fields! {
         name: String,
         include: Includes,
         services: Table<Service>,
-        models: Other,
+        models: RawValue,
         networks: Table<Network>,
         volumes: Table<Volume>,
         configs: Table<FileObject>,
@@ -98,7 +98,7 @@ plain_fields!(Pool);
 
 /// Ranges of addresses.
 #[derive(Clone, Default)]
-pub struct Pools(pub Vec<At<Pool>>);
+pub struct Pools(pub Vec<Located<Pool>>);
 
 impl Read for Pools {
     fn read(node: &Node, reader: &mut Reader<'_>) -> Option<Self> {
@@ -109,7 +109,7 @@ impl Read for Pools {
         let read = |item: &Node| {
             reader.make::<Pool>(item).then_some(())?;
             let place = reader.place(item.position);
-            Pool::read(item, reader).map(|value| At { place, value })
+            Pool::read(item, reader).map(|value| Located { place, value })
         };
         Some(Self(items.iter().filter_map(read).collect()))
     }
@@ -185,7 +185,7 @@ impl Serialize for External {
 
 /// The included projects.
 #[derive(Clone, Default)]
-pub(crate) struct Includes(pub Vec<At<Include>>);
+pub(crate) struct Includes(pub Vec<Located<Include>>);
 
 impl Read for Includes {
     fn read(node: &Node, reader: &mut Reader<'_>) -> Option<Self> {
@@ -202,12 +202,12 @@ impl Read for Includes {
             let include = match item.content {
                 Content::Map(_) => Include::read_fields(item, reader, &[]),
                 _ => List::read(item, reader).map(|path| {
-                    let path = Some(At { place: place.clone(), value: path });
+                    let path = Some(Located { place: place.clone(), value: path });
                     Include { path, ..Include::default() }
                 }),
             };
             if let Some(value) = include {
-                includes.0.push(At { place, value });
+                includes.0.push(Located { place, value });
             }
         }
         Some(includes)

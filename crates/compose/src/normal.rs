@@ -5,14 +5,14 @@ use std::{collections::BTreeSet, path::PathBuf};
 use smr_model::{field_path, tree::nearest};
 
 use crate::{
-    budget::LOOK,
+    budget::LOOKUP_COST,
     check,
     collection::{LONGEST, Pairs, Table},
     convert::{object_name, service_object_name},
     files::resolve,
     load::Loader,
     model::{FileObject, Model, Network, Project, Volume},
-    place::At,
+    place::Located,
     report::Report,
     scalar::{FilePath, Flag},
     service::{Build, Dependency, Service},
@@ -94,7 +94,7 @@ fn inactive(services: &mut Table<Service>, active: &[String]) -> Table<Service> 
 /// which may take their values from the project's variables.
 fn environment(
     name: &str,
-    service: &mut At<Service>,
+    service: &mut Located<Service>,
     variables: &Variables,
     loader: &mut Loader<'_>,
 ) {
@@ -107,7 +107,7 @@ fn environment(
         variables.with(own.map(|(key, it)| (key.to_owned(), it.value.to_owned())).collect());
     for file in service.env_file.take().map(|it| it.value.0).unwrap_or_default() {
         let Some(path) = &file.path else { continue };
-        if !loader.report.make(&file.place, LOOK) {
+        if !loader.report.charge(&file.place, LOOKUP_COST) {
             break;
         }
         let raw = file.format.as_ref().is_some_and(|format| format.value == "raw");
@@ -128,13 +128,13 @@ fn environment(
         }
         if value.value.is_none() {
             let given = variables.get(&key);
-            let has_room = loader.report.make(&value.place, given.map_or(0, str::len));
+            let has_room = loader.report.charge(&value.place, given.map_or(0, str::len));
             value.value = given.filter(|_| has_room).map(str::to_owned);
         }
         pairs.put(key, value);
     }
     if !pairs.0.is_empty() {
-        service.environment = Some(At { place, value: pairs });
+        service.environment = Some(Located { place, value: pairs });
     }
     let files = service.label_file.take().map(|it| it.value.0).unwrap_or_default();
     if !files.is_empty() {
@@ -154,8 +154,8 @@ fn environment(
 }
 
 /// Adds the dependencies implied by `links`, shared namespaces and `volumes_from`.
-fn implied_dependencies(service: &mut At<Service>) {
-    let mut others: Vec<(At<String>, bool)> = Vec::new();
+fn implied_dependencies(service: &mut Located<Service>) {
+    let mut others: Vec<(Located<String>, bool)> = Vec::new();
     for link in service.links.iter().flat_map(|it| &it.0) {
         let name = link.split_once(':').map_or(link.as_str(), |(name, _)| name);
         others.push((link.with(name.to_owned()), true));
@@ -175,7 +175,7 @@ fn implied_dependencies(service: &mut At<Service>) {
     if !others.is_empty() {
         let place = service.place.clone();
         let depends_on =
-            service.depends_on.get_or_insert_with(|| At { place, value: Table::default() });
+            service.depends_on.get_or_insert_with(|| Located { place, value: Table::default() });
         for (name, restart) in others {
             let restart = restart.then(|| name.with(true));
             let dependency = Dependency { restart, ..Dependency::default() };
@@ -184,14 +184,14 @@ fn implied_dependencies(service: &mut At<Service>) {
     }
     for (_, it) in service.depends_on.iter_mut().flat_map(|it| &mut it.value.entries) {
         let place = it.place.clone();
-        let at = |value: &str| At { place: place.clone(), value: value.to_owned() };
+        let at = |value: &str| Located { place: place.clone(), value: value.to_owned() };
         it.value.condition.get_or_insert_with(|| at("service_started"));
-        it.value.required.get_or_insert_with(|| At { place: place.clone(), value: Flag(true) });
+        it.value.required.get_or_insert_with(|| Located { place: place.clone(), value: Flag(true) });
     }
 }
 
 /// Fills in the default values of a service.
-fn defaults(service: &mut At<Service>) {
+fn defaults(service: &mut Located<Service>) {
     let place = service.place.clone();
     // Unset variables leave empty strings behind.
     service.network_mode.take_if(|mode| mode.is_empty());
@@ -203,12 +203,12 @@ fn defaults(service: &mut At<Service>) {
     } else {
         let networks = service.networks.get_or_insert_with(|| place_table(&place));
         if networks.entries.is_empty() {
-            networks.value.add("default", At { place: place.clone(), value: Default::default() });
+            networks.value.add("default", Located { place: place.clone(), value: Default::default() });
         }
     }
     for port in service.ports.iter_mut().flat_map(|it| &mut it.value.0) {
         let place = port.place.clone();
-        let at = |value: &str| At { place: place.clone(), value: value.to_owned() };
+        let at = |value: &str| Located { place: place.clone(), value: value.to_owned() };
         port.value.mode.get_or_insert_with(|| at("ingress"));
         port.value.protocol.get_or_insert_with(|| at("tcp"));
     }
@@ -226,11 +226,11 @@ fn defaults(service: &mut At<Service>) {
         deploy
             .value
             .resources
-            .get_or_insert_with(|| At { place: place.clone(), value: Default::default() });
+            .get_or_insert_with(|| Located { place: place.clone(), value: Default::default() });
         deploy
             .value
             .placement
-            .get_or_insert_with(|| At { place: place.clone(), value: Default::default() });
+            .get_or_insert_with(|| Located { place: place.clone(), value: Default::default() });
     }
     if let Some(build) = &mut service.value.build {
         let place = build.place.clone();
@@ -243,27 +243,27 @@ fn defaults(service: &mut At<Service>) {
     }
 }
 
-fn place_table<T>(place: &crate::place::Place) -> At<Table<T>> {
-    At { place: place.clone(), value: Table::default() }
+fn place_table<T>(place: &crate::place::SourceLocation) -> Located<Table<T>> {
+    Located { place: place.clone(), value: Table::default() }
 }
 
-fn build_defaults(place: &crate::place::Place, build: &mut Build) {
+fn build_defaults(place: &crate::place::SourceLocation, build: &mut Build) {
     build.context.get_or_insert_with(|| {
         let path: PathBuf = resolve(&place.source.dir, ".");
         let value = FilePath { path, written: ".".to_owned(), relative: true };
-        At { place: place.clone(), value }
+        Located { place: place.clone(), value }
     });
     if build.dockerfile_inline.is_none() {
         build
             .dockerfile
-            .get_or_insert_with(|| At { place: place.clone(), value: "Dockerfile".to_owned() });
+            .get_or_insert_with(|| Located { place: place.clone(), value: "Dockerfile".to_owned() });
     }
 }
 
 /// A resource that has a name on the engine.
 trait Named {
     fn is_external(&self) -> Option<Option<String>>;
-    fn name(&mut self) -> &mut Option<At<String>>;
+    fn name(&mut self) -> &mut Option<Located<String>>;
 }
 
 macro_rules! named {
@@ -291,7 +291,7 @@ fn names(project_name: &str, project: &mut Project, report: &mut Report) {
                 None => format!("{project}_{key}"),
             };
             let place = value.place.clone();
-            let name = value.value.name().get_or_insert_with(|| At { place, value: name });
+            let name = value.value.name().get_or_insert_with(|| Located { place, value: name });
             // Limit the length, because each service that uses the resource repeats the name.
             if name.len() > 2 * LONGEST {
                 let message = format!("the name is longer than {} characters", 2 * LONGEST);
@@ -305,7 +305,7 @@ fn names(project_name: &str, project: &mut Project, report: &mut Report) {
     all(project_name, &mut project.secrets, report);
     for (_, network) in &mut project.networks.entries {
         let place = network.place.clone();
-        network.value.ipam.get_or_insert_with(|| At { place, value: Default::default() });
+        network.value.ipam.get_or_insert_with(|| Located { place, value: Default::default() });
     }
 }
 
@@ -319,7 +319,7 @@ fn unused(project: &mut Project) {
         networks.extend(service.networks.iter().flat_map(|it| it.names()).map(str::to_owned));
         let mounts = service.volumes.iter().flat_map(|it| &it.0);
         volumes.extend(mounts.filter_map(|mount| mount.volume_name()).map(str::to_owned));
-        let grants = |list: &Option<At<crate::service::Grants>>| {
+        let grants = |list: &Option<Located<crate::service::Grants>>| {
             let sources = list.iter().flat_map(|it| &it.0).filter_map(|it| it.source.clone());
             sources.map(|source| source.value).collect::<Vec<_>>()
         };
@@ -336,7 +336,7 @@ fn unused(project: &mut Project) {
 }
 
 /// Returns a "did you mean" hint, or a list of the available names.
-pub(crate) fn meant<'a>(word: &str, names: impl Iterator<Item = &'a str>) -> String {
+pub(crate) fn did_you_mean<'a>(word: &str, names: impl Iterator<Item = &'a str>) -> String {
     /// Maximum number of names listed.
     const MOST: usize = 20;
     let names: Vec<&str> = names.collect();

@@ -10,7 +10,7 @@ use std::{
 use serde::{Serialize, Serializer};
 
 /// A loaded source file.
-pub struct Source {
+pub struct SourceFile {
     /// The name shown in messages.
     pub name: String,
     /// The base directory for relative paths.
@@ -21,7 +21,7 @@ pub struct Source {
     lines: OnceLock<Vec<usize>>,
 }
 
-impl Source {
+impl SourceFile {
     pub(crate) fn new(name: String, dir: PathBuf, text: Arc<str>) -> Self {
         Self { name, dir, text, lines: OnceLock::new() }
     }
@@ -39,16 +39,16 @@ impl Source {
 
 /// A location in a source file.
 #[derive(Clone)]
-pub struct Place {
+pub struct SourceLocation {
     /// The file.
-    pub source: Arc<Source>,
+    pub source: Arc<SourceFile>,
     /// The 1-based line.
     pub line: usize,
     /// The 1-based column.
     pub column: usize,
 }
 
-impl fmt::Debug for Place {
+impl fmt::Debug for SourceLocation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}:{}:{}", self.source.name, self.line, self.column)
     }
@@ -56,21 +56,21 @@ impl fmt::Debug for Place {
 
 /// A value with its source location.
 #[derive(Clone)]
-pub struct At<T> {
+pub struct Located<T> {
     /// The source location.
-    pub place: Place,
+    pub place: SourceLocation,
     /// The value.
     pub value: T,
 }
 
-impl<T> At<T> {
+impl<T> Located<T> {
     /// Wraps another value with the same location.
-    pub fn with<U>(&self, value: U) -> At<U> {
-        At { place: self.place.clone(), value }
+    pub fn with<U>(&self, value: U) -> Located<U> {
+        Located { place: self.place.clone(), value }
     }
 }
 
-impl<T> Deref for At<T> {
+impl<T> Deref for Located<T> {
     type Target = T;
 
     fn deref(&self) -> &T {
@@ -78,13 +78,13 @@ impl<T> Deref for At<T> {
     }
 }
 
-impl<T> DerefMut for At<T> {
+impl<T> DerefMut for Located<T> {
     fn deref_mut(&mut self) -> &mut T {
         &mut self.value
     }
 }
 
-impl<T: Serialize> Serialize for At<T> {
+impl<T: Serialize> Serialize for Located<T> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         self.value.serialize(serializer)
     }

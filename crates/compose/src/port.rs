@@ -4,7 +4,7 @@ use smr_model::tree::{Content, Node};
 
 use crate::{
     collection::Item,
-    place::At,
+    place::Located,
     reader::{Read, Reader, fields, plain_fields},
     scalar::Int,
 };
@@ -27,7 +27,7 @@ const HINT: &str = "write for example `\"8080:80\"`, `\"127.0.0.1:8080:80\"` or 
 
 impl Port {
     /// Returns the value of a field, or the empty string.
-    fn text(field: Option<&At<String>>) -> &str {
+    fn text(field: Option<&Located<String>>) -> &str {
         field.map_or("", |field| field.as_str())
     }
 
@@ -72,10 +72,10 @@ impl Item for Port {
         match short(text) {
             Ok(ports) => {
                 let place = reader.place(node.position);
-                let at = |text: String| At { place: place.clone(), value: text };
+                let at = |text: String| Located { place: place.clone(), value: text };
                 let given = |text: String| (!text.is_empty()).then(|| at(text));
                 let port = |short: Short| Self {
-                    target: Some(At { place: place.clone(), value: Int(short.target.into()) }),
+                    target: Some(Located { place: place.clone(), value: Int(short.target.into()) }),
                     published: given(short.published),
                     host_ip: given(short.address),
                     protocol: Some(at(short.protocol)),
@@ -99,7 +99,7 @@ impl Item for Port {
         self.weight_of_fields()
     }
 
-    fn twice(&self) -> Option<String> {
+    fn duplicate_warning(&self) -> Option<String> {
         let host = if self.host().is_empty() { String::new() } else { format!("{}:", self.host()) };
         Some(format!("duplicate port `{host}{}`", self.container()))
     }

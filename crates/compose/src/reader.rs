@@ -13,7 +13,7 @@ use smr_model::{
 
 use crate::{
     files,
-    place::{At, Place, Source},
+    place::{Located, SourceLocation, SourceFile},
     report::Report,
 };
 
@@ -39,12 +39,12 @@ pub(crate) trait Read: Sized {
     }
 
     /// Returns the value that null stands for; by default, an absent field.
-    fn of_nothing() -> Option<Self> {
+    fn from_null() -> Option<Self> {
         None
     }
 
     /// Returns the value that a bare name stands for, if a list of names may replace the mapping.
-    fn of_name() -> Option<Self> {
+    fn from_bare_name() -> Option<Self> {
         None
     }
 
@@ -56,12 +56,12 @@ pub(crate) trait Read: Sized {
 
 /// The fields of a mapping that are tagged `!reset` or `!override`.
 #[derive(Clone, Default)]
-pub struct Marks {
+pub struct MergeTags {
     reset: BTreeSet<String>,
     replaced: BTreeSet<String>,
 }
 
-impl Marks {
+impl MergeTags {
     /// Creates marks as if these fields were tagged `!reset`.
     pub(crate) fn resetting(fields: &[&str]) -> Self {
         Self { reset: fields.iter().map(|it| (*it).to_owned()).collect(), ..Self::default() }
@@ -71,13 +71,13 @@ impl Marks {
     pub(crate) fn merge<T: Read>(
         &self,
         name: &str,
-        base: Option<At<T>>,
-        over: Option<At<T>>,
-    ) -> Option<At<T>> {
+        base: Option<Located<T>>,
+        over: Option<Located<T>>,
+    ) -> Option<Located<T>> {
         let base = base.filter(|_| !self.reset.contains(name) && !self.replaced.contains(name));
         match (base, over) {
             (Some(base), Some(over)) => {
-                Some(At { place: over.place, value: base.value.merge(over.value) })
+                Some(Located { place: over.place, value: base.value.merge(over.value) })
             }
             (base, over) => over.or(base),
         }
@@ -91,7 +91,7 @@ impl Marks {
 
 /// The parser state for one file.
 pub(crate) struct Reader<'a> {
-    pub(crate) source: &'a Arc<Source>,
+    pub(crate) source: &'a Arc<SourceFile>,
     pub(crate) report: &'a mut Report,
     /// The directory that `~` expands to.
     pub(crate) home: Option<&'a str>,
@@ -100,20 +100,20 @@ pub(crate) struct Reader<'a> {
 
 impl<'a> Reader<'a> {
     pub(crate) fn new(
-        source: &'a Arc<Source>,
+        source: &'a Arc<SourceFile>,
         home: Option<&'a str>,
         report: &'a mut Report,
     ) -> Self {
         Self { source, report, home, path: String::new() }
     }
 
-    pub(crate) fn place(&self, at: Position) -> Place {
-        Place { source: Arc::clone(self.source), line: at.line, column: at.column }
+    pub(crate) fn place(&self, at: Position) -> SourceLocation {
+        SourceLocation { source: Arc::clone(self.source), line: at.line, column: at.column }
     }
 
     /// Returns the location of the value if it is on the same line as its key, otherwise that of
     /// the key.
-    fn place_of(&self, entry: &Entry) -> Place {
+    fn place_of(&self, entry: &Entry) -> SourceLocation {
         let value = entry.value.position;
         self.place(if value.line == entry.position.line { value } else { entry.position })
     }
@@ -144,14 +144,14 @@ impl<'a> Reader<'a> {
     /// Charges one `T` to the budget and returns whether it fits. A few bytes of input can expand
     /// to a large value.
     pub(crate) fn make<T>(&mut self, node: &Node) -> bool {
-        self.make_bytes(node, size_of::<At<T>>())
+        self.make_bytes(node, size_of::<Located<T>>())
     }
 
     pub(crate) fn make_bytes(&mut self, node: &Node, bytes: usize) -> bool {
-        let made = self.report.meter.make(bytes);
+        let made = self.report.meter.charge(bytes);
         if let Err(excess) = &made {
             let place = self.place(node.position);
-            self.report.refuse(&place, &self.path, excess);
+            self.report.report_limit(&place, &self.path, excess);
         }
         made.is_ok()
     }
@@ -161,7 +161,7 @@ impl<'a> Reader<'a> {
         match &node.content {
             Content::Map(entries) => Some(entries),
             _ => {
-                let message = format!("expected a mapping, found {}", what(node));
+                let message = format!("expected a mapping, found {}", describe_node(node));
                 let hint = match node.content {
                     Content::Scalar { .. } => "write `KEY: VALUE` below it, indented further",
                     _ => "write `KEY: VALUE` without `-`",
@@ -178,7 +178,7 @@ impl<'a> Reader<'a> {
         match &node.content {
             Content::Scalar { text, .. } => Some(text),
             _ => {
-                self.error(node, &format!("expected a string, found {}", what(node)), "");
+                self.error(node, &format!("expected a string, found {}", describe_node(node)), "");
                 None
             }
         }
@@ -199,7 +199,7 @@ impl<'a> Reader<'a> {
     }
 
     /// Parses the value of a field and records its tag in `marks`.
-    pub(crate) fn field<T: Read>(&mut self, entry: &Entry, marks: &mut Marks) -> Option<At<T>> {
+    pub(crate) fn field<T: Read>(&mut self, entry: &Entry, marks: &mut MergeTags) -> Option<Located<T>> {
         match entry.value.tag() {
             Some("!reset") => {
                 marks.reset.insert(entry.key.clone());
@@ -215,9 +215,9 @@ impl<'a> Reader<'a> {
             return None;
         }
         let value = self.within(&entry.key, |reader| {
-            if entry.value.is_null() { T::of_nothing() } else { T::read(&entry.value, reader) }
+            if entry.value.is_null() { T::from_null() } else { T::read(&entry.value, reader) }
         })?;
-        Some(At { place: self.place_of(entry), value })
+        Some(Located { place: self.place_of(entry), value })
     }
 
     /// Reports a field that is not in the Compose Specification.
@@ -266,7 +266,7 @@ pub(crate) fn is_service(node: &Node) -> bool {
 }
 
 /// Describes the type of a node for messages.
-pub(crate) fn what(node: &Node) -> &'static str {
+pub(crate) fn describe_node(node: &Node) -> &'static str {
     match &node.content {
         _ if node.is_null() => "nothing",
         Content::Scalar { .. } => "a string",

@@ -8,8 +8,8 @@ use smr_model::{
 };
 
 use crate::{
-    budget::{Budget, Excess, Meter},
-    place::Place,
+    budget::{Budget, LimitExceeded, BudgetMeter},
+    place::SourceLocation,
 };
 
 /// Maximum number of errors, of warnings and of notes that are listed.
@@ -25,13 +25,13 @@ pub struct Report {
     said: BTreeSet<String>,
     errors: usize,
     warnings: usize,
-    pub(crate) meter: Meter,
+    pub(crate) meter: BudgetMeter,
     is_refused: bool,
 }
 
 impl Report {
     pub(crate) fn new(budget: Budget) -> Self {
-        Self { meter: Meter::new(budget), ..Self::default() }
+        Self { meter: BudgetMeter::new(budget), ..Self::default() }
     }
 
     /// Returns whether any error was reported.
@@ -39,7 +39,7 @@ impl Report {
         self.errors > 0
     }
 
-    /// Returns the bytes produced from the files, as counted by [`Budget::made`].
+    /// Returns the bytes produced from the files, as counted by [`Budget::produced_bytes`].
     pub fn produced_bytes(&self) -> usize {
         self.meter.produced_bytes()
     }
@@ -51,14 +51,14 @@ impl Report {
 
     /// Charges `bytes` to the budget and returns whether they fit. If not, reports an error at
     /// `at`.
-    pub(crate) fn make(&mut self, at: &Place, bytes: usize) -> bool {
-        let made = self.meter.make(bytes);
-        made.map_err(|excess| self.refuse(at, "", &excess)).is_ok()
+    pub(crate) fn charge(&mut self, at: &SourceLocation, bytes: usize) -> bool {
+        let made = self.meter.charge(bytes);
+        made.map_err(|excess| self.report_limit(at, "", &excess)).is_ok()
     }
 
     /// Reports an exceeded limit and stops loading. Only the first is reported, since later ones
     /// follow from it.
-    pub(crate) fn refuse(&mut self, at: &Place, path: &str, excess: &Excess) {
+    pub(crate) fn report_limit(&mut self, at: &SourceLocation, path: &str, excess: &LimitExceeded) {
         if !std::mem::replace(&mut self.is_refused, true) {
             self.error(at, path, &excess.message, excess.hint);
         }
@@ -72,18 +72,18 @@ impl Report {
         }
     }
 
-    pub(crate) fn error(&mut self, at: &Place, path: &str, message: &str, hint: &str) {
+    pub(crate) fn error(&mut self, at: &SourceLocation, path: &str, message: &str, hint: &str) {
         self.add(Severity::Error, at, path, message, hint);
     }
 
-    pub(crate) fn warning(&mut self, at: &Place, path: &str, message: &str, hint: &str) {
+    pub(crate) fn warning(&mut self, at: &SourceLocation, path: &str, message: &str, hint: &str) {
         self.add(Severity::Warning, at, path, message, hint);
     }
 
     pub(crate) fn add(
         &mut self,
         severity: Severity,
-        at: &Place,
+        at: &SourceLocation,
         path: &str,
         message: &str,
         hint: &str,
@@ -98,7 +98,7 @@ impl Report {
         }
     }
 
-    pub(crate) fn note(&mut self, at: &Place, path: &str, message: &str, hint: &str) {
+    pub(crate) fn note(&mut self, at: &SourceLocation, path: &str, message: &str, hint: &str) {
         let mut count = self.notes.len();
         if count > MOST {
             return;
@@ -123,7 +123,7 @@ fn list(issues: &mut Vec<Issue>, count: &mut usize, mut issue: Issue) {
     }
 }
 
-fn issue(severity: Severity, at: &Place, path: &str, message: &str, hint: &str) -> Issue {
+fn issue(severity: Severity, at: &SourceLocation, path: &str, message: &str, hint: &str) -> Issue {
     let source = SourceName::new(&at.source.name);
     let position = Position { line: at.line, column: at.column };
     tree::issue(severity, &source, position, path, message, hint)
@@ -134,12 +134,12 @@ mod tests {
     use std::sync::Arc;
 
     use super::*;
-    use crate::place::Source;
+    use crate::place::SourceFile;
 
     #[test]
     fn what_is_said_has_an_end() {
-        let place = |line| Place {
-            source: Arc::new(Source::new("a.yaml".to_owned(), "".into(), "".into())),
+        let place = |line| SourceLocation {
+            source: Arc::new(SourceFile::new("a.yaml".to_owned(), "".into(), "".into())),
             line,
             column: 1,
         };

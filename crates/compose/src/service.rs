@@ -6,13 +6,13 @@ use serde::{Serialize, Serializer};
 use smr_model::tree::{Content, Node};
 
 use crate::{
-    collection::{Item, Labels, List, Other, Pairs, Table},
+    collection::{Item, Labels, List, RawValue, Pairs, Table},
     command::Command,
     deploy::{Deploy, Devices},
     mount::Mount,
-    place::At,
+    place::Located,
     port::Port,
-    reader::{Marks, Read, Reader, fields, plain_fields},
+    reader::{MergeTags, Read, Reader, fields, plain_fields},
     scalar::{Count, FilePath, Flag, Int, Mode, Number, Period, Size},
 };
 
@@ -21,7 +21,7 @@ fields! {
     Service {
         annotations: Labels,
         attach: Flag,
-        blkio_config: Other,
+        blkio_config: RawValue,
         build: Build,
         cap_add: List<String>,
         cap_drop: List<String>,
@@ -34,15 +34,15 @@ fields! {
         cpu_percent: Number,
         cpu_period: Int,
         cpu_quota: Int,
-        cpu_rt_period: Other,
-        cpu_rt_runtime: Other,
+        cpu_rt_period: RawValue,
+        cpu_rt_runtime: RawValue,
         cpu_shares: Int,
         cpus: Number,
         cpuset: String,
-        credential_spec: Other,
+        credential_spec: RawValue,
         depends_on: Table<Dependency>,
         deploy: Deploy,
-        develop: Other,
+        develop: RawValue,
         device_cgroup_rules: List<String>,
         devices: List<Device>,
         dns: List<String>,
@@ -73,7 +73,7 @@ fields! {
         mem_reservation: Size,
         mem_swappiness: Size,
         memswap_limit: Size,
-        models: Other,
+        models: RawValue,
         network_mode: String,
         networks: Table<Attachment>,
         oom_kill_disable: bool,
@@ -82,12 +82,12 @@ fields! {
         pids_limit: Int,
         platform: String,
         ports: List<Port>,
-        post_start: Other,
-        pre_start: Other,
-        pre_stop: Other,
+        post_start: RawValue,
+        pre_start: RawValue,
+        pre_stop: RawValue,
         privileged: bool,
         profiles: List<String>,
-        provider: Other,
+        provider: RawValue,
         pull_policy: String,
         pull_refresh_after: String,
         read_only: bool,
@@ -164,7 +164,7 @@ fields! {
         sbom: String,
         secrets: List<Grant>,
         shm_size: Size,
-        ssh: Other,
+        ssh: RawValue,
         tags: List<String>,
         target: String,
         ulimits: Table<Ulimit>,
@@ -177,7 +177,7 @@ impl Read for Build {
             Content::Scalar { .. } => {
                 let place = reader.place(node.position);
                 let context = FilePath::read(node, reader)?;
-                Self { context: Some(At { place, value: context }), ..Self::default() }
+                Self { context: Some(Located { place, value: context }), ..Self::default() }
             }
             _ => Self::read_fields(node, reader, &[])?,
         };
@@ -222,7 +222,7 @@ impl Item for Grant {
             return grant.into_iter().collect();
         }
         let Some(name) = reader.text(node).map(str::to_owned) else { return Vec::new() };
-        let source = Some(At { place: reader.place(node.position), value: name });
+        let source = Some(Located { place: reader.place(node.position), value: name });
         vec![Self { source, ..Self::default() }]
     }
 
@@ -263,8 +263,8 @@ impl Read for Dependency {
     }
 
     /// The short syntax implies the defaults, so it overrides values from an earlier file.
-    fn of_name() -> Option<Self> {
-        Some(Self { marks: Marks::resetting(&["condition", "required"]), ..Self::default() })
+    fn from_bare_name() -> Option<Self> {
+        Some(Self { marks: MergeTags::resetting(&["condition", "required"]), ..Self::default() })
     }
 }
 
@@ -296,11 +296,11 @@ impl Read for Attachment {
         self.weight_of_fields()
     }
 
-    fn of_nothing() -> Option<Self> {
+    fn from_null() -> Option<Self> {
         Some(Self::default())
     }
 
-    fn of_name() -> Option<Self> {
+    fn from_bare_name() -> Option<Self> {
         Some(Self::default())
     }
 }
@@ -389,7 +389,7 @@ impl Read for Extends {
         }
         let place = reader.place(node.position);
         let name = String::read(node, reader)?;
-        Some(Self { service: Some(At { place, value: name }), ..Self::default() })
+        Some(Self { service: Some(Located { place, value: name }), ..Self::default() })
     }
 }
 
@@ -410,7 +410,7 @@ impl Item for EnvFile {
             return file.into_iter().collect();
         }
         let place = reader.place(node.position);
-        let path = FilePath::read(node, reader).map(|value| At { place, value });
+        let path = FilePath::read(node, reader).map(|value| Located { place, value });
         path.map(|path| Self { path: Some(path), ..Self::default() }).into_iter().collect()
     }
 
@@ -467,7 +467,7 @@ impl Item for Device {
             }
         };
         let place = reader.place(node.position);
-        let at = |text: &str| Some(At { place: place.clone(), value: text.to_owned() });
+        let at = |text: &str| Some(Located { place: place.clone(), value: text.to_owned() });
         vec![Self {
             source: at(source),
             target: at(target),
@@ -532,7 +532,7 @@ impl Serialize for Ulimit {
 
 /// Lines of `/etc/hosts`: name and address.
 #[derive(Clone, Default)]
-pub struct Hosts(pub Vec<At<(String, String)>>);
+pub struct Hosts(pub Vec<Located<(String, String)>>);
 
 /// Strips the optional brackets from an IPv6 address.
 fn bare_address(text: &str) -> String {
@@ -557,7 +557,7 @@ impl Read for Hosts {
                         let Some(address) = reader.text(address) else { continue };
                         hosts
                             .0
-                            .push(At { place, value: (entry.key.clone(), bare_address(address)) });
+                            .push(Located { place, value: (entry.key.clone(), bare_address(address)) });
                     }
                 }
             }
@@ -572,12 +572,12 @@ impl Read for Hosts {
                         continue;
                     };
                     for address in address.split(',') {
-                        if !reader.make_bytes(item, size_of::<At<(String, String)>>() + name.len())
+                        if !reader.make_bytes(item, size_of::<Located<(String, String)>>() + name.len())
                         {
                             return None;
                         }
                         let value = (name.trim().to_owned(), bare_address(address));
-                        hosts.0.push(At { place: reader.place(item.position), value });
+                        hosts.0.push(Located { place: reader.place(item.position), value });
                     }
                 }
             }
@@ -600,7 +600,7 @@ impl Read for Hosts {
     }
 
     fn weight(&self) -> usize {
-        let size = size_of::<At<(String, String)>>();
+        let size = size_of::<Located<(String, String)>>();
         self.0.iter().map(|it| size + it.value.0.len() + it.value.1.len()).sum()
     }
 }

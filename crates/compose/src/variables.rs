@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use smr_model::tree::{Content, Node};
 
-use crate::budget::{DEPTH, Excess, Meter};
+use crate::budget::{MAX_DEPTH, LimitExceeded, BudgetMeter};
 
 /// Layers of variables. Earlier layers take precedence.
 #[derive(Clone, Default)]
@@ -27,18 +27,18 @@ impl Variables {
 
 /// An interpolation error.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) enum Fault {
+pub(crate) enum InterpolationError {
     /// `${NAME:?reason}` without a value.
     Required { name: String, reason: String },
     /// A malformed variable reference.
     Syntax(String),
     /// An exceeded limit.
-    Excess(Excess),
+    Excess(LimitExceeded),
 }
 
-impl Fault {
+impl InterpolationError {
     /// Returns the error message and a hint.
-    pub(crate) fn told(&self) -> (String, String) {
+    pub(crate) fn message_and_hint(&self) -> (String, String) {
         match self {
             Self::Required { name, reason } => {
                 let why = if reason.is_empty() { String::new() } else { format!(": {reason}") };
@@ -50,7 +50,7 @@ impl Fault {
                 let hint = "use `${NAME}` or `${NAME:-default}`; write `$$` for a literal `$`";
                 (format!("invalid variable reference `{text}`"), hint.to_owned())
             }
-            Self::Excess(Excess { message, hint }) => (message.clone(), (*hint).to_owned()),
+            Self::Excess(LimitExceeded { message, hint }) => (message.clone(), (*hint).to_owned()),
         }
     }
 }
@@ -62,26 +62,26 @@ pub(crate) struct Lookup<'a> {
     pub(crate) missing: Vec<String>,
     /// The budget for the output: variables that reference each other repeatedly grow
     /// exponentially.
-    meter: &'a mut Meter,
+    meter: &'a mut BudgetMeter,
     /// The current nesting depth of variable references.
     depth: usize,
 }
 
 impl<'a> Lookup<'a> {
-    pub(crate) fn new(get: &'a dyn Fn(&str) -> Option<String>, meter: &'a mut Meter) -> Self {
+    pub(crate) fn new(get: &'a dyn Fn(&str) -> Option<String>, meter: &'a mut BudgetMeter) -> Self {
         Self { get, missing: Vec::new(), meter, depth: 0 }
     }
 
-    fn make(&mut self, bytes: usize) -> Result<(), Fault> {
-        self.meter.make(bytes).map_err(Fault::Excess)
+    fn make(&mut self, bytes: usize) -> Result<(), InterpolationError> {
+        self.meter.charge(bytes).map_err(InterpolationError::Excess)
     }
 
     /// Interpolates text nested inside a variable reference.
-    fn nested(&mut self, text: &str) -> Result<String, Fault> {
-        if self.depth == DEPTH {
+    fn nested(&mut self, text: &str) -> Result<String, InterpolationError> {
+        if self.depth == MAX_DEPTH {
             let hint = "define the inner variables in `.env` and reference them here";
-            let message = format!("variables are nested deeper than {DEPTH} levels");
-            return Err(Fault::Excess(Excess::new(message, hint)));
+            let message = format!("variables are nested deeper than {MAX_DEPTH} levels");
+            return Err(InterpolationError::Excess(LimitExceeded::new(message, hint)));
         }
         self.depth += 1;
         let filled = expand(text, self);
@@ -91,7 +91,7 @@ impl<'a> Lookup<'a> {
 }
 
 /// Interpolates the variables in `text`.
-pub(crate) fn expand(text: &str, lookup: &mut Lookup<'_>) -> Result<String, Fault> {
+pub(crate) fn expand(text: &str, lookup: &mut Lookup<'_>) -> Result<String, InterpolationError> {
     lookup.make(text.len())?;
     let mut filled = String::with_capacity(text.len());
     let mut rest = text;
@@ -102,7 +102,7 @@ pub(crate) fn expand(text: &str, lookup: &mut Lookup<'_>) -> Result<String, Faul
             filled.push('$');
             rest = after;
         } else if rest.starts_with('{') {
-            let end = closing(rest).ok_or_else(|| Fault::Syntax(format!("${rest}")))?;
+            let end = closing(rest).ok_or_else(|| InterpolationError::Syntax(format!("${rest}")))?;
             let value = braced(&rest[1..end], lookup)?;
             lookup.make(value.len())?;
             filled.push_str(&value);
@@ -154,9 +154,9 @@ fn value(name: &str, lookup: &mut Lookup<'_>) -> String {
 }
 
 /// Evaluates the text between the braces: a name and an optional operator.
-fn braced(text: &str, lookup: &mut Lookup<'_>) -> Result<String, Fault> {
+fn braced(text: &str, lookup: &mut Lookup<'_>) -> Result<String, InterpolationError> {
     let (name, rest) = text.split_at(name_length(text));
-    let wrong = || Fault::Syntax(format!("${{{text}}}"));
+    let wrong = || InterpolationError::Syntax(format!("${{{text}}}"));
     if name.is_empty() {
         return Err(wrong());
     }
@@ -175,7 +175,7 @@ fn braced(text: &str, lookup: &mut Lookup<'_>) -> Result<String, Fault> {
         (Some('+'), None) => Ok(String::new()),
         (Some('?'), None) => {
             let reason = lookup.nested(operator.as_str())?;
-            Err(Fault::Required { name: name.to_owned(), reason })
+            Err(InterpolationError::Required { name: name.to_owned(), reason })
         }
         _ => Err(wrong()),
     }
@@ -183,10 +183,10 @@ fn braced(text: &str, lookup: &mut Lookup<'_>) -> Result<String, Fault> {
 
 /// Interpolates all scalars of a tree. Unset variables and errors are passed to `failed`; a scalar
 /// with an error is left unchanged.
-pub(crate) fn fill(
+pub(crate) fn interpolate_tree(
     node: &mut Node,
     lookup: &mut Lookup<'_>,
-    failed: &mut dyn FnMut(&Node, Result<&str, &Fault>),
+    failed: &mut dyn FnMut(&Node, Result<&str, &InterpolationError>),
 ) {
     if lookup.meter.is_over() {
         return;
@@ -203,10 +203,10 @@ pub(crate) fn fill(
             }
         }
         Content::Scalar { .. } => {}
-        Content::List(items) => items.iter_mut().for_each(|item| fill(item, lookup, failed)),
+        Content::List(items) => items.iter_mut().for_each(|item| interpolate_tree(item, lookup, failed)),
         Content::Map(entries) => {
             for entry in entries {
-                fill(&mut entry.value, lookup, failed);
+                interpolate_tree(&mut entry.value, lookup, failed);
             }
         }
     }
@@ -226,11 +226,11 @@ mod tests {
             _ => None,
         };
         let filled = |text: &str| {
-            let mut meter = Meter::default();
+            let mut meter = BudgetMeter::default();
             let mut lookup = Lookup::new(&get, &mut meter);
             let filled = match expand(text, &mut lookup) {
                 Ok(text) => text,
-                Err(fault) => fault.told().0,
+                Err(fault) => fault.message_and_hint().0,
             };
             (filled, lookup.missing.join(" "))
         };
@@ -263,12 +263,12 @@ mod tests {
     fn variables_in_variables_have_an_end() {
         let get = |name: &str| (name == "LONG").then(|| "x".repeat(100));
         let filled = |text: &str| {
-            let mut meter = Meter::new(Budget { made: 5 << 20, ..Budget::default() });
-            expand(text, &mut Lookup::new(&get, &mut meter)).map_err(|fault| fault.told().0)
+            let mut meter = BudgetMeter::new(Budget { produced_bytes: 5 << 20, ..Budget::default() });
+            expand(text, &mut Lookup::new(&get, &mut meter)).map_err(|fault| fault.message_and_hint().0)
         };
         let nested = |levels: usize| format!("{}a{}", "${A:-".repeat(levels), "}".repeat(levels));
-        assert_eq!(filled(&nested(DEPTH)).unwrap(), "a");
-        for levels in [DEPTH + 1, 10_000] {
+        assert_eq!(filled(&nested(MAX_DEPTH)).unwrap(), "a");
+        for levels in [MAX_DEPTH + 1, 10_000] {
             let refused = filled(&nested(levels)[..]).unwrap_err();
             assert!(refused.contains("nested deeper than 20 levels"), "{refused}");
         }

@@ -9,7 +9,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use smr_compose::{Budget, Entry, Files, Memory, Options, Target, convert, load};
+use smr_compose::{Budget, Entry, Files, MemoryFiles, Options, ConvertOptions, convert, load};
 
 #[path = "support/generator.rs"]
 mod generator;
@@ -44,7 +44,7 @@ static COUNTING: Counting = Counting;
 
 /// File access confined to the project, as for an untrusted project.
 struct Closed {
-    files: Memory,
+    files: MemoryFiles,
     /// Bytes that were read.
     read: Cell<usize>,
 }
@@ -68,19 +68,19 @@ fn the_work_for_a_project_is_bounded() {
         let project = generator::project(seed, &corpus);
         let texts =
             project.into_iter().map(|(name, text)| (PathBuf::from(name), text.into_bytes()));
-        let files = Closed { files: Memory(texts.collect()), read: Cell::new(0) };
-        let budget = Budget { files: 200, text: 1 << 20, made: 8 << 20 };
+        let files = Closed { files: MemoryFiles(texts.collect()), read: Cell::new(0) };
+        let budget = Budget { files: 200, text: 1 << 20, produced_bytes: 8 << 20 };
         let options = Options { directory_name: "shop".to_owned(), budget, ..Options::default() };
         ALLOCATED.set(0);
         let (project, mut report) = load(&["compose.yaml".into()], &options, &files);
         let definitions = if report.has_errors() {
             Vec::new()
         } else {
-            convert(&project, Target::default(), &files, &mut report)
+            convert(&project, ConvertOptions::default(), &files, &mut report)
         };
         let (allocated, made) = (ALLOCATED.get(), report.produced_bytes());
         let size: usize = definitions.iter().flat_map(|it| &it.lines).map(|it| it.text.len()).sum();
-        assert!(made <= budget.made);
+        assert!(made <= budget.produced_bytes);
         let counted = made + files.read.get() + (64 << 10);
         assert!(allocated < 40 * counted, "{allocated} bytes for {made} that were counted");
         assert!(size < 20 * counted, "{size} bytes of definitions for {made} that were counted");

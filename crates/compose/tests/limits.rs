@@ -8,7 +8,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use smr_compose::{Budget, DEPTH, Entry, Files, Memory, Options, SERVICES, Target, convert, load};
+use smr_compose::{Budget, MAX_DEPTH, Entry, Files, MemoryFiles, Options, MAX_SERVICES, ConvertOptions, convert, load};
 
 /// Returns the errors of a project and its number of definitions. Runs on a thread with half the
 /// stack size of a node's threads.
@@ -19,14 +19,14 @@ fn read(files: BTreeMap<String, String>) -> (Vec<String>, usize) {
 fn read_within(budget: Budget, files: BTreeMap<String, String>) -> (Vec<String>, usize) {
     let run = move || {
         let files = files.into_iter().map(|(name, text)| (PathBuf::from(name), text.into_bytes()));
-        let memory = Memory(files.collect());
+        let memory = MemoryFiles(files.collect());
         let options = Options { directory_name: "shop".to_owned(), budget, ..Options::default() };
         let (project, mut report) = load(&["compose.yaml".into()], &options, &memory);
         let is_wrong = report.has_errors();
         let made = if is_wrong {
             Vec::new()
         } else {
-            convert(&project, Target::default(), &memory, &mut report)
+            convert(&project, ConvertOptions::default(), &memory, &mut report)
         };
         let errors = report.issues.iter().filter(|it| it.is_error()).map(ToString::to_string);
         (errors.collect(), made.len())
@@ -61,16 +61,16 @@ fn services_that_extend_each_other_have_an_end() {
         "compose.yaml:2002:3: services: the project has more than 2000 services; ",
     );
     refused(
-        project(DEPTH + 1),
+        project(MAX_DEPTH + 1),
         "compose.yaml:2:3: services.s0.extends: the `extends` chain is longer than 20 services; ",
     );
-    assert_eq!(read(project(DEPTH)), (vec![], DEPTH + 2));
+    assert_eq!(read(project(MAX_DEPTH)), (vec![], MAX_DEPTH + 2));
     // The order in the file does not matter.
     let back = |number: usize| {
         format!("  s{number}: {{image: x, extends: s{}}}", number.saturating_sub(1))
     };
     let text =
-        services(back, DEPTH + 2).replace("  s0: {image: x, extends: s0}", "  s0: {image: x}");
+        services(back, MAX_DEPTH + 2).replace("  s0: {image: x, extends: s0}", "  s0: {image: x}");
     refused(
         files([("compose.yaml", text)]),
         "compose.yaml:23:3: services.s21.extends: the `extends` chain is longer than 20 ",
@@ -98,7 +98,7 @@ fn files_that_include_each_other_have_an_end() {
         project(28, 1),
         "20.yaml:1:11: include: includes are nested more than 20 levels deep; ",
     );
-    assert_eq!(read(project(DEPTH, 1)).0, Vec::<String>::new());
+    assert_eq!(read(project(MAX_DEPTH, 1)).0, Vec::<String>::new());
 }
 
 #[test]
@@ -120,7 +120,7 @@ fn texts_that_contain_each_other_have_an_end() {
         files([("compose.yaml", nested)]),
         "compose.yaml:1:25: variables are nested deeper than 20 levels; ",
     );
-    let budget = Budget { made: 32 << 20, ..Budget::default() };
+    let budget = Budget { produced_bytes: 32 << 20, ..Budget::default() };
     // A short port range expands to thousands of values.
     let ports = services(|number| format!("  s{number}: {{image: x, ports: ['1-60000']}}"), 500);
     let (errors, _) = read_within(budget, files([("compose.yaml", ports)]));
@@ -160,7 +160,7 @@ fn files_are_looked_at_up_to_a_number() {
         let files = Directories(services(line, count));
         let options = Options { directory_name: "shop".to_owned(), ..Options::default() };
         let (project, mut report) = load(&["compose.yaml".into()], &options, &files);
-        convert(&project, Target::default(), &files, &mut report);
+        convert(&project, ConvertOptions::default(), &files, &mut report);
         report.issues.iter().map(ToString::to_string).collect::<Vec<_>>()
     };
     assert_eq!(convert(2), Vec::<String>::new());
@@ -198,25 +198,25 @@ fn a_large_project_is_read() {
         .map(|it| format!("NAME_{it}=some text of this length\n"))
         .collect::<Vec<String>>()
         .concat();
-    let volumes = (0..SERVICES).map(|it| format!("  d{it}:\n")).collect::<Vec<String>>().concat();
-    let text = services(service, SERVICES).replace("depends_on: [s0], env_file", "env_file");
+    let volumes = (0..MAX_SERVICES).map(|it| format!("  d{it}:\n")).collect::<Vec<String>>().concat();
+    let text = services(service, MAX_SERVICES).replace("depends_on: [s0], env_file", "env_file");
     let project = [
         ("compose.yaml", format!("{text}volumes:\n{volumes}")),
         ("common.yaml", common),
         ("all.env", env),
     ];
     let (errors, made) = read(files(project));
-    assert_eq!((errors, made), (vec![], 2 * SERVICES + 1));
+    assert_eq!((errors, made), (vec![], 2 * MAX_SERVICES + 1));
 }
 
 #[test]
 fn every_limit_is_in_the_manual() {
     let manual = fs::read_to_string("../../docs/compose.md").unwrap();
     let limits = manual.split("\n## Limits\n").nth(1).unwrap().split("\n## ").next().unwrap();
-    let Budget { files, text, made } = Budget::default();
+    let Budget { files, text, produced_bytes: made } = Budget::default();
     let sizes = [text, made].map(|it| format!("{} MiB", it >> 20));
-    let counts = [files, SERVICES].map(|it| format!("{},{:03}", it / 1000, it % 1000));
-    for limit in sizes.iter().chain(&counts).chain([&format!("{DEPTH} levels")]) {
+    let counts = [files, MAX_SERVICES].map(|it| format!("{},{:03}", it / 1000, it % 1000));
+    for limit in sizes.iter().chain(&counts).chain([&format!("{MAX_DEPTH} levels")]) {
         assert!(limits.contains(limit), "{limit}");
     }
 }

@@ -3,7 +3,7 @@
 
 use std::{collections::BTreeMap, fs, path::PathBuf};
 
-use smr_compose::{Memory, Options, Target, convert, load};
+use smr_compose::{MemoryFiles, Options, ConvertOptions, convert, load};
 
 const FILE: &str = "tests/mistakes.txt";
 
@@ -24,11 +24,11 @@ fn said(text: &str) -> String {
             }
         }
     }
-    let memory = Memory(files);
+    let memory = MemoryFiles(files);
     let options = Options { directory_name: "shop".to_owned(), ..Options::default() };
     let (project, mut report) = load(&["compose.yaml".into()], &options, &memory);
     if !report.has_errors() {
-        convert(&project, Target::default(), &memory, &mut report);
+        convert(&project, ConvertOptions::default(), &memory, &mut report);
     }
     let said = report.issues.iter().map(|issue| format!("{}: {issue}\n", issue.severity));
     said.chain(report.notes.iter().map(|note| format!("note: {note}\n"))).collect()

@@ -9,13 +9,13 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use smr_compose::{Entry, Files, Memory, Options, Private, Target, convert, load, project_files};
+use smr_compose::{Entry, Files, MemoryFiles, Options, PrivatePermissions, ConvertOptions, convert, load, project_files};
 use smr_model::{SourceName, parse};
 
 const PROJECTS: &str = "../../integration/compose";
 
 /// Reads all files under a directory, keyed by relative path.
-fn files(dir: &Path) -> Memory {
+fn files(dir: &Path) -> MemoryFiles {
     let mut files = BTreeMap::new();
     let mut open = vec![PathBuf::new()];
     while let Some(inner) = open.pop() {
@@ -28,11 +28,11 @@ fn files(dir: &Path) -> Memory {
             }
         }
     }
-    Memory(files)
+    MemoryFiles(files)
 }
 
 /// Returns the definitions and diagnostics of a project.
-fn definitions(name: &str, target: Target) -> (String, String) {
+fn definitions(name: &str, target: ConvertOptions) -> (String, String) {
     let files = files(&Path::new(PROJECTS).join(name));
     let names: Vec<String> = files.0.keys().map(|path| path.display().to_string()).collect();
     let mut paths: Vec<PathBuf> = project_files(&names).into_iter().map(PathBuf::from).collect();
@@ -60,7 +60,7 @@ fn every_project_becomes_valid_definitions() {
     names.sort();
     assert!(names.len() >= 40, "{} projects", names.len());
     for name in names {
-        let (text, said) = definitions(&name, Target { local: false, comments: true });
+        let (text, said) = definitions(&name, ConvertOptions { local: false, comments: true });
         assert!(!said.contains("error: "), "{name}: {said}");
         let parsed = parse(&text, &SourceName::new(&name));
         let errors: Vec<String> = parsed.errors().map(ToString::to_string).collect();
@@ -75,7 +75,7 @@ fn every_project_becomes_valid_definitions() {
 
 #[test]
 fn directories_stay_where_they_are_if_the_node_is_here() {
-    let (text, said) = definitions("chat", Target { local: true, comments: false });
+    let (text, said) = definitions("chat", ConvertOptions { local: true, comments: false });
     assert!(text.contains("{type: bind, hostPath: data, mountPoint: /data}"), "{text}");
     assert!(!text.contains("placement:"), "{text}");
     assert!(said.contains("because its directories are there"), "{said}");
@@ -83,17 +83,17 @@ fn directories_stay_where_they_are_if_the_node_is_here() {
 
 #[test]
 fn the_node_of_the_project_gets_its_files_themselves_and_others_get_copies() {
-    let (text, _) = definitions("site", Target { local: true, comments: false });
+    let (text, _) = definitions("site", ConvertOptions { local: true, comments: false });
     let directory = "{type: files, name: html, hostPath: html, mountPoint: /usr/share/nginx/html}";
     assert!(text.contains(directory), "{text}");
     assert!(text.contains("hostPath: site.conf"), "{text}");
     assert!(text.contains("placement: {strategy: spread}"), "it is tied to a node: {text}");
-    let (elsewhere, _) = definitions("site", Target { local: false, comments: false });
+    let (elsewhere, _) = definitions("site", ConvertOptions { local: false, comments: false });
     assert!(!elsewhere.contains("hostPath"), "{elsewhere}");
 }
 
 /// A file set in which some files are readable only by their owner.
-struct WithPrivate(Memory);
+struct WithPrivate(MemoryFiles);
 
 impl Files for WithPrivate {
     fn read(&self, path: &Path) -> Result<Option<Vec<u8>>, String> {
@@ -101,7 +101,7 @@ impl Files for WithPrivate {
     }
 
     fn entry(&self, path: &Path) -> Entry {
-        let owner = Private { owner: 1000, group: 100, mode: 0o600 };
+        let owner = PrivatePermissions { owner: 1000, group: 100, mode: 0o600 };
         match self.0.entry(path) {
             Entry::File { size, .. } if path.to_string_lossy().contains("private") => {
                 Entry::File { size, executable: false, private: Some(owner) }
@@ -127,10 +127,10 @@ fn project(text: &str, local: bool) -> (String, String) {
         ("public/index.html", "of the project"),
     ];
     let files = files.map(|(path, text)| (PathBuf::from(path), text.as_bytes().to_vec()));
-    let files = WithPrivate(Memory(files.into()));
+    let files = WithPrivate(MemoryFiles(files.into()));
     let options = Options { directory_name: "shop".to_owned(), ..Options::default() };
     let (project, mut report) = load(&["compose.yaml".into()], &options, &files);
-    let made = convert(&project, Target { local, comments: false }, &files, &mut report);
+    let made = convert(&project, ConvertOptions { local, comments: false }, &files, &mut report);
     let lines = made.iter().flat_map(|it| &it.lines).map(|line| format!("{}\n", line.text));
     (lines.collect(), report.issues.iter().map(ToString::to_string).collect())
 }

@@ -3,16 +3,16 @@
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use serde_json::{Value, json};
-use smr_compose::{Memory, Options, Target, convert, load};
+use smr_compose::{MemoryFiles, Options, ConvertOptions, convert, load};
 use smr_model::{SourceName, Spec, parse};
 
 /// Returns the `spec` of each `containers` object by name. All definitions must be valid.
 fn specs(text: &str) -> Value {
     let files = [("compose.yaml", text), ("web.env", "URL=postgres://${DB_HOST}/app\n")];
-    let files = Memory(files.map(|(name, text)| (name.into(), text.into())).into());
+    let files = MemoryFiles(files.map(|(name, text)| (name.into(), text.into())).into());
     let options = Options { directory_name: "shop".to_owned(), ..Options::default() };
     let (project, mut report) = load(&["compose.yaml".into()], &options, &files);
-    let definitions = convert(&project, Target::default(), &files, &mut report);
+    let definitions = convert(&project, ConvertOptions::default(), &files, &mut report);
     assert!(!report.has_errors(), "{:?}", report.issues);
     let mut specs = json!({});
     for definition in definitions {

@@ -5,7 +5,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use smr_compose::{Budget, Files, Memory, Options, Target, convert, load};
+use smr_compose::{Budget, Files, MemoryFiles, Options, ConvertOptions, convert, load};
 
 use crate::{
     Error, LoadedSources, SourceText, directory::Decrypt, disk::Disk, file, folder::ConfinedDir,
@@ -114,7 +114,7 @@ pub(crate) fn read_project_in(
 /// As [`read_project`].
 pub fn read_project_text(piece: SourceText, set: &[String], compose: &ComposeOptions) -> Result<LoadedSources, Error> {
     let path = PathBuf::from(&piece.file);
-    let memory = Memory([(path.clone(), piece.text.into_bytes())].into());
+    let memory = MemoryFiles([(path.clone(), piece.text.into_bytes())].into());
     project(&[path], set, compose, "", &memory)
 }
 
@@ -146,7 +146,7 @@ fn project(
     files: &dyn Files,
 ) -> Result<LoadedSources, Error> {
     let (project, mut report) = load(paths, &options(set, compose, directory)?, files);
-    let target = Target { local: compose.local && !compose.is_untrusted, comments: compose.comments };
+    let target = ConvertOptions { local: compose.local && !compose.is_untrusted, comments: compose.comments };
     let definitions = if report.has_errors() {
         Vec::new()
     } else {

@@ -8,7 +8,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use smr_compose::{Entry, Files, Private};
+use smr_compose::{Entry, Files, PrivatePermissions};
 
 use crate::{Error, SourceText, directory::Decrypt, folder::ConfinedDir};
 
@@ -111,7 +111,7 @@ impl Files for Disk<'_> {
         let (owner, group) = (metadata.uid(), metadata.gid());
         // Untrusted files were unpacked temporarily, so their modes are ours, not the author's.
         let is_private = self.only.is_none() && mode & 0o004 == 0;
-        let private = is_private.then_some(Private { owner, group, mode: mode & 0o777 });
+        let private = is_private.then_some(PrivatePermissions { owner, group, mode: mode & 0o777 });
         Entry::File { size: metadata.len(), executable: mode & 0o100 != 0, private }
     }
 

@@ -54,7 +54,7 @@ fn nothing_outside_of_the_folder_is_read_for_somebody_else() {
             symlink(to, folder.join(link)).unwrap();
         }
         let environment = [("HOME".to_owned(), dir.path().display().to_string())].into();
-        let budget = Budget { files: 200, text: 1 << 20, made: 8 << 20 };
+        let budget = Budget { files: 200, text: 1 << 20, produced_bytes: 8 << 20 };
         let open = ComposeOptions { environment, budget, ..ComposeOptions::default() };
         let closed = ComposeOptions { is_untrusted: true, ..open.clone() };
         let text = shown(&folder, &closed);

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use super::Converter;
-use crate::place::Place;
+use crate::place::SourceLocation;
 
 impl Converter<'_> {
     /// Reports an error if name resolution depends on such an address, and a warning if a value
@@ -23,7 +23,7 @@ impl Converter<'_> {
             return;
         }
         for (name, service) in services {
-            let mut check = |field: &str, text: &str, place: &Place, is_error: bool| {
+            let mut check = |field: &str, text: &str, place: &SourceLocation, is_error: bool| {
                 let mut numbers = text.split(|c: char| !c.is_ascii_digit() && c != '.');
                 let Some((address, owner)) = numbers.find_map(|it| owners.get_key_value(it)) else {
                     return;

@@ -3,26 +3,26 @@
 use super::{Converter, service_object_name};
 use crate::{
     document::{Map, Yaml},
-    place::{At, Place},
+    place::{Located, SourceLocation},
     scalar::Count,
     service::{Healthcheck, Service},
 };
 
 /// Sets the replica count of a service.
-pub(super) fn replicas(service: &At<Service>, spec: &mut Map) {
+pub(super) fn replicas(service: &Located<Service>, spec: &mut Map) {
     if let Some(count) = written_count(service).filter(|it| it.0 != 1) {
         spec.put("replicas", count.0, &count.place);
     }
 }
 
-pub(super) fn written_count(service: &At<Service>) -> Option<&At<Count>> {
+pub(super) fn written_count(service: &Located<Service>) -> Option<&Located<Count>> {
     let replicas = service.deploy.as_ref().and_then(|it| it.replicas.as_ref());
     replicas.or(service.scale.as_ref())
 }
 
 /// Returns whether a service has several replicas and nothing requires them to run on different
 /// nodes. They can then share a volume, as they do on a single machine.
-pub(super) fn may_be_on_one_node(service: &At<Service>) -> bool {
+pub(super) fn may_be_on_one_node(service: &Located<Service>) -> bool {
     let deploy = service.deploy.as_ref();
     let is_placed = deploy.is_some_and(|it| it.placement.is_some() || it.mode.is_some());
     let publishes = service.ports.as_ref().is_some_and(|it| !it.0.is_empty());
@@ -39,7 +39,7 @@ fn may_be_one_off(service: &Service) -> bool {
 impl Converter<'_> {
     /// Converts the restart policy. Compose does not restart containers by default; the cluster
     /// does, unless the service is a job or others wait for it to complete.
-    pub(super) fn restart(&mut self, name: &str, service: &At<Service>, spec: &mut Map) {
+    pub(super) fn restart(&mut self, name: &str, service: &Located<Service>, spec: &mut Map) {
         let mode = service.deploy.as_ref().and_then(|it| it.mode.as_ref());
         let policy = service.deploy.as_ref().and_then(|it| it.restart_policy.as_ref());
         let condition = policy.and_then(|it| it.condition.as_ref());
@@ -76,7 +76,7 @@ impl Converter<'_> {
         spec.put("restart", word, &written.place);
     }
 
-    pub(super) fn dependencies(&mut self, name: &str, service: &At<Service>, spec: &mut Map) {
+    pub(super) fn dependencies(&mut self, name: &str, service: &Located<Service>, spec: &mut Map) {
         let Some(depends_on) = &service.depends_on else { return };
         let mut items = Vec::new();
         for (other, dependency) in &depends_on.entries {
@@ -93,8 +93,8 @@ impl Converter<'_> {
                 map = map.with("required", false);
             }
             // Dependencies derived from `links` set `restart` implicitly: do not warn about those.
-            let at = |place: &Place| (place.line, place.column);
-            let is_written = |it: &&At<bool>| it.value && at(&it.place) != at(&dependency.place);
+            let at = |place: &SourceLocation| (place.line, place.column);
+            let is_written = |it: &&Located<bool>| it.value && at(&it.place) != at(&dependency.place);
             if let Some(restart) = dependency.restart.as_ref().filter(is_written) {
                 let message = format!("changes to `{other}` do not restart `{name}`");
                 let hint = "make the service reconnect, or restart it with `smrctl restart`";
@@ -107,8 +107,8 @@ impl Converter<'_> {
         }
     }
 
-    pub(super) fn health(&mut self, name: &str, service: &At<Service>, spec: &mut Map) {
-        let mut checked: Option<Place> = None;
+    pub(super) fn health(&mut self, name: &str, service: &Located<Service>, spec: &mut Map) {
+        let mut checked: Option<SourceLocation> = None;
         if let Some(check) = &service.healthcheck {
             let test = check.test.as_ref().map(|it| it.0.as_slice()).unwrap_or_default();
             let is_off = check.disable.as_ref().is_some_and(|it| it.value)
@@ -143,8 +143,8 @@ impl Converter<'_> {
     }
 }
 
-fn healthcheck(check: &At<Healthcheck>, test: &[String]) -> Map {
-    let place = |at: Option<&Place>| at.unwrap_or(&check.place).clone();
+fn healthcheck(check: &Located<Healthcheck>, test: &[String]) -> Map {
+    let place = |at: Option<&SourceLocation>| at.unwrap_or(&check.place).clone();
     let mut map = Map::default();
     let at = place(check.test.as_ref().map(|it| &it.place));
     match test {

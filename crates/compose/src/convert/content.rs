@@ -9,13 +9,13 @@ use std::{
 
 use base64::{Engine, engine::general_purpose::STANDARD};
 
-use super::{Converter, Object, fitted, loose_name};
+use super::{Converter, Object, fit_object_name, loose_name};
 use crate::{
-    budget::LOOK,
+    budget::LOOKUP_COST,
     document::Map,
-    files::{Entry, Files, Private},
+    files::{Entry, Files, PrivatePermissions},
     model::FileObject,
-    place::{At, Place},
+    place::{Located, SourceLocation},
 };
 
 /// Maximum size of an embedded file.
@@ -45,18 +45,18 @@ impl Contents {
         }
         let wanted = loose_name(wanted);
         let wanted = if wanted.is_empty() { "files".to_owned() } else { wanted };
-        let mut name = fitted(wanted.clone());
+        let mut name = fit_object_name(wanted.clone());
         let number = self.numbers.entry(wanted.clone()).or_insert(1);
         while !self.taken.insert(name.clone()) {
             *number += 1;
-            name = fitted(format!("{wanted}-{number}"));
+            name = fit_object_name(format!("{wanted}-{number}"));
         }
         self.names.insert(made_of.to_owned(), name.clone());
         (name, true)
     }
 
     /// Adds a `resource` object that holds `files`.
-    fn resource(&mut self, name: &str, files: Vec<(String, Vec<u8>)>, place: &Place) {
+    fn resource(&mut self, name: &str, files: Vec<(String, Vec<u8>)>, place: &SourceLocation) {
         let (mut texts, mut binaries) = (Map::default(), Map::default());
         for (key, bytes) in files {
             match text_or_base64(bytes) {
@@ -73,7 +73,7 @@ impl Contents {
     }
 
     /// Adds a `secret` object that holds a file, and the `resource` object that mounts it.
-    fn secret(&mut self, (group, name): (&str, &str), key: &str, bytes: Vec<u8>, place: &Place) {
+    fn secret(&mut self, (group, name): (&str, &str), key: &str, bytes: Vec<u8>, place: &SourceLocation) {
         // Secrets hold only text: binary data is stored as base64 and decoded for the file.
         let (text, is_text) = text_or_base64(bytes);
         let mut spec = Map::default();
@@ -84,7 +84,7 @@ impl Contents {
     }
 
     /// Adds the `resource` object that exposes the value of a `secret` object as a file.
-    fn placed_secret(&mut self, name: &str, key: &str, secret: &str, is_text: bool, place: &Place) {
+    fn placed_secret(&mut self, name: &str, key: &str, secret: &str, is_text: bool, place: &SourceLocation) {
         let text = format!("(( lookup \"{secret}\" ))");
         let mut spec = Map::default();
         let field = if is_text { "data" } else { "binaryData" };
@@ -92,7 +92,7 @@ impl Contents {
         self.push("resource", name, place, spec);
     }
 
-    fn push(&mut self, kind: &'static str, name: &str, place: &Place, spec: Map) {
+    fn push(&mut self, kind: &'static str, name: &str, place: &SourceLocation, spec: Map) {
         self.objects.push(Object { kind, name: name.to_owned(), place: place.clone(), spec });
     }
 }
@@ -107,11 +107,11 @@ fn text_or_base64(bytes: Vec<u8>) -> (String, bool) {
 }
 
 /// A file in a directory, with its relative path, size and permissions.
-pub(super) struct Found {
+pub(super) struct DirectoryFile {
     pub(super) path: String,
     pub(super) size: u64,
     pub(super) executable: bool,
-    pub(super) private: Option<Private>,
+    pub(super) private: Option<PrivatePermissions>,
 }
 
 /// A cache of directory listings, since many services may mount the same directory.
@@ -119,12 +119,12 @@ pub(super) struct Found {
 pub(super) struct Directories {
     /// Files and directories of the project that a service writes to.
     written: BTreeSet<PathBuf>,
-    below: RefCell<BTreeMap<PathBuf, Below>>,
+    below: RefCell<BTreeMap<PathBuf, DirectoryListing>>,
     looks: Cell<usize>,
 }
 
 /// The files under a directory, or the reason they cannot be embedded.
-pub(super) type Below = Rc<Result<Vec<Found>, String>>;
+pub(super) type DirectoryListing = Rc<Result<Vec<DirectoryFile>, String>>;
 
 impl Directories {
     /// Maximum number of path lookups.
@@ -155,7 +155,7 @@ impl Directories {
         self.looks.get() > Self::MOST
     }
 
-    pub(super) fn below(&self, dir: &Path, files: &dyn Files) -> Below {
+    pub(super) fn below(&self, dir: &Path, files: &dyn Files) -> DirectoryListing {
         let mut known = self.below.borrow_mut();
         let look = || Rc::new(below(dir, &|path| self.entry(path, files)));
         Rc::clone(known.entry(dir.to_owned()).or_insert_with(look))
@@ -163,7 +163,7 @@ impl Directories {
 }
 
 /// Lists the files under a directory recursively, or returns which limit they exceed.
-fn below(dir: &Path, entry: &dyn Fn(&Path) -> Entry) -> Result<Vec<Found>, String> {
+fn below(dir: &Path, entry: &dyn Fn(&Path) -> Entry) -> Result<Vec<DirectoryFile>, String> {
     let mut found = Vec::new();
     let mut open = vec![(String::new(), 0)];
     while let Some((inner, depth)) = open.pop() {
@@ -179,7 +179,7 @@ fn below(dir: &Path, entry: &dyn Fn(&Path) -> Entry) -> Result<Vec<Found>, Strin
                 return Err(format!("has more than {DEEPEST} levels of nested directories"));
             }
             Entry::File { size, executable, private } => {
-                found.push(Found { path: inner, size, executable, private });
+                found.push(DirectoryFile { path: inner, size, executable, private });
             }
             Entry::Missing | Entry::Other => {}
         }
@@ -203,7 +203,7 @@ fn below(dir: &Path, entry: &dyn Fn(&Path) -> Entry) -> Result<Vec<Found>, Strin
 
 impl Converter<'_> {
     /// Embeds a file and returns the name of its `resource` object and its key.
-    pub(super) fn file(&mut self, path: &Path, written: &str, place: &Place) -> (String, String) {
+    pub(super) fn file(&mut self, path: &Path, written: &str, place: &SourceLocation) -> (String, String) {
         let key =
             path.file_name().map(|it| it.to_string_lossy().replace(':', "-")).unwrap_or_default();
         let (name, is_new) = self.contents.name(&format!("file {}", path.display()), written);
@@ -219,7 +219,7 @@ impl Converter<'_> {
         &mut self,
         path: &Path,
         written: &str,
-        place: &Place,
+        place: &SourceLocation,
     ) -> (String, String) {
         let plain = |c: char| if c.is_ascii_alphanumeric() || "._-".contains(c) { c } else { '-' };
         let key = path.file_name().map(|it| it.to_string_lossy().chars().map(plain).collect());
@@ -233,11 +233,11 @@ impl Converter<'_> {
 
     /// Embeds the world-readable files of a directory and returns the name of the `resource`
     /// object.
-    pub(super) fn directory(&mut self, path: &Path, written: &str, place: &Place) -> String {
+    pub(super) fn directory(&mut self, path: &Path, written: &str, place: &SourceLocation) -> String {
         let (name, is_new) = self.contents.name(&format!("directory {}", path.display()), written);
         if is_new {
             let found = self.directories.below(path, self.files);
-            let read = |file: &Found| {
+            let read = |file: &DirectoryFile| {
                 let bytes = self.bytes(&path.join(&file.path), place)?;
                 Some((file.path.clone(), bytes))
             };
@@ -253,8 +253,8 @@ impl Converter<'_> {
         name
     }
 
-    fn bytes(&mut self, path: &Path, place: &Place) -> Option<Vec<u8>> {
-        if self.report.is_done() || !self.report.make(place, LOOK) {
+    fn bytes(&mut self, path: &Path, place: &SourceLocation) -> Option<Vec<u8>> {
+        if self.report.is_done() || !self.report.charge(place, LOOKUP_COST) {
             return None;
         }
         match self.files.read(path) {
@@ -266,7 +266,7 @@ impl Converter<'_> {
                 None
             }
             // Charged twice, because the definitions hold a copy.
-            Ok(Some(bytes)) => self.report.make(place, 2 * bytes.len()).then_some(bytes),
+            Ok(Some(bytes)) => self.report.charge(place, 2 * bytes.len()).then_some(bytes),
             other => {
                 let why = other.err().unwrap_or_else(|| "does not exist".to_owned());
                 let message = format!("`{}` {why}", self.files.name(path));
@@ -277,9 +277,9 @@ impl Converter<'_> {
     }
 
     /// Returns the content of a config or secret.
-    fn value(&mut self, path: &str, object: &At<FileObject>) -> Option<Vec<u8>> {
+    fn value(&mut self, path: &str, object: &Located<FileObject>) -> Option<Vec<u8>> {
         if let Some(content) = &object.content {
-            let is_made = self.report.make(&content.place, 2 * content.len());
+            let is_made = self.report.charge(&content.place, 2 * content.len());
             return is_made.then(|| content.value.clone().into_bytes());
         }
         if let Some(variable) = &object.environment {
@@ -291,7 +291,7 @@ impl Converter<'_> {
                 self.report.error(&variable.place, path, &message, &hint);
             }
             let size = 2 * value.map_or(0, String::len);
-            let value = value.filter(|_| self.report.make(&variable.place, size));
+            let value = value.filter(|_| self.report.charge(&variable.place, size));
             return value.map(|value| value.clone().into_bytes());
         }
         let file = object.file.as_ref()?;

@@ -8,17 +8,17 @@ use std::{
 use super::{
     Converter, Object, checks, content,
     content::Directories,
-    fitted, literal, loose_name, object_name,
+    fit_object_name, escape_template, loose_name, object_name,
     objects::is_on_one_node,
     placement::{is_absolute, is_of_every_machine},
 };
 use crate::{
     collection::Item as _,
     document::{Map, Yaml},
-    files::{Entry, Files, Private},
+    files::{Entry, Files, PrivatePermissions},
     model::Project,
     mount::Mount,
-    place::{At, Place},
+    place::{Located, SourceLocation},
     service::{Grant, Service},
 };
 
@@ -30,9 +30,9 @@ pub(super) enum Destination {
         is_data: bool,
     },
     /// A file. Nodes other than the one that has the project get a copy.
-    File { executable: bool, private: Option<Private> },
+    File { executable: bool, private: Option<PrivatePermissions> },
     /// A read-only directory. Other nodes get a copy.
-    Files { executable: bool, private: Vec<(String, Private)> },
+    Files { executable: bool, private: Vec<(String, PrivatePermissions)> },
     /// A writable directory, converted to a volume that is seeded with its contents.
     Volume { is_empty: bool, executable: bool },
     /// A path that cannot be provided in a cluster, with the reason and a hint.
@@ -143,7 +143,7 @@ pub(super) fn written(
     let services = project.services.entries.iter();
     let mounts = services.flat_map(|(_, it)| it.volumes.iter().flat_map(|it| &it.0));
     let mounts = mounts.filter(|mount| !mount.is_read_only() && !is_absolute(mount));
-    let is_data = |mount: &At<Mount>| {
+    let is_data = |mount: &Located<Mount>| {
         let destination = destination(mount, local, files, directories);
         matches!(destination, Destination::Host { is_data: true } | Destination::Volume { .. })
     };
@@ -154,18 +154,18 @@ pub(super) fn written(
 struct ProjectFile<'a> {
     path: &'a Path,
     written: &'a str,
-    private: Option<Private>,
+    private: Option<PrivatePermissions>,
 }
 
 #[derive(Default)]
 struct Fields {
-    volumes: Vec<(Yaml, Option<Place>)>,
-    resources: Vec<(Yaml, Option<Place>)>,
+    volumes: Vec<(Yaml, Option<SourceLocation>)>,
+    resources: Vec<(Yaml, Option<SourceLocation>)>,
     tmpfs: Map,
 }
 
 impl Converter<'_> {
-    pub(super) fn mounts(&mut self, name: &str, service: &At<Service>, spec: &mut Map) {
+    pub(super) fn mounts(&mut self, name: &str, service: &Located<Service>, spec: &mut Map) {
         let mut fields = Fields::default();
         for mount in service.volumes.iter().flat_map(|it| &it.0) {
             self.mount(name, mount, &mut fields);
@@ -206,7 +206,7 @@ impl Converter<'_> {
     }
 
     /// Adds the mounts of another service, for `volumes_from`.
-    fn volumes_of(&mut self, name: &str, from: &At<String>, fields: &mut Fields) {
+    fn volumes_of(&mut self, name: &str, from: &Located<String>, fields: &mut Fields) {
         let (other, access) = from.split_once(':').unwrap_or((from, ""));
         let Some(service) = self.project.services.get(other) else {
             let message = format!("service `{other}` is not defined");
@@ -214,7 +214,7 @@ impl Converter<'_> {
             return self.error(name, "volumes_from", &from.place, &message, hint);
         };
         for mount in service.volumes.iter().flat_map(|it| &it.0) {
-            if !self.report.make(&from.place, 2 * (size_of::<At<Mount>>() + mount.size())) {
+            if !self.report.charge(&from.place, 2 * (size_of::<Located<Mount>>() + mount.size())) {
                 return;
             }
             let mut mount = mount.clone();
@@ -226,7 +226,7 @@ impl Converter<'_> {
         }
     }
 
-    fn mount(&mut self, name: &str, mount: &At<Mount>, fields: &mut Fields) {
+    fn mount(&mut self, name: &str, mount: &Located<Mount>, fields: &mut Fields) {
         let target = mount.target();
         let mut map = Map::default();
         match mount.kind() {
@@ -246,7 +246,7 @@ impl Converter<'_> {
                 let Some(path) = mount.path().cloned() else { return };
                 match destination(mount, self.target.local, self.files, &self.directories) {
                     Destination::Host { is_data } => {
-                        let host = literal(&path.path.display().to_string());
+                        let host = escape_template(&path.path.display().to_string());
                         map = map
                             .with("type", "bind")
                             .with("hostPath", host)
@@ -268,7 +268,7 @@ impl Converter<'_> {
                         let resource = self.directory(&path.path, &path.written, &mount.place);
                         map = map.with("type", "files").with("name", resource);
                         if self.target.local {
-                            map = map.with("hostPath", literal(&path.path.display().to_string()));
+                            map = map.with("hostPath", escape_template(&path.path.display().to_string()));
                         }
                         map = runnable(map.with("mountPoint", target), executable);
                         if !self.target.local && self.directories.is_written_within(&path.path) {
@@ -346,7 +346,7 @@ impl Converter<'_> {
         file: &ProjectFile<'_>,
         target: &str,
         executable: bool,
-        mount: &At<Mount>,
+        mount: &Located<Mount>,
     ) -> Map {
         let ProjectFile { path, written, private } = file;
         let (resource, key) = match private {
@@ -355,14 +355,14 @@ impl Converter<'_> {
         };
         let mut map = self.resource(&resource, &key, target, private.is_none());
         let mode = |mode: u32| Yaml::Word(format!("0{mode:o}"));
-        if let Some(Private { owner, group, mode: bits }) = private {
+        if let Some(PrivatePermissions { owner, group, mode: bits }) = private {
             let permissions = Map::default().with("owner", *owner).with("group", *group);
             map = map.with("permissions", permissions.with("permissions", mode(*bits)));
         } else if executable {
             map = map.with("permissions", Map::default().with("permissions", mode(0o755)));
         }
         if self.target.local {
-            map = map.with("hostPath", literal(&path.display().to_string()));
+            map = map.with("hostPath", escape_template(&path.display().to_string()));
             if mount.is_read_only() {
                 map = map.with("readOnly", true);
             }
@@ -373,7 +373,7 @@ impl Converter<'_> {
         map
     }
 
-    fn volume(&mut self, name: &str, mount: &At<Mount>, map: Map) -> Map {
+    fn volume(&mut self, name: &str, mount: &Located<Mount>, map: Map) -> Map {
         let target = mount.target();
         if let Some(path) = mount.volume.as_ref().and_then(|it| it.subpath.as_ref()) {
             let message = format!("mounting the volume subpath `{}` is not supported", path.value);
@@ -399,7 +399,7 @@ impl Converter<'_> {
                 let engine = external.and_then(|it| it.name.as_ref());
                 map = map.with(
                     "name",
-                    engine.map_or_else(|| fitted(loose_name(key)), |it| it.value.clone()),
+                    engine.map_or_else(|| fit_object_name(loose_name(key)), |it| it.value.clone()),
                 );
                 let service = self.project.services.get(name);
                 if volume.is_some_and(|it| !is_on_one_node(it)) {
@@ -419,12 +419,12 @@ impl Converter<'_> {
     }
 
     /// Returns the name of the volume for a directory, adding the object on first use.
-    fn volume_of(&mut self, name: &str, path: &Path, written: &str, place: &Place) -> String {
+    fn volume_of(&mut self, name: &str, path: &Path, written: &str, place: &SourceLocation) -> String {
         let path = path.display().to_string();
         if let Some(volume) = self.shared.get(&path) {
             return volume.clone();
         }
-        let volume = fitted(loose_name(&format!("{}-{}", object_name(name), loose_name(written))));
+        let volume = fit_object_name(loose_name(&format!("{}-{}", object_name(name), loose_name(written))));
         let object = Object {
             kind: "volume",
             name: volume.clone(),
@@ -447,11 +447,11 @@ impl Converter<'_> {
         &mut self,
         name: &str,
         field: &str,
-        grant: &At<Grant>,
+        grant: &Located<Grant>,
         (resource, key): (String, String),
         target: String,
         raw: bool,
-    ) -> (Yaml, Option<Place>) {
+    ) -> (Yaml, Option<SourceLocation>) {
         let mut map = self.resource(&resource, &key, &target, raw);
         let mut permissions = Map::default();
         for (owner, id) in [("owner", &grant.uid), ("group", &grant.gid)] {

@@ -4,7 +4,7 @@
 //! no hint suggests removing the field, because traffic would then bypass the tunnel.
 
 use super::{Converter, checks::written_count, service_object_name, unsupported::at};
-use crate::{document::Map, place::At, service::Service};
+use crate::{document::Map, place::Located, service::Service};
 
 /// Returns the service whose network stack this one uses.
 pub(super) fn network_owner(service: &Service) -> Option<&str> {
@@ -12,7 +12,7 @@ pub(super) fn network_owner(service: &Service) -> Option<&str> {
 }
 
 impl Converter<'_> {
-    pub(super) fn network_mode(&mut self, name: &str, service: &At<Service>, spec: &mut Map) {
+    pub(super) fn network_mode(&mut self, name: &str, service: &Located<Service>, spec: &mut Map) {
         let Some(mode) = &service.network_mode else { return };
         if let Some(owner) = network_owner(service) {
             self.check_shared_network(name, service, &mode.with(owner));
@@ -29,7 +29,7 @@ impl Converter<'_> {
         }
     }
 
-    fn check_shared_network(&mut self, name: &str, service: &Service, owner: &At<&str>) {
+    fn check_shared_network(&mut self, name: &str, service: &Service, owner: &Located<&str>) {
         let (place, owner) = (&owner.place, owner.value);
         let is_single = self.project.services.get(owner).is_some_and(|it| {
             let mode = it.deploy.as_ref().and_then(|it| it.mode.as_ref());

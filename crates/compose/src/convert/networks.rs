@@ -6,7 +6,7 @@ use super::{Converter, LONGEST_NAME, object_name, service_object_name};
 use crate::{
     document::{Map, Yaml},
     model::Project,
-    place::{At, Place},
+    place::{Located, SourceLocation},
     port::Port,
     service::Service,
 };
@@ -17,7 +17,7 @@ pub(super) struct Names {
     /// Object names of the services.
     services: BTreeSet<String>,
     /// Aliases that other services' `links` give to each service.
-    links: BTreeMap<String, Vec<At<String>>>,
+    links: BTreeMap<String, Vec<Located<String>>>,
 }
 
 impl Names {
@@ -39,7 +39,7 @@ impl Names {
 }
 
 impl Converter<'_> {
-    pub(super) fn attachments(&mut self, name: &str, service: &At<Service>, spec: &mut Map) {
+    pub(super) fn attachments(&mut self, name: &str, service: &Located<Service>, spec: &mut Map) {
         if let Some(networks) = &service.networks {
             let mut items = Vec::new();
             for (key, attachment) in &networks.entries {
@@ -85,7 +85,7 @@ impl Converter<'_> {
     }
 
     /// Converts `deploy.endpoint_mode`, which determines what the service name resolves to.
-    fn endpoint(&mut self, name: &str, service: &At<Service>, spec: &mut Map) {
+    fn endpoint(&mut self, name: &str, service: &Located<Service>, spec: &mut Map) {
         let Some(mode) = service.deploy.as_ref().and_then(|it| it.endpoint_mode.as_ref()) else {
             return;
         };
@@ -103,11 +103,11 @@ impl Converter<'_> {
     }
 
     /// Returns the DNS names of a service other than its object name.
-    fn aliases(&mut self, name: &str, service: &At<Service>) -> Vec<(String, Place)> {
+    fn aliases(&mut self, name: &str, service: &Located<Service>) -> Vec<(String, SourceLocation)> {
         let own = service_object_name(&self.group, name);
         let mut seen: BTreeSet<String> = BTreeSet::new();
-        let mut aliases: Vec<(String, Place)> = Vec::new();
-        let mut add = |alias: &str, place: &Place| {
+        let mut aliases: Vec<(String, SourceLocation)> = Vec::new();
+        let mut add = |alias: &str, place: &SourceLocation| {
             let alias = alias.to_lowercase();
             let is_taken = alias == own || self.names.services.contains(&alias);
             if !alias.is_empty() && !is_taken && seen.insert(alias.clone()) {
@@ -134,8 +134,8 @@ impl Converter<'_> {
         aliases
     }
 
-    pub(super) fn ports(&mut self, name: &str, service: &At<Service>, spec: &mut Map) {
-        let mut items: Vec<(Yaml, Option<Place>)> = Vec::new();
+    pub(super) fn ports(&mut self, name: &str, service: &Located<Service>, spec: &mut Map) {
+        let mut items: Vec<(Yaml, Option<SourceLocation>)> = Vec::new();
         let ports = service.ports.iter().flat_map(|it| &it.0).collect::<Vec<_>>();
         let mut rest = ports.as_slice();
         while let [first, others @ ..] = rest {
@@ -196,7 +196,7 @@ impl Converter<'_> {
 }
 
 /// Returns whether `port` is at offset `by` in the range that starts with `first`.
-fn follows(first: &At<Port>, port: &At<Port>, by: i64) -> bool {
+fn follows(first: &Located<Port>, port: &Located<Port>, by: i64) -> bool {
     let number = |port: &Port| port.host().parse::<i64>().ok();
     let published = match (number(first), number(port)) {
         (Some(one), Some(other)) => other == one + by,
@@ -209,16 +209,16 @@ fn follows(first: &At<Port>, port: &At<Port>, by: i64) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use crate::{Memory, Options, Target, convert, load};
+    use crate::{MemoryFiles, Options, ConvertOptions, convert, load};
 
     #[test]
     fn an_endpoint_mode_is_that_of_the_object() {
         let endpoint = |deploy: &str| {
             let text = format!("services: {{web: {{image: busybox{deploy}}}}}\n");
-            let files = Memory([("compose.yaml".into(), text.into_bytes())].into());
+            let files = MemoryFiles([("compose.yaml".into(), text.into_bytes())].into());
             let options = Options { directory_name: "shop".to_owned(), ..Options::default() };
             let (project, mut report) = load(&["compose.yaml".into()], &options, &files);
-            let made = convert(&project, Target::default(), &files, &mut report);
+            let made = convert(&project, ConvertOptions::default(), &files, &mut report);
             assert!(report.issues.is_empty(), "{:?}", report.issues);
             let lines =
                 made.iter().flat_map(|it| &it.lines).map(|line| line.text.trim().to_owned());

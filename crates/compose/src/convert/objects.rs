@@ -1,11 +1,11 @@
 //! Networks and volumes.
 
-use super::{Converter, Object, fitted, literal, loose_name};
+use super::{Converter, Object, fit_object_name, escape_template, loose_name};
 use crate::{
     collection::Labels,
     document::{Map, Yaml},
     model::Volume,
-    place::At,
+    place::Located,
 };
 
 impl Converter<'_> {
@@ -15,7 +15,7 @@ impl Converter<'_> {
             let path = format!("networks.{key}");
             if network.external.as_ref().is_some_and(|it| it.is) {
                 if let Some(written) = &network.name
-                    && let name = fitted(loose_name(written))
+                    && let name = fit_object_name(loose_name(written))
                     && name != written.value
                 {
                     let message = format!("`{}` must be an existing Docker network", written.value);
@@ -86,7 +86,7 @@ impl Converter<'_> {
         let network = self.project.networks.get(key);
         let name = network.and_then(|it| it.name.as_ref()).map_or(key, |it| it.as_str());
         let is_external = network.is_some_and(|it| it.external.as_ref().is_some_and(|it| it.is));
-        if is_external { name.to_owned() } else { fitted(loose_name(name)) }
+        if is_external { name.to_owned() } else { fit_object_name(loose_name(name)) }
     }
 
     pub(super) fn volumes(&mut self) -> Vec<Object> {
@@ -105,7 +105,7 @@ impl Converter<'_> {
             if let Some(options) = &volume.driver_opts {
                 spec.put("driver_opts", pairs(options, str::to_owned), &options.place);
             }
-            let name = fitted(loose_name(key));
+            let name = fit_object_name(loose_name(key));
             objects.push(Object { kind: "volume", name, place: volume.place.clone(), spec });
         }
         objects
@@ -113,7 +113,7 @@ impl Converter<'_> {
 }
 
 /// Returns whether a volume is node-local: it uses the `local` driver and no network file system.
-pub(super) fn is_on_one_node(volume: &At<Volume>) -> bool {
+pub(super) fn is_on_one_node(volume: &Located<Volume>) -> bool {
     let driver = volume.driver.as_ref().map_or("local", |it| it.as_str());
     let options = volume.driver_opts.as_ref();
     let kind = options.and_then(|it| it.0.given().find(|(key, _)| *key == "type"));
@@ -134,5 +134,5 @@ pub(super) fn pairs(labels: &Labels, change: impl Fn(&str) -> String) -> Yaml {
 
 /// Converts labels to a mapping, escaping template syntax.
 pub(super) fn labels(labels: &Labels) -> Yaml {
-    pairs(labels, literal)
+    pairs(labels, escape_template)
 }

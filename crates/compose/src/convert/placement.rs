@@ -18,13 +18,13 @@ use crate::{
     files::Files,
     model::Project,
     mount::Mount,
-    place::At,
+    place::Located,
     service::Service,
 };
 
 /// Services that must run on the same node because they share something node-local.
 #[derive(Default)]
-pub(super) struct Neighbours {
+pub(super) struct Colocation {
     /// Maps a service to the member of its group that determines the node.
     leaders: BTreeMap<String, String>,
     /// Services with data on the machine that receives the definitions, and those grouped with
@@ -32,7 +32,7 @@ pub(super) struct Neighbours {
     at_home: BTreeSet<String>,
 }
 
-impl Neighbours {
+impl Colocation {
     pub(super) fn from_project(
         project: &Project,
         local: bool,
@@ -101,7 +101,7 @@ impl Neighbours {
     }
 }
 
-impl Neighbours {
+impl Colocation {
     /// Returns whether a service is pinned to the machine that receives the definitions.
     pub(super) fn is_at_home(&self, name: &str) -> bool {
         self.at_home.contains(name)
@@ -159,7 +159,7 @@ pub(super) fn is_of_every_machine(path: &Path) -> bool {
 }
 
 impl Converter<'_> {
-    pub(super) fn placement(&mut self, name: &str, service: &At<Service>, spec: &mut Map) {
+    pub(super) fn placement(&mut self, name: &str, service: &Located<Service>, spec: &mut Map) {
         let deploy = service.deploy.as_ref();
         let rules = deploy.and_then(|it| it.placement.as_ref());
         let mut map = Map::default();
@@ -209,7 +209,7 @@ impl Converter<'_> {
         spec.put("placement", map, place);
     }
 
-    pub(super) fn update(&mut self, name: &str, service: &At<Service>, spec: &mut Map) {
+    pub(super) fn update(&mut self, name: &str, service: &Located<Service>, spec: &mut Map) {
         let deploy = service.deploy.as_ref();
         if let Some(rollback) = deploy.and_then(|it| it.rollback_config.as_ref()) {
             let message = "has no effect: rollbacks use `update_config`";

@@ -2,16 +2,16 @@
 
 use smr_model::Bytes;
 
-use super::{Converter, literal, objects, service_object_name, texts};
+use super::{Converter, escape_template, objects, service_object_name, texts};
 use crate::{
     document::{Map, Yaml},
-    place::{At, Place},
+    place::{Located, SourceLocation},
     scalar::Size,
     service::Service,
 };
 
 /// Converts the entrypoint, command, working directory, user and environment.
-pub(super) fn process(service: &At<Service>, spec: &mut Map) {
+pub(super) fn process(service: &Located<Service>, spec: &mut Map) {
     if let Some(entrypoint) = &service.entrypoint {
         spec.put("entrypoint", entrypoint.0.as_slice(), &entrypoint.place);
     }
@@ -23,7 +23,7 @@ pub(super) fn process(service: &At<Service>, spec: &mut Map) {
     if let Some(environment) = &service.environment {
         let given = environment.given();
         let lines = given.map(|(key, value)| {
-            (Yaml::Text(literal(&format!("{key}={}", value.value))), Some(value.place))
+            (Yaml::Text(escape_template(&format!("{key}={}", value.value))), Some(value.place))
         });
         let lines: Vec<_> = lines.collect();
         if !lines.is_empty() {
@@ -33,7 +33,7 @@ pub(super) fn process(service: &At<Service>, spec: &mut Map) {
 }
 
 impl Converter<'_> {
-    pub(super) fn image(&mut self, name: &str, service: &At<Service>, spec: &mut Map) {
+    pub(super) fn image(&mut self, name: &str, service: &Located<Service>, spec: &mut Map) {
         let built = service.build.as_ref();
         let own = format!("{}-{}", self.project.name, name.to_lowercase());
         let place = service.image.as_ref().map(|it| &it.place).or(built.map(|it| &it.place));
@@ -75,7 +75,7 @@ impl Converter<'_> {
         spec.put("pullPolicy", word, &policy.place);
     }
 
-    pub(super) fn limits(&mut self, name: &str, service: &At<Service>, spec: &mut Map) {
+    pub(super) fn limits(&mut self, name: &str, service: &Located<Service>, spec: &mut Map) {
         let resources = service.deploy.as_ref().and_then(|it| it.resources.as_ref());
         let limits = resources.and_then(|it| it.limits.as_ref());
         let reserved = resources.and_then(|it| it.reservations.as_ref());
@@ -147,7 +147,7 @@ impl Converter<'_> {
         }
     }
 
-    pub(super) fn options(&mut self, name: &str, service: &At<Service>, spec: &mut Map) {
+    pub(super) fn options(&mut self, name: &str, service: &Located<Service>, spec: &mut Map) {
         let lists = [
             ("capabilities", &service.cap_add),
             ("capDrop", &service.cap_drop),
@@ -208,7 +208,7 @@ impl Converter<'_> {
         self.tables(name, service, spec);
     }
 
-    fn tables(&mut self, name: &str, service: &At<Service>, spec: &mut Map) {
+    fn tables(&mut self, name: &str, service: &Located<Service>, spec: &mut Map) {
         if let Some(sysctls) = &service.sysctls {
             spec.put("sysctls", objects::pairs(sysctls, str::to_owned), &sysctls.place);
         }
@@ -228,7 +228,7 @@ impl Converter<'_> {
             let mut items = Vec::new();
             for device in &devices.0 {
                 let field =
-                    |it: &Option<At<String>>| it.as_ref().map_or("", |it| it.as_str()).to_owned();
+                    |it: &Option<Located<String>>| it.as_ref().map_or("", |it| it.as_str()).to_owned();
                 let (source, target) = (field(&device.source), field(&device.target));
                 if !source.starts_with('/') {
                     let message = format!("invalid device path `{source}`");
@@ -299,18 +299,18 @@ fn reference(image: &str) -> (&str, &str) {
     (repository, digest.unwrap_or(tag))
 }
 
-fn text(spec: &mut Map, field: &str, value: Option<&At<String>>) {
+fn text(spec: &mut Map, field: &str, value: Option<&Located<String>>) {
     if let Some(value) = value.filter(|it| !it.is_empty()) {
         spec.put(field, value.as_str(), &value.place);
     }
 }
 
-fn size(spec: &mut Map, field: &str, value: Option<&At<Size>>) {
+fn size(spec: &mut Map, field: &str, value: Option<&Located<Size>>) {
     if let Some(value) = value
         && let Ok(bytes) = u64::try_from(value.0)
         && bytes > 0
     {
-        let place: &Place = &value.place;
+        let place: &SourceLocation = &value.place;
         spec.put(field, Bytes(bytes).to_string(), place);
     }
 }

@@ -3,21 +3,21 @@
 
 use super::Converter;
 use crate::{
-    place::{At, Place},
+    place::{Located, SourceLocation},
     service::Service,
 };
 
 /// A field name with its location, message and hint.
-type Said<'a> = (&'static str, Option<&'a Place>, &'static str, &'static str);
+type UnsupportedField<'a> = (&'static str, Option<&'a SourceLocation>, &'static str, &'static str);
 
-pub(super) fn at<T>(field: Option<&At<T>>) -> Option<&Place> {
+pub(super) fn at<T>(field: Option<&Located<T>>) -> Option<&SourceLocation> {
     field.map(|it| &it.place)
 }
 
 impl Converter<'_> {
-    pub(super) fn unsupported(&mut self, name: &str, service: &At<Service>) {
+    pub(super) fn unsupported(&mut self, name: &str, service: &Located<Service>) {
         let real_time = "real-time scheduling is not supported";
-        let warnings: [Said<'_>; 18] = [
+        let warnings: [UnsupportedField<'_>; 18] = [
             (
                 "annotations",
                 at(service.annotations.as_ref()),
@@ -98,7 +98,7 @@ impl Converter<'_> {
             }
         }
         let job = "run it as a separate service and wait for it with `condition: service_completed_successfully`";
-        let refused: [Said<'_>; 3] = [
+        let refused: [UnsupportedField<'_>; 3] = [
             ("pre_start", at(service.pre_start.as_ref()), "is not supported", job),
             (
                 "provider",
