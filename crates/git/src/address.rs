@@ -7,7 +7,7 @@ use secrecy::{ExposeSecret as _, SecretString};
 
 /// A repository URL. Displayed without its password.
 #[derive(Clone)]
-pub struct Address {
+pub struct RepoUrl {
     pub(crate) scheme: Scheme,
     pub(crate) user: String,
     pub(crate) password: Option<SecretString>,
@@ -76,7 +76,7 @@ impl Scheme {
     }
 }
 
-impl Address {
+impl RepoUrl {
     /// Parses `https://`, `http://`, `ssh://`, `git://`, `file://`, `user@host:path`, or an
     /// absolute path.
     ///
@@ -173,7 +173,7 @@ impl Address {
     }
 }
 
-impl fmt::Display for Address {
+impl fmt::Display for RepoUrl {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { scheme, user, host, port, path, .. } = self;
         if *scheme == Scheme::File {
@@ -199,13 +199,13 @@ impl fmt::Display for Address {
     }
 }
 
-impl fmt::Debug for Address {
+impl fmt::Debug for RepoUrl {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "Address({self})")
     }
 }
 
-impl PartialEq for Address {
+impl PartialEq for RepoUrl {
     fn eq(&self, other: &Self) -> bool {
         let secret = |it: &Self| it.password.as_ref().map(|it| it.expose_secret().to_owned());
         self.to_string() == other.to_string()
@@ -241,7 +241,7 @@ mod tests {
 
     #[test]
     fn addresses_are_read_as_git_reads_them() {
-        let shown = |text: &str| match Address::parse(text) {
+        let shown = |text: &str| match RepoUrl::parse(text) {
             Ok(address) => format!("{address} {} {}", address.path, address.name()),
             Err(error) => error.to_string(),
         };
@@ -272,7 +272,7 @@ mod tests {
 
     #[test]
     fn a_password_is_read_and_never_shown() {
-        let address = Address::parse("https://me:p%40ss@host/app").unwrap();
+        let address = RepoUrl::parse("https://me:p%40ss@host/app").unwrap();
         assert_eq!(address.password.as_ref().unwrap().expose_secret(), "p@ss");
         assert!(!format!("{address} {address:?}").contains("ss@"));
         assert!(!format!("{address} {address:?}").contains("me"));

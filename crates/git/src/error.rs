@@ -118,7 +118,7 @@ pub enum Error {
     },
     /// Another client pushed to the branch since it was fetched.
     #[error("branch `{branch}` was updated by another client since it was fetched")]
-    Moved {
+    BranchMoved {
         /// The branch.
         branch: String,
     },
@@ -140,7 +140,7 @@ pub enum Error {
     },
     /// A symlink points outside the repository.
     #[error("`{path}` is a symlink to `{target}`, which is not in the repository")]
-    LeadsOut {
+    SymlinkEscapes {
         /// The path of the symlink.
         path: String,
         /// The target of the symlink.
@@ -168,7 +168,7 @@ pub enum Error {
     },
     /// The ref advertisement exceeds the size limit.
     #[error("the list of branches and tags from `{address}` exceeds {limit} MiB")]
-    TooManyNames {
+    TooManyRefs {
         /// The repository.
         address: String,
         /// The limit in MiB.
@@ -201,7 +201,7 @@ pub enum Error {
     },
     /// The operation was cancelled, because the caller gave up or timed out.
     #[error("the Git operation was cancelled")]
-    Ended,
+    Cancelled,
     /// An I/O error in the local clone.
     #[error("cannot use `{}`", path.display())]
     Disk {

@@ -24,11 +24,11 @@ mod source;
 mod transport;
 mod tree;
 
-pub use address::{Address, AddressError};
+pub use address::{RepoUrl, AddressError};
 pub use error::Error;
 pub use push::{Author, Change};
 pub use repository::{Commit, Fetched, Repository};
 pub use signature::SignatureError;
 pub use source::{Credentials, Limits, Source};
-pub use transport::authorities;
+pub use transport::system_ca_bundle;
 pub use tree::{File, Tree};

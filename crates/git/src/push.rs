@@ -30,7 +30,7 @@ impl Repository {
     /// Commits changes on top of the fetched commit `base` and pushes them to `branch`.
     ///
     /// # Errors
-    /// [`Error::Moved`] if another client pushed first. The caller should fetch and retry.
+    /// [`Error::BranchMoved`] if another client pushed first. The caller should fetch and retry.
     pub fn push(
         &self,
         source: &Source,
@@ -64,9 +64,9 @@ impl Repository {
                 if now == base {
                     return Err(Error::Rejected { address, said });
                 }
-                Err(Error::Moved { branch: branch.to_owned() })
+                Err(Error::BranchMoved { branch: branch.to_owned() })
             }
-            Err(error) => Err(connection.explain(error)),
+            Err(error) => Err(connection.take_error_or(error)),
         }
     }
 
@@ -92,7 +92,7 @@ impl Repository {
         drop(options);
         match (pushed, refused.into_inner()) {
             (Err(error), _) if error.code() == ErrorCode::NotFastForward => {
-                Err(Error::Moved { branch: branch.to_owned() })
+                Err(Error::BranchMoved { branch: branch.to_owned() })
             }
             (Err(error), _) => Err(error.into()),
             (Ok(()), Some(said)) => {

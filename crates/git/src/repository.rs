@@ -14,7 +14,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::{
     Error, Source,
-    resolve::{Head, Wanted, resolve},
+    resolve::{AdvertisedRef, FetchTarget, resolve},
     transport::{self, Connection},
 };
 
@@ -89,10 +89,10 @@ impl Repository {
         Ok(Self { inner, dir: dir.to_owned(), ending: CancellationToken::new() })
     }
 
-    /// Makes all operations on this clone fail with [`Error::Ended`] soon after `ending` is
+    /// Makes all operations on this clone fail with [`Error::Cancelled`] soon after `ending` is
     /// cancelled.
     #[must_use]
-    pub fn until(self, ending: CancellationToken) -> Self {
+    pub fn with_cancellation(self, ending: CancellationToken) -> Self {
         Self { ending, ..self }
     }
 
@@ -107,7 +107,7 @@ impl Repository {
     pub fn fetch(&self, source: &Source, revision: &str) -> Result<Fetched, Error> {
         let connection = Connection::new(source, &self.ending);
         let found = self.fetch_over(&connection, source, revision);
-        let (id, branch) = found.map_err(|error| connection.explain(error))?;
+        let (id, branch) = found.map_err(|error| connection.take_error_or(error))?;
         Ok(Fetched { commit: self.commit(&id)?, branch, host_key: connection.host_key() })
     }
 
@@ -123,18 +123,18 @@ impl Repository {
         }
         let mut remote = self.inner.remote_anonymous(&connection.url())?;
         remote.connect(Direction::Fetch).map_err(|error| connection.transfer_error(error))?;
-        connection.has_listed();
+        connection.finish_ref_listing();
         // Skip other refs: code hosts keep one for every pull request.
         let is_meant = |name: &str| {
             matches!(name, "HEAD")
                 || ["refs/heads/", "refs/tags/"].iter().any(|begin| name.starts_with(begin))
                 || name == revision.trim()
         };
-        let heads: Vec<Head> = remote
+        let heads: Vec<AdvertisedRef> = remote
             .list()?
             .iter()
             .filter(|head| is_meant(head.name()))
-            .map(|head| Head {
+            .map(|head| AdvertisedRef {
                 name: head.name().to_owned(),
                 id: head.oid().to_string(),
                 target: head.symref_target().map(str::to_owned),
@@ -144,8 +144,8 @@ impl Repository {
         let depth = i32::from(!source.address.is_file());
         let wanted = resolve(&heads, revision, &address)?;
         let (name, id, branch) = match wanted {
-            Wanted::Named { name, id, branch } => (name, id, branch),
-            Wanted::Commit(id) => {
+            FetchTarget::Named { name, id, branch } => (name, id, branch),
+            FetchTarget::Commit(id) => {
                 return self.fetch_commit(connection, &mut remote, &id, depth).map(|id| (id, None));
             }
         };

@@ -7,7 +7,7 @@ const NAMED: usize = 5;
 
 /// An advertised ref.
 #[derive(Debug, Clone)]
-pub(crate) struct Head {
+pub(crate) struct AdvertisedRef {
     pub(crate) name: String,
     pub(crate) id: String,
     /// The target of a symbolic ref such as `HEAD`.
@@ -16,7 +16,7 @@ pub(crate) struct Head {
 
 /// The target of a fetch.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) enum Wanted {
+pub(crate) enum FetchTarget {
     /// A named ref.
     Named { name: String, id: String, branch: Option<String> },
     /// A full or abbreviated commit ID.
@@ -24,22 +24,22 @@ pub(crate) enum Wanted {
 }
 
 /// Resolves `revision` as a branch, then a tag, then a commit ID. Empty means the default branch.
-pub(crate) fn resolve(heads: &[Head], revision: &str, address: &str) -> Result<Wanted, Error> {
+pub(crate) fn resolve(heads: &[AdvertisedRef], revision: &str, address: &str) -> Result<FetchTarget, Error> {
     if heads.is_empty() {
         return Err(Error::Empty { address: address.to_owned() });
     }
     let revision = revision.trim();
     let find = |name: &str| heads.iter().find(|head| head.name == name);
-    let named = |head: &Head| {
+    let named = |head: &AdvertisedRef| {
         let target = head.target.as_deref().unwrap_or(&head.name);
         let branch = target.strip_prefix("refs/heads/").map(str::to_owned);
         // Older servers do not advertise the target of `HEAD`: pick a branch with the same commit.
         let same = || {
-            let alike = |it: &&Head| it.id == head.id && it.name.starts_with("refs/heads/");
+            let alike = |it: &&AdvertisedRef| it.id == head.id && it.name.starts_with("refs/heads/");
             heads.iter().find(alike).map(|it| it.name["refs/heads/".len()..].to_owned())
         };
         let branch = branch.or_else(|| (head.name == "HEAD").then(same).flatten());
-        Wanted::Named { name: head.name.clone(), id: head.id.clone(), branch }
+        FetchTarget::Named { name: head.name.clone(), id: head.id.clone(), branch }
     };
     let is_own = revision.is_empty() || revision == "HEAD";
     let names = if is_own {
@@ -55,7 +55,7 @@ pub(crate) fn resolve(heads: &[Head], revision: &str, address: &str) -> Result<W
     let is_id =
         (7..=40).contains(&revision.len()) && revision.chars().all(|c| c.is_ascii_hexdigit());
     if is_id {
-        return Ok(Wanted::Commit(revision.to_ascii_lowercase()));
+        return Ok(FetchTarget::Commit(revision.to_ascii_lowercase()));
     }
     let branches: Vec<String> = heads
         .iter()
@@ -75,8 +75,8 @@ pub(crate) fn resolve(heads: &[Head], revision: &str, address: &str) -> Result<W
 mod tests {
     use super::*;
 
-    fn head(name: &str, id: &str, target: Option<&str>) -> Head {
-        Head { name: name.to_owned(), id: id.repeat(40), target: target.map(str::to_owned) }
+    fn head(name: &str, id: &str, target: Option<&str>) -> AdvertisedRef {
+        AdvertisedRef { name: name.to_owned(), id: id.repeat(40), target: target.map(str::to_owned) }
     }
 
     #[test]
@@ -89,10 +89,10 @@ mod tests {
             head("refs/tags/v2", "d", None),
         ];
         let found = |revision: &str| match resolve(&heads, revision, "x") {
-            Ok(Wanted::Named { name, branch, .. }) => {
+            Ok(FetchTarget::Named { name, branch, .. }) => {
                 format!("{name} {}", branch.unwrap_or_default())
             }
-            Ok(Wanted::Commit(id)) => format!("commit {id}"),
+            Ok(FetchTarget::Commit(id)) => format!("commit {id}"),
             Err(error) => error.to_string(),
         };
         assert_eq!(found(""), "HEAD main");

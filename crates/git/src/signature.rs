@@ -18,7 +18,7 @@ pub enum SignatureError {
     Kind(String),
     /// The signing key is not trusted.
     #[error("commit {commit} is signed with the key {key}, which is not trusted")]
-    Stranger {
+    UntrustedKey {
         /// The commit.
         commit: String,
         /// Fingerprint of the key.
@@ -38,7 +38,7 @@ impl Repository {
     ///
     /// # Errors
     /// Fails if verification fails or a trusted key is invalid.
-    pub fn signer(&self, commit: &str, trusted: &[String]) -> Result<String, SignatureError> {
+    pub fn verify_signature(&self, commit: &str, trusted: &[String]) -> Result<String, SignatureError> {
         let short = || commit.get(..7).unwrap_or(commit).to_owned();
         let read = |line: &String| {
             PublicKey::from_openssh(line.trim()).map_err(|_| SignatureError::Key(line.clone()))
@@ -57,7 +57,7 @@ impl Repository {
         let found = PublicKey::from(signature.public_key().clone());
         let key = found.fingerprint(HashAlg::Sha256).to_string();
         if !trusted.iter().any(|it| it.key_data() == found.key_data()) {
-            return Err(SignatureError::Stranger { commit: short(), key });
+            return Err(SignatureError::UntrustedKey { commit: short(), key });
         }
         let verified = found.verify(NAMESPACE, &content, &signature);
         verified.map_err(|_| SignatureError::Altered(short()))?;

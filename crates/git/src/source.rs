@@ -4,13 +4,13 @@ use std::{fmt, time::Duration};
 
 use secrecy::SecretString;
 
-use crate::Address;
+use crate::RepoUrl;
 
 /// The settings needed to access a repository.
 #[derive(Debug, Clone)]
 pub struct Source {
     /// The repository URL.
-    pub address: Address,
+    pub address: RepoUrl,
     /// The credentials.
     pub credentials: Credentials,
     /// The expected SSH host key, in `known_hosts` format without the host name. If unset, any key

@@ -8,7 +8,7 @@ mod http;
 mod socket;
 mod ssh;
 
-pub use http::authorities;
+pub use http::system_ca_bundle;
 
 use std::{
     collections::BTreeMap,
@@ -35,7 +35,7 @@ use crate::{Error, Source, address::Scheme};
 /// The scheme of the placeholder URLs given to libgit2.
 const PREFIX: &str = "smr-session";
 /// Maximum size of the ref advertisement in bytes; enough for half a million refs.
-const NAMES: u64 = 32 << 20;
+const MAX_REF_BYTES: u64 = 32 << 20;
 /// Maximum inflated size of an object in bytes, unless the fetch limit is higher. Code hosts reject
 /// files above 100 MiB.
 const OBJECT: u64 = 128 << 20;
@@ -123,7 +123,7 @@ impl Connection {
             deadline: Instant::now() + source.limits.time,
             ending: ending.clone(),
             left: AtomicU64::new(source.limits.bytes),
-            names_left: AtomicU64::new(NAMES),
+            names_left: AtomicU64::new(MAX_REF_BYTES),
             is_listing: AtomicBool::new(true),
             failure: Mutex::default(),
             host_key: Mutex::default(),
@@ -165,7 +165,7 @@ impl Connection {
     }
 
     /// Marks the end of the ref advertisement; objects follow.
-    pub(crate) fn has_listed(&self) {
+    pub(crate) fn finish_ref_listing(&self) {
         self.session.is_listing.store(false, Ordering::Relaxed);
     }
 
@@ -173,7 +173,7 @@ impl Connection {
     pub(crate) fn may_continue(&self) -> bool {
         let Session { ending, deadline, .. } = &*self.session;
         if ending.is_cancelled() {
-            self.session.fail(Error::Ended);
+            self.session.fail(Error::Cancelled);
         } else if Instant::now() >= *deadline {
             self.session.fail(self.session.timed_out());
         } else {
@@ -183,7 +183,7 @@ impl Connection {
     }
 
     /// Returns the error recorded in the session, falling back to `error`.
-    pub(crate) fn explain(&self, error: Error) -> Error {
+    pub(crate) fn take_error_or(&self, error: Error) -> Error {
         let failure = self.session.failure.lock().unwrap_or_else(PoisonError::into_inner).take();
         failure.unwrap_or(error)
     }
@@ -211,7 +211,7 @@ impl Session {
         let limited = async {
             tokio::select! {
                 done = tokio::time::timeout_at(self.deadline, work) => done,
-                () = self.ending.cancelled() => Ok(Err(Error::Ended)),
+                () = self.ending.cancelled() => Ok(Err(Error::Cancelled)),
             }
         };
         match self.runtime.block_on(limited) {
@@ -231,7 +231,7 @@ impl Session {
         let update =
             |left: &AtomicU64| left.fetch_update(Ordering::Relaxed, Ordering::Relaxed, take);
         if self.is_listing.load(Ordering::Relaxed) && update(&self.names_left).is_err() {
-            return Err(Error::TooManyNames { address: self.address(), limit: NAMES >> 20 });
+            return Err(Error::TooManyRefs { address: self.address(), limit: MAX_REF_BYTES >> 20 });
         }
         match update(&self.left) {
             Ok(_) => Ok(()),

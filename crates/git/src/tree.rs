@@ -114,7 +114,7 @@ impl Reader<'_> {
         }
         for entry in &self.objects.tree(tree)? {
             if self.ending.is_cancelled() {
-                return Err(Error::Ended);
+                return Err(Error::Cancelled);
             }
             self.entries += 1;
             if self.entries > ENTRIES {
@@ -124,7 +124,7 @@ impl Reader<'_> {
             let path = format!("{prefix}{name}");
             // Git never writes such names, but a crafted repository can contain them.
             if name.contains('/') || matches!(name.as_str(), "" | "." | "..") {
-                return Err(Error::LeadsOut { path, target: name });
+                return Err(Error::SymlinkEscapes { path, target: name });
             }
             match entry.kind() {
                 Some(ObjectType::Tree) => {
@@ -150,14 +150,14 @@ impl Reader<'_> {
     /// Reads the file that a symlink points to, which must be inside the repository.
     fn follow(&mut self, path: String, prefix: &str, link: Oid) -> Result<(), Error> {
         if self.objects.size(link)? > TARGET {
-            return Err(Error::LeadsOut { path, target: format!("more than {TARGET} bytes") });
+            return Err(Error::SymlinkEscapes { path, target: format!("more than {TARGET} bytes") });
         }
         let target = String::from_utf8_lossy(&self.objects.file(link)?).into_owned();
         let from = format!("{}/{prefix}", self.base);
         let place = join(&from, &target).filter(|_| !target.starts_with('/'));
         let entry = place.map(|place| self.find(&place)).transpose()?.flatten();
         match entry.filter(|entry| entry.mode != LINK) {
-            None => Err(Error::LeadsOut { path, target }),
+            None => Err(Error::SymlinkEscapes { path, target }),
             Some(Entry { id, kind: Some(ObjectType::Blob), mode }) => self.take(path, id, mode),
             Some(_) => Ok(()),
         }

@@ -41,7 +41,7 @@ fn folders_in_folders_have_an_end() {
         let entries = [(b"d".to_vec(), FOLDER, top), (b"a.yaml".to_vec(), LINK, far)];
         let linked = commit(&inner, tree(&inner, &entries), "");
         let refused = copy.read(&linked, "", &|path| path == "a.yaml").unwrap_err();
-        assert!(matches!(refused, Error::LeadsOut { .. }));
+        assert!(matches!(refused, Error::SymlinkEscapes { .. }));
     });
 }
 
@@ -53,7 +53,7 @@ fn nothing_is_unpacked_before_its_size_is_known() {
         let large = hollow_blob(&inner, 1 << 40);
         for (mode, is_right) in [
             (FILE, (|it| matches!(it, Error::TooManyFiles { .. })) as fn(&Error) -> bool),
-            (LINK, |it| matches!(it, Error::LeadsOut { .. })),
+            (LINK, |it| matches!(it, Error::SymlinkEscapes { .. })),
         ] {
             let top = tree(&inner, &[(b"a.yaml".to_vec(), mode, large)]);
             let refused = copy.read(&commit(&inner, top, ""), "", &|_| true).unwrap_err();
@@ -96,7 +96,7 @@ fn names_have_an_end_too() {
         });
         let copy = Repository::open(dir).unwrap();
         let refused = copy.fetch(&source(&server.url(), Credentials::None), "").unwrap_err();
-        assert!(matches!(refused, Error::TooManyNames { .. }), "{refused:?}");
+        assert!(matches!(refused, Error::TooManyRefs { .. }), "{refused:?}");
     });
 }
 
@@ -141,7 +141,7 @@ fn work_ends_when_nobody_waits_for_it() {
         let top = tree(&inner, &[(b"a.yaml".to_vec(), FILE, file)]);
         let id = commit(&inner, top, "");
         let ending = CancellationToken::new();
-        let copy = Repository::open(dir).unwrap().until(ending.clone());
+        let copy = Repository::open(dir).unwrap().with_cancellation(ending.clone());
         assert_eq!(copy.read(&id, "", &|_| true).unwrap().files.len(), 1);
         // A server that accepts the request and never responds.
         let (hold, held) = std::sync::mpsc::channel::<()>();
@@ -152,8 +152,8 @@ fn work_ends_when_nobody_waits_for_it() {
             Vec::new()
         });
         let ended = copy.fetch(&source(&server.url(), Credentials::None), "").unwrap_err();
-        assert!(matches!(ended, Error::Ended), "{ended:?}");
-        assert!(matches!(copy.read(&id, "", &|_| true), Err(Error::Ended)));
+        assert!(matches!(ended, Error::Cancelled), "{ended:?}");
+        assert!(matches!(copy.read(&id, "", &|_| true), Err(Error::Cancelled)));
         drop(hold);
     });
 }

@@ -6,7 +6,7 @@
 use std::{path::Path, process::Command, time::Duration};
 
 use smr_git::{
-    Address, Author, Change, Credentials, Error, Limits, Repository, SignatureError, Source,
+    RepoUrl, Author, Change, Credentials, Error, Limits, Repository, SignatureError, Source,
 };
 use smr_integration::{GitRepository, GitServer, LOGIN};
 
@@ -15,7 +15,7 @@ fn here(program: &str) -> Command {
 }
 
 fn source(address: &str, credentials: Credentials) -> Source {
-    let address = Address::parse(address).unwrap();
+    let address = RepoUrl::parse(address).unwrap();
     Source { address, credentials, host_key: None, limits: Limits::default() }
 }
 
@@ -189,7 +189,7 @@ fn links_do_not_lead_out() {
         repository.commit("Out", &[("shared.yaml", "1")]).unwrap();
         let commit = copy.fetch(&source, "").unwrap().commit.id;
         let error = copy.read(&commit, "", &|_| true).unwrap_err();
-        assert!(matches!(&error, Error::LeadsOut { path, .. } if path == "b.yaml"), "{error}");
+        assert!(matches!(&error, Error::SymlinkEscapes { path, .. } if path == "b.yaml"), "{error}");
         link("shared.yaml", "b.yaml");
         let commit = repository.commit("In", &[]).unwrap();
         copy.fetch(&source, "").unwrap();
@@ -197,7 +197,7 @@ fn links_do_not_lead_out() {
         link("/etc/passwd", "b.yaml");
         let commit = repository.commit("Away", &[]).unwrap();
         copy.fetch(&source, "").unwrap();
-        assert!(matches!(copy.read(&commit, "", &|_| true), Err(Error::LeadsOut { .. })));
+        assert!(matches!(copy.read(&commit, "", &|_| true), Err(Error::SymlinkEscapes { .. })));
     });
 }
 
@@ -227,7 +227,7 @@ fn a_change_is_pushed_unless_somebody_was_faster() {
             assert_eq!(repository.show("dir/b.yaml").unwrap(), text);
             assert_eq!(repository.show("a.yaml").unwrap(), "1");
             let late = copy.push(source, "main", &base, &change("late"), &author, "Late");
-            assert!(matches!(late, Err(Error::Moved { .. })), "{source:?}: {late:?}");
+            assert!(matches!(late, Err(Error::BranchMoved { .. })), "{source:?}: {late:?}");
             assert_eq!(repository.show("dir/b.yaml").unwrap(), text);
         }
         let daemon = source(&server.daemon(repository), Credentials::None);
@@ -251,11 +251,11 @@ fn signatures_are_checked() {
         let signed = repository.commit("Signed", &[("a.yaml", "2")]).unwrap();
         copy.fetch(&source, "").unwrap();
         let trusted = [public("client")];
-        assert!(copy.signer(&signed, &trusted).unwrap().starts_with("SHA256:"));
-        assert!(matches!(copy.signer(&plain, &trusted), Err(SignatureError::Missing(_))));
+        assert!(copy.verify_signature(&signed, &trusted).unwrap().starts_with("SHA256:"));
+        assert!(matches!(copy.verify_signature(&plain, &trusted), Err(SignatureError::Missing(_))));
         let others = [public("stranger")];
-        assert!(matches!(copy.signer(&signed, &others), Err(SignatureError::Stranger { .. })));
+        assert!(matches!(copy.verify_signature(&signed, &others), Err(SignatureError::UntrustedKey { .. })));
         let wrong = ["nothing".to_owned()];
-        assert!(matches!(copy.signer(&signed, &wrong), Err(SignatureError::Key(_))));
+        assert!(matches!(copy.verify_signature(&signed, &wrong), Err(SignatureError::Key(_))));
     });
 }

@@ -106,7 +106,7 @@ impl Gitops {
                 let changes = [Change { path: file.clone(), bytes }];
                 match clone.repository.push(&source, &branch, &base, &changes, &author, &message) {
                     Ok(pushed) => return Ok((commit(pushed), file)),
-                    Err(GitError::Moved { .. }) => {}
+                    Err(GitError::BranchMoved { .. }) => {}
                     Err(error) => return Err(error.into()),
                 }
             }

@@ -91,7 +91,7 @@ impl Failure {
 
 impl From<GitError> for Failure {
     fn from(error: GitError) -> Self {
-        if matches!(error, GitError::Ended) {
+        if matches!(error, GitError::Cancelled) {
             return Self::ended();
         }
         let code = match &error {
@@ -99,7 +99,7 @@ impl From<GitError> for Failure {
             GitError::TimedOut { .. } => "TimedOut",
             GitError::TooLarge { .. }
             | GitError::TooManyFiles { .. }
-            | GitError::TooManyNames { .. }
+            | GitError::TooManyRefs { .. }
             | GitError::LargeObject { .. }
             | GitError::Pack { .. } => "TooLarge",
             GitError::Redirected { .. } => "Redirected",
@@ -109,7 +109,7 @@ impl From<GitError> for Failure {
             GitError::Key { .. } => "PrivateKey",
             GitError::Empty { .. } | GitError::NoRevision { .. } => "NoRevision",
             GitError::NoDirectory { .. } => "NoDirectory",
-            GitError::LeadsOut { .. } => "LeadsOut",
+            GitError::SymlinkEscapes { .. } => "LeadsOut",
             _ => "Git",
         };
         let retry_after = match error {

@@ -42,7 +42,7 @@ impl Gitops {
         let work = move |clone: &crate::gitops::LocalClone| {
             let fetched = clone.repository.fetch(&source, &revision)?;
             if !trusted.is_empty() {
-                let signed = clone.repository.signer(&fetched.commit.id, &trusted);
+                let signed = clone.repository.verify_signature(&fetched.commit.id, &trusted);
                 signed.map_err(|error| Failure::git("Signature", error.to_string()))?;
             }
             Ok(fetched)

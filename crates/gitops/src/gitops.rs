@@ -10,7 +10,7 @@ use std::{
 };
 
 use smr_control::Control;
-use smr_git::{Address, Limits, Repository};
+use smr_git::{RepoUrl, Limits, Repository};
 use smr_model::{ObjectKey, Spec, spec::GitopsSpec};
 use tokio::sync::Mutex as Turn;
 use tokio_util::sync::CancellationToken;
@@ -108,13 +108,13 @@ impl Gitops {
     /// problem with one does not block the others.
     pub(crate) async fn with_clone<T: Send + 'static>(
         &self,
-        address: &Address,
+        address: &RepoUrl,
         revision: &str,
         work: impl FnOnce(&LocalClone) -> Result<T, Failure> + Send + 'static,
     ) -> Result<T, Failure> {
         let folder = copy_of(address, revision);
         let with_clone = move |dir: &Path, ending: &CancellationToken| {
-            let repository = Repository::open(&dir.join("copy"))?.until(ending.clone());
+            let repository = Repository::open(&dir.join("copy"))?.with_cancellation(ending.clone());
             work(&LocalClone { repository, ending: ending.clone() })
         };
         self.in_folder(&folder, with_clone).await
@@ -174,12 +174,12 @@ fn folder_of(key: &ObjectKey, spec: &GitopsSpec) -> Option<String> {
     if pack_source::is_pack(spec) {
         return Some(pack_source::folder_of(key, spec));
     }
-    let address = Address::parse(&spec.repo_url).ok()?;
+    let address = RepoUrl::parse(&spec.repo_url).ok()?;
     Some(copy_of(&address, &spec.revision))
 }
 
 /// Returns the directory name of the clone for a repository and revision.
-fn copy_of(address: &Address, revision: &str) -> String {
+fn copy_of(address: &RepoUrl, revision: &str) -> String {
     let place = address.to_string();
     let place = if revision.is_empty() { place } else { format!("{place} {revision}") };
     folder(address.name(), &place)
@@ -203,8 +203,8 @@ mod tests {
 
     #[test]
     fn each_address_has_a_folder_that_is_no_path() {
-        let name = |text: &str| copy_of(&Address::parse(text).unwrap(), "");
-        let address = Address::parse("https://host/a/app").unwrap();
+        let name = |text: &str| copy_of(&RepoUrl::parse(text).unwrap(), "");
+        let address = RepoUrl::parse("https://host/a/app").unwrap();
         assert_ne!(copy_of(&address, "main"), copy_of(&address, "dev"));
         assert!(name("https://host/team/app.git").starts_with("app-"));
         assert_ne!(name("https://host/a/app"), name("https://host/b/app"));

@@ -140,7 +140,7 @@ impl Gitops {
             pack_limit: limits.bytes,
             ..Options::default()
         };
-        let ours = smr_git::authorities().filter(|_| !is_loopback(registry));
+        let ours = smr_git::system_ca_bundle().filter(|_| !is_loopback(registry));
         let trusting =
             Options { authorities: ours.and_then(|it| fs::read(it).ok()), ..options.clone() };
         // One unusable certificate invalidates the whole bundle: fall back to the built-in CAs.

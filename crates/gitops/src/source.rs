@@ -2,7 +2,7 @@
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use smr_control::Control;
-use smr_git::{Address, Credentials, Limits, Source};
+use smr_git::{RepoUrl, Credentials, Limits, Source};
 use smr_model::{
     Kind, ObjectKey, Spec,
     spec::{CredentialRef, GitopsSpec},
@@ -17,7 +17,7 @@ pub(crate) async fn source(
     limits: Limits,
     known: &str,
 ) -> Result<Source, Failure> {
-    let address = Address::parse(&spec.repo_url)
+    let address = RepoUrl::parse(&spec.repo_url)
         .map_err(|error| Failure::git("Address", error.to_string()))?;
     let mut credentials = Credentials::None;
     if let Some(reference) = &spec.http_auth_ref

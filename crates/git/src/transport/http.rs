@@ -225,7 +225,7 @@ impl Write for Exchange {
 }
 
 /// Returns the path of the system CA bundle, if there is one.
-pub fn authorities() -> Option<PathBuf> {
+pub fn system_ca_bundle() -> Option<PathBuf> {
     let named = std::env::var_os("SSL_CERT_FILE").map(PathBuf::from);
     let mut bundles = named.into_iter().chain(BUNDLES.iter().map(PathBuf::from));
     bundles.find(|path| path.is_file())
@@ -235,7 +235,7 @@ pub fn authorities() -> Option<PathBuf> {
 fn client() -> Result<Client, String> {
     let mut roots = RootCertStore::empty();
     roots.add_parsable_certificates(webpki_root_certs::TLS_SERVER_ROOT_CERTS.iter().cloned());
-    if let Some(bundle) = authorities()
+    if let Some(bundle) = system_ca_bundle()
         && let Ok(certificates) = CertificateDer::pem_file_iter(bundle)
     {
         roots.add_parsable_certificates(certificates.filter_map(Result::ok));

@@ -23,7 +23,7 @@ const PORT: u16 = 22;
 /// The default SSH user of Git servers.
 const USER: &str = "git";
 /// Maximum length of the server's stderr output to keep.
-const SAID: usize = 500;
+const MAX_STDERR: usize = 500;
 
 /// A program running on the server.
 pub(super) struct Channel {
@@ -168,7 +168,7 @@ impl Read for Channel {
                         *has_answered = true;
                         *left = data;
                     }
-                    Some(ChannelMsg::ExtendedData { data, .. }) if said.len() < SAID => {
+                    Some(ChannelMsg::ExtendedData { data, .. }) if said.len() < MAX_STDERR => {
                         said.push_str(&String::from_utf8_lossy(&data));
                     }
                     // Wait for `Close`: EOF may arrive before the stderr output.
@@ -184,7 +184,7 @@ impl Read for Channel {
             return match said {
                 Some(said) if !*has_answered => Err(session.fail(Error::Refused {
                     address: session.address(),
-                    said: said.chars().take(SAID).collect(),
+                    said: said.chars().take(MAX_STDERR).collect(),
                 })),
                 _ => Ok(0),
             };

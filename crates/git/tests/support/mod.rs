@@ -10,7 +10,7 @@ use std::{
 };
 
 use git2::{Oid, Repository, Signature};
-use smr_git::{Address, Credentials, Limits, Source};
+use smr_git::{RepoUrl, Credentials, Limits, Source};
 
 pub(crate) const COMMIT: &str = "1234567890123456789012345678901234567890";
 
@@ -89,7 +89,7 @@ pub(crate) fn names(more: &str) -> Vec<u8> {
 }
 
 pub(crate) fn source(url: &str, credentials: Credentials) -> Source {
-    let address = Address::parse(url).unwrap();
+    let address = RepoUrl::parse(url).unwrap();
     Source { address, credentials, host_key: None, limits: Limits::default() }
 }
 
