@@ -11,7 +11,7 @@ use smr_wire::{ApiError, ApplyQuery, ApplyResponse, Code, PackApply};
 
 use crate::{
     Gitops,
-    definitions::{Inputs, Wanted, read_all, twice},
+    definitions::{Inputs, SourcedDefinition, read_all, duplicate_errors},
     failure::Failure,
     pack_source::tree,
 };
@@ -32,34 +32,34 @@ impl Gitops {
         actor: &Actor,
     ) -> Result<ApplyResponse, ApiError> {
         let control = self.control();
-        let policy = self.signature_policy().await.map_err(Failure::refused)?;
+        let policy = self.signature_policy().await.map_err(Failure::into_api_error)?;
         let source = query.source.as_deref().unwrap_or(UNNAMED);
         let (definitions, mut warnings) = read_definitions(&asked.documents, source)?;
-        let of_source = |definition: Definition| Wanted {
+        let of_source = |definition: Definition| SourcedDefinition {
             definition: definition.into(),
             file: source.to_owned(),
             is_secret: false,
             is_from_compose: false,
         };
-        let mut wanted: Vec<Wanted> = definitions.into_iter().map(of_source).collect();
+        let mut wanted: Vec<SourcedDefinition> = definitions.into_iter().map(of_source).collect();
         for pack in asked.packs {
             let bundle: Bundle = serde_json::from_value(pack).map_err(|error| {
                 ApiError::new(Code::BadRequest, format!("invalid pack: {error}"))
             })?;
-            policy.check(&bundle).map_err(Failure::refused)?;
+            policy.check(&bundle).map_err(Failure::into_api_error)?;
             let inputs = Inputs { set: asked.set.clone(), ..Inputs::default() };
             let work = move |scratch: &std::path::Path, inputs: &Inputs| {
                 // Prefix file names in messages with the pack reference.
                 let tree = Tree { directory: bundle.reference.clone(), ..tree(&bundle, "")? };
                 read_all(&tree, scratch, inputs)
             };
-            let read = self.read_definitions(inputs, work).await.map_err(Failure::refused)?;
+            let read = self.read_definitions(inputs, work).await.map_err(Failure::into_api_error)?;
             wanted.extend(read.wanted);
             warnings.extend(read.warnings);
         }
-        let mistakes = twice(&wanted);
+        let mistakes = duplicate_errors(&wanted);
         if !mistakes.is_empty() {
-            return Err(Failure::invalid(&mistakes).refused());
+            return Err(Failure::invalid(&mistakes).into_api_error());
         }
         if wanted.is_empty() {
             return Err(ApiError::new(Code::BadRequest, "there are no definitions in the pack"));

@@ -9,7 +9,7 @@ use smr_wire::{ApiError, Code, GitopsAction, GitopsCommit, GitopsCommitted};
 
 use crate::{
     Gitops,
-    definitions::{Inputs, Wanted, files, read},
+    definitions::{Inputs, SourcedDefinition, files, read},
     edit::edit,
     failure::Failure,
     fetch::commit,
@@ -55,8 +55,8 @@ impl Gitops {
         }
         let known = control.gitops_status(group, name)?.unwrap_or_default().host_key;
         let limits = self.options.limits;
-        let source = source(control, &spec, limits, &known).await.map_err(Failure::refused)?;
-        let inputs = self.inputs(&spec).await.map_err(Failure::refused)?;
+        let source = source(control, &spec, limits, &known).await.map_err(Failure::into_api_error)?;
+        let inputs = self.inputs(&spec).await.map_err(Failure::into_api_error)?;
         let (address, revision) = (source.address.clone(), spec.revision.clone());
         let scratch = self.scratch();
         let asked = asked.clone();
@@ -113,13 +113,13 @@ impl Gitops {
             Err(Failure::git("Moved", "the branch keeps changing during the push; try again"))
         };
         let committed = self.with_clone(&address, &revision, work).await;
-        let (commit, file) = committed.map_err(Failure::refused)?;
+        let (commit, file) = committed.map_err(Failure::into_api_error)?;
         control.request_gitops(group, name, GitopsAction::Refresh, actor).await?;
         Ok(GitopsCommitted { commit, file })
     }
 }
 
-fn find<'w>(wanted: &'w [Wanted], key: &ObjectKey) -> Result<(String, &'w Definition), Failure> {
+fn find<'w>(wanted: &'w [SourcedDefinition], key: &ObjectKey) -> Result<(String, &'w Definition), Failure> {
     let found = wanted.iter().find(|it| it.definition.key() == *key);
     found.map(|it| (it.file.clone(), &*it.definition)).ok_or_else(|| no_definition(key))
 }
@@ -132,8 +132,8 @@ fn no_definition(key: &ObjectKey) -> Failure {
 /// Verifies a textual edit: the definition must equal the patched original, and no other definition
 /// may have changed.
 fn check(
-    before: &[Wanted],
-    after: &[Wanted],
+    before: &[SourcedDefinition],
+    after: &[SourcedDefinition],
     definition: &Definition,
     asked: &GitopsCommit,
     file: &str,
@@ -141,7 +141,7 @@ fn check(
     let value = |definition: &Definition| serde_json::to_value(definition).unwrap_or_default();
     let mut expected = value(definition);
     json_patch::merge(&mut expected, &asked.patch);
-    let by_key = |wanted: &[Wanted]| -> BTreeMap<ObjectKey, Definition> {
+    let by_key = |wanted: &[SourcedDefinition]| -> BTreeMap<ObjectKey, Definition> {
         wanted.iter().map(|it| (it.definition.key(), (*it.definition).clone())).collect()
     };
     let (mut before, mut after) = (by_key(before), by_key(after));

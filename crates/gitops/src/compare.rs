@@ -8,7 +8,7 @@ use smr_wire::{
     ApplyAction, ApplyResult, FieldChange, GitopsObject, GitopsObjectState as State, PRUNE_LABEL,
 };
 
-use crate::{definitions::Wanted, inventory::Stored};
+use crate::{definitions::SourcedDefinition, inventory::ObjectMetadata};
 
 /// Maximum number of field changes recorded per object.
 const CHANGES: usize = 20;
@@ -39,7 +39,7 @@ fn masked(change: FieldChange) -> FieldChange {
 pub(crate) fn other_owner<'s>(
     me: Option<&Owner>,
     key: &ObjectKey,
-    stored: &'s BTreeMap<ObjectKey, Stored>,
+    stored: &'s BTreeMap<ObjectKey, ObjectMetadata>,
 ) -> Option<&'s Owner> {
     stored.get(key)?.owner.as_ref().filter(|owner| Some(*owner) != me)
 }
@@ -49,12 +49,12 @@ pub(crate) fn other_owner<'s>(
 /// without another owner.
 pub(crate) fn compare(
     me: Option<&Owner>,
-    wanted: &[Wanted],
-    stored: &BTreeMap<ObjectKey, Stored>,
+    wanted: &[SourcedDefinition],
+    stored: &BTreeMap<ObjectKey, ObjectMetadata>,
     planned: &BTreeMap<ObjectKey, ApplyResult>,
 ) -> Vec<GitopsObject> {
     let mut objects = Vec::new();
-    for Wanted { definition, file, is_secret, .. } in wanted {
+    for SourcedDefinition { definition, file, is_secret, .. } in wanted {
         let key = definition.key();
         let mut object = GitopsObject {
             file: file.clone(),
@@ -88,7 +88,7 @@ pub(crate) fn compare(
         objects.push(object);
     }
     let defined: BTreeSet<ObjectKey> = wanted.iter().map(|it| it.definition.key()).collect();
-    let is_mine = |stored: &Stored| me.is_some() && stored.owner.as_ref() == me;
+    let is_mine = |stored: &ObjectMetadata| me.is_some() && stored.owner.as_ref() == me;
     let mine = stored.iter().filter(|(_, stored)| is_mine(stored));
     for (key, stored) in mine.filter(|(key, _)| !defined.contains(key)) {
         let why = match (key.kind, stored.is_protected) {
@@ -122,13 +122,13 @@ mod tests {
         Owner { kind: Kind::Gitops, group: "g".to_owned(), name: name.to_owned() }
     }
 
-    fn wanted(name: &str) -> Wanted {
+    fn wanted(name: &str) -> SourcedDefinition {
         let text = format!(
             "kind: configuration\nmeta: {{group: g, name: {name}}}\nspec: {{data: {{a: b}}}}\n"
         );
         let parsed = smr_model::parse(&text, &"a.yaml".into());
         let definition = parsed.documents[0].definition.clone();
-        Wanted {
+        SourcedDefinition {
             definition: definition.into(),
             file: "a.yaml".to_owned(),
             is_secret: false,
@@ -158,16 +158,16 @@ mod tests {
     fn every_object_has_its_state() {
         let me = owner("me");
         let wanted = ["same", "new", "other", "changed", "taken"].map(wanted);
-        let mine = Stored { owner: Some(me.clone()), ..Stored::default() };
+        let mine = ObjectMetadata { owner: Some(me.clone()), ..ObjectMetadata::default() };
         let volume = ObjectKey::new(Kind::Volume, "g", "data");
         let stored = BTreeMap::from([
             (key("same"), mine.clone()),
-            (key("other"), Stored { owner: Some(owner("other")), ..Stored::default() }),
+            (key("other"), ObjectMetadata { owner: Some(owner("other")), ..ObjectMetadata::default() }),
             (key("changed"), mine.clone()),
-            (key("taken"), Stored::default()),
+            (key("taken"), ObjectMetadata::default()),
             (key("gone"), mine.clone()),
-            (key("kept"), Stored { is_protected: true, ..mine.clone() }),
-            (key("stranger"), Stored::default()),
+            (key("kept"), ObjectMetadata { is_protected: true, ..mine.clone() }),
+            (key("stranger"), ObjectMetadata::default()),
             (volume, mine),
         ]);
         let result = |name: &str, action, paths: &[&str]| {

@@ -69,7 +69,7 @@ struct Load {
 }
 
 impl Load {
-    fn of<'e>(entries: impl Iterator<Item = &'e Entry>) -> Self {
+    fn from_entries<'e>(entries: impl Iterator<Item = &'e Entry>) -> Self {
         let mut load = Self::default();
         for entry in entries {
             match &entry.running {
@@ -101,7 +101,7 @@ impl Gitops {
         }
         loop {
             let now = Timestamp::now();
-            let mut load = Load::of(entries.values());
+            let mut load = Load::from_entries(entries.values());
             for (name, entry) in &mut entries {
                 let is_due = entry.due.is_some_and(|due| due <= now);
                 if !is_due || entry.running.is_some() || !load.has_place(entry.is_slow) {

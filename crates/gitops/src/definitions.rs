@@ -33,7 +33,7 @@ const LARGEST: usize = 128 << 20;
 
 /// A definition and its source file.
 #[derive(Debug, Clone, PartialEq)]
-pub(crate) struct Wanted {
+pub(crate) struct SourcedDefinition {
     pub(crate) definition: Arc<Definition>,
     /// The path relative to the repository root.
     pub(crate) file: String,
@@ -44,15 +44,15 @@ pub(crate) struct Wanted {
 
 /// The definitions and diagnostics read from a directory.
 #[derive(Debug, Default)]
-pub(crate) struct Read {
-    pub(crate) wanted: Vec<Wanted>,
+pub(crate) struct LoadedDefinitions {
+    pub(crate) wanted: Vec<SourcedDefinition>,
     /// Likely errors that do not block a sync.
     pub(crate) warnings: Vec<Warning>,
     /// Informational messages.
     pub(crate) notes: Vec<String>,
 }
 
-impl Read {
+impl LoadedDefinitions {
     /// Returns the first warnings and notes, truncated for storage in the status.
     pub(crate) fn remarks(&self) -> Vec<String> {
         let all = self.warnings.iter().map(|warning| &warning.message).chain(&self.notes);
@@ -108,7 +108,7 @@ pub(crate) struct Inputs {
 }
 
 /// Reads a directory of a commit, which must contain at least one definition.
-pub(crate) fn read(tree: &Tree, scratch: &Path, inputs: &Inputs) -> Result<Read, Failure> {
+pub(crate) fn read(tree: &Tree, scratch: &Path, inputs: &Inputs) -> Result<LoadedDefinitions, Failure> {
     let read = read_all(tree, scratch, inputs)?;
     if read.wanted.is_empty() {
         let place = match tree.directory.as_str() {
@@ -126,7 +126,7 @@ pub(crate) fn read(tree: &Tree, scratch: &Path, inputs: &Inputs) -> Result<Read,
 
 /// Reads a directory the way `apply` reads a local one. Unless all files are plain definitions,
 /// they are temporarily written to `scratch`.
-pub(crate) fn read_all(tree: &Tree, scratch: &Path, inputs: &Inputs) -> Result<Read, Failure> {
+pub(crate) fn read_all(tree: &Tree, scratch: &Path, inputs: &Inputs) -> Result<LoadedDefinitions, Failure> {
     let failed = |error: std::io::Error| {
         let message = format!("cannot write to `{}`: {error}", scratch.display());
         match error.kind() {
@@ -156,7 +156,7 @@ pub(crate) fn read_all(tree: &Tree, scratch: &Path, inputs: &Inputs) -> Result<R
             let why = "reading was cancelled".to_owned();
             return Err(PackError::Encrypted { file: piece.file, why });
         }
-        decryptor.open(piece)
+        decryptor.decrypt(piece)
     };
     let files = tree.files.iter().map(|file| (file.path.as_str(), file.bytes.as_slice()));
     let found = match smr_pack::read_plain_files(scratch, files, &decrypt).transpose() {
@@ -179,12 +179,12 @@ pub(crate) fn read_all(tree: &Tree, scratch: &Path, inputs: &Inputs) -> Result<R
     let found = found.map_err(|error| {
         let code = if matches!(error, PackError::Encrypted { .. }) { "Encrypted" } else { "Pack" };
         let message = describe(&error).replace(&here, &top);
-        let message = decryptor.hide(message.replace(&here[..here.len() - 1], place));
+        let message = decryptor.redact(message.replace(&here[..here.len() - 1], place));
         Failure::definitions(code, message.clone(), vec![message])
     })?;
-    let told = |message: String| decryptor.hide(message.replace(&here, &top));
+    let told = |message: String| decryptor.redact(message.replace(&here, &top));
     let files: BTreeSet<&str> = found.pieces.iter().map(|piece| piece.file.as_str()).collect();
-    let mut read = Read {
+    let mut read = LoadedDefinitions {
         wanted: Vec::new(),
         warnings: found.warnings.into_iter().map(|it| Warning { message: told(it) }).collect(),
         notes: found.notes.into_iter().map(told).collect(),
@@ -194,10 +194,10 @@ pub(crate) fn read_all(tree: &Tree, scratch: &Path, inputs: &Inputs) -> Result<R
     let mut turn = inputs.files.turn();
     for piece in &found.pieces {
         if inputs.ending.is_cancelled() {
-            return Err(Failure::ended());
+            return Err(Failure::cancelled());
         }
         let file = piece.file.replace(&here, &top);
-        let is_secret = decryptor.is_in(&piece.file, &files);
+        let is_secret = decryptor.may_contain_secrets(&piece.file, &files);
         match turn.read(&piece.text, &file) {
             Ok(Parsed { definitions, warnings, size: more }) => {
                 size += more;
@@ -206,7 +206,7 @@ pub(crate) fn read_all(tree: &Tree, scratch: &Path, inputs: &Inputs) -> Result<R
                 }
                 read.warnings
                     .extend(warnings.into_iter().map(|it| Warning { message: told(it.message) }));
-                let with_file = |definition| Wanted {
+                let with_file = |definition| SourcedDefinition {
                     definition,
                     file: file.clone(),
                     is_secret,
@@ -217,7 +217,7 @@ pub(crate) fn read_all(tree: &Tree, scratch: &Path, inputs: &Inputs) -> Result<R
             Err(ControlError::Invalid { details }) => {
                 mistakes.extend(details.into_iter().map(|detail| {
                     let hint = detail.hint.clone().map(told);
-                    placed(
+                    map_to_source(
                         ErrorDetail { message: told(detail.message.clone()), hint, ..detail },
                         piece,
                     )
@@ -226,7 +226,7 @@ pub(crate) fn read_all(tree: &Tree, scratch: &Path, inputs: &Inputs) -> Result<R
             Err(error) => return Err(error.into()),
         }
     }
-    mistakes.extend(twice(&read.wanted));
+    mistakes.extend(duplicate_errors(&read.wanted));
     if !mistakes.is_empty() {
         return Err(Failure::invalid(&mistakes));
     }
@@ -266,14 +266,14 @@ fn clear(dir: &Path) -> std::io::Result<()> {
 }
 
 /// Maps an error's location from the rendered text back to the source file.
-fn placed(detail: ErrorDetail, piece: &SourceText) -> ErrorDetail {
+fn map_to_source(detail: ErrorDetail, piece: &SourceText) -> ErrorDetail {
     let (_, line, column) = piece.source_position(detail.line as usize, detail.column as usize);
     let number = |it: usize| u32::try_from(it).unwrap_or_default();
     ErrorDetail { line: number(line), column: number(column), ..detail }
 }
 
 /// Returns an error for each duplicate definition of an object.
-pub(crate) fn twice(wanted: &[Wanted]) -> Vec<ErrorDetail> {
+pub(crate) fn duplicate_errors(wanted: &[SourcedDefinition]) -> Vec<ErrorDetail> {
     let mut files: BTreeMap<ObjectKey, &str> = BTreeMap::new();
     let mut mistakes = Vec::new();
     for it in wanted {
@@ -302,11 +302,11 @@ mod tests {
     fn remarks_have_an_end() {
         let warnings = vec![Warning { message: "\u{e4}".repeat(1000) }];
         let notes: Vec<String> = (0..30).map(|number| number.to_string()).collect();
-        let remarks = Read { wanted: Vec::new(), warnings, notes }.remarks();
+        let remarks = LoadedDefinitions { wanted: Vec::new(), warnings, notes }.remarks();
         assert_eq!(remarks.len(), REMARKS + 1);
         assert_eq!(remarks[0], format!("{}...", "\u{e4}".repeat(REMARK)));
         assert_eq!(remarks[1], "0");
         assert!(remarks[REMARKS].starts_with("11 more"), "{}", remarks[REMARKS]);
-        assert!(Read::default().remarks().is_empty());
+        assert!(LoadedDefinitions::default().remarks().is_empty());
     }
 }

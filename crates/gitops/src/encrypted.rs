@@ -36,7 +36,7 @@ impl<'k> Decryptor<'k> {
     }
 
     /// Decrypts a SOPS file, or returns any other file unchanged.
-    pub(crate) fn open(&self, piece: SourceText) -> Result<SourceText, Error> {
+    pub(crate) fn decrypt(&self, piece: SourceText) -> Result<SourceText, Error> {
         let failed = |why: String| Error::Encrypted { file: piece.file.clone(), why };
         // Reject leftover ciphertext, which would otherwise become a container's password.
         let check = |text: &str| {
@@ -61,14 +61,14 @@ impl<'k> Decryptor<'k> {
 
     /// Returns whether the definitions from `file` may contain decrypted data. `definitions` lists
     /// all definition files; any other encrypted file, such as variables, may affect all of them.
-    pub(crate) fn is_in(&self, file: &str, definitions: &BTreeSet<&str>) -> bool {
+    pub(crate) fn may_contain_secrets(&self, file: &str, definitions: &BTreeSet<&str>) -> bool {
         let opened = self.opened.borrow();
         opened.files.contains(file)
             || opened.files.iter().any(|file| !definitions.contains(file.as_str()))
     }
 
     /// Redacts the decrypted values from a message.
-    pub(crate) fn hide(&self, text: String) -> String {
+    pub(crate) fn redact(&self, text: String) -> String {
         let opened = self.opened.borrow();
         let hide = |text: String, value: &Zeroizing<String>| text.replace(value.as_str(), MASK);
         opened.values.iter().fold(text, hide)
@@ -101,7 +101,7 @@ mod tests {
             ("`s3cret`, `second line`", "`******`, `******`"),
             ("nothing of it", "nothing of it"),
         ] {
-            assert_eq!(decryptor.hide(text.to_owned()), expected);
+            assert_eq!(decryptor.redact(text.to_owned()), expected);
         }
     }
 
@@ -110,8 +110,8 @@ mod tests {
         let decryptor = Decryptor::new("");
         let all = BTreeSet::from(["a.yaml", "b.yaml"]);
         decryptor.opened.borrow_mut().add("a.yaml", &[]);
-        assert!(decryptor.is_in("a.yaml", &all) && !decryptor.is_in("b.yaml", &all));
+        assert!(decryptor.may_contain_secrets("a.yaml", &all) && !decryptor.may_contain_secrets("b.yaml", &all));
         decryptor.opened.borrow_mut().add("variables.yaml", &[]);
-        assert!(decryptor.is_in("b.yaml", &all));
+        assert!(decryptor.may_contain_secrets("b.yaml", &all));
     }
 }

@@ -18,7 +18,7 @@ pub(crate) struct Failure {
     /// The same errors with their locations.
     pub(crate) details: Vec<ErrorDetail>,
     /// Whether this is a transient problem of the cluster rather than of the repository.
-    pub(crate) is_passing: bool,
+    pub(crate) is_transient: bool,
     /// Whether the failure was so expensive that the same commit is retried only on request.
     pub(crate) is_costly: bool,
     /// The delay that the server requested before the next fetch.
@@ -36,7 +36,7 @@ impl Failure {
             reason,
             mistakes,
             details,
-            is_passing: false,
+            is_transient: false,
             is_costly: false,
             retry_after: None,
         }
@@ -56,7 +56,7 @@ impl Failure {
             reason,
             mistakes,
             details,
-            is_passing: false,
+            is_transient: false,
             is_costly: false,
             retry_after: None,
         }
@@ -79,20 +79,20 @@ impl Failure {
     }
 
     /// Creates a failure for work that was cancelled because the object was changed or removed.
-    pub(crate) fn ended() -> Self {
+    pub(crate) fn cancelled() -> Self {
         Self::internal("cancelled because the `gitops` object changed")
     }
 
     /// Creates a transient internal failure.
     pub(crate) fn internal(message: &str) -> Self {
-        Self { is_passing: true, ..Self::git("Internal", message) }
+        Self { is_transient: true, ..Self::git("Internal", message) }
     }
 }
 
 impl From<GitError> for Failure {
     fn from(error: GitError) -> Self {
         if matches!(error, GitError::Cancelled) {
-            return Self::ended();
+            return Self::cancelled();
         }
         let code = match &error {
             GitError::Unreachable { .. } | GitError::Busy { .. } => "Unreachable",
@@ -158,7 +158,7 @@ impl From<ControlError> for Failure {
             Code::Conflict | Code::TooLarge | Code::BadRequest | Code::Invalid
         );
         let failure = Self::definitions("Refused", describe(&error), Vec::new());
-        Self { is_passing, ..failure }
+        Self { is_transient: is_passing, ..failure }
     }
 }
 
@@ -176,8 +176,8 @@ impl Failure {
     }
 
     /// Converts the failure to an API error.
-    pub(crate) fn refused(self) -> ApiError {
-        let code = match (self.is_passing, self.details.is_empty()) {
+    pub(crate) fn into_api_error(self) -> ApiError {
+        let code = match (self.is_transient, self.details.is_empty()) {
             (true, _) => Code::Unavailable,
             (false, true) => Code::Conflict,
             (false, false) => Code::Invalid,

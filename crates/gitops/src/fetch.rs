@@ -7,7 +7,7 @@ use smr_wire::{GitCommit, GitopsState, GitopsStatus};
 
 use crate::{
     Gitops,
-    definitions::{Inputs, Read, files, read},
+    definitions::{Inputs, LoadedDefinitions, files, read},
     failure::Failure,
     pack_source::is_pack,
     source::{age_key, source},
@@ -34,7 +34,7 @@ impl Gitops {
         if is_pack(spec) {
             return self.fetch_pack(key, spec, status).await;
         }
-        let is_same = status.repository == shown_address(spec);
+        let is_same = status.repository == redacted_url(spec);
         let known = if is_same { status.host_key.as_str() } else { "" };
         let source = source(self.control(), spec, self.options.limits, known).await?;
         let (revision, trusted) = (spec.revision.clone(), spec.signed_by.clone());
@@ -65,7 +65,7 @@ impl Gitops {
         spec: &GitopsSpec,
         host_key: &str,
         commit: &GitCommit,
-    ) -> Result<Read, Failure> {
+    ) -> Result<LoadedDefinitions, Failure> {
         let inputs = Inputs { files: self.settled.files(key), ..self.inputs(spec).await? };
         if is_pack(spec) {
             return self.read_pack(key, spec, commit, inputs).await;
@@ -93,7 +93,7 @@ impl Gitops {
 }
 
 /// Returns the repository URL with its credentials hidden, for the status.
-pub(crate) fn shown_address(spec: &GitopsSpec) -> String {
+pub(crate) fn redacted_url(spec: &GitopsSpec) -> String {
     hide_login(&spec.repo_url).unwrap_or_else(|| spec.repo_url.clone())
 }
 

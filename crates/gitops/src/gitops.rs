@@ -16,10 +16,10 @@ use tokio::sync::Mutex as Turn;
 use tokio_util::sync::CancellationToken;
 
 use crate::{
-    definitions::{Inputs, Read},
+    definitions::{Inputs, LoadedDefinitions},
     failure::Failure,
     guarded_work, pack_source,
-    settled::Settled,
+    settled::ComparisonCache,
 };
 
 /// The GitOps settings of a node.
@@ -40,7 +40,7 @@ pub struct Options {
 pub struct Gitops {
     pub(crate) options: Arc<Options>,
     /// The cache of previous comparisons.
-    pub(crate) settled: Settled,
+    pub(crate) settled: ComparisonCache,
     /// One lock per working directory.
     turns: Arc<Mutex<BTreeMap<PathBuf, Arc<Turn<()>>>>>,
     /// Cancels work started through this handle.
@@ -66,7 +66,7 @@ impl Gitops {
         let _ = std::fs::remove_dir_all(options.dir.join(SCRATCH));
         Self {
             options: Arc::new(options),
-            settled: Settled::default(),
+            settled: ComparisonCache::default(),
             turns: Arc::default(),
             ending: CancellationToken::new(),
             scratches: Arc::default(),
@@ -92,8 +92,8 @@ impl Gitops {
     pub(crate) async fn read_definitions(
         &self,
         inputs: Inputs,
-        read: impl FnOnce(&Path, &Inputs) -> Result<Read, Failure> + Send + 'static,
-    ) -> Result<Read, Failure> {
+        read: impl FnOnce(&Path, &Inputs) -> Result<LoadedDefinitions, Failure> + Send + 'static,
+    ) -> Result<LoadedDefinitions, Failure> {
         let scratch = self.scratch();
         let work = move |ending: &CancellationToken| {
             let done = read(&scratch, &Inputs { ending: ending.clone(), ..inputs });
@@ -133,7 +133,7 @@ impl Gitops {
         };
         let turn = tokio::select! {
             turn = turn.lock_owned() => turn,
-            () = self.ending.cancelled() => return Err(Failure::ended()),
+            () = self.ending.cancelled() => return Err(Failure::cancelled()),
         };
         let work = move |ending: &CancellationToken| {
             // Hold the lock until the work ends, even if the caller stops waiting.

@@ -39,12 +39,12 @@ pub(crate) async fn run<T: Send + 'static>(
     tokio::select! {
         done = receiver => match done {
             // After cancellation, the result says nothing about the repository.
-            _ if ending.is_cancelled() => Err(Failure::ended()),
+            _ if ending.is_cancelled() => Err(Failure::cancelled()),
             Ok(Ok(done)) => done,
             Ok(Err(_)) | Err(_) => Err(Failure::panicked()),
         },
         () = tokio::time::sleep(limit) => Err(Failure::too_long(limit)),
-        () = ending.cancelled() => Err(Failure::ended()),
+        () = ending.cancelled() => Err(Failure::cancelled()),
     }
 }
 
@@ -77,7 +77,7 @@ mod tests {
 
         let removed = CancellationToken::new();
         removed.cancel();
-        assert!(run(LONG, &removed, endless(sender.clone())).await.unwrap_err().is_passing);
+        assert!(run(LONG, &removed, endless(sender.clone())).await.unwrap_err().is_transient);
         ended.recv().unwrap();
 
         let waiting =
@@ -94,7 +94,7 @@ mod tests {
         }
         let never = CancellationToken::new();
         let failure = run::<()>(LONG, &never, |_| panic!("a bug")).await.unwrap_err();
-        assert_eq!((failure.reason.code.as_str(), failure.is_passing), ("Internal", false));
+        assert_eq!((failure.reason.code.as_str(), failure.is_transient), ("Internal", false));
         assert_eq!(run(LONG, &never, |_| Ok(depth(20_000))).await, Ok(20_000));
     }
 }

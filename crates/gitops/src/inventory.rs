@@ -11,7 +11,7 @@ use crate::failure::Failure;
 
 /// The metadata of a stored object.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct Stored {
+pub(crate) struct ObjectMetadata {
     /// The owner, if it still exists.
     pub(crate) owner: Option<Owner>,
     /// Whether the object is protected from pruning.
@@ -22,8 +22,8 @@ pub(crate) struct Stored {
     pub(crate) by: String,
 }
 
-impl Stored {
-    pub(crate) fn of(object: &DecryptedObject) -> Self {
+impl ObjectMetadata {
+    pub(crate) fn from_object(object: &DecryptedObject) -> Self {
         let meta = &object.definition.meta;
         let is_protected = meta.labels.get(PRUNE_LABEL).is_some_and(|it| it == "false");
         let (revision, by) = (object.revision, object.by.clone());
@@ -32,7 +32,7 @@ impl Stored {
 }
 
 /// A snapshot of the metadata of all objects.
-pub(crate) struct Inventory(pub(crate) BTreeMap<ObjectKey, Stored>);
+pub(crate) struct Inventory(pub(crate) BTreeMap<ObjectKey, ObjectMetadata>);
 
 impl Inventory {
     pub(crate) async fn read(control: &Control) -> Result<Self, Failure> {
@@ -42,7 +42,7 @@ impl Inventory {
         let exists =
             |owner: &Owner| owners.contains(&ObjectKey::new(owner.kind, &owner.group, &owner.name));
         let stored = objects.iter().map(|object| {
-            let mut it = Stored::of(object);
+            let mut it = ObjectMetadata::from_object(object);
             it.owner = it.owner.filter(exists);
             (object.key(), it)
         });
@@ -50,7 +50,7 @@ impl Inventory {
     }
 
     /// Returns whether an object exists and has no owner, meaning it was applied manually.
-    pub(crate) fn is_free(&self, key: &ObjectKey) -> bool {
+    pub(crate) fn is_unowned(&self, key: &ObjectKey) -> bool {
         self.0.get(key).is_some_and(|it| it.owner.is_none())
     }
 }

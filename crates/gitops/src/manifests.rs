@@ -21,11 +21,11 @@ use smr_wire::GitopsObjectState;
 use tokio::sync::mpsc;
 
 use crate::{
-    definitions::{Wanted, twice},
+    definitions::{SourcedDefinition, duplicate_errors},
     failure::Failure,
     inventory::Inventory,
-    plan::{Place, check_owners},
-    settled::Same,
+    plan::{PlanContext, check_owners},
+    settled::InSyncDefinitions,
 };
 
 /// The delay before changed files are read, since editors write them in several steps.
@@ -83,13 +83,13 @@ struct Manifests {
     actor: Actor,
     /// The objects that the files define. A change to one triggers a pass.
     defined: BTreeSet<ObjectKey>,
-    said: Said,
+    said: LogDeduplicator,
 }
 
 impl Manifests {
     fn new(dir: PathBuf, control: Control) -> Self {
         let actor = Actor::node("manifests");
-        Self { dir, control, actor, defined: BTreeSet::new(), said: Said::default() }
+        Self { dir, control, actor, defined: BTreeSet::new(), said: LogDeduplicator::default() }
     }
 
     /// Applies the differences. Returns `false` if a retry is needed.
@@ -110,7 +110,7 @@ impl Manifests {
         let mut before = BTreeMap::new();
         for (path, text) in files {
             if let Err(failure) = self.apply_file(&path, &text, &inventory, &mut before).await {
-                is_complete &= !failure.is_passing;
+                is_complete &= !failure.is_transient;
                 self.said.error(&path, &failure, "failed to apply manifest");
             }
         }
@@ -124,35 +124,35 @@ impl Manifests {
         path: &Path,
         text: &str,
         inventory: &Inventory,
-        before: &mut BTreeMap<ObjectKey, Wanted>,
+        before: &mut BTreeMap<ObjectKey, SourcedDefinition>,
     ) -> Result<(), Failure> {
         let file = path.display().to_string();
         let (definitions, warnings) = read_definitions(text, &file)?;
         for warning in warnings {
             self.said.warning(path, &warning.message);
         }
-        let with_file = |definition: Definition| Wanted {
+        let with_file = |definition: Definition| SourcedDefinition {
             definition: definition.into(),
             file: file.clone(),
             is_secret: false,
             is_from_compose: false,
         };
-        let wanted: Vec<Wanted> = definitions.into_iter().map(with_file).collect();
+        let wanted: Vec<SourcedDefinition> = definitions.into_iter().map(with_file).collect();
         self.defined.extend(wanted.iter().map(|it| it.definition.key()));
         // Identical duplicates are harmless; conflicting ones would overwrite each other forever.
-        let differs = |it: &&Wanted| {
+        let differs = |it: &&SourcedDefinition| {
             let other = before.get(&it.definition.key());
             other.is_some_and(|other| other.definition != it.definition)
         };
         let others = wanted.iter().filter(differs).map(|it| &before[&it.definition.key()]);
-        let both: Vec<Wanted> = others.chain(&wanted).cloned().collect();
-        let mistakes = twice(&both);
+        let both: Vec<SourcedDefinition> = others.chain(&wanted).cloned().collect();
+        let mistakes = duplicate_errors(&both);
         if !mistakes.is_empty() {
             return Err(Failure::invalid(&mistakes));
         }
         before.extend(wanted.iter().map(|it| (it.definition.key(), it.clone())));
-        let same = Same::default();
-        let place = Place { control: &self.control, owner: None, actor: &self.actor, same: &same };
+        let same = InSyncDefinitions::default();
+        let place = PlanContext { control: &self.control, owner: None, actor: &self.actor, same: &same };
         let objects = place.plan(&wanted, inventory).await?;
         check_owners(&objects)?;
         let differ = objects.into_iter().filter(|it| it.state != GitopsObjectState::Synced);
@@ -178,12 +178,12 @@ impl Manifests {
 /// Log deduplication. Files are reread on every object change, so messages from the previous pass
 /// are not repeated.
 #[derive(Default)]
-struct Said {
+struct LogDeduplicator {
     before: BTreeSet<String>,
     now: BTreeSet<String>,
 }
 
-impl Said {
+impl LogDeduplicator {
     fn warning(&mut self, file: &Path, text: &str) {
         if self.is_new(file, text) {
             tracing::warn!(file = %file.display(), "{text}");
@@ -212,7 +212,7 @@ impl Said {
 
 /// Reads the definition files under `dir` in path order, skipping pack metadata. Unreadable and
 /// apparently misnamed files are logged and skipped.
-fn read(dir: &Path, said: &mut Said) -> Result<BTreeMap<PathBuf, String>, Failure> {
+fn read(dir: &Path, said: &mut LogDeduplicator) -> Result<BTreeMap<PathBuf, String>, Failure> {
     let unreadable = |error: io::Error| {
         Failure::internal(&format!("cannot read directory `{}`: {error}", dir.display()))
     };
@@ -272,7 +272,7 @@ mod tests {
         write("d.yaml.txt", b"a: 1");
         write("._b.yaml", b"\0\x05\xff");
         write("variables.yaml", b"a: 1");
-        let mut said = Said::default();
+        let mut said = LogDeduplicator::default();
         let files = read(dir.path(), &mut said).unwrap();
         let names =
             files.iter().map(|(path, text)| (path.strip_prefix(dir.path()).unwrap(), &**text));

@@ -14,7 +14,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::{
     Gitops,
-    definitions::{Inputs, Read, is_wanted, read},
+    definitions::{Inputs, LoadedDefinitions, is_wanted, read},
     failure::Failure,
     fetch::Fetched,
     gitops::folder,
@@ -98,7 +98,7 @@ impl Gitops {
         spec: &GitopsSpec,
         commit: &GitCommit,
         inputs: Inputs,
-    ) -> Result<Read, Failure> {
+    ) -> Result<LoadedDefinitions, Failure> {
         let folder = folder_of(key, spec);
         let bundle = match self.kept_pack(&folder, &commit.id).await? {
             Some(bundle) => bundle,

@@ -59,19 +59,19 @@ impl ParsedFiles {
     }
 
     /// Starts a pass over all files. Dropping it evicts the files that it did not read.
-    pub(crate) fn turn(&self) -> Turn<'_> {
-        Turn { files: self, before: std::mem::take(&mut *self.texts()), now: Texts::new() }
+    pub(crate) fn turn(&self) -> ParsePass<'_> {
+        ParsePass { files: self, before: std::mem::take(&mut *self.texts()), now: Texts::new() }
     }
 }
 
 /// One pass over all files.
-pub(crate) struct Turn<'f> {
+pub(crate) struct ParsePass<'f> {
     files: &'f ParsedFiles,
     before: Texts,
     now: Texts,
 }
 
-impl Turn<'_> {
+impl ParsePass<'_> {
     pub(crate) fn read(&mut self, text: &str, file: &str) -> Result<Parsed, Error> {
         let place = (file.to_owned(), Digest::of(text.as_bytes()));
         let parsed = match self.before.get(&place) {
@@ -83,7 +83,7 @@ impl Turn<'_> {
     }
 }
 
-impl Drop for Turn<'_> {
+impl Drop for ParsePass<'_> {
     fn drop(&mut self) {
         *self.files.texts() = std::mem::take(&mut self.now);
     }

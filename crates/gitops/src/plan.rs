@@ -7,28 +7,28 @@ use smr_wire::{GitopsObject, GitopsObjectState};
 
 use crate::{
     compare::{compare, other_owner},
-    definitions::Wanted,
+    definitions::SourcedDefinition,
     failure::Failure,
     inventory::Inventory,
-    settled::Same,
+    settled::InSyncDefinitions,
 };
 
 /// The context in which a source's definitions are planned.
-pub(crate) struct Place<'p> {
+pub(crate) struct PlanContext<'p> {
     pub(crate) control: &'p Control,
     /// The owner of the created objects, or `None` if they should outlive their definitions.
     pub(crate) owner: Option<&'p Owner>,
     pub(crate) actor: &'p Actor,
     /// The definitions that were in sync at the previous comparison.
-    pub(crate) same: &'p Same,
+    pub(crate) same: &'p InSyncDefinitions,
 }
 
-impl Place<'_> {
+impl PlanContext<'_> {
     /// Compares definitions with the stored objects. Objects of other owners are reported as
     /// [`GitopsObjectState::NotOwner`] and left out of the dry run.
     pub(crate) async fn plan(
         &self,
-        wanted: &[Wanted],
+        wanted: &[SourcedDefinition],
         inventory: &Inventory,
     ) -> Result<Vec<GitopsObject>, Failure> {
         let stored = &inventory.0;

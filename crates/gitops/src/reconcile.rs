@@ -12,15 +12,15 @@ use smr_wire::{
 use crate::{
     Gitops,
     compare::is_same,
-    definitions::{Read, Wanted},
+    definitions::{LoadedDefinitions, SourcedDefinition},
     failure::Failure,
-    fetch::shown_address,
-    inventory::{Inventory, Stored},
+    fetch::redacted_url,
+    inventory::{Inventory, ObjectMetadata},
     pack_source::is_pack,
-    plan::{Place, check_owners},
+    plan::{PlanContext, check_owners},
     reread,
     schedule::{is_due, next_poll, next_retry},
-    settled::{Compared, Mark, Same},
+    settled::{ComparisonInputs, ObjectsFingerprint, InSyncDefinitions},
 };
 
 /// Number of syncs kept in the history.
@@ -49,7 +49,7 @@ struct Round<'g> {
     before: GitopsStatus,
     status: GitopsStatus,
     /// The state of the keyspace at this round's latest comparison.
-    compared: Option<Mark>,
+    compared: Option<ObjectsFingerprint>,
 }
 
 impl Gitops {
@@ -118,7 +118,7 @@ impl Gitops {
         }
         let owned = control.owned_by(me).await?;
         let is_removed = |object: &&Arc<smr_control::DecryptedObject>| {
-            object.key().kind != Kind::Volume && !Stored::of(object).is_protected
+            object.key().kind != Kind::Volume && !ObjectMetadata::from_object(object).is_protected
         };
         let keys: Vec<ObjectKey> = owned.iter().filter(is_removed).map(|it| it.key()).collect();
         let count = keys.len();
@@ -155,17 +155,17 @@ impl Round<'_> {
         }
         let Some(commit) = self.status.commit.clone() else { return Ok(()) };
         let is_sync = self.requests.iter().any(|(action, ..)| *action == GitopsAction::Sync);
-        let now = self.at(&commit, Mark::read(self.control())?);
+        let now = self.at(&commit, ObjectsFingerprint::read(self.control())?);
         // Never skip packs: the nodes' signature policy may have changed.
         let may_rest = !is_sync && !is_pack(&self.spec);
-        if may_rest && self.gitops.settled.is(&self.key, &now) {
+        if may_rest && self.gitops.settled.is_unchanged(&self.key, &now) {
             return Ok(());
         }
         self.gitops.settled.set(&self.key, None);
         let by = self.requests.iter().find(|(action, ..)| *action == GitopsAction::Sync);
         let by = by.map(|(_, request, _)| request.by.clone());
         let read = self.read(&commit).await;
-        self.status.notes = read.as_ref().map(Read::remarks).unwrap_or_default();
+        self.status.notes = read.as_ref().map(LoadedDefinitions::remarks).unwrap_or_default();
         let wanted = match read {
             Ok(read) => read.wanted,
             Err(failure) => {
@@ -189,8 +189,8 @@ impl Round<'_> {
         Ok(())
     }
 
-    fn at(&self, commit: &GitCommit, objects: Mark) -> Compared {
-        Compared { commit: commit.id.clone(), generation: self.generation, objects }
+    fn at(&self, commit: &GitCommit, objects: ObjectsFingerprint) -> ComparisonInputs {
+        ComparisonInputs { commit: commit.id.clone(), generation: self.generation, objects }
     }
 
     /// Restores the objects of the last synced commit, if automatic sync is enabled.
@@ -199,7 +199,7 @@ impl Round<'_> {
             return Ok(());
         }
         // A new leader may not have the commit while the server is unavailable.
-        let Ok(Read { wanted, .. }) = self.read(synced).await else { return Ok(()) };
+        let Ok(LoadedDefinitions { wanted, .. }) = self.read(synced).await else { return Ok(()) };
         self.compare(&wanted, false, false).await?;
         if !is_same(&self.status.objects) && self.may_start()? {
             self.sync(synced, &wanted, String::new()).await?;
@@ -234,7 +234,7 @@ impl Round<'_> {
         let fetched = self.gitops.fetch(&self.key, &self.spec, &self.status).await;
         metrics::histogram!("smr_gitops_fetch_seconds").record(begun.elapsed());
         let fetched = fetched?;
-        self.status.repository = shown_address(&self.spec);
+        self.status.repository = redacted_url(&self.spec);
         self.status.host_key = fetched.host_key;
         self.status.branch = fetched.branch;
         self.status.commit = Some(fetched.commit);
@@ -248,7 +248,7 @@ impl Round<'_> {
     }
 
     /// Reads the definitions of a fetched commit.
-    async fn read(&self, commit: &GitCommit) -> Result<Read, Failure> {
+    async fn read(&self, commit: &GitCommit) -> Result<LoadedDefinitions, Failure> {
         let settled = &self.gitops.settled;
         let known = settled.costly(&self.key, &commit.id, self.generation);
         if let Some(failure) = known.filter(|_| self.requests.is_empty()) {
@@ -267,28 +267,28 @@ impl Round<'_> {
     /// Compares the definitions with the stored objects. Fails if one has another owner.
     async fn compare(
         &mut self,
-        wanted: &[Wanted],
+        wanted: &[SourcedDefinition],
         is_asked: bool,
         is_new: bool,
     ) -> Result<(), Failure> {
         let actor = actor(&self.me);
-        self.compared = Some(Mark::read(self.control())?);
+        self.compared = Some(ObjectsFingerprint::read(self.control())?);
         let same = self.gitops.settled.same(&self.key);
         let place =
-            Place { control: self.control(), owner: Some(&self.me), actor: &actor, same: &same };
+            PlanContext { control: self.control(), owner: Some(&self.me), actor: &actor, same: &same };
         let inventory = Inventory::read(place.control).await?;
         let mut objects = place.plan(wanted, &inventory).await?;
-        // Record this before `reread::keep` hides differences: a requested sync must apply them.
-        let same = Same::of(&self.me, wanted, &objects, &inventory);
+        // Record this before `reread::suppress_translation_drift` hides differences: a requested sync must apply them.
+        let same = InSyncDefinitions::from_comparison(&self.me, wanted, &objects, &inventory);
         self.gitops.settled.set_same(&self.key, same);
         if !is_asked && !is_new && self.is_applied_as_defined() {
-            reread::keep(&mut objects, &self.before.objects, &inventory, &actor.name);
+            reread::suppress_translation_drift(&mut objects, &self.before.objects, &inventory, &actor.name);
         }
         let owned = check_owners(&objects);
         if !is_asked {
             // Manually applied objects are taken over only by a requested sync.
             for object in objects.iter_mut().filter(|it| it.state == GitopsObjectState::Drifted) {
-                if inventory.is_free(&object.key) {
+                if inventory.is_unowned(&object.key) {
                     object.state = GitopsObjectState::NotOwner;
                     object.message = format!("{BY_HAND}: {}", object.message);
                 }
@@ -316,7 +316,7 @@ impl Round<'_> {
     async fn sync(
         &mut self,
         commit: &GitCommit,
-        wanted: &[Wanted],
+        wanted: &[SourcedDefinition],
         by: String,
     ) -> Result<(), Failure> {
         let control = self.control().clone();
@@ -383,7 +383,7 @@ impl Round<'_> {
                     Vec::new(),
                 )
             }
-            Err(failure) if failure.is_passing => return Err(failure),
+            Err(failure) if failure.is_transient => return Err(failure),
             Err(failure) => {
                 let is_fetch = failure.state == GitopsState::GitInvalid;
                 if is_fetch && self.status.polled != self.before.polled {

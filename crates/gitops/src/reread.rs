@@ -14,7 +14,7 @@ const REREAD: &str = "this version of smr interprets the commit differently; the
 
 /// Suppresses differences from a fully applied commit for objects last written by `me`, the
 /// repository's own actor. `before` is the result of the previous comparison.
-pub(crate) fn keep(
+pub(crate) fn suppress_translation_drift(
     objects: &mut [GitopsObject],
     before: &[GitopsObject],
     inventory: &Inventory,
@@ -55,7 +55,7 @@ mod tests {
     use smr_model::{Kind, ObjectKey};
 
     use super::*;
-    use crate::inventory::Stored;
+    use crate::inventory::ObjectMetadata;
 
     fn object(name: &str, state: State) -> GitopsObject {
         GitopsObject {
@@ -73,7 +73,7 @@ mod tests {
 
     fn inventory(objects: &[(&str, &str)]) -> Inventory {
         let stored = |(name, by): &(&str, &str)| {
-            let it = Stored { by: (*by).to_owned(), ..Stored::default() };
+            let it = ObjectMetadata { by: (*by).to_owned(), ..ObjectMetadata::default() };
             (ObjectKey::new(Kind::Configuration, "g", *name), it)
         };
         Inventory(objects.iter().map(stored).collect::<BTreeMap<_, _>>())
@@ -89,7 +89,7 @@ mod tests {
         let inventory = inventory(&[("web", "app"), ("gone", "app")]);
         let mut before = vec![object("web", State::Synced), object("gone", State::Synced)];
         for _ in 0..2 {
-            keep(&mut objects, &before, &inventory, "app");
+            suppress_translation_drift(&mut objects, &before, &inventory, "app");
             assert_eq!(states(&objects), [State::Synced, State::Kept, State::Kept]);
             // The states as the next comparison finds them.
             before = std::mem::replace(
@@ -113,7 +113,7 @@ mod tests {
         ];
         let inventory = inventory(&[("web", "app"), ("changed", "kim")]);
         let before = ["web", "changed", "removed"].map(|name| object(name, State::Synced));
-        keep(&mut objects, &before, &inventory, "app");
+        suppress_translation_drift(&mut objects, &before, &inventory, "app");
         assert_eq!(
             states(&objects),
             [State::Synced, State::Drifted, State::Missing, State::Missing]

@@ -10,16 +10,16 @@ use smr_model::{Definition, ObjectKey, Owner};
 use smr_state::{RangeQuery, Revision};
 use smr_wire::{GitopsObject, GitopsObjectState};
 
-use crate::{definitions::Wanted, failure::Failure, inventory::Inventory, parsed::ParsedFiles};
+use crate::{definitions::SourcedDefinition, failure::Failure, inventory::Inventory, parsed::ParsedFiles};
 
 /// A fingerprint of the cluster's objects: their count and the latest modification revision.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Mark {
+pub(crate) struct ObjectsFingerprint {
     objects: usize,
     revision: Revision,
 }
 
-impl Mark {
+impl ObjectsFingerprint {
     pub(crate) fn read(control: &Control) -> Result<Self, Failure> {
         let query = RangeQuery::prefix(keyspace::OBJECTS).keys_only();
         let found = control.store().range(&query).map_err(smr_control::Error::from)?;
@@ -30,23 +30,23 @@ impl Mark {
 
 /// The inputs of a completed comparison.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Compared {
+pub(crate) struct ComparisonInputs {
     pub(crate) commit: String,
     /// Generation of the `gitops` object.
     pub(crate) generation: u64,
-    pub(crate) objects: Mark,
+    pub(crate) objects: ObjectsFingerprint,
 }
 
 /// Definitions that match their stored objects, with the revision at which they matched.
 #[derive(Debug, Default)]
-pub(crate) struct Same(BTreeMap<ObjectKey, (Arc<Definition>, Revision)>);
+pub(crate) struct InSyncDefinitions(BTreeMap<ObjectKey, (Arc<Definition>, Revision)>);
 
-impl Same {
+impl InSyncDefinitions {
     /// Collects the matches of a comparison. `objects` holds the results for `wanted`, in the same
     /// order.
-    pub(crate) fn of(
+    pub(crate) fn from_comparison(
         me: &Owner,
-        wanted: &[Wanted],
+        wanted: &[SourcedDefinition],
         objects: &[GitopsObject],
         inventory: &Inventory,
     ) -> Self {
@@ -61,13 +61,13 @@ impl Same {
     }
 
     /// Returns whether this definition matched its object at the last comparison.
-    pub(crate) fn has(&self, wanted: &Wanted) -> bool {
+    pub(crate) fn has(&self, wanted: &SourcedDefinition) -> bool {
         let known = self.0.get(&wanted.definition.key());
         known.is_some_and(|(definition, _)| *definition == wanted.definition)
     }
 
     /// Returns whether it matched and the object has not changed since.
-    pub(crate) fn is_current(&self, wanted: &Wanted, inventory: &Inventory) -> bool {
+    pub(crate) fn is_current(&self, wanted: &SourcedDefinition, inventory: &Inventory) -> bool {
         let key = wanted.definition.key();
         let revision = |it: &(Arc<Definition>, Revision)| it.1;
         let stored = inventory.0.get(&key).map(|it| it.revision);
@@ -78,8 +78,8 @@ impl Same {
 /// The cached state of one repository.
 #[derive(Debug, Clone, Default)]
 struct Entry {
-    compared: Option<Compared>,
-    same: Arc<Same>,
+    compared: Option<ComparisonInputs>,
+    same: Arc<InSyncDefinitions>,
     files: ParsedFiles,
     /// A commit that is too expensive to read again, with the object's generation and the failure.
     costly: Option<(String, u64, Failure)>,
@@ -87,9 +87,9 @@ struct Entry {
 
 /// The latest comparison of each repository since this node became leader.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Settled(Arc<Mutex<BTreeMap<ObjectKey, Entry>>>);
+pub(crate) struct ComparisonCache(Arc<Mutex<BTreeMap<ObjectKey, Entry>>>);
 
-impl Settled {
+impl ComparisonCache {
     fn with<T>(&self, work: impl FnOnce(&mut BTreeMap<ObjectKey, Entry>) -> T) -> T {
         work(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner))
     }
@@ -104,12 +104,12 @@ impl Settled {
     }
 
     /// Returns whether `now` equals the inputs of the last comparison.
-    pub(crate) fn is(&self, key: &ObjectKey, now: &Compared) -> bool {
+    pub(crate) fn is_unchanged(&self, key: &ObjectKey, now: &ComparisonInputs) -> bool {
         self.with(|all| all.get(key).is_some_and(|it| it.compared.as_ref() == Some(now)))
     }
 
     /// Records a comparison, or invalidates the previous one with `None`.
-    pub(crate) fn set(&self, key: &ObjectKey, compared: Option<Compared>) {
+    pub(crate) fn set(&self, key: &ObjectKey, compared: Option<ComparisonInputs>) {
         self.with(|all| all.entry(key.clone()).or_default().compared = compared);
     }
 
@@ -126,11 +126,11 @@ impl Settled {
         self.with(|all| all.entry(key.clone()).or_default().costly = costly);
     }
 
-    pub(crate) fn same(&self, key: &ObjectKey) -> Arc<Same> {
+    pub(crate) fn same(&self, key: &ObjectKey) -> Arc<InSyncDefinitions> {
         self.with(|all| all.get(key).map(|it| Arc::clone(&it.same)).unwrap_or_default())
     }
 
-    pub(crate) fn set_same(&self, key: &ObjectKey, same: Same) {
+    pub(crate) fn set_same(&self, key: &ObjectKey, same: InSyncDefinitions) {
         self.with(|all| all.entry(key.clone()).or_default().same = Arc::new(same));
     }
 
@@ -144,31 +144,31 @@ mod tests {
     use smr_model::Kind;
 
     use super::*;
-    use crate::inventory::Stored;
+    use crate::inventory::ObjectMetadata;
 
     #[test]
     fn any_change_is_a_reason_to_compare_again() {
-        let settled = Settled::default();
+        let settled = ComparisonCache::default();
         let key = ObjectKey::new(Kind::Gitops, "g", "n");
-        let objects = Mark { objects: 2, revision: 7 };
-        let compared = Compared { commit: "a".to_owned(), generation: 1, objects };
-        assert!(!settled.is(&key, &compared));
+        let objects = ObjectsFingerprint { objects: 2, revision: 7 };
+        let compared = ComparisonInputs { commit: "a".to_owned(), generation: 1, objects };
+        assert!(!settled.is_unchanged(&key, &compared));
         settled.set(&key, Some(compared.clone()));
-        assert!(settled.is(&key, &compared));
+        assert!(settled.is_unchanged(&key, &compared));
         let others = [
-            Compared { commit: "b".to_owned(), ..compared.clone() },
-            Compared { generation: 2, ..compared.clone() },
-            Compared { objects: Mark { objects: 1, ..objects }, ..compared.clone() },
-            Compared { objects: Mark { revision: 8, ..objects }, ..compared.clone() },
+            ComparisonInputs { commit: "b".to_owned(), ..compared.clone() },
+            ComparisonInputs { generation: 2, ..compared.clone() },
+            ComparisonInputs { objects: ObjectsFingerprint { objects: 1, ..objects }, ..compared.clone() },
+            ComparisonInputs { objects: ObjectsFingerprint { revision: 8, ..objects }, ..compared.clone() },
         ];
-        assert!(others.iter().all(|other| !settled.is(&key, other)));
+        assert!(others.iter().all(|other| !settled.is_unchanged(&key, other)));
         settled.set(&key, None);
-        assert!(!settled.is(&key, &compared));
+        assert!(!settled.is_unchanged(&key, &compared));
     }
 
     #[test]
     fn a_commit_that_took_too_much_is_read_again_when_it_or_its_object_changed() {
-        let (settled, key) = (Settled::default(), ObjectKey::new(Kind::Gitops, "g", "n"));
+        let (settled, key) = (ComparisonCache::default(), ObjectKey::new(Kind::Gitops, "g", "n"));
         let why = Failure::too_long(std::time::Duration::from_secs(1));
         settled.set_costly(&key, "a", 1, why.clone());
         assert_eq!(settled.costly(&key, "a", 1), Some(why));
@@ -185,7 +185,7 @@ mod tests {
                 "kind: configuration\nmeta: {{group: g, name: n}}\nspec: {{data: {{a: {value}}}}}\n"
             );
             let definition = smr_model::parse(&text, &"a".into()).documents.remove(0).definition;
-            Wanted {
+            SourcedDefinition {
                 definition: Arc::new(definition),
                 file: "a".to_owned(),
                 is_secret: false,
@@ -194,7 +194,7 @@ mod tests {
         };
         let key = wanted("b").definition.key();
         let inventory = |revision, name: &str| {
-            let stored = Stored { owner: Some(owner(name)), revision, ..Stored::default() };
+            let stored = ObjectMetadata { owner: Some(owner(name)), revision, ..ObjectMetadata::default() };
             Inventory(BTreeMap::from([(key.clone(), stored)]))
         };
         let object = |state| GitopsObject {
@@ -205,7 +205,7 @@ mod tests {
             changes: Vec::new(),
         };
         let same = |state, name: &str| {
-            Same::of(&owner("me"), &[wanted("b")], &[object(state)], &inventory(7, name))
+            InSyncDefinitions::from_comparison(&owner("me"), &[wanted("b")], &[object(state)], &inventory(7, name))
         };
         let known = same(GitopsObjectState::Synced, "me");
         assert!(known.has(&wanted("b")) && known.is_current(&wanted("b"), &inventory(7, "me")));
